@@ -65,7 +65,7 @@ why_not() {
             echo "it needs the C library glibc ${needed#GLIBC_} or newer, as Debian 12, Ubuntu 22.04 and RHEL 9 have it; this machine has $(getconf GNU_LIBC_VERSION 2>/dev/null || echo an older one)" ;;
         *"xec format error"* | *"annot execute"*) echo "the archive is for another architecture; this machine is $(uname -m)" ;;
         *"not found"* | *"o such file"*) echo "it needs the C library glibc, which this distribution does not have" ;;
-        *"ermission denied"*) echo "programs must not be started from this folder (noexec): unpack the archive elsewhere" ;;
+        *"ermission denied"*) echo "programs must not be started from this directory (noexec): unpack the archive elsewhere" ;;
         *) printf '%s\n' "$1" | head -n 1 ;;
     esac
 }

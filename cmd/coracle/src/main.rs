@@ -7,12 +7,12 @@ use std::process::ExitCode;
 
 use agent::permits;
 use clap::{CommandFactory as _, FromArgMatches as _};
-use cli::availability::{self, Unavailable};
+use cli::availability::{self, OutagePredicted};
 use cli::{
     check_config, cluster, image, installed_programs, keys, loops, output, reset, settings, snapshot, status, store,
     token,
 };
-use config::config_file::Expanded;
+use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
 use config::{Cli, Command, ServerOptions, config_file};
 
@@ -25,21 +25,22 @@ fn main() -> ExitCode {
     }
     match run().and_then(|()| output::check()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.is::<Unavailable>() => {
+        Err(error) if error.is::<OutagePredicted>() => {
             output::to_stderr(format_args!("{error}\n"));
-            ExitCode::from(Unavailable::EXIT_CODE)
+            ExitCode::from(OutagePredicted::EXIT_CODE)
         }
         Err(error) => {
             output::to_stderr(format_args!("error: {error:#}\n"));
             // As for a wrong flag.
-            let is_usage = error.downcast_ref::<config_file::Problems>().is_some_and(|problems| problems.is_usage);
+            let is_usage =
+                error.downcast_ref::<config_file::ConfigProblems>().is_some_and(|problems| problems.is_usage);
             if is_usage { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
 }
 
 fn run() -> anyhow::Result<()> {
-    let Expanded { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
+    let ExpandedCommandLine { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
     let log_notes = || notes.iter().for_each(|note| tracing::info!("{note}"));
     match parse(arguments).command {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name }), .. }) => {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apis::resource::{Row, Subresource};
+use apis::resource::{ResourceRow, Subresource};
 use serde_json::{Map, Value, json};
 
 use crate::definitions::Definitions;
@@ -92,7 +92,7 @@ impl<'a> Maker<'a> {
         Some(Subject { tag: &self.tag, gvk, definition, kind: gvk.2 })
     }
 
-    fn resource(&self, row: &Row, paths: &mut Map<String, Value>) {
+    fn resource(&self, row: &ResourceRow, paths: &mut Map<String, Value>) {
         let root = root_path(self.group, self.version);
         let Some(subject) = self.subject((self.group, self.version, row.kind)) else { return };
         let (scope, scoped) = if row.namespaced { ("Namespaced", "/namespaces/{namespace}") } else { ("", "") };
@@ -132,7 +132,7 @@ impl<'a> Maker<'a> {
 
     fn subresource(
         &self,
-        row: &Row,
+        row: &ResourceRow,
         sub: &Subresource,
         parent: Subject<'_>,
         path: &str,
@@ -164,7 +164,7 @@ impl<'a> Maker<'a> {
 
     fn connections(
         &self,
-        row: &Row,
+        row: &ResourceRow,
         sub: &Subresource,
         parent: Subject<'_>,
         (path, suffix): (&str, &str),

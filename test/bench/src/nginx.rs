@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::Context as _;
 use e2e::host::{self, node_ip};
-use pki::{Authority, Sans};
+use pki::{CertificateAuthority, Sans};
 
 use crate::subject::Processes;
 
@@ -29,7 +29,7 @@ impl Nginx {
         let address = format!("{}:{PORT}", node_ip());
         let dir = host::work_dir().join("nginx");
         std::fs::create_dir_all(&dir)?;
-        let leaf = Authority::generate("bench")?.issue_server("bench", &[], &Sans::default())?;
+        let leaf = CertificateAuthority::generate("bench")?.issue_server("bench", &[], &Sans::default())?;
         std::fs::write(dir.join("tls.crt"), leaf.cert_pem())?;
         std::fs::write(dir.join("tls.key"), leaf.key_pem())?;
         std::fs::write(dir.join("nginx.conf"), configuration(&address, application))?;

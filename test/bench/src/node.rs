@@ -66,7 +66,7 @@ fn median(mut samples: Vec<f64>) -> f64 {
 }
 
 async fn bare_cri() -> anyhow::Result<f64> {
-    let client = cri::Remote::new("unix:///run/coracle/containerd/containerd.sock")?;
+    let client = cri::RemoteRuntime::new("unix:///run/coracle/containerd/containerd.sock")?;
     let mut samples = Vec::new();
     for index in 0..PODS_ONE_BY_ONE {
         let sandbox = v1::PodSandboxConfig {

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use e2e::http::Target;
-use pki::{Authority, KeyPair};
+use pki::{CertificateAuthority, KeyPair};
 
 use crate::drive::percentiles;
 use crate::hollow::{Node, Tally, name};
@@ -91,7 +91,8 @@ pub async fn all(size: Size, report: &mut Report) -> anyhow::Result<()> {
 async fn start_nodes(target: &Target, dir: &Path, count: usize, tally: &Arc<Tally>) -> anyhow::Result<JoinSet<()>> {
     let file = |name: &str| dir.join("data/server/tls").join(name);
     let key = KeyPair::from_pem(&std::fs::read(file("client-ca.key"))?)?;
-    let authority = Authority::from_pem(&std::fs::read(file("client-ca.crt"))?, key)?.context("not a pair")?;
+    let authority =
+        CertificateAuthority::from_pem(&std::fs::read(file("client-ca.crt"))?, key)?.context("not a pair")?;
     let mut nodes = JoinSet::new();
     for number in 0..count {
         let leaf = authority.issue_client(&format!("system:node:{}", name(number)), &["system:nodes"])?;

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use client::ObjectKey;
-use scheduler::cluster::Cluster;
-use scheduler::configuration::{Backoff, ProfileSettings};
+use scheduler::cluster::ClusterState;
+use scheduler::configuration::{PodBackoff, ProfileSettings};
 use scheduler::cycle::{FitError, Scheduler};
-use scheduler::events::{Events, Happened, Subject};
-use scheduler::plugins::State;
+use scheduler::events::{ClusterEventKinds, EventSubject, PendingClusterEvents};
+use scheduler::plugins::PluginState;
 use scheduler::preemption::{candidates, nominate};
 use scheduler::profile::Profile;
 use scheduler::queue::SchedulingQueue;
@@ -185,7 +185,7 @@ fn pods(prefix: &str, count: usize, own: &Value) -> anyhow::Result<Vec<(ObjectKe
 /// The scheduler's loop without its writes, which are assumed to succeed at once.
 struct Loop {
     scheduler: Scheduler,
-    cluster: Cluster,
+    cluster: ClusterState,
     queue: SchedulingQueue,
 }
 
@@ -208,13 +208,13 @@ impl Loop {
         let nomination = nominate(&found, &self.cluster).context("a node where pods can make room")?;
         for victim in &nomination.victims {
             self.cluster.remove(&victim.metadata.uid);
-            self.tell(Events::POD_GONE, Subject::Pod(victim.clone()));
+            self.tell(ClusterEventKinds::POD_GONE, EventSubject::Pod(victim.clone()));
         }
         self.scheduler.schedule(pod, &mut self.cluster).map_err(|error| anyhow::anyhow!(error.message()))
     }
 
-    fn tell(&mut self, kinds: Events, subject: Subject) {
-        let mut happened = Happened::default();
+    fn tell(&mut self, kinds: ClusterEventKinds, subject: EventSubject) {
+        let mut happened = PendingClusterEvents::default();
         happened.add(kinds, Some(subject));
         let profile = self.scheduler.profile();
         let cluster = &self.cluster;
@@ -225,7 +225,7 @@ impl Loop {
     fn churn(&mut self, number: usize, hopeless: &(ObjectKey, Arc<Pod>)) -> anyhow::Result<()> {
         let replaced = node(1_000_000 + number, 1, false)?;
         self.cluster.set_node(replaced.clone());
-        self.tell(Events::NODE_ADDED, Subject::Node(replaced.clone()));
+        self.tell(ClusterEventKinds::NODE_ADDED, EventSubject::Node(replaced.clone()));
         let error = self.scheduler.schedule(&hopeless.1, &mut self.cluster).err().context("the pod fits nowhere")?;
         ensure!(candidates(&self.scheduler, &hopeless.1, &error, &mut self.cluster, &[]).is_err());
         self.cluster.remove_node(&replaced.metadata.name);
@@ -235,9 +235,9 @@ impl Loop {
 
 /// Schedules the workload's pods and returns their number and the time.
 fn measure(workload: &Workload, nodes: usize, share: f64) -> anyhow::Result<(usize, Duration)> {
-    let scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &State::default()));
-    let queue = SchedulingQueue::new(Backoff::default());
-    let mut all = Loop { scheduler, cluster: Cluster::default(), queue };
+    let scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
+    let queue = SchedulingQueue::new(PodBackoff::default());
+    let mut all = Loop { scheduler, cluster: ClusterState::default(), queue };
     all.cluster.set_namespace("default", Some(Default::default()));
     for number in 0..nodes {
         // All DaemonSet pods are for the same node.
@@ -277,7 +277,7 @@ fn measure(workload: &Workload, nodes: usize, share: f64) -> anyhow::Result<(usi
             Meanwhile::Gated => {
                 if let Some((_, gone)) = before.get(number) {
                     all.cluster.remove(&gone.metadata.uid);
-                    all.tell(Events::POD_GONE, Subject::Pod(gone.clone()));
+                    all.tell(ClusterEventKinds::POD_GONE, EventSubject::Pod(gone.clone()));
                 }
             }
         }

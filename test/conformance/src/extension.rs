@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pki::{Authority, Sans};
+use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 
 use crate::Cluster;
@@ -40,7 +40,7 @@ impl<'a> Extension<'a> {
         mut volumes: Value,
         mut mounts: Value,
     ) -> anyhow::Result<Self> {
-        let authority = Authority::generate("extension")?;
+        let authority = CertificateAuthority::generate("extension")?;
         let host = format!("{NAME}.{}.svc", cluster.unique);
         let leaf = authority.issue_server(&host, &[], &Sans { hostnames: vec![host.clone()], ips: Vec::new() })?;
         let certificate = json!({"tls.crt": leaf.cert_pem(), "tls.key": leaf.key_pem()});

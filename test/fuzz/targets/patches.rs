@@ -17,5 +17,5 @@ libfuzzer_sys::fuzz_target!(|patch: &[u8]| {
     let Ok(decoded) = decode(patch, ContentType::Json) else { return };
     let _ = merge_patch(&mut pod.clone(), &decoded.object);
     let root = schema::type_of(&GroupVersionKind::new("", "v1", "Pod")).expect("pods have a schema");
-    let _ = strategic::merge(&mut pod.clone(), decoded.object, &schema::Schema, root);
+    let _ = strategic::merge(&mut pod.clone(), decoded.object, &schema::BuiltinSchema, root);
 });

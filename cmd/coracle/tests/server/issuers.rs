@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use pki::{Authority, KeyPair, Sans};
+use pki::{CertificateAuthority, KeyPair, Sans};
 use rustls::{ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
@@ -19,15 +19,15 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// An issuer that publishes its public key, which can be replaced.
 struct Issuer {
     url: String,
-    authority: Authority,
+    authority: CertificateAuthority,
     key: Arc<Mutex<KeyPair>>,
 }
 
 impl Issuer {
     fn start() -> Self {
-        let authority = Authority::generate("issuers").unwrap();
+        let authority = CertificateAuthority::generate("issuers").unwrap();
         let sans = Sans { hostnames: vec!["localhost".to_owned()], ips: Vec::new() };
-        let identity = pki::Identity::new(&authority.issue_server("issuer", &[], &sans).unwrap()).unwrap();
+        let identity = pki::TlsIdentity::new(&authority.issue_server("issuer", &[], &sans).unwrap()).unwrap();
         let mut tls = pki::tls::server_config(&identity, pki::tls::roots([authority.cert()]).unwrap()).unwrap();
         // The server below speaks only HTTP/1.1.
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];

@@ -131,7 +131,8 @@ async fn profiles_of_a_scheduler_alone() {
     let client = server.client(directory.path()).await;
     let connection = "clientConnection: { kubeconfig: kubeconfig, qps: 100 }\nleaderElection: { leaderElect: false }\n";
     std::fs::write(directory.path().join(CONFIG), format!("{PROFILES}{connection}")).unwrap();
-    let process = coracle(directory.path(), &["scheduler"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let process =
+        coracle(directory.path(), &["scheduler"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let _scheduler = Ended(process);
     check(&client).await;
 }

@@ -1,11 +1,11 @@
 //! The request that admission decides about.
 
-use apimachinery::annotate::Annotate;
+use apimachinery::annotate::AuditAnnotator;
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, GroupResource, GroupVersionKind, GroupVersionResource, UserInfo};
 use serde_json::Value;
 
-use crate::versions::{Served, Versions};
+use crate::versions::{ServedEndpoint, VersionConverter};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
@@ -30,7 +30,7 @@ impl Operation {
 /// The kind of the submitted object. It differs from the resource's own kind for `scale`, `binding`, `eviction` and
 /// `token`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kind<'a> {
+pub struct RequestKind<'a> {
     pub group: &'a str,
     pub version: &'a str,
     pub kind: &'a str,
@@ -40,7 +40,7 @@ pub struct Kind<'a> {
 #[derive(Clone, Copy)]
 pub struct Attributes<'a> {
     pub operation: Operation,
-    pub kind: Kind<'a>,
+    pub kind: RequestKind<'a>,
     pub group: &'a str,
     pub version: &'a str,
     /// Plural.
@@ -58,11 +58,11 @@ pub struct Attributes<'a> {
     /// Returns the options of the request as an object (CreateOptions and the like); null for a connection.
     pub options: &'a (dyn Fn() -> Value + Send + Sync),
     /// Converts the object to other versions than the one that plugins see.
-    pub versions: &'a dyn Versions,
+    pub versions: &'a dyn VersionConverter,
     /// Adds a text for a Warning header.
     pub warn: &'a (dyn Fn(String) + Send + Sync),
     /// Set if the request is audited.
-    pub annotations: Option<&'a dyn Annotate>,
+    pub annotations: Option<&'a dyn AuditAnnotator>,
 }
 
 impl std::fmt::Debug for Attributes<'_> {
@@ -85,8 +85,8 @@ impl Attributes<'_> {
     }
 
     /// The resource and kind that the client requested.
-    pub fn served(&self) -> Served {
-        Served {
+    pub fn served(&self) -> ServedEndpoint {
+        ServedEndpoint {
             resource: GroupVersionResource::new(self.group, self.version, self.resource),
             kind: GroupVersionKind::new(self.kind.group, self.kind.version, self.kind.kind),
         }

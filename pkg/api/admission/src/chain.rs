@@ -6,33 +6,33 @@ use apimachinery::ApiResult;
 use serde_json::Value;
 
 use crate::attributes::Attributes;
-use crate::plugin::{Extension, Plugin};
+use crate::plugin::{DynamicPlugin, Plugin};
 use crate::plugins;
-use crate::quota::{Charge, ResourceQuota};
-use crate::reader::{Authorizer, Reader};
-use crate::reinvocation::Reinvocation;
-use crate::settings::{OPTIONAL, Settings, SettingsError};
+use crate::quota::{QuotaCharge, ResourceQuota};
+use crate::reader::{Authorizer, ObjectReader};
+use crate::reinvocation::ReinvocationState;
+use crate::settings::{AdmissionSettings, OPTIONAL, SettingsError};
 
 /// Dependencies and settings of the plugins.
 #[derive(Clone)]
-pub struct Config {
-    pub reader: Arc<dyn Reader>,
+pub struct ChainConfig {
+    pub reader: Arc<dyn ObjectReader>,
     pub authorizer: Arc<dyn Authorizer>,
-    pub settings: Settings,
+    pub settings: AdmissionSettings,
 }
 
 /// The admission chain of a server. The first error ends the request.
 pub struct Chain {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     plugins: Vec<Box<dyn Plugin>>,
     /// In order: mutating policies, mutating webhooks, validating policies, validating webhooks.
-    extensions: Vec<Arc<dyn Extension>>,
+    extensions: Vec<Arc<dyn DynamicPlugin>>,
     quota: Option<ResourceQuota>,
 }
 
 impl Chain {
-    pub fn new(config: Config) -> Self {
-        let Config { reader, authorizer, settings } = config;
+    pub fn new(config: ChainConfig) -> Self {
+        let ChainConfig { reader, authorizer, settings } = config;
         let r = || reader.clone();
         let mut all: Vec<Box<dyn Plugin>> = vec![
             Box::new(plugins::NamespaceLifecycle::new(r())),
@@ -42,7 +42,7 @@ impl Chain {
             Box::new(plugins::TaintNodesByCondition),
             Box::new(plugins::AlwaysPullImages),
             Box::new(plugins::PodSecurity::new(r()).with(settings.pod_security.clone())),
-            Box::new(plugins::Priority::new(r())),
+            Box::new(plugins::PriorityPlugin::new(r())),
             Box::new(settings.tolerations),
             Box::new(plugins::DefaultStorageClass::new(r())),
             Box::new(plugins::StorageObjectInUseProtection),
@@ -67,8 +67,8 @@ impl Chain {
     }
 
     /// Like [`Self::new`], but refuses settings that name unknown plugins or contradict each other.
-    pub fn checked(config: Config) -> Result<Self, SettingsError> {
-        let mut known = Self::new(Config { settings: Settings::default(), ..config.clone() }).names();
+    pub fn checked(config: ChainConfig) -> Result<Self, SettingsError> {
+        let mut known = Self::new(ChainConfig { settings: AdmissionSettings::default(), ..config.clone() }).names();
         known.extend(OPTIONAL);
         config.settings.check(known)?;
         Ok(Self::new(config))
@@ -76,7 +76,7 @@ impl Chain {
 
     /// Appends a webhook or policy engine.
     #[must_use]
-    pub fn with_extension(mut self, extension: Arc<dyn Extension>) -> Self {
+    pub fn with_extension(mut self, extension: Arc<dyn DynamicPlugin>) -> Self {
         self.extensions.push(extension);
         self
     }
@@ -111,7 +111,7 @@ impl Chain {
         if let Some(object) = object.as_deref_mut() {
             self.sure(|| self.mutate_built_in(a, object, old)).await?;
         }
-        let mut passes: Vec<Reinvocation> = self.extensions.iter().map(|_| Reinvocation::default()).collect();
+        let mut passes: Vec<ReinvocationState> = self.extensions.iter().map(|_| ReinvocationState::default()).collect();
         let mut changed = false;
         for (extension, pass) in self.extensions.iter().zip(&mut passes) {
             changed |= extension.mutate(a, object.as_deref_mut(), old, pass).await?;
@@ -154,10 +154,10 @@ impl Chain {
 
     /// Returns the quota changes for an object that passed. The caller must write them together with the object, in one
     /// step, and call this again if a quota has changed by then.
-    pub async fn charge(&self, a: &Attributes<'_>, object: &Value, old: Option<&Value>) -> ApiResult<Charge> {
+    pub async fn charge(&self, a: &Attributes<'_>, object: &Value, old: Option<&Value>) -> ApiResult<QuotaCharge> {
         match &self.quota {
             Some(quota) => quota.charge(a, object, old).await,
-            None => Ok(Charge::default()),
+            None => Ok(QuotaCharge::default()),
         }
     }
 }

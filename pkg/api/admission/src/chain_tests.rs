@@ -20,10 +20,10 @@ fn chain(disabled: &[&str]) -> Chain {
                "spec": {"limits": [{"type": "Container", "default": {"cpu": "1"}, "defaultRequest": {"cpu": "1"}}]}}),
     ]);
     let disabled = disabled.iter().map(|d| (*d).to_owned()).collect();
-    Chain::new(Config {
+    Chain::new(ChainConfig {
         reader: world,
         authorizer: Arc::new(Allow(&[])),
-        settings: Settings { disabled, ..Settings::default() },
+        settings: AdmissionSettings { disabled, ..AdmissionSettings::default() },
     })
 }
 
@@ -62,13 +62,13 @@ fn the_order_is_upstreams() {
 struct Webhook(AtomicUsize);
 
 #[async_trait]
-impl Extension for Webhook {
+impl DynamicPlugin for Webhook {
     async fn mutate(
         &self,
         _: &Attributes<'_>,
         object: Option<&mut Value>,
         _: Option<&Value>,
-        pass: &mut Reinvocation,
+        pass: &mut ReinvocationState,
     ) -> ApiResult<bool> {
         let Some(object) = object.filter(|_| pass.is_due("injector")) else { return Ok(false) };
         self.0.fetch_add(1, Ordering::Relaxed);
@@ -118,7 +118,7 @@ async fn additions_of_webhooks_are_defaulted_and_charged() {
 struct Behind(World, Option<Value>);
 
 #[async_trait]
-impl Reader for Behind {
+impl ObjectReader for Behind {
     fn get(&self, resource: &apimachinery::GroupResource, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.0.get(resource, namespace, name)
     }
@@ -140,7 +140,7 @@ async fn a_refusal_is_checked_against_the_newest_state() {
     let cases = [(Some(namespace("ns")), Ok(())), (Some(namespace("other")), Err(404)), (None, Err(503))];
     for (news, expected) in cases {
         let reader = Arc::new(Behind(World::default(), news));
-        let chain = Chain::new(Config { reader, authorizer: Arc::new(Allow(&[])), settings: Default::default() });
+        let chain = Chain::new(ChainConfig { reader, authorizer: Arc::new(Allow(&[])), settings: Default::default() });
         let mut secret = json!({"metadata": {"name": "s"}});
         let create = ask(Operation::Create, "", "secrets").in_namespace("ns");
         let outcome = chain.mutate(&create.attributes(), Some(&mut secret), None).await;

@@ -7,22 +7,22 @@ use apimachinery::meta::ObjectExt as _;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-/// A cache of compiled objects. [`crate::Reader::list`] returns the same `Arc`s until an object changes, so comparing
+/// A cache of compiled objects. [`crate::ObjectReader::list`] returns the same `Arc`s until an object changes, so comparing
 /// addresses is enough to see that nothing did. After a change it may return new `Arc`s for the unchanged objects too;
 /// these are matched by content.
-pub struct Compiled<T> {
+pub struct CompiledCache<T> {
     make: fn(&Value) -> T,
-    kept: Mutex<Kept<T>>,
+    kept: Mutex<CompiledEntries<T>>,
 }
 
-struct Kept<T> {
+struct CompiledEntries<T> {
     listed: Vec<Arc<Value>>,
     made: Arc<Vec<Arc<T>>>,
 }
 
-impl<T> Compiled<T> {
+impl<T> CompiledCache<T> {
     pub fn new(make: fn(&Value) -> T) -> Self {
-        Self { make, kept: Mutex::new(Kept { listed: Vec::new(), made: Arc::default() }) }
+        Self { make, kept: Mutex::new(CompiledEntries { listed: Vec::new(), made: Arc::default() }) }
     }
 
     /// Returns the compiled form of each listed object, in the same order.
@@ -38,7 +38,7 @@ impl<T> Compiled<T> {
                 _ => Arc::new((self.make)(object)),
             };
             let made = Arc::new(listed.iter().map(one).collect());
-            *kept = Kept { listed, made };
+            *kept = CompiledEntries { listed, made };
         }
         Arc::clone(&kept.made)
     }
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn only_changed_objects_are_compiled_again() {
-        let compiled = Compiled::new(Value::clone);
+        let compiled = CompiledCache::new(Value::clone);
         let object = |name: &str, of: i32| Arc::new(json!({ "metadata": { "name": name }, "of": of }));
         let first = compiled.of(vec![object("a", 1), object("b", 1)]);
         let listed = vec![object("a", 1), object("b", 2), object("c", 1)];

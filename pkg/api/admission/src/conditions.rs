@@ -2,11 +2,11 @@
 
 use apimachinery::field::aggregate;
 use apimachinery::meta::ObjectExt as _;
-use cel::kubernetes::Admission;
-use cel::{Access, Budget, CompileError, Failure, Program, Type, Variables, Verdict};
+use cel::kubernetes::AdmissionVariables;
+use cel::{AccessDecision, AccessRequest, CompileError, CostBudget, EvalError, Program, Type, Variables};
 use serde_json::Value;
 
-use crate::versions::Objects;
+use crate::versions::RequestObjects;
 use crate::{Attributes, Authorizer};
 
 /// Why conditions have no result, in upstream's words.
@@ -20,10 +20,10 @@ pub enum ConditionError {
 
 /// The compiled conditions of one webhook or policy.
 #[derive(Debug, Default)]
-pub struct Conditions(Vec<Condition>);
+pub struct MatchConditions(Vec<CompiledCondition>);
 
 #[derive(Debug)]
-struct Condition {
+struct CompiledCondition {
     expression: String,
     /// Or the compile error, if another version of the server stored the expression.
     program: Result<Program, CompileError>,
@@ -31,10 +31,10 @@ struct Condition {
 
 /// The request that conditions are evaluated on.
 #[derive(Clone, Copy)]
-pub struct Subject<'a> {
+pub struct ConditionInput<'a> {
     pub a: &'a Attributes<'a>,
     /// In the version that the webhook or policy understands.
-    pub objects: Objects<'a>,
+    pub objects: RequestObjects<'a>,
     /// See [`crate::request::describe`].
     pub request: &'a Value,
     /// Only for policies with parameters.
@@ -42,17 +42,18 @@ pub struct Subject<'a> {
     pub authorizer: &'a dyn Authorizer,
 }
 
-impl Conditions {
+impl MatchConditions {
     /// With `params`, the conditions may refer to parameters.
     pub fn new(conditions: &[Value], params: bool) -> Self {
         if conditions.is_empty() {
             return Self::default();
         }
-        let environment = Admission { params, authorizer: true, ..Admission::default() }.environment();
+        let environment =
+            AdmissionVariables { params, authorizer: true, ..AdmissionVariables::default() }.environment();
         let one = |condition: &Value| {
             let expression = condition.str_at("expression");
             let program = environment.program(expression, &[Type::Bool]);
-            Condition { expression: expression.to_owned(), program }
+            CompiledCondition { expression: expression.to_owned(), program }
         };
         Self(conditions.iter().map(one).collect())
     }
@@ -66,26 +67,26 @@ impl Conditions {
     /// # Errors
     ///
     /// Lists the failed conditions in upstream's words.
-    pub fn hold(&self, subject: Subject<'_>) -> Result<bool, ConditionError> {
-        let asking = Asking { subject };
+    pub fn hold(&self, subject: ConditionInput<'_>) -> Result<bool, ConditionError> {
+        let request_authorizer = RequestAuthorizer { subject };
         let request = access(subject.a);
         let mut variables = Variables::new()
             .with("object", subject.objects.new)
             .with("oldObject", subject.objects.old)
             .with("request", subject.request)
-            .with_authorizer(&asking, &request);
+            .with_authorizer(&request_authorizer, &request);
         if let Some(params) = subject.params {
             variables = variables.with("params", params);
         }
-        let mut budget = Budget::new(Budget::CONDITIONS_MAX);
+        let mut budget = CostBudget::new(CostBudget::CONDITIONS_MAX);
         let mut faults = Vec::new();
-        for Condition { expression, program } in &self.0 {
+        for CompiledCondition { expression, program } in &self.0 {
             let fault = match program {
                 Err(why) => why.to_string(),
                 Ok(program) => match program.run(&variables, &mut budget) {
                     Ok(value) if value.as_bool() == Some(false) => return Ok(false),
                     Ok(_) => continue,
-                    Err(Failure::OutOfBudget) => return Err(ConditionError::OutOfBudget),
+                    Err(EvalError::OutOfBudget) => return Err(ConditionError::OutOfBudget),
                     Err(failure) => failure.to_string(),
                 },
             };
@@ -96,24 +97,24 @@ impl Conditions {
 }
 
 /// The request's own access check, for `authorizer.requestResource`.
-pub fn access(a: &Attributes<'_>) -> Access {
-    Access {
+pub fn access(a: &Attributes<'_>) -> AccessRequest {
+    AccessRequest {
         group: a.group.to_owned(),
         resource: a.resource.to_owned(),
         subresource: a.subresource.to_owned(),
         namespace: a.namespace.to_owned(),
         name: a.name.to_owned(),
-        ..Access::default()
+        ..AccessRequest::default()
     }
 }
 
 /// Runs access checks for the user of the request.
-pub struct Asking<'a> {
-    pub subject: Subject<'a>,
+pub struct RequestAuthorizer<'a> {
+    pub subject: ConditionInput<'a>,
 }
 
-impl cel::Authorizer for Asking<'_> {
-    fn authorize(&self, access: &Access) -> Verdict {
+impl cel::Authorizer for RequestAuthorizer<'_> {
+    fn authorize(&self, access: &AccessRequest) -> AccessDecision {
         self.subject.authorizer.authorize(self.subject.a.user, access)
     }
 }
@@ -157,10 +158,10 @@ mod tests {
             (vec!["authorizer.requestResource.check('create').allowed()"], Ok(true)),
         ] {
             let list: Vec<Value> = expressions.iter().map(|text| json!({"name": "c", "expression": text})).collect();
-            let objects = Objects { new: Some(&object), old: None };
-            let subject = Subject { a: &a, objects, request: &request, params: None, authorizer: &*authorizer };
+            let objects = RequestObjects { new: Some(&object), old: None };
+            let subject = ConditionInput { a: &a, objects, request: &request, params: None, authorizer: &*authorizer };
             assert_eq!(
-                Conditions::new(&list, false).hold(subject).map_err(|error| error.to_string()),
+                MatchConditions::new(&list, false).hold(subject).map_err(|error| error.to_string()),
                 want,
                 "{expressions:?}"
             );

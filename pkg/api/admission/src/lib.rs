@@ -1,9 +1,9 @@
 //! Admission: the checks between authorization and the store. Plugins first change the object (`mutate`), then check
 //! the result (`validate`); quotas come last (`charge`).
 //!
-//! It must not know routes or storage: it reads other objects through [`Reader`] and checks permissions through
+//! It must not know routes or storage: it reads other objects through [`ObjectReader`] and checks permissions through
 //! [`Authorizer`]. Start reading at [`Chain`], which defines the order; each plugin is one file in `plugins`. Webhooks
-//! and policies plug in as [`Extension`]s, at the same place as upstream.
+//! and policies plug in as [`DynamicPlugin`]s, at the same place as upstream.
 
 mod attributes;
 mod chain;
@@ -25,10 +25,10 @@ mod testing;
 mod versions;
 pub mod webhook;
 
-pub use attributes::{Attributes, Kind, Operation};
-pub use cel::{Access, Verdict};
-pub use chain::{Chain, Config};
-pub use plugin::{Extension, Plugin};
-pub use reader::{Authorizer, Permission, Reader};
-pub use reinvocation::Reinvocation;
-pub use versions::{Served, Versions};
+pub use attributes::{Attributes, Operation, RequestKind};
+pub use cel::{AccessDecision, AccessRequest};
+pub use chain::{Chain, ChainConfig};
+pub use plugin::{DynamicPlugin, Plugin};
+pub use reader::{Authorizer, ObjectReader, PermissionCheck};
+pub use reinvocation::ReinvocationState;
+pub use versions::{ServedEndpoint, VersionConverter};

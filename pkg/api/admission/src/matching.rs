@@ -7,14 +7,14 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionResource};
 use serde_json::Value;
 
-use crate::versions::{Objects, Served};
-use crate::{Attributes, Operation, Reader};
+use crate::versions::{RequestObjects, ServedEndpoint};
+use crate::{Attributes, ObjectReader, Operation};
 
 /// The compiled criteria of one webhook, policy or binding.
 #[derive(Debug)]
-pub struct Matcher {
-    rules: Vec<Rule>,
-    excluded: Vec<Rule>,
+pub struct RequestMatcher {
+    rules: Vec<MatchRule>,
+    excluded: Vec<MatchRule>,
     /// Without rules, a policy matches everything and a webhook nothing.
     everything: bool,
     /// Rules also match the same resource in versions that they do not name.
@@ -26,7 +26,7 @@ pub struct Matcher {
 /// A selector, or its error. Validation should have refused an invalid one.
 type Selector = Result<LabelSelector, String>;
 
-impl Matcher {
+impl RequestMatcher {
     /// The criteria of a webhook.
     pub fn of_webhook(webhook: &Value) -> Self {
         Self { everything: false, ..Self::new(webhook, "rules") }
@@ -39,7 +39,7 @@ impl Matcher {
     }
 
     fn new(owner: &Value, field: &str) -> Self {
-        let rules = |field: &str| owner.array_at(field).iter().map(Rule::new).collect::<Vec<_>>();
+        let rules = |field: &str| owner.array_at(field).iter().map(MatchRule::new).collect::<Vec<_>>();
         let selector = |field: &str| match owner.get(field) {
             None | Some(Value::Null) => Ok(LabelSelector::everything()),
             some => LabelSelector::from_value(some).map_err(|error| error.0),
@@ -57,21 +57,26 @@ impl Matcher {
 
     /// Returns the resource and version that match: those of the request or, if the rules only name another version of
     /// the same resource, that version. `None` if the request does not match.
-    pub fn find(&self, a: &Attributes<'_>, objects: Objects<'_>, reader: &dyn Reader) -> ApiResult<Option<Served>> {
+    pub fn find(
+        &self,
+        a: &Attributes<'_>,
+        objects: RequestObjects<'_>,
+        reader: &dyn ObjectReader,
+    ) -> ApiResult<Option<ServedEndpoint>> {
         // Rules come first, so that an invalid selector only affects requests that match them.
         let Some(served) = self.meant(a) else { return Ok(None) };
         let matches = self.selects_object(objects)? && self.selects_namespace(a, objects, reader)?;
         Ok(matches.then_some(served))
     }
 
-    fn meant(&self, a: &Attributes<'_>) -> Option<Served> {
+    fn meant(&self, a: &Attributes<'_>) -> Option<ServedEndpoint> {
         if self.by_rules(&self.excluded, a).is_some() {
             return None;
         }
         if self.everything { Some(a.served()) } else { self.by_rules(&self.rules, a) }
     }
 
-    fn by_rules(&self, rules: &[Rule], a: &Attributes<'_>) -> Option<Served> {
+    fn by_rules(&self, rules: &[MatchRule], a: &Attributes<'_>) -> Option<ServedEndpoint> {
         let asked = (a.group, a.version, a.resource);
         if rules.iter().any(|rule| rule.matches(a, asked)) {
             return Some(a.served());
@@ -84,13 +89,18 @@ impl Matcher {
         rules.iter().find_map(|rule| others.iter().find(|other| rule.matches(a, names(&other.resource))).cloned())
     }
 
-    fn selects_object(&self, objects: Objects<'_>) -> ApiResult<bool> {
+    fn selects_object(&self, objects: RequestObjects<'_>) -> ApiResult<bool> {
         let selector = self.objects.as_ref().map_err(ApiError::internal)?;
         let selects = |object: &Value| object.get("metadata").is_some() && selector.matches_map(object.labels());
         Ok(selector.is_everything() || objects.new.is_some_and(selects) || objects.old.is_some_and(selects))
     }
 
-    fn selects_namespace(&self, a: &Attributes<'_>, objects: Objects<'_>, reader: &dyn Reader) -> ApiResult<bool> {
+    fn selects_namespace(
+        &self,
+        a: &Attributes<'_>,
+        objects: RequestObjects<'_>,
+        reader: &dyn ObjectReader,
+    ) -> ApiResult<bool> {
         if a.namespace.is_empty() && a.resource != "namespaces" {
             return Ok(true);
         }
@@ -117,15 +127,15 @@ fn names(resource: &GroupVersionResource) -> (&str, &str, &str) {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scope {
+enum RuleScope {
     All,
     Cluster,
     Namespaced,
 }
 
 #[derive(Debug)]
-struct Rule {
-    scope: Scope,
+struct MatchRule {
+    scope: RuleScope,
     operations: Vec<String>,
     groups: Vec<String>,
     versions: Vec<String>,
@@ -135,7 +145,7 @@ struct Rule {
     names: BTreeSet<String>,
 }
 
-impl Rule {
+impl MatchRule {
     fn new(rule: &Value) -> Self {
         let texts = |field: &str| rule.array_at(field).iter().filter_map(Value::as_str).map(str::to_owned);
         let split = |name: String| match name.split_once('/') {
@@ -144,9 +154,9 @@ impl Rule {
         };
         Self {
             scope: match rule.str_at("scope") {
-                "Cluster" => Scope::Cluster,
-                "Namespaced" => Scope::Namespaced,
-                _ => Scope::All,
+                "Cluster" => RuleScope::Cluster,
+                "Namespaced" => RuleScope::Namespaced,
+                _ => RuleScope::All,
             },
             operations: texts("operations").collect(),
             groups: texts("apiGroups").collect(),
@@ -159,9 +169,9 @@ impl Rule {
     fn matches(&self, a: &Attributes<'_>, (group, version, resource): (&str, &str, &str)) -> bool {
         let namespaced = !a.namespace.is_empty() && (group, resource) != ("", "namespaces");
         let in_scope = match self.scope {
-            Scope::All => true,
-            Scope::Cluster => !namespaced,
-            Scope::Namespaced => namespaced,
+            RuleScope::All => true,
+            RuleScope::Cluster => !namespaced,
+            RuleScope::Namespaced => namespaced,
         };
         in_scope
             && has(&self.operations, a.operation.name())

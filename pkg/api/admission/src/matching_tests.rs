@@ -5,8 +5,8 @@ use crate::testing::{Ask, World, ask};
 
 fn found(criteria: &Value, ask: &Ask, new: Option<&Value>, old: Option<&Value>) -> ApiResult<bool> {
     let world = World::new([json!({"kind": "Namespace", "metadata": {"name": "ns", "labels": {"team": "a"}}})]);
-    let matcher = Matcher::of_webhook(criteria);
-    matcher.find(&ask.attributes(), Objects { new, old }, &*world).map(|served| served.is_some())
+    let matcher = RequestMatcher::of_webhook(criteria);
+    matcher.find(&ask.attributes(), RequestObjects { new, old }, &*world).map(|served| served.is_some())
 }
 
 #[test]
@@ -99,8 +99,8 @@ fn policies_can_name_and_exclude_objects() {
     ] {
         let resources = json!({"resourceRules": rules, "excludeResourceRules": excluded});
         let ask = ask(Operation::Create, "", "pods").named(name);
-        let objects = Objects { new: None, old: None };
-        let found = Matcher::of_resources(&resources).find(&ask.attributes(), objects, &*world).unwrap();
+        let objects = RequestObjects { new: None, old: None };
+        let found = RequestMatcher::of_resources(&resources).find(&ask.attributes(), objects, &*world).unwrap();
         assert_eq!(found.is_some(), want, "{resources} {name}");
     }
 }

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use serde_json::Value;
 
 use crate::attributes::Attributes;
-use crate::reinvocation::Reinvocation;
+use crate::reinvocation::ReinvocationState;
 
 /// A built-in plugin. It is synchronous because it only reads memory.
 pub trait Plugin: Send + Sync {
@@ -25,7 +25,7 @@ pub trait Plugin: Send + Sync {
 
 /// Webhooks and policies, which users configure at run time. They run after the built-in plugins and before quota.
 #[async_trait]
-pub trait Extension: Send + Sync {
+pub trait DynamicPlugin: Send + Sync {
     /// May change the object. Returns true if it did, so that there is a second pass; `pass` records who takes part in
     /// it.
     async fn mutate(
@@ -33,7 +33,7 @@ pub trait Extension: Send + Sync {
         a: &Attributes<'_>,
         object: Option<&mut Value>,
         old: Option<&Value>,
-        pass: &mut Reinvocation,
+        pass: &mut ReinvocationState,
     ) -> ApiResult<bool>;
     async fn validate(&self, a: &Attributes<'_>, object: Option<&Value>, old: Option<&Value>) -> ApiResult<()>;
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiResult, GroupResource, UserInfo};
 use async_trait::async_trait;
-use cel::{Access, Verdict};
+use cel::{AccessDecision, AccessRequest};
 use serde_json::Value;
 
 /// Reads the newest state of this server, in process. Upstream's plugins read informers, which can lag behind the
 /// objects that a rule depends on. `namespace` is empty for cluster-scoped resources.
 #[async_trait]
-pub trait Reader: Send + Sync {
+pub trait ObjectReader: Send + Sync {
     fn get(&self, resource: &GroupResource, namespace: &str, name: &str) -> Option<Arc<Value>>;
 
     /// One label of an object. Implementations that index labels need not parse the object.
@@ -30,7 +30,7 @@ pub trait Reader: Send + Sync {
 
 /// A permission check.
 #[derive(Clone, Copy, Debug)]
-pub struct Permission<'a> {
+pub struct PermissionCheck<'a> {
     pub user: &'a UserInfo,
     pub verb: &'a str,
     pub group: &'a str,
@@ -42,8 +42,8 @@ pub struct Permission<'a> {
 
 /// Checks permissions of users.
 pub trait Authorizer: Send + Sync {
-    fn is_allowed(&self, permission: &Permission<'_>) -> bool;
+    fn is_allowed(&self, permission: &PermissionCheck<'_>) -> bool;
 
     /// A check from an expression, which may also use paths, selectors and other accounts.
-    fn authorize(&self, user: &UserInfo, access: &Access) -> Verdict;
+    fn authorize(&self, user: &UserInfo, access: &AccessRequest) -> AccessDecision;
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The state of an extension between the two passes over an object.
 #[derive(Debug, Default)]
-pub struct Reinvocation {
+pub struct ReinvocationState {
     second: bool,
     /// Called since the last change, and to be called again after the next one.
     asked: BTreeSet<String>,
@@ -16,7 +16,7 @@ pub struct Reinvocation {
     left: Option<Value>,
 }
 
-impl Reinvocation {
+impl ReinvocationState {
     /// Records that `id` was called and must be called again if the object changes later.
     pub fn asked(&mut self, id: &str) {
         self.asked.insert(id.to_owned());
@@ -59,9 +59,10 @@ mod tests {
 
     #[test]
     fn extensions_run_again_after_later_changes() {
-        let due = |pass: &Reinvocation| ["a", "b", "c"].into_iter().filter(|id| pass.is_due(id)).collect::<String>();
+        let due =
+            |pass: &ReinvocationState| ["a", "b", "c"].into_iter().filter(|id| pass.is_due(id)).collect::<String>();
         for (after, want) in [(json!(1), "a"), (json!(2), "ab")] {
-            let mut pass = Reinvocation::default();
+            let mut pass = ReinvocationState::default();
             assert_eq!(due(&pass), "abc");
             pass.asked("a");
             pass.changed();

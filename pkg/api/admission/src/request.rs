@@ -4,11 +4,11 @@ use apimachinery::{GroupVersionKind, GroupVersionResource};
 use serde_json::{Map, Value, json};
 
 use crate::Attributes;
-use crate::versions::Served;
+use crate::versions::ServedEndpoint;
 
 /// The `request` of an AdmissionReview, without UID and objects. `served` is the requested resource. Like upstream,
 /// omits empty strings, which expressions can observe.
-pub fn describe(a: &Attributes<'_>, served: &Served) -> Map<String, Value> {
+pub fn describe(a: &Attributes<'_>, served: &ServedEndpoint) -> Map<String, Value> {
     let asked = a.served();
     let mut request = Map::new();
     let mut put = |name: &str, value: Value| drop(request.insert(name.to_owned(), value));

@@ -19,7 +19,7 @@ pub const VALIDATING_WEBHOOKS: &str = "ValidatingAdmissionWebhook";
 pub const OPTIONAL: [&str; 3] = ["AlwaysPullImages", "DenyServiceExternalIPs", "EventRateLimit"];
 
 #[derive(Clone, Default)]
-pub struct Settings {
+pub struct AdmissionSettings {
     pub enabled: Vec<String>,
     pub disabled: Vec<String>,
     pub tolerations: DefaultTolerationSeconds,
@@ -42,25 +42,25 @@ pub enum SettingsError {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct AdmissionConfigFile {
     #[serde(default)]
-    plugins: Vec<Entry>,
+    plugins: Vec<PluginConfigEntry>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct PluginConfigEntry {
     name: String,
     path: Option<PathBuf>,
     configuration: Option<Value>,
 }
 
-impl Settings {
+impl AdmissionSettings {
     /// Takes the settings of plugins from an `AdmissionConfiguration`.
     pub fn read_file(&mut self, path: &Path) -> Result<(), SettingsError> {
         let failed = |why: String| SettingsError::File { path: path.to_owned(), why };
-        let File { plugins } = typed(document(path)?, "AdmissionConfiguration").map_err(failed)?;
-        for Entry { name, path: own, configuration } in plugins {
+        let AdmissionConfigFile { plugins } = typed(document(path)?, "AdmissionConfiguration").map_err(failed)?;
+        for PluginConfigEntry { name, path: own, configuration } in plugins {
             let settings = match (configuration, own) {
                 (Some(settings), _) => settings,
                 (None, Some(own)) => document(&path.parent().unwrap_or(path).join(own))?,

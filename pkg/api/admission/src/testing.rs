@@ -7,11 +7,14 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, UserInfo};
 use async_trait::async_trait;
-use cel::{Access, Verdict};
+use cel::{AccessDecision, AccessRequest};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::{Attributes, Authorizer, Kind, Operation, Permission, Plugin, Reader, Served, Versions};
+use crate::{
+    Attributes, Authorizer, ObjectReader, Operation, PermissionCheck, Plugin, RequestKind, ServedEndpoint,
+    VersionConverter,
+};
 
 type Key = (String, String, String);
 
@@ -43,7 +46,7 @@ impl World {
 }
 
 #[async_trait]
-impl Reader for World {
+impl ObjectReader for World {
     fn get(&self, resource: &GroupResource, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.0.lock().get(&(resource.resource.clone(), namespace.to_owned(), name.to_owned())).cloned()
     }
@@ -59,13 +62,13 @@ impl Reader for World {
 pub struct Allow(pub &'static [&'static str]);
 
 impl Authorizer for Allow {
-    fn is_allowed(&self, p: &Permission<'_>) -> bool {
+    fn is_allowed(&self, p: &PermissionCheck<'_>) -> bool {
         self.0.contains(&format!("{} {}/{}", p.verb, p.resource, p.name).as_str())
     }
 
-    fn authorize(&self, _: &UserInfo, access: &Access) -> Verdict {
+    fn authorize(&self, _: &UserInfo, access: &AccessRequest) -> AccessDecision {
         let asked = format!("{} {}/{}", access.verb, access.resource, access.name);
-        Verdict { allowed: self.0.contains(&asked.as_str()), ..Verdict::default() }
+        AccessDecision { allowed: self.0.contains(&asked.as_str()), ..AccessDecision::default() }
     }
 }
 
@@ -73,8 +76,8 @@ impl Authorizer for Allow {
 pub struct OneVersion;
 
 #[async_trait]
-impl Versions for OneVersion {
-    fn served(&self) -> Vec<Served> {
+impl VersionConverter for OneVersion {
+    fn served(&self) -> Vec<ServedEndpoint> {
         Vec::new()
     }
 
@@ -131,7 +134,7 @@ impl Ask {
     pub fn attributes(&self) -> Attributes<'_> {
         Attributes {
             operation: self.operation,
-            kind: Kind { group: &self.group, version: "v1", kind: "" },
+            kind: RequestKind { group: &self.group, version: "v1", kind: "" },
             group: &self.group,
             version: "v1",
             resource: &self.resource,

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// An endpoint of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Served {
+pub struct ServedEndpoint {
     pub resource: GroupVersionResource,
     /// The kind that the endpoint accepts; for a subresource it often differs from the resource's own.
     pub kind: GroupVersionKind,
@@ -17,9 +17,9 @@ pub struct Served {
 /// Converts the object of a request. Plugins see it in one version, regardless of the requested one; webhooks and
 /// policies name the versions that they understand.
 #[async_trait]
-pub trait Versions: Send + Sync {
+pub trait VersionConverter: Send + Sync {
     /// All endpoints of the requested resource or subresource, one per version.
-    fn served(&self) -> Vec<Served>;
+    fn served(&self) -> Vec<ServedEndpoint>;
 
     /// The object as clients of `kind` read it.
     async fn show<'o>(&self, object: &'o Value, kind: &GroupVersionKind) -> ApiResult<Cow<'o, Value>>;
@@ -31,27 +31,31 @@ pub trait Versions: Send + Sync {
 
 /// The new and old object of a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Objects<'a> {
+pub struct RequestObjects<'a> {
     pub new: Option<&'a Value>,
     pub old: Option<&'a Value>,
 }
 
 /// The objects of a request, in the version that a webhook or policy understands.
-pub struct Shown<'o> {
+pub struct VersionedObjects<'o> {
     pub new: Option<Cow<'o, Value>>,
     old: Option<Cow<'o, Value>>,
 }
 
-impl<'o> Shown<'o> {
-    pub async fn of(versions: &dyn Versions, objects: Objects<'o>, kind: &GroupVersionKind) -> ApiResult<Shown<'o>> {
+impl<'o> VersionedObjects<'o> {
+    pub async fn of(
+        versions: &dyn VersionConverter,
+        objects: RequestObjects<'o>,
+        kind: &GroupVersionKind,
+    ) -> ApiResult<VersionedObjects<'o>> {
         let show = async |object: Option<&'o Value>| match object {
             Some(object) => versions.show(object, kind).await.map(Some),
             None => Ok(None),
         };
-        Ok(Shown { new: show(objects.new).await?, old: show(objects.old).await? })
+        Ok(VersionedObjects { new: show(objects.new).await?, old: show(objects.old).await? })
     }
 
-    pub fn objects(&self) -> Objects<'_> {
-        Objects { new: self.new.as_deref(), old: self.old.as_deref() }
+    pub fn objects(&self) -> RequestObjects<'_> {
+        RequestObjects { new: self.new.as_deref(), old: self.old.as_deref() }
     }
 }

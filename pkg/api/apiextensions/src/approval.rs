@@ -4,7 +4,7 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use crate::conditions::Condition;
+use crate::conditions::CrdCondition;
 
 pub(crate) const ANNOTATION: &str = "api-approved.kubernetes.io";
 const POLICY: &str = "see https://github.com/kubernetes/enhancements/pull/1111";
@@ -19,7 +19,7 @@ pub fn is_protected(group: &str) -> bool {
 
 /// The content of the annotation on a definition in such a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Approval {
+pub enum ApiApproval {
     Missing,
     /// Neither an address nor a reason.
     Invalid,
@@ -28,7 +28,7 @@ pub enum Approval {
     Approved,
 }
 
-impl Approval {
+impl ApiApproval {
     pub fn of(definition: &Value) -> Self {
         match annotation(definition) {
             "" => Self::Missing,
@@ -53,20 +53,20 @@ fn is_address(text: &str) -> bool {
 }
 
 /// The approval condition of a definition in a community group; `None` for other groups.
-pub(crate) fn condition(definition: &Value) -> Option<Condition<'static>> {
+pub(crate) fn condition(definition: &Value) -> Option<CrdCondition<'static>> {
     if !is_protected(definition.str_at("spec/group")) {
         return None;
     }
     let text = annotation(definition);
     let need = format!("protected groups must have approval annotation {ANNOTATION:?}");
-    let (status, reason, message) = match Approval::of(definition) {
-        Approval::Missing => ("False", "MissingAnnotation", format!("{need}, {POLICY}")),
-        Approval::Invalid => {
+    let (status, reason, message) = match ApiApproval::of(definition) {
+        ApiApproval::Missing => ("False", "MissingAnnotation", format!("{need}, {POLICY}")),
+        ApiApproval::Invalid => {
             let how = "with either a URL or a reason starting with \"unapproved\"";
             ("False", "InvalidAnnotation", format!("{need} {how}, {POLICY}"))
         }
-        Approval::Bypassed => ("False", "UnapprovedAnnotation", format!("not approved: {text:?}")),
-        Approval::Approved => ("True", "ApprovedAnnotation", format!("approved in {text}")),
+        ApiApproval::Bypassed => ("False", "UnapprovedAnnotation", format!("not approved: {text:?}")),
+        ApiApproval::Approved => ("True", "ApprovedAnnotation", format!("approved in {text}")),
     };
-    Some(Condition { kind: CONDITION, status, reason, message })
+    Some(CrdCondition { kind: CONDITION, status, reason, message })
 }

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
 /// The wanted state of a condition; `set` adds the time.
-pub(crate) struct Condition<'a> {
+pub(crate) struct CrdCondition<'a> {
     pub kind: &'static str,
     pub status: &'static str,
     pub reason: &'a str,
@@ -22,7 +22,7 @@ pub fn is_true(definition: &Value, kind: &str) -> bool {
 
 /// Adds or updates the condition and returns whether anything changed. The transition time only changes with the
 /// status.
-pub(crate) fn set(list: &mut Vec<Value>, wanted: &Condition<'_>, now: &str) -> bool {
+pub(crate) fn set(list: &mut Vec<Value>, wanted: &CrdCondition<'_>, now: &str) -> bool {
     let fields = [("status", wanted.status), ("reason", wanted.reason), ("message", wanted.message.as_str())];
     let Some(old) = list.iter_mut().find(|condition| condition.str_at("type") == wanted.kind) else {
         list.push(json!({

@@ -4,14 +4,14 @@
 use apimachinery::meta::{ObjectExt, object_mut};
 use serde_json::Value;
 
-use crate::conditions::{self, Condition};
+use crate::conditions::{self, CrdCondition};
 
 pub const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 pub const TERMINATING: &str = "Terminating";
 
 /// The progress of deleting a definition's objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum CrdDeletionStep {
     /// The definition is marked for deletion.
     Pending,
     InProgress,
@@ -28,13 +28,13 @@ pub enum Step {
     Overlapping,
 }
 
-impl Step {
+impl CrdDeletionStep {
     /// Returns true if the finalizer may be removed.
     pub fn is_last(&self) -> bool {
         matches!(self, Self::Completed | Self::NeverEstablished | Self::Overlapping)
     }
 
-    fn condition(&self) -> Condition<'static> {
+    fn condition(&self) -> CrdCondition<'static> {
         let (reason, message) = match self {
             Self::Pending => (
                 "InstanceDeletionPending",
@@ -53,7 +53,7 @@ impl Step {
             }
         };
         let status = if self.is_last() { "False" } else { "True" };
-        Condition { kind: TERMINATING, status, reason, message }
+        CrdCondition { kind: TERMINATING, status, reason, message }
     }
 }
 
@@ -67,12 +67,12 @@ pub fn begin(definition: &mut Value, now: &str) {
             _ => drop(metadata.insert("finalizers".to_owned(), vec![FINALIZER].into())),
         }
     }
-    tell(definition, &Step::Pending, now);
+    tell(definition, &CrdDeletionStep::Pending, now);
 }
 
 /// Writes the step into the definition's status and removes the finalizer after the last one. Returns whether anything
 /// changed.
-pub fn tell(definition: &mut Value, step: &Step, now: &str) -> bool {
+pub fn tell(definition: &mut Value, step: &CrdDeletionStep, now: &str) -> bool {
     let status = object_mut(definition).entry("status").or_insert(Value::Null);
     let list = object_mut(status).entry("conditions").or_insert(Value::Null);
     if !list.is_array() {
@@ -103,18 +103,18 @@ pub fn is_awaited(definition: &Value) -> bool {
 }
 
 /// The first step of a deletion. It is also the last one if objects of this kind cannot exist.
-pub fn first_step(definition: &Value) -> Step {
+pub fn first_step(definition: &Value) -> CrdDeletionStep {
     let names = (definition.str_at("spec/group"), definition.str_at("spec/names/plural"));
     match names {
         ("apiregistration.k8s.io", "apiservices") | ("apiextensions.k8s.io", "customresourcedefinitions") => {
-            Step::Overlapping
+            CrdDeletionStep::Overlapping
         }
-        _ if conditions::is_true(definition, "Established") => Step::InProgress,
-        _ => Step::NeverEstablished,
+        _ if conditions::is_true(definition, "Established") => CrdDeletionStep::InProgress,
+        _ => CrdDeletionStep::NeverEstablished,
     }
 }
 
 /// The condition for a definition that was marked for deletion without one.
-pub(crate) fn pending() -> Condition<'static> {
-    Step::Pending.condition()
+pub(crate) fn pending() -> CrdCondition<'static> {
+    CrdDeletionStep::Pending.condition()
 }

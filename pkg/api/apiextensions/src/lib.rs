@@ -11,7 +11,7 @@ mod names;
 mod outline;
 mod status;
 
-pub use approval::{Approval, is_protected};
+pub use approval::{ApiApproval, is_protected};
 pub use conditions::is_true;
 pub use outline::outline;
 pub use status::status;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 /// The names in `spec.names` or `status.acceptedNames`. Absent and empty are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names<'a> {
+pub(crate) struct CrdNames<'a> {
     plural: &'a str,
     singular: &'a str,
     short: Vec<&'a str>,
@@ -19,12 +19,12 @@ pub(crate) struct Names<'a> {
 
 /// A name that belongs to another definition, with the reason for the condition.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Conflict {
+pub(crate) struct NameConflict {
     pub reason: &'static str,
     pub message: String,
 }
 
-impl<'a> Names<'a> {
+impl<'a> CrdNames<'a> {
     pub(crate) fn of(names: Option<&'a Value>) -> Self {
         let Some(names) = names else { return Self::default() };
         let texts = |field: &str| names.array_at(field).iter().filter_map(Value::as_str).collect();
@@ -59,13 +59,13 @@ impl<'a> Names<'a> {
 
 /// The names that other definitions of the group own.
 #[derive(Default)]
-pub(crate) struct Taken<'a> {
+pub(crate) struct TakenNames<'a> {
     resources: HashSet<&'a str>,
     kinds: HashSet<&'a str>,
 }
 
-impl<'a> Taken<'a> {
-    pub(crate) fn add(&mut self, names: Names<'a>) {
+impl<'a> TakenNames<'a> {
+    pub(crate) fn add(&mut self, names: CrdNames<'a>) {
         self.resources.extend([names.plural, names.singular].into_iter().chain(names.short).filter(|n| !n.is_empty()));
         self.kinds.extend([names.kind, names.list_kind].into_iter().filter(|name| !name.is_empty()));
     }
@@ -77,8 +77,12 @@ fn in_use(name: &str) -> String {
 
 /// Accepts each wanted name that is free or already owned by this definition, and keeps the previous one otherwise. If
 /// there are several conflicts, returns the last one.
-pub(crate) fn accept<'a>(wanted: &Names<'a>, had: &Names<'a>, taken: &Taken<'_>) -> (Names<'a>, Option<Conflict>) {
-    let mut accepted = Names { categories: wanted.categories.clone(), ..had.clone() };
+pub(crate) fn accept<'a>(
+    wanted: &CrdNames<'a>,
+    had: &CrdNames<'a>,
+    taken: &TakenNames<'_>,
+) -> (CrdNames<'a>, Option<NameConflict>) {
+    let mut accepted = CrdNames { categories: wanted.categories.clone(), ..had.clone() };
     let mut conflict = None;
     for (wanted, slot, taken, reason) in [
         (wanted.plural, &mut accepted.plural, &taken.resources, "PluralConflict"),
@@ -99,16 +103,16 @@ pub(crate) fn accept<'a>(wanted: &Names<'a>, had: &Names<'a>, taken: &Taken<'_>)
     (accepted, conflict)
 }
 
-fn take<'a>(wanted: &'a str, slot: &mut &'a str, taken: &HashSet<&str>, reason: &'static str) -> Option<Conflict> {
+fn take<'a>(wanted: &'a str, slot: &mut &'a str, taken: &HashSet<&str>, reason: &'static str) -> Option<NameConflict> {
     if wanted != *slot && taken.contains(wanted) {
-        return Some(Conflict { reason, message: in_use(wanted) });
+        return Some(NameConflict { reason, message: in_use(wanted) });
     }
     *slot = wanted;
     None
 }
 
 /// Short names are accepted all together or not at all.
-fn short_names(wanted: &Names<'_>, had: &Names<'_>, taken: &Taken<'_>) -> Option<Conflict> {
+fn short_names(wanted: &CrdNames<'_>, had: &CrdNames<'_>, taken: &TakenNames<'_>) -> Option<NameConflict> {
     let mut messages: Vec<String> = Vec::new();
     for name in wanted.short.iter().filter(|name| !had.short.contains(name) && taken.resources.contains(*name)) {
         let message = in_use(name);
@@ -117,5 +121,5 @@ fn short_names(wanted: &Names<'_>, had: &Names<'_>, taken: &Taken<'_>) -> Option
         }
     }
     (!messages.is_empty())
-        .then(|| Conflict { reason: "ShortNamesConflict", message: apimachinery::field::aggregate(&messages) })
+        .then(|| NameConflict { reason: "ShortNamesConflict", message: apimachinery::field::aggregate(&messages) })
 }

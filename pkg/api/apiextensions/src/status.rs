@@ -3,8 +3,8 @@
 use apimachinery::meta::{ObjectExt, object_mut};
 use serde_json::Value;
 
-use crate::conditions::{self, Condition};
-use crate::names::{Conflict, Names, Taken, accept};
+use crate::conditions::{self, CrdCondition};
+use crate::names::{CrdNames, NameConflict, TakenNames, accept};
 use crate::{approval, deletion};
 
 const ESTABLISHED: &str = "Established";
@@ -19,13 +19,13 @@ const NON_STRUCTURAL: &str = "NonStructuralSchema";
 /// Upstream needs several writes, one with the reason `Installing`; here watchers only see the final state. Upstream
 /// also keeps `NamesAccepted` false after a conflicting name is withdrawn; here it becomes true again.
 pub fn status(definition: &Value, others: &[&Value], now: &str) -> Option<Value> {
-    let mut taken = Taken::default();
+    let mut taken = TakenNames::default();
     let group = definition.str_at("spec/group");
     for other in others.iter().filter(|o| o.str_at("spec/group") == group && o.name() != definition.name()) {
-        taken.add(Names::of(other.at("status/acceptedNames")));
+        taken.add(CrdNames::of(other.at("status/acceptedNames")));
     }
-    let had = Names::of(definition.at("status/acceptedNames"));
-    let (names, conflict) = accept(&Names::of(definition.at("spec/names")), &had, &taken);
+    let had = CrdNames::of(definition.at("status/acceptedNames"));
+    let (names, conflict) = accept(&CrdNames::of(definition.at("spec/names")), &had, &taken);
 
     let mut list = definition.array_at("status/conditions").to_vec();
     let mut changed = names != had || definition.at("status/acceptedNames").is_none();
@@ -55,16 +55,16 @@ pub fn status(definition: &Value, others: &[&Value], now: &str) -> Option<Value>
     })
 }
 
-fn names_accepted(conflict: Option<&Conflict>) -> Condition<'static> {
+fn names_accepted(conflict: Option<&NameConflict>) -> CrdCondition<'static> {
     let (status, reason, message) = match conflict {
         Some(conflict) => ("False", conflict.reason, conflict.message.clone()),
         None => ("True", "NoConflicts", "no conflicts found".to_owned()),
     };
-    Condition { kind: "NamesAccepted", status, reason, message }
+    CrdCondition { kind: "NamesAccepted", status, reason, message }
 }
 
 /// An established definition stays established, even if its names conflict later.
-fn established(definition: &Value, accepted: bool) -> Option<Condition<'static>> {
+fn established(definition: &Value, accepted: bool) -> Option<CrdCondition<'static>> {
     if conditions::is_true(definition, ESTABLISHED) {
         return None;
     }
@@ -72,18 +72,18 @@ fn established(definition: &Value, accepted: bool) -> Option<Condition<'static>>
         true => ("True", "InitialNamesAccepted", "the initial names have been accepted"),
         false => ("False", "NotAccepted", "not all names are accepted"),
     };
-    Some(Condition { kind: ESTABLISHED, status, reason, message: message.to_owned() })
+    Some(CrdCondition { kind: ESTABLISHED, status, reason, message: message.to_owned() })
 }
 
 /// Only if the deletion itself has not set it: the later steps are reported by the task that deletes the objects.
-fn terminating(definition: &Value) -> Option<Condition<'static>> {
+fn terminating(definition: &Value) -> Option<CrdCondition<'static>> {
     let is_told = definition.array_at("status/conditions").iter().any(|c| c.str_at("type") == deletion::TERMINATING);
     (deletion::is_awaited(definition) && !is_told).then(deletion::pending)
 }
 
 /// Validation refuses non-structural schemas; only old definitions can have this flag.
-fn non_structural(definition: &Value) -> Option<Condition<'static>> {
-    (definition.at("spec/preserveUnknownFields") == Some(&Value::Bool(true))).then(|| Condition {
+fn non_structural(definition: &Value) -> Option<CrdCondition<'static>> {
+    (definition.at("spec/preserveUnknownFields") == Some(&Value::Bool(true))).then(|| CrdCondition {
         kind: NON_STRUCTURAL,
         status: "True",
         reason: "Violations",

@@ -24,7 +24,7 @@ pub fn table(specs: &Path, out: &Path) -> Result<String, Failure> {
     }
     let swagger = read(&specs.join("swagger.json"))?;
     let v2 = row("v2", &swagger, &gnostic::v2::encode(&serde_json::from_slice(&swagger)?), out)?;
-    Ok(format!("static V3: [Document; {}] = [\n{rows}];\nstatic V2: Document = {v2};\n", files.len()))
+    Ok(format!("static V3: [OpenApiDocument; {}] = [\n{rows}];\nstatic V2: OpenApiDocument = {v2};\n", files.len()))
 }
 
 /// A document without indentation.
@@ -41,7 +41,7 @@ fn row(path: &str, json: &[u8], protobuf: &[u8], out: &Path) -> Result<String, F
     let json = pack(json, path, "json", out)?;
     let protobuf = pack(protobuf, path, "pb", out)?;
     Ok(format!(
-        "Document {{ path: {path:?}, hash: \"{hash:016X}\", json: include_bytes!({json:?}), \
+        "OpenApiDocument {{ path: {path:?}, hash: \"{hash:016X}\", json: include_bytes!({json:?}), \
          protobuf: include_bytes!({protobuf:?}) }}"
     ))
 }

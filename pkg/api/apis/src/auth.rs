@@ -5,18 +5,18 @@ use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
 
 use crate::check;
-use crate::resource::{Functions, Row};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow};
+use crate::tree::JsonFields;
 
 const AUTHN: &str = "authentication.k8s.io";
 const AUTHZ: &str = "authorization.k8s.io";
 
-pub const ROWS: &[Row] = &[
-    Row::cluster(AUTHN, "v1", "selfsubjectreviews", "selfsubjectreview", "SelfSubjectReview").review(),
-    Row::cluster(AUTHN, "v1", "tokenreviews", "tokenreview", "TokenReview").review(),
-    Row {
-        strategy: Functions { validate: validate_local, ..Functions::PLAIN },
-        ..Row::namespaced(
+pub const ROWS: &[ResourceRow] = &[
+    ResourceRow::cluster(AUTHN, "v1", "selfsubjectreviews", "selfsubjectreview", "SelfSubjectReview").review(),
+    ResourceRow::cluster(AUTHN, "v1", "tokenreviews", "tokenreview", "TokenReview").review(),
+    ResourceRow {
+        strategy: KindFunctions { validate: validate_local, ..KindFunctions::PLAIN },
+        ..ResourceRow::namespaced(
             AUTHZ,
             "v1",
             "localsubjectaccessreviews",
@@ -25,15 +25,23 @@ pub const ROWS: &[Row] = &[
         )
         .review()
     },
-    Row {
-        strategy: Functions { validate: validate_own, ..Functions::PLAIN },
-        ..Row::cluster(AUTHZ, "v1", "selfsubjectaccessreviews", "selfsubjectaccessreview", "SelfSubjectAccessReview")
-            .review()
+    ResourceRow {
+        strategy: KindFunctions { validate: validate_own, ..KindFunctions::PLAIN },
+        ..ResourceRow::cluster(
+            AUTHZ,
+            "v1",
+            "selfsubjectaccessreviews",
+            "selfsubjectaccessreview",
+            "SelfSubjectAccessReview",
+        )
+        .review()
     },
-    Row::cluster(AUTHZ, "v1", "selfsubjectrulesreviews", "selfsubjectrulesreview", "SelfSubjectRulesReview").review(),
-    Row {
-        strategy: Functions { validate: validate_any, ..Functions::PLAIN },
-        ..Row::cluster(AUTHZ, "v1", "subjectaccessreviews", "subjectaccessreview", "SubjectAccessReview").review()
+    ResourceRow::cluster(AUTHZ, "v1", "selfsubjectrulesreviews", "selfsubjectrulesreview", "SelfSubjectRulesReview")
+        .review(),
+    ResourceRow {
+        strategy: KindFunctions { validate: validate_any, ..KindFunctions::PLAIN },
+        ..ResourceRow::cluster(AUTHZ, "v1", "subjectaccessreviews", "subjectaccessreview", "SubjectAccessReview")
+            .review()
     },
 ];
 

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use apimachinery::compact::Projection;
+use apimachinery::compact::FieldProjection;
 use apimachinery::decode::TypeError;
 use apimachinery::patch::MergeSchema;
 use apimachinery::{ApiResult, Object, UserInfo, field::ErrorList};
-use model::{Resource, Scale, Strategy, Subresource, Version};
-use schema::{Schema, Type};
+use model::{Resource, ScalePaths, ServedVersion, Strategy, Subresource};
+use schema::{BuiltinSchema, Type};
 use serde_json::Value;
 
-use crate::resource::{Column, Functions, Row};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
 
 /// Every built-in resource.
 pub fn resources() -> Vec<Arc<Resource>> {
@@ -19,7 +19,7 @@ pub fn resources() -> Vec<Arc<Resource>> {
 
 /// The same, with those of optional versions such as `scheduling.k8s.io/v1beta1`.
 pub fn resources_with(versions: &[String]) -> Vec<Arc<Resource>> {
-    let mut rows: Vec<&Row> = crate::all().iter().collect();
+    let mut rows: Vec<&ResourceRow> = crate::all().iter().collect();
     for (_, wanted) in crate::optional().filter(|(version, _)| versions.contains(version)) {
         match rows.iter_mut().find(|row| (row.group, row.plural) == (wanted.group, wanted.plural)) {
             Some(row) => *row = wanted,
@@ -29,7 +29,7 @@ pub fn resources_with(versions: &[String]) -> Vec<Arc<Resource>> {
     rows.into_iter().map(|row| Arc::new(resource(row))).collect()
 }
 
-fn resource(row: &'static Row) -> Resource {
+fn resource(row: &'static ResourceRow) -> Resource {
     let selectable = row.selectable.iter().map(|(label, read)| (*label, Box::new(read) as model::ReadField));
     Resource {
         group: row.group,
@@ -55,24 +55,24 @@ fn resource(row: &'static Row) -> Resource {
     }
 }
 
-fn version(row: &Row, name: &'static str) -> Version {
+fn version(row: &ResourceRow, name: &'static str) -> ServedVersion {
     let with_owned = |sub: &Subresource| {
         let owned = (sub.name == "status").then_some(row.strategy.status_reset_fields);
         Subresource { owned: sub.owned.or(owned), ..*sub }
     };
-    Version {
+    ServedVersion {
         name,
         root: schema::type_of(&row.gvk(name)),
         subresources: row.subresources.iter().map(with_owned).collect(),
-        scale: Scale::default(),
+        scale: ScalePaths::default(),
         columns: row.columns.iter().map(column).collect(),
         deprecation: None,
     }
 }
 
-fn column(column: &Column) -> model::Column {
-    let Column { name, type_, format, description, priority } = *column;
-    model::Column {
+fn column(column: &TableColumn) -> model::TableColumn {
+    let TableColumn { name, type_, format, description, priority } = *column;
+    model::TableColumn {
         name: name.into(),
         type_: type_.into(),
         format: format.into(),
@@ -82,20 +82,20 @@ fn column(column: &Column) -> model::Column {
 }
 
 /// The behaviour of a row, implemented by its functions.
-struct BuiltIn(&'static Row);
+struct BuiltIn(&'static ResourceRow);
 
 impl BuiltIn {
-    fn functions(&self) -> &'static Functions {
+    fn functions(&self) -> &'static KindFunctions {
         &self.0.strategy
     }
 }
 
 impl Strategy for BuiltIn {
     fn types(&self) -> &(dyn MergeSchema + Sync) {
-        &Schema
+        &BuiltinSchema
     }
 
-    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, TypeError> {
+    fn conform(&self, version: &ServedVersion, object: &mut Object) -> Result<Vec<String>, TypeError> {
         let type_ = version.root.map(Type::numbered);
         type_.map_or_else(|| Ok(Vec::new()), |type_| schema::conform_to(type_, object))
     }
@@ -191,18 +191,18 @@ impl Strategy for BuiltIn {
         Ok(())
     }
 
-    fn cells(&self, _: &Version, object: &Object, now: i64) -> Vec<Value> {
+    fn cells(&self, _: &ServedVersion, object: &Object, now: i64) -> Vec<Value> {
         (self.0.cells)(object, now)
     }
 
-    fn cell_fields(&self) -> Projection {
+    fn cell_fields(&self) -> FieldProjection {
         self.0.cell_fields
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use apimachinery::managed::Filter;
+    use apimachinery::managed::OwnershipFilter;
     use apimachinery::meta::ObjectExt as _;
     use serde_json::json;
 
@@ -210,7 +210,7 @@ mod tests {
     use crate::reset_fields::{SPEC, SPEC_AND_LABELS, SPEC_AND_METADATA, STATUS};
 
     /// The fields that a kind's own functions reset, found out with an object that sets all of them.
-    fn reset_by(prepare: fn(&mut Object, &Object)) -> Filter {
+    fn reset_by(prepare: fn(&mut Object, &Object)) -> OwnershipFilter {
         let old = json!({ "metadata": {}, "spec": {}, "status": {} });
         let mut new = json!({
             "metadata": { "labels": { "a": "1" }, "annotations": { "a": "1" } }, "spec": {}, "status": { "a": "1" },
@@ -230,13 +230,13 @@ mod tests {
         let mut wrong = Vec::new();
         for row in crate::all() {
             let functions = &row.strategy;
-            let mut compare = |endpoint: &str, declared: Filter, actual: Filter| {
+            let mut compare = |endpoint: &str, declared: OwnershipFilter, actual: OwnershipFilter| {
                 if declared != actual {
                     wrong.push(format!("{}/{}{endpoint}: {declared:?}, resets {actual:?}", row.group, row.plural));
                 }
             };
             let Some(status) = row.subresource("status") else {
-                compare("", functions.reset_fields, Filter::NONE);
+                compare("", functions.reset_fields, OwnershipFilter::NONE);
                 continue;
             };
             compare("", functions.reset_fields, reset_by(functions.prepare_for_update));
@@ -250,14 +250,17 @@ mod tests {
 
     #[test]
     fn endpoints_reset_what_upstream_resets() {
-        let all = model::Catalogue::new(resources());
-        let of_pods =
-            Filter::Without(&[&["spec"], &["metadata", "deletionTimestamp"], &["metadata", "ownerReferences"]]);
+        let all = model::ResourceCatalogue::new(resources());
+        let of_pods = OwnershipFilter::Without(&[
+            &["spec"],
+            &["metadata", "deletionTimestamp"],
+            &["metadata", "ownerReferences"],
+        ]);
         for (group, plural, subresource, expected) in [
-            ("", "configmaps", "", Filter::NONE),
+            ("", "configmaps", "", OwnershipFilter::NONE),
             ("", "services", "", STATUS),
             ("", "services", "status", SPEC),
-            ("", "namespaces", "finalize", Filter::Only(&[&["spec", "finalizers"]])),
+            ("", "namespaces", "finalize", OwnershipFilter::Only(&[&["spec", "finalizers"]])),
             ("apps", "deployments", "status", SPEC_AND_LABELS),
             ("apps", "statefulsets", "status", SPEC),
             ("storage.k8s.io", "volumeattachments", "status", SPEC_AND_METADATA),

@@ -4,7 +4,7 @@ use apimachinery::{Object, duration::human_duration, meta::ObjectExt};
 use serde_json::Value;
 
 /// The columns of kinds without more useful ones.
-pub const NAME_AGE: &[Column] = &[Column::NAME, Column::AGE];
+pub const NAME_AGE: &[TableColumn] = &[TableColumn::NAME, TableColumn::AGE];
 
 pub fn name_age(object: &Object, now: i64) -> Vec<Value> {
     vec![object.name().into(), age(object, now)]
@@ -54,8 +54,8 @@ pub fn first_three<T: std::fmt::Display>(items: impl Iterator<Item = T>, empty: 
 }
 
 /// Columns of kinds for which upstream defines none.
-pub const NAME_CREATED: &[Column] =
-    &[Column::NAME, Column { type_: "date", ..Column::text("Created At", "Time of creation in UTC.") }];
+pub const NAME_CREATED: &[TableColumn] =
+    &[TableColumn::NAME, TableColumn { type_: "date", ..TableColumn::text("Created At", "Time of creation in UTC.") }];
 
 pub fn name_created(object: &Object, _now: i64) -> Vec<Value> {
     vec![object.name().into(), object.meta_str("creationTimestamp").into()]
@@ -63,7 +63,7 @@ pub fn name_created(object: &Object, _now: i64) -> Vec<Value> {
 
 /// A column of `kubectl get`, as in `meta/v1` `TableColumnDefinition`.
 #[derive(Clone, Copy, Debug)]
-pub struct Column {
+pub struct TableColumn {
     pub name: &'static str,
     pub type_: &'static str,
     pub format: &'static str,
@@ -72,7 +72,7 @@ pub struct Column {
     pub priority: i32,
 }
 
-impl Column {
+impl TableColumn {
     /// A text column that is always shown.
     pub const fn text(name: &'static str, description: &'static str) -> Self {
         Self { name, type_: "string", format: "", description, priority: 0 }

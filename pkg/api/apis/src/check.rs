@@ -10,7 +10,7 @@ use apimachinery::validation::{
 use serde_json::{Map, Value};
 
 use crate::quantity;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// A copy of a whole list or map for an error about one of its items. A copy for each of many items would take quadratic memory.
 pub fn excerpt(value: &Value) -> Value {

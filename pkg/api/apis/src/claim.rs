@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::check;
 use crate::quantity;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 pub const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 

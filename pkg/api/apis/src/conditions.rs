@@ -6,7 +6,7 @@ use apimachinery::validation::{is_qualified_name, regex_error};
 use serde_json::Value;
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 const REASON_MAX: usize = 1024;
 const MESSAGE_MAX: usize = 32 * 1024;

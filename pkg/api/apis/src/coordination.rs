@@ -5,22 +5,22 @@ use apimachinery::{Object, meta::ObjectExt};
 
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{JsonFields, spec_mut};
 
-pub const ROWS: &[Row] = &[Row {
-    columns: &[Column::NAME, Column::text("Holder", "Current holder of the lease."), Column::AGE],
+pub const ROWS: &[ResourceRow] = &[ResourceRow {
+    columns: &[TableColumn::NAME, TableColumn::text("Holder", "Current holder of the lease."), TableColumn::AGE],
     cells: |o, now| vec![o.name().into(), o.str_at("spec/holderIdentity").into(), age(o, now)],
-    strategy: Functions {
+    strategy: KindFunctions {
         prepare_for_create: |o| drop_coordination(o, None),
         prepare_for_update: |new, old| drop_coordination(new, Some(old)),
         validate,
         validate_update: |new, _| validate(new),
         allow_create_on_update: true,
         allow_unconditional_update: false,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("coordination.k8s.io", "v1", "leases", "lease", "Lease")
+    ..ResourceRow::namespaced("coordination.k8s.io", "v1", "leases", "lease", "Lease")
 }];
 
 /// Coordinated leader election is behind a gate that is off; a lease that already has its fields keeps them.

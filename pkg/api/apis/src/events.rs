@@ -7,20 +7,20 @@ use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::{Value, json};
 
 use crate::cells::since;
-use crate::resource::{Column, Functions, Row, SelectableField};
+use crate::resource::{KindFunctions, ResourceRow, SelectableField, TableColumn};
 use crate::strategy::set_api_version;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
-pub const CORE: Row = Row {
+pub const CORE: ResourceRow = ResourceRow {
     short_names: &["ev"],
     columns: COLUMNS,
     cells,
     selectable: SELECTABLE,
     strategy: STRATEGY,
-    ..Row::namespaced("", "v1", "events", "event", "Event")
+    ..ResourceRow::namespaced("", "v1", "events", "event", "Event")
 };
 
-pub const ROWS: &[Row] = &[Row {
+pub const ROWS: &[ResourceRow] = &[ResourceRow {
     short_names: &["ev"],
     storage_group: "",
     columns: COLUMNS,
@@ -36,16 +36,16 @@ pub const ROWS: &[Row] = &[Row {
         ("regarding.fieldPath", "involvedObject.fieldPath"),
         ("reportingController", "reportingComponent"),
     ],
-    strategy: Functions { validate: validate_new_form, validate_update: update_new_form, ..STRATEGY },
-    ..Row::namespaced("events.k8s.io", "v1", "events", "event", "Event")
+    strategy: KindFunctions { validate: validate_new_form, validate_update: update_new_form, ..STRATEGY },
+    ..ResourceRow::namespaced("events.k8s.io", "v1", "events", "event", "Event")
 }];
 
-const STRATEGY: Functions = Functions {
+const STRATEGY: KindFunctions = KindFunctions {
     validate,
     validate_update: |new, _| validate(new),
     allow_create_on_update: true,
     convert,
-    ..Functions::PLAIN
+    ..KindFunctions::PLAIN
 };
 
 const SELECTABLE: &[SelectableField] = &[
@@ -65,17 +65,17 @@ const SELECTABLE: &[SelectableField] = &[
     ("type", |o| o.text("type").to_owned()),
 ];
 
-const COLUMNS: &[Column] = &[
-    Column::text("Last Seen", "When it was last seen."),
-    Column::text("Type", "Normal or Warning."),
-    Column::text("Reason", "Short reason of the event."),
-    Column::text("Object", "Object of the event."),
-    Column::text("Subobject", "Part of the object to which the event refers.").wide(),
-    Column::text("Source", "Component that reported the event.").wide(),
-    Column::text("Message", "Description of the event."),
-    Column::text("First Seen", "When it was first seen.").wide(),
-    Column { type_: "string", ..Column::integer("Count", "Number of occurrences.") }.wide(),
-    Column { priority: 1, ..Column::NAME },
+const COLUMNS: &[TableColumn] = &[
+    TableColumn::text("Last Seen", "When it was last seen."),
+    TableColumn::text("Type", "Normal or Warning."),
+    TableColumn::text("Reason", "Short reason of the event."),
+    TableColumn::text("Object", "Object of the event."),
+    TableColumn::text("Subobject", "Part of the object to which the event refers.").wide(),
+    TableColumn::text("Source", "Component that reported the event.").wide(),
+    TableColumn::text("Message", "Description of the event."),
+    TableColumn::text("First Seen", "When it was first seen.").wide(),
+    TableColumn { type_: "string", ..TableColumn::integer("Count", "Number of occurrences.") }.wide(),
+    TableColumn { priority: 1, ..TableColumn::NAME },
 ];
 
 fn cells(event: &Object, now: i64) -> Vec<Value> {

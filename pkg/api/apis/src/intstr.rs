@@ -5,7 +5,7 @@ use apimachinery::validation::is_valid_percent;
 use serde_json::Value;
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Checks for a non-negative number or a percentage.
 pub fn count_or_percent(errors: &mut ErrorList, owner: &Path, object: &Value, field: &str) {

@@ -6,7 +6,7 @@ pub mod gnostic;
 include!(concat!(env!("OUT_DIR"), "/openapi_table.rs"));
 
 /// A document in static memory.
-pub struct Document {
+pub struct OpenApiDocument {
     /// Below `/openapi/v3`: `api/v1`, `apis/apps/v1`.
     pub path: &'static str,
     /// Changes with the content. It is part of the URL in the index, so clients can cache the document forever.
@@ -17,7 +17,7 @@ pub struct Document {
     pub protobuf: &'static [u8],
 }
 
-impl Document {
+impl OpenApiDocument {
     /// The permanent URL of a v3 document.
     pub fn v3_url(&self) -> String {
         format!("/openapi/v3/{}?hash={}", self.path, self.hash)
@@ -26,17 +26,17 @@ impl Document {
 
 /// The response at `/openapi/v3`: the URL of each group version's document.
 pub fn v3_index() -> serde_json::Value {
-    let entry = |d: &Document| (d.path.to_owned(), serde_json::json!({ "serverRelativeURL": d.v3_url() }));
+    let entry = |d: &OpenApiDocument| (d.path.to_owned(), serde_json::json!({ "serverRelativeURL": d.v3_url() }));
     serde_json::json!({ "paths": V3.iter().map(entry).collect::<serde_json::Map<_, _>>() })
 }
 
 /// The document of a group version, by its path below `/openapi/v3` (`apis/apps/v1`).
-pub fn v3(path: &str) -> Option<&'static Document> {
+pub fn v3(path: &str) -> Option<&'static OpenApiDocument> {
     V3.binary_search_by(|d| d.path.cmp(path)).ok().map(|at| &V3[at])
 }
 
 /// The response at `/openapi/v2`: everything in one document.
-pub fn v2() -> &'static Document {
+pub fn v2() -> &'static OpenApiDocument {
     &V2
 }
 

@@ -8,17 +8,17 @@ use crate::cells::age;
 use crate::check;
 use crate::conditions;
 use crate::intstr;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::JsonFields;
 
-pub const ROWS: &[Row] = &[Row {
+pub const ROWS: &[ResourceRow] = &[ResourceRow {
     short_names: &["pdb"],
     columns: &[
-        Column::NAME,
-        Column::text("Min Available", "Minimum number of healthy pods."),
-        Column::text("Max Unavailable", "Maximum number of unhealthy pods."),
-        Column::integer("Allowed Disruptions", "Number of pods that may be evicted now."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Min Available", "Minimum number of healthy pods."),
+        TableColumn::text("Max Unavailable", "Maximum number of unhealthy pods."),
+        TableColumn::integer("Allowed Disruptions", "Number of pods that may be evicted now."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let number = |field: &str| match o.field("spec").field(field) {
@@ -30,7 +30,7 @@ pub const ROWS: &[Row] = &[Row {
         vec![o.name().into(), number("minAvailable"), number("maxUnavailable"), allowed.into(), age(o, now)]
     },
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         prepare_for_create: |o| {
             let status = serde_json::json!({
                 "currentHealthy": 0, "desiredHealthy": 0, "disruptionsAllowed": 0, "expectedPods": 0,
@@ -53,9 +53,9 @@ pub const ROWS: &[Row] = &[Row {
             errors
         },
         allow_unconditional_update: false,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced("policy", "v1", "poddisruptionbudgets", "poddisruptionbudget", "PodDisruptionBudget")
+    ..ResourceRow::namespaced("policy", "v1", "poddisruptionbudgets", "poddisruptionbudget", "PodDisruptionBudget")
 }];
 
 fn validate(budget: &Object) -> ErrorList {

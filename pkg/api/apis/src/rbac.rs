@@ -7,16 +7,16 @@ use serde_json::Value;
 
 use crate::cells::{NAME_CREATED, age, name_created};
 use crate::check;
-use crate::resource::{Column, Functions, Row};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
 use crate::strategy::path_segment_name;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
-const STRATEGY: Functions =
-    Functions { allow_create_on_update: true, validate_name: path_segment_name, ..Functions::PLAIN };
+const STRATEGY: KindFunctions =
+    KindFunctions { allow_create_on_update: true, validate_name: path_segment_name, ..KindFunctions::PLAIN };
 
-const BINDING: Functions = Functions {
+const BINDING: KindFunctions = KindFunctions {
     default: default_binding,
     validate: validate_binding,
     validate_update: |new, old| {
@@ -30,47 +30,47 @@ const BINDING: Functions = Functions {
     ..STRATEGY
 };
 
-const BINDING_COLUMNS: &[Column] = &[
-    Column::NAME,
-    Column::text("Role", "Role that is granted."),
-    Column::AGE,
-    Column::text("Users", "Users that have the role.").wide(),
-    Column::text("Groups", "Groups that have the role.").wide(),
-    Column::text("ServiceAccounts", "Service accounts that have the role.").wide(),
+const BINDING_COLUMNS: &[TableColumn] = &[
+    TableColumn::NAME,
+    TableColumn::text("Role", "Role that is granted."),
+    TableColumn::AGE,
+    TableColumn::text("Users", "Users that have the role.").wide(),
+    TableColumn::text("Groups", "Groups that have the role.").wide(),
+    TableColumn::text("ServiceAccounts", "Service accounts that have the role.").wide(),
 ];
 
-const fn row(resource: Row) -> Row {
-    Row { columns: NAME_CREATED, cells: name_created, ..resource }
+const fn row(resource: ResourceRow) -> ResourceRow {
+    ResourceRow { columns: NAME_CREATED, cells: name_created, ..resource }
 }
 
-pub const ROWS: &[Row] = &[
-    Row {
+pub const ROWS: &[ResourceRow] = &[
+    ResourceRow {
         strategy: BINDING,
         columns: BINDING_COLUMNS,
         cells: binding_cells,
-        ..Row::cluster(GROUP, "v1", "clusterrolebindings", "clusterrolebinding", "ClusterRoleBinding")
+        ..ResourceRow::cluster(GROUP, "v1", "clusterrolebindings", "clusterrolebinding", "ClusterRoleBinding")
     },
-    Row {
-        strategy: Functions {
+    ResourceRow {
+        strategy: KindFunctions {
             validate: |o| validate_role(o, false),
             validate_update: |new, _| validate_role(new, false),
             ..STRATEGY
         },
-        ..row(Row::cluster(GROUP, "v1", "clusterroles", "clusterrole", "ClusterRole"))
+        ..row(ResourceRow::cluster(GROUP, "v1", "clusterroles", "clusterrole", "ClusterRole"))
     },
-    Row {
+    ResourceRow {
         strategy: BINDING,
         columns: BINDING_COLUMNS,
         cells: binding_cells,
-        ..Row::namespaced(GROUP, "v1", "rolebindings", "rolebinding", "RoleBinding")
+        ..ResourceRow::namespaced(GROUP, "v1", "rolebindings", "rolebinding", "RoleBinding")
     },
-    Row {
-        strategy: Functions {
+    ResourceRow {
+        strategy: KindFunctions {
             validate: |o| validate_role(o, true),
             validate_update: |new, _| validate_role(new, true),
             ..STRATEGY
         },
-        ..row(Row::namespaced(GROUP, "v1", "roles", "role", "Role"))
+        ..row(ResourceRow::namespaced(GROUP, "v1", "roles", "role", "Role"))
     },
 ];
 

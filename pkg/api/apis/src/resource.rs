@@ -1,16 +1,16 @@
 //! The definition of a row, with everything specific to one built-in resource, known at compile time. `built_in`
-//! converts rows for the generic code. To add a kind, add a row with its [`Functions`]; nothing else changes.
+//! converts rows for the generic code. To add a kind, add a row with its [`KindFunctions`]; nothing else changes.
 //!
 //! Objects are untyped trees here, so that unknown fields survive and there is only one form of each object. Validation
 //! therefore reads trees through small accessors.
 
-use apimachinery::compact::Projection;
-use apimachinery::managed::Filter;
+use apimachinery::compact::FieldProjection;
+use apimachinery::managed::OwnershipFilter;
 use apimachinery::{GroupVersionKind, Object, UserInfo, field::ErrorList};
 pub use model::{Subresource, SubresourceUpdate, Verbs};
 use serde_json::Value;
 
-pub use crate::cells::Column;
+pub use crate::cells::TableColumn;
 use crate::reset_fields;
 
 /// The label of a field for field selectors, and its reader.
@@ -18,7 +18,7 @@ pub type SelectableField = (&'static str, fn(&Object) -> String);
 
 /// One resource of one group, with all its served versions.
 #[derive(Clone, Copy)]
-pub struct Row {
+pub struct ResourceRow {
     /// `""` for the core group.
     pub group: &'static str,
     /// Plural, lower-case: `deployments`.
@@ -38,12 +38,12 @@ pub struct Row {
     pub storage_group: &'static str,
     pub verbs: Verbs,
     pub subresources: &'static [Subresource],
-    pub strategy: Functions,
-    pub columns: &'static [Column],
+    pub strategy: KindFunctions,
+    pub columns: &'static [TableColumn],
     /// The cells of one object, in the order of `columns`. `now` is Unix time in seconds, for ages.
     pub cells: fn(&Object, now: i64) -> Vec<Value>,
     /// The fields that `cells` reads. A table parses no others.
-    pub cell_fields: Projection,
+    pub cell_fields: FieldProjection,
     /// Field selectors besides `metadata.name` and `metadata.namespace`: label and reader.
     pub selectable: &'static [SelectableField],
     /// This group's other names for selectable fields: alias, label in `selectable`.
@@ -54,7 +54,7 @@ pub struct Row {
     pub answers_deleted: bool,
 }
 
-impl Row {
+impl ResourceRow {
     /// A namespaced row with no short names, name and age columns and all verbs; rows specify differences.
     pub const fn namespaced(
         group: &'static str,
@@ -79,7 +79,7 @@ impl Row {
             storage_group: group,
             verbs: Verbs::ALL,
             subresources: &[],
-            strategy: Functions::PLAIN,
+            strategy: KindFunctions::PLAIN,
             columns: crate::cells::NAME_AGE,
             cells: crate::cells::name_age,
             cell_fields: crate::cell_fields::ANY,
@@ -112,7 +112,7 @@ pub type ValidateInNamespace = fn(new: &Object, old: Option<&Object>, namespace:
 
 /// The behaviour of a kind. Objects are trees in the storage version. All functions are pure.
 #[derive(Clone, Copy)]
-pub struct Functions {
+pub struct KindFunctions {
     /// Sets declared and computed defaults. Idempotent.
     pub default: fn(&mut Object),
     /// Drops fields that clients cannot set at creation (status) and sets initial values, except for `generation`,
@@ -122,11 +122,11 @@ pub struct Functions {
     /// Resets fields in `new` that this endpoint cannot change (status).
     pub prepare_for_update: fn(new: &mut Object, old: &Object),
     /// The fields that writers through the main endpoint cannot set, and so never own. See `reset_fields`.
-    pub reset_fields: Filter,
+    pub reset_fields: OwnershipFilter,
     /// The same for the status endpoint: resets the spec; the registry resets the metadata.
     pub prepare_for_status_update: fn(new: &mut Object, old: &Object),
     /// Like `reset_fields`, for the status endpoint. A row whose subresource has `owned` overrides it.
-    pub status_reset_fields: Filter,
+    pub status_reset_fields: OwnershipFilter,
     /// Changes an object when it is first marked for deletion.
     pub prepare_for_deletion: fn(&mut Object),
     /// Validates everything except `metadata`, which the registry checks for all kinds, and the name (`validate_name`).
@@ -160,13 +160,13 @@ pub struct Functions {
     pub orphan_by_default: bool,
 }
 
-impl Functions {
+impl KindFunctions {
     /// For kinds without status, defaults and validation.
     pub const PLAIN: Self = Self {
         default: crate::strategy::nothing,
         prepare_for_create: crate::strategy::nothing,
         prepare_for_update: crate::strategy::keep_nothing,
-        reset_fields: Filter::NONE,
+        reset_fields: OwnershipFilter::NONE,
         prepare_for_status_update: crate::strategy::keep_all_but_status,
         status_reset_fields: reset_fields::SPEC,
         prepare_for_deletion: crate::strategy::nothing,
@@ -196,7 +196,7 @@ impl Functions {
     };
 }
 
-impl Row {
+impl ResourceRow {
     /// `apiVersion` of stored objects.
     pub fn storage_api_version(&self) -> String {
         if self.storage_group.is_empty() {

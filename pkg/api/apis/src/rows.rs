@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use crate::resource::Row;
+use crate::resource::ResourceRow;
 
-static ALL: LazyLock<Vec<Row>> = LazyLock::new(|| {
-    let groups: &[&[Row]] = &[
+static ALL: LazyLock<Vec<ResourceRow>> = LazyLock::new(|| {
+    let groups: &[&[ResourceRow]] = &[
         crate::core::ROWS,
         crate::apiextensions::AGGREGATION_ROWS,
         crate::apps::ROWS,
@@ -33,23 +33,23 @@ static ALL: LazyLock<Vec<Row>> = LazyLock::new(|| {
 
 /// Resources of group versions that are served on request only, as by Kubernetes' own API server. Each comes with
 /// the group version that asks for it, and replaces a resource of the same name.
-pub fn optional() -> impl Iterator<Item = (String, &'static Row)> {
+pub fn optional() -> impl Iterator<Item = (String, &'static ResourceRow)> {
     let rows = crate::scheduling::GROUP_ROWS.iter().chain(crate::certificates::BETA_ROWS);
     rows.filter_map(|row| Some((format!("{}/{}", row.group, row.versions.last()?), row)))
 }
 
 /// Every built-in resource.
-pub fn all() -> &'static [Row] {
+pub fn all() -> &'static [ResourceRow] {
     &ALL
 }
 
 /// The row of `plural` in `group`.
-pub fn find(group: &str, plural: &str) -> Option<&'static Row> {
+pub fn find(group: &str, plural: &str) -> Option<&'static ResourceRow> {
     all().iter().find(|r| r.group == group && r.plural == plural)
 }
 
 /// The row of `kind` in `group`.
-pub fn by_kind(group: &str, kind: &str) -> Option<&'static Row> {
+pub fn by_kind(group: &str, kind: &str) -> Option<&'static ResourceRow> {
     all().iter().find(|r| r.group == group && r.kind == kind)
 }
 

@@ -8,28 +8,31 @@ use crate::cells::age;
 use crate::check;
 use crate::podspec::{affinity, resources};
 use crate::quantity::canonical_quantities;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 
 mod groups;
 
 pub use groups::ROWS as GROUP_ROWS;
 
-pub const ROWS: &[Row] = &[Row {
+pub const ROWS: &[ResourceRow] = &[ResourceRow {
     short_names: &["pc"],
     columns: &[
-        Column::NAME,
-        Column::integer("Value", "Priority of the class's pods; higher values come first."),
-        Column { type_: "boolean", ..Column::text("Global-Default", "Whether pods that name no class get it.") },
-        Column::AGE,
-        Column::text("PreemptionPolicy", "Whether pods of the class can preempt others."),
+        TableColumn::NAME,
+        TableColumn::integer("Value", "Priority of the class's pods; higher values come first."),
+        TableColumn {
+            type_: "boolean",
+            ..TableColumn::text("Global-Default", "Whether pods that name no class get it.")
+        },
+        TableColumn::AGE,
+        TableColumn::text("PreemptionPolicy", "Whether pods of the class can preempt others."),
     ],
     cells: |o, now| {
         let value = o.int("value").unwrap_or(0);
         let policy = o.text("preemptionPolicy");
         vec![o.name().into(), value.into(), o.flag("globalDefault").into(), age(o, now), policy.into()]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             object_mut(o).default_value("preemptionPolicy", || "PreemptLowerPriority".into());
             object_mut(o).default_value("value", || 0.into());
@@ -44,9 +47,9 @@ pub const ROWS: &[Row] = &[Row {
             errors
         },
         generation_changed: Some(|_, _| false),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster("scheduling.k8s.io", "v1", "priorityclasses", "priorityclass", "PriorityClass")
+    ..ResourceRow::cluster("scheduling.k8s.io", "v1", "priorityclasses", "priorityclass", "PriorityClass")
 }];
 
 /// Higher values are reserved for the system's own classes.
@@ -80,10 +83,14 @@ fn validate_priority(class: &Object) -> ErrorList {
     errors
 }
 
-pub const NODE_ROWS: &[Row] = &[Row {
-    columns: &[Column::NAME, Column::text("Handler", "Name of the handler in the container runtime."), Column::AGE],
+pub const NODE_ROWS: &[ResourceRow] = &[ResourceRow {
+    columns: &[
+        TableColumn::NAME,
+        TableColumn::text("Handler", "Name of the handler in the container runtime."),
+        TableColumn::AGE,
+    ],
     cells: |o, now| vec![o.name().into(), o.text("handler").into(), age(o, now)],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(overhead) = object_mut(o).sub("overhead") {
                 canonical_quantities(overhead, "podFixed");
@@ -97,9 +104,9 @@ pub const NODE_ROWS: &[Row] = &[Row {
         },
         generation_changed: None,
         allow_unconditional_update: false,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster("node.k8s.io", "v1", "runtimeclasses", "runtimeclass", "RuntimeClass")
+    ..ResourceRow::cluster("node.k8s.io", "v1", "runtimeclasses", "runtimeclass", "RuntimeClass")
 }];
 
 fn validate_runtime(class: &Object) -> ErrorList {

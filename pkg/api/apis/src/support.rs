@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use apimachinery::patch::TypeId;
-use schema::{Container, Type};
+use schema::{Type, TypeContainer};
 use serde_json::Value;
 
 const TABLE: &str = include_str!("../../../../api/schema/support.tsv");
 
 /// A row of the table.
 #[derive(Clone, Copy, Debug)]
-struct Row {
+struct TableRow {
     of: Type,
     field: &'static str,
     /// Empty if the row is about the whole field.
@@ -20,31 +20,32 @@ struct Row {
     note: &'static str,
 }
 
-fn rows() -> impl Iterator<Item = Row> {
+fn rows() -> impl Iterator<Item = TableRow> {
     TABLE.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
         let mut columns = line.split('\t');
         let of = Type::by_name(&format!("io.k8s.api.{}", columns.next()?))?;
         let name = columns.next()?;
         let (field, value) = name.split_once('=').unwrap_or((name, ""));
-        Some(Row { of, field, value, state: columns.next()?, note: columns.next().unwrap_or_default() })
+        Some(TableRow { of, field, value, state: columns.next()?, note: columns.next().unwrap_or_default() })
     })
 }
 
 /// For each type, its unsupported rows and the fields that lead to such rows. A write looks at nothing else.
-static SUSPECT: LazyLock<HashMap<TypeId, Vec<Row>>> = LazyLock::new(|| {
-    let (mut found, mut others): (Vec<Row>, Vec<Row>) = rows().partition(|row| row.state == "unsupported");
-    let mut suspect: HashMap<TypeId, Vec<Row>> = HashMap::new();
+static SUSPECT: LazyLock<HashMap<TypeId, Vec<TableRow>>> = LazyLock::new(|| {
+    let (mut found, mut others): (Vec<TableRow>, Vec<TableRow>) = rows().partition(|row| row.state == "unsupported");
+    let mut suspect: HashMap<TypeId, Vec<TableRow>> = HashMap::new();
     while !found.is_empty() {
         found.into_iter().for_each(|row| suspect.entry(row.of.id()).or_default().push(row));
         // The status is not the client's to change.
-        let leads_there =
-            |row: &Row| row.field != "status" && target(row).is_some_and(|target| suspect.contains_key(&target.id()));
+        let leads_there = |row: &TableRow| {
+            row.field != "status" && target(row).is_some_and(|target| suspect.contains_key(&target.id()))
+        };
         (found, others) = others.into_iter().partition(leads_there);
     }
     suspect
 });
 
-fn target(row: &Row) -> Option<Type> {
+fn target(row: &TableRow) -> Option<Type> {
     row.of.field(row.field)?.target()
 }
 
@@ -60,7 +61,7 @@ fn visit(type_: Type, object: &Value, path: &dyn Fn() -> String, warnings: &mut 
         let at = || format!("{}{}", path(), row.field);
         match (target(row).filter(|_| row.state != "unsupported"), value) {
             (Some(inner), Value::Array(items))
-                if row.of.field(row.field).is_some_and(|f| f.container() == Container::List) =>
+                if row.of.field(row.field).is_some_and(|f| f.container() == TypeContainer::List) =>
             {
                 for (i, item) in items.iter().enumerate() {
                     visit(inner, item, &|| format!("{}[{i}].", at()), warnings);
@@ -88,7 +89,7 @@ mod tests {
 
     #[test]
     fn every_field_has_a_row() {
-        let all: Vec<Row> = rows().collect();
+        let all: Vec<TableRow> = rows().collect();
         assert_eq!(all.len(), TABLE.lines().filter(|line| !line.starts_with('#')).count(), "a row names no type");
         for row in &all {
             assert!(row.of.field(row.field).is_some(), "{row:?} names no field");

@@ -8,12 +8,12 @@ use apimachinery::validation::{
 };
 use serde_json::Value;
 
-use crate::resource::Row;
+use crate::resource::ResourceRow;
 
 /// 2026-11-21T00:00:00Z, the `now` of cell tests.
 pub const NOW: i64 = 1_795_219_200;
 
-pub fn row(group: &str, plural: &str) -> &'static Row {
+pub fn row(group: &str, plural: &str) -> &'static ResourceRow {
     crate::find(group, plural).expect("the row is in the table")
 }
 
@@ -22,7 +22,7 @@ pub fn texts(errors: &ErrorList) -> Vec<String> {
 }
 
 /// The object with defaults; applying them again must change nothing.
-pub fn defaulted(row: &Row, mut object: Object) -> Object {
+pub fn defaulted(row: &ResourceRow, mut object: Object) -> Object {
     (row.strategy.default)(&mut object);
     let once = object.clone();
     (row.strategy.default)(&mut object);
@@ -31,19 +31,19 @@ pub fn defaulted(row: &Row, mut object: Object) -> Object {
 }
 
 /// A new object as the registry creates it: defaults, then initial values.
-pub fn created(row: &Row, object: Object) -> Object {
+pub fn created(row: &ResourceRow, object: Object) -> Object {
     let mut object = defaulted(row, object);
     (row.strategy.prepare_for_create)(&mut object);
     object
 }
 
 /// The errors of a new object, after defaults.
-pub fn create_errors(row: &Row, object: Object) -> Vec<String> {
+pub fn create_errors(row: &ResourceRow, object: Object) -> Vec<String> {
     texts(&(row.strategy.validate)(&created(row, object)))
 }
 
 /// The errors of updating `old`, as stored, with `change`.
-pub fn update_errors(row: &Row, old: Object, change: impl FnOnce(&mut Object)) -> Vec<String> {
+pub fn update_errors(row: &ResourceRow, old: Object, change: impl FnOnce(&mut Object)) -> Vec<String> {
     let old = created(row, old);
     let mut new = old.clone();
     change(&mut new);
@@ -53,9 +53,9 @@ pub fn update_errors(row: &Row, old: Object, change: impl FnOnce(&mut Object)) -
 }
 
 /// The cells of an object as texts.
-pub fn cells(row: &Row, object: &Object) -> Vec<String> {
+pub fn cells(row: &ResourceRow, object: &Object) -> Vec<String> {
     let cells = (row.cells)(object, NOW);
-    let projected = apimachinery::compact::Cursor::new(object.to_string().as_bytes()).project(row.cell_fields);
+    let projected = apimachinery::compact::JsonCursor::new(object.to_string().as_bytes()).project(row.cell_fields);
     assert_eq!(projected.map(|tree| (row.cells)(&tree, NOW)).as_ref(), Some(&cells), "cell_fields of {}", row.kind);
     assert_eq!(cells.len(), row.columns.len(), "cells of {}", row.kind);
     let text = |v: &Value| v.as_str().map_or_else(|| v.to_string(), str::to_owned);
@@ -144,7 +144,7 @@ fn set(object: &mut Value, steps: &[&str], value: Value) {
 }
 
 /// Checks the errors of creating the changed `base` objects.
-pub fn check_create(row: &Row, base: &Value, rules: Rules<'_>) {
+pub fn check_create(row: &ResourceRow, base: &Value, rules: Rules<'_>) {
     for (changes, want) in rules {
         let mut object = base.clone();
         change(&mut object, changes);
@@ -153,7 +153,7 @@ pub fn check_create(row: &Row, base: &Value, rules: Rules<'_>) {
 }
 
 /// Checks the errors of updating `base`, as stored, with the changes.
-pub fn check_update(row: &Row, base: &Value, rules: Rules<'_>) {
+pub fn check_update(row: &ResourceRow, base: &Value, rules: Rules<'_>) {
     for (changes, want) in rules {
         let errors = update_errors(row, base.clone(), |object| change(object, changes));
         assert_texts(errors, want, || format!("update {} with {changes}", row.kind));
@@ -161,7 +161,7 @@ pub fn check_update(row: &Row, base: &Value, rules: Rules<'_>) {
 }
 
 /// Checks the errors of writing the changes to the status endpoint of `base`, as stored.
-pub fn check_status(row: &Row, base: &Value, rules: Rules<'_>) {
+pub fn check_status(row: &ResourceRow, base: &Value, rules: Rules<'_>) {
     for (changes, want) in rules {
         let old = defaulted(row, base.clone());
         let mut new = old.clone();
@@ -173,7 +173,7 @@ pub fn check_status(row: &Row, base: &Value, rules: Rules<'_>) {
 }
 
 /// Checks the errors of writing the changes to the endpoint `name` of `base`, as stored with its status.
-pub fn check_part(row: &Row, name: &str, base: &Value, rules: Rules<'_>) {
+pub fn check_part(row: &ResourceRow, name: &str, base: &Value, rules: Rules<'_>) {
     let part = row.subresource(name).and_then(|part| part.update).expect("the endpoint writes a part of the object");
     for (changes, want) in rules {
         let old = defaulted(row, base.clone());
@@ -187,7 +187,7 @@ pub fn check_part(row: &Row, name: &str, base: &Value, rules: Rules<'_>) {
 }
 
 /// Checks defaults: changes of `base`, then expected fields in the notation of [`change`] (`null` if missing).
-pub fn check_defaults(row: &Row, base: &Value, rules: &[(&str, &str)]) {
+pub fn check_defaults(row: &ResourceRow, base: &Value, rules: &[(&str, &str)]) {
     for (changes, want) in rules {
         let mut object = base.clone();
         change(&mut object, changes);
@@ -199,12 +199,12 @@ pub fn check_defaults(row: &Row, base: &Value, rules: &[(&str, &str)]) {
 }
 
 /// The warnings about a new object, after defaults.
-pub fn warnings(row: &Row, object: &Value) -> Vec<String> {
+pub fn warnings(row: &ResourceRow, object: &Value) -> Vec<String> {
     (row.strategy.warnings)(&defaulted(row, object.clone()), None)
 }
 
 /// Checks the warnings about the changed `base` objects.
-pub fn check_warnings(row: &Row, base: &Value, rules: Rules<'_>) {
+pub fn check_warnings(row: &ResourceRow, base: &Value, rules: Rules<'_>) {
     for (changes, want) in rules {
         let mut object = base.clone();
         change(&mut object, changes);

@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::check;
 use crate::podspec::{default_pod_template, validate_pod_template};
-use crate::resource::Column;
-use crate::tree::{Fill, Tree};
+use crate::resource::TableColumn;
+use crate::tree::{FillFields, JsonFields};
 
 /// Sets the defaults of `spec.template`, which is created if the client omits it.
 pub fn default_template(spec: &mut Map<String, Value>) {
@@ -91,9 +91,9 @@ pub fn not_above(errors: &mut ErrorList, at: &Path, status: &Value, left: &str, 
     }
 }
 
-pub const CONTAINERS: Column = Column::text("Containers", "Names of the containers in the template.").wide();
-pub const IMAGES: Column = Column::text("Images", "Images of the containers in the template.").wide();
-pub const SELECTOR: Column = Column::text("Selector", "Labels of the pods that belong to it.").wide();
+pub const CONTAINERS: TableColumn = TableColumn::text("Containers", "Names of the containers in the template.").wide();
+pub const IMAGES: TableColumn = TableColumn::text("Images", "Images of the containers in the template.").wide();
+pub const SELECTOR: TableColumn = TableColumn::text("Selector", "Labels of the pods that belong to it.").wide();
 
 /// Cells of [`CONTAINERS`] and [`IMAGES`].
 pub fn container_cells(template: &Value) -> [Value; 2] {

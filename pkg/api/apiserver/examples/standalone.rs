@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use apiserver::reader::TokenLister;
-use apiserver::{ChainHook, Config, Outbound, Server};
-use auth::authn::{Anonymous, Authenticator, BearerToken, Union, X509};
+use apiserver::{ChainHook, Config, OutboundClient, Server};
+use auth::authn::{AnonymousAuthenticator, Authenticator, BearerToken, UnionAuthenticator, X509Authenticator};
 use auth::authz::{Authorizer, PrivilegedGroups};
 use auth::node::{NodeAuthorizer, NodeGraph};
-use auth::rbac::Policy;
-use auth::token::{DEFAULT_ISSUER, Issuer, Verifier};
+use auth::rbac::RbacAuthorizer;
+use auth::token::{DEFAULT_ISSUER, TokenIssuer, TokenVerifier};
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
-use pki::{Kubeconfig, Options, Pki, UserAuth};
+use pki::{Kubeconfig, Pki, PkiOptions, UserAuth};
 use registry::{Registry, ServiceOptions};
 use tokio::net::TcpListener;
 
@@ -27,8 +27,10 @@ async fn main() -> Outcome<()> {
     let dir = PathBuf::from(arguments.next().ok_or("usage: standalone DIR PORT")?);
     let port: u16 = arguments.next().ok_or("usage: standalone DIR PORT")?.parse()?;
     let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    let pki =
-        Pki::load_or_create(&dir.join("tls"), &Options { hostnames: vec!["localhost".to_owned()], ips: vec![here] })?;
+    let pki = Pki::load_or_create(
+        &dir.join("tls"),
+        &PkiOptions { hostnames: vec!["localhost".to_owned()], ips: vec![here] },
+    )?;
     let storage = storage::Storage::open(storage::Config::new(dir.join("db"))).await?;
     let shutdown = Shutdown::new();
     let server = Server::new(config(&pki, storage.clone(), port)?, shutdown.clone());
@@ -58,25 +60,25 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
     let service_address = services.first_address();
     let registry = Registry::new(registry::Options { storage, resources: apis::resources(), services })?;
     let clock = Arc::new(SystemClock);
-    let issuer = Arc::new(Issuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], clock.clone()));
-    let verifier = Verifier::new(&issuer, Arc::new(TokenLister(registry.clone())), clock);
+    let issuer = Arc::new(TokenIssuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], clock.clone()));
+    let verifier = TokenVerifier::new(&issuer, Arc::new(TokenLister(registry.clone())), clock);
     let tokens = Arc::new(BearerToken(vec![Arc::new(verifier)]));
-    let certificates = X509::new(pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()])?));
-    let known = Union(vec![Arc::new(certificates) as Arc<dyn Authenticator>, tokens.clone()]);
-    let policy = Arc::new(Policy::default());
+    let certificates = X509Authenticator::new(pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()])?));
+    let known = UnionAuthenticator(vec![Arc::new(certificates) as Arc<dyn Authenticator>, tokens.clone()]);
+    let policy = Arc::new(RbacAuthorizer::default());
     let node_graph = Arc::new(NodeGraph::default());
-    let authorizer: Arc<dyn Authorizer> = Arc::new(auth::authz::Union(vec![
+    let authorizer: Arc<dyn Authorizer> = Arc::new(auth::authz::UnionAuthorizer(vec![
         Arc::new(PrivilegedGroups::default()),
         Arc::new(NodeAuthorizer::new(node_graph.clone())),
         policy.clone(),
     ]));
     let kubelet_leaf = pki.client_leaf("kubelet-client", "system:kube-apiserver", &["system:masters"])?;
     let kubelet_tls = Arc::new(pki.client_config(&kubelet_leaf)?);
-    let outbound = Outbound::new(registry.clone(), kubelet_tls.clone(), true);
+    let outbound = OutboundClient::new(registry.clone(), kubelet_tls.clone(), true);
     let admission = Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default())?);
     Ok(Config {
         registry,
-        authenticator: Arc::new(Anonymous::only_on(known, &["/livez", "/readyz", "/healthz", "/version"])),
+        authenticator: Arc::new(AnonymousAuthenticator::only_on(known, &["/livez", "/readyz", "/healthz", "/version"])),
         authorizer,
         policy,
         node_graph,

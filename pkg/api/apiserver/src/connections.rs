@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use component_base::http::{Activity, Answer, ConnectionSlots, Socket};
+use component_base::http::{ConnectionActivity, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
 use futures::FutureExt as _;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
@@ -17,9 +17,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
 use crate::http::body::{RequestBody, receive};
-use crate::requests::peer::Peer;
-use crate::requests::pipeline::{self, Patient};
-use crate::state::{Component, State};
+use crate::requests::peer::ConnectionPeer;
+use crate::requests::pipeline::{self, LongRunningResponse};
+use crate::state::{MetricsComponent, ServerState};
 
 /// HTTP/2 flow control: room for a large list on a fast link, without letting one stream take all memory.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -42,7 +42,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The limits of connections.
 #[derive(Clone, Debug)]
-pub struct Bounds {
+pub struct ConnectionLimits {
     /// Maximum number of connections. A further one replaces an idle one, or is closed at once.
     pub connections_max: usize,
     /// Timeout of the TLS handshake.
@@ -55,7 +55,7 @@ pub struct Bounds {
     pub stall: Duration,
 }
 
-impl Default for Bounds {
+impl Default for ConnectionLimits {
     fn default() -> Self {
         Self {
             connections_max: 20_000,
@@ -68,19 +68,24 @@ impl Default for Bounds {
 }
 
 /// Shared by all connections.
-struct Shared {
-    server: Arc<State>,
+struct ListenerState {
+    server: Arc<ServerState>,
     acceptor: TlsAcceptor,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
-    bounds: Bounds,
-    component: Option<Component>,
+    bounds: ConnectionLimits,
+    component: Option<MetricsComponent>,
 }
 
 /// Serves HTTPS on `listener` until shutdown, then waits for open requests.
-pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds, component: Option<Component>) {
+pub async fn serve(
+    server: Arc<ServerState>,
+    listener: TcpListener,
+    bounds: ConnectionLimits,
+    component: Option<MetricsComponent>,
+) {
     let slots = ConnectionSlots::new(bounds.connections_max);
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(ListenerState {
         acceptor: TlsAcceptor::from(server.config.tls.clone()),
         http1: http1(&bounds),
         http2: http2(),
@@ -115,7 +120,7 @@ pub async fn serve(server: Arc<State>, listener: TcpListener, bounds: Bounds, co
     }
 }
 
-fn http1(bounds: &Bounds) -> http1::Builder {
+fn http1(bounds: &ConnectionLimits) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(bounds.head);
     builder
@@ -137,15 +142,15 @@ fn http2() -> http2::Builder<TokioExecutor> {
     builder
 }
 
-impl Shared {
-    async fn run(&self, stream: TcpStream, from: IpAddr, activity: &Arc<Activity>) {
+impl ListenerState {
+    async fn run(&self, stream: TcpStream, from: IpAddr, activity: &Arc<ConnectionActivity>) {
         // Send small responses without delay.
         let _ = stream.set_nodelay(true);
-        let handshake = self.acceptor.accept(Socket::new(stream, activity.clone()));
+        let handshake = self.acceptor.accept(WriteTimeoutSocket::new(stream, activity.clone()));
         let Ok(Ok(stream)) = tokio::time::timeout(self.bounds.handshake, handshake).await else { return };
         let session = stream.get_ref().1;
         let certificates = session.peer_certificates().map(<[_]>::to_vec).unwrap_or_default();
-        let peer = Arc::new(Peer::network(from.to_canonical(), certificates).at(self.component));
+        let peer = Arc::new(ConnectionPeer::network(from.to_canonical(), certificates).at(self.component));
         let is_http2 = session.alpn_protocol() == Some(b"h2");
         let server = self.server.clone();
         let active = activity.clone();
@@ -165,11 +170,11 @@ impl Shared {
                 if let Some(unread) = unread {
                     unread.settle(&mut response).await;
                 }
-                if response.extensions().get::<Patient>().is_some() {
+                if response.extensions().get::<LongRunningResponse>().is_some() {
                     running.be_patient(response.status() == StatusCode::SWITCHING_PROTOCOLS);
                 }
                 let is_whole = response.body().as_full().is_some();
-                Ok::<_, Infallible>(response.map(|body| Answer::new(body, is_whole, running)))
+                Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, is_whole, running)))
             }
         });
         // The handshake has determined the protocol, so there is no need to wait for the client's first bytes.
@@ -191,8 +196,8 @@ impl Shared {
         &self,
         connection: Pin<&mut C>,
         finish: impl Fn(Pin<&mut C>),
-        activity: &Activity,
-        peer: &Peer,
+        activity: &ConnectionActivity,
+        peer: &ConnectionPeer,
     ) -> hyper::Result<()> {
         let revoked = self.server.config.client_authorities.clients.until_refused(peer.certificates()).shared();
         let end = async {

@@ -44,7 +44,7 @@ pub fn block_in_place<T>(wait: impl FnOnce() -> T) -> T {
 /// User, verb and resource.
 pub type RequestKind = (String, &'static str, String);
 
-pub struct Lanes {
+pub struct RequestLanes {
     /// Bytes of large bodies.
     pub buffers: Semaphore,
     /// The weight of the objects that heavy requests work on. Each makes a few copies.
@@ -54,7 +54,7 @@ pub struct Lanes {
     has_slow: AtomicBool,
 }
 
-impl Default for Lanes {
+impl Default for RequestLanes {
     fn default() -> Self {
         Self {
             buffers: Semaphore::new(BUFFERED_MAX),
@@ -65,7 +65,7 @@ impl Default for Lanes {
     }
 }
 
-impl Lanes {
+impl RequestLanes {
     pub fn is_slow(&self, kind: impl FnOnce() -> RequestKind) -> bool {
         if !self.has_slow.load(Ordering::Relaxed) {
             return false;

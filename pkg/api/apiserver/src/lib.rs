@@ -34,9 +34,9 @@ mod stream;
 
 pub use crate::http::body::{BoxError, RequestBody, ResponseBody};
 pub use admit::ChainHook;
-pub use connections::Bounds;
+pub use connections::ConnectionLimits;
 pub use controllers::SELECTOR as SERVER_LEASES;
-pub use outbound::{Outbound, webhook_path};
+pub use outbound::{OutboundClient, webhook_path};
 pub use server::{InProcess, Server};
-pub use state::joining::Joining;
-pub use state::{ClientAuthorities, Component, Config, snapshots};
+pub use state::joining::ClusterAdminApi;
+pub use state::{ClientAuthorities, Config, MetricsComponent, snapshots};

@@ -12,28 +12,28 @@ use http_body_util::BodyExt as _;
 use tokio::net::TcpListener;
 use tower::Service;
 
-use crate::connections::{self, Bounds};
+use crate::connections::{self, ConnectionLimits};
 use crate::controllers;
 use crate::http::body::{BoxError, RequestBody, ResponseBody};
-use crate::requests::peer::Peer;
+use crate::requests::peer::ConnectionPeer;
 use crate::requests::pipeline;
-use crate::state::{Component, Config, State};
+use crate::state::{Config, MetricsComponent, ServerState};
 
 const COMPONENT_CONNECTIONS_MAX: usize = 100;
 
 /// A server. Clones refer to the same server.
 #[derive(Clone)]
-pub struct Server(Arc<State>);
+pub struct Server(Arc<ServerState>);
 
 impl Server {
     pub fn new(config: Config, shutdown: Shutdown) -> Self {
-        Self(Arc::new(State::new(config, shutdown)))
+        Self(Arc::new(ServerState::new(config, shutdown)))
     }
 
     /// Sets the client certificate for aggregated API servers. They trust the user headers of a certificate that the
     /// CA in `client_authorities.request_header` signed.
     #[must_use]
-    pub fn fronting(self, identity: pki::Identity) -> Self {
+    pub fn fronting(self, identity: pki::TlsIdentity) -> Self {
         self.0.aggregation.outbound.identify(identity);
         self
     }
@@ -59,23 +59,23 @@ impl Server {
     /// The same API without a network. Callers state their user in the request extension [`apimachinery::UserInfo`] (or
     /// an `Arc` of it).
     pub fn service(&self) -> InProcess {
-        InProcess { server: self.0.clone(), peer: Arc::new(Peer::in_process()) }
+        InProcess { server: self.0.clone(), peer: Arc::new(ConnectionPeer::in_process()) }
     }
 
     /// Serves HTTPS on `listener` until shutdown, then waits for open requests.
     pub async fn serve(&self, listener: TcpListener) -> std::io::Result<()> {
-        self.serve_within(listener, Bounds::default()).await
+        self.serve_within(listener, ConnectionLimits::default()).await
     }
 
     /// Like [`Self::serve`], with other connection limits.
-    pub async fn serve_within(&self, listener: TcpListener, bounds: Bounds) -> std::io::Result<()> {
+    pub async fn serve_within(&self, listener: TcpListener, bounds: ConnectionLimits) -> std::io::Result<()> {
         connections::serve(self.0.clone(), listener, bounds, None).await;
         Ok(())
     }
 
     /// Serves the metrics and the health of a component on `listener` until shutdown.
-    pub async fn serve_component(&self, listener: TcpListener, component: Component) {
-        let bounds = Bounds { connections_max: COMPONENT_CONNECTIONS_MAX, ..Bounds::default() };
+    pub async fn serve_component(&self, listener: TcpListener, component: MetricsComponent) {
+        let bounds = ConnectionLimits { connections_max: COMPONENT_CONNECTIONS_MAX, ..ConnectionLimits::default() };
         connections::serve(self.0.clone(), listener, bounds, Some(component)).await;
     }
 }
@@ -83,8 +83,8 @@ impl Server {
 /// The server as a tower service, without sockets.
 #[derive(Clone)]
 pub struct InProcess {
-    server: Arc<State>,
-    peer: Arc<Peer>,
+    server: Arc<ServerState>,
+    peer: Arc<ConnectionPeer>,
 }
 
 type Answer = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;

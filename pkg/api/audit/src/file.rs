@@ -13,7 +13,7 @@ const TIME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 
 /// When files are renamed and removed. Zero means no limit.
 #[derive(Clone, Copy, Debug)]
-pub struct Rotation {
+pub struct LogRotation {
     pub bytes_max: u64,
     pub backups_max: usize,
     pub days_max: u32,
@@ -23,14 +23,14 @@ pub struct Rotation {
 pub struct RotatingFile {
     /// `-` stands for standard output.
     path: PathBuf,
-    rotation: Rotation,
+    rotation: LogRotation,
     /// The file and its length; `None` after an error.
     open: Option<(File, u64)>,
     is_failing: bool,
 }
 
 impl RotatingFile {
-    pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
+    pub fn open(path: &Path, rotation: LogRotation) -> io::Result<Self> {
         let mut log = Self { path: path.to_owned(), rotation, open: None, is_failing: false };
         if !log.is_stdout() {
             log.open = Some(log.create()?);
@@ -95,7 +95,7 @@ impl RotatingFile {
         let mut backups: Vec<_> =
             files.filter_map(|file| Some((time_of(file.file_name().to_str()?)?, file.path()))).collect();
         backups.sort_unstable_by(|a, b| b.cmp(a));
-        let Rotation { backups_max, days_max, .. } = self.rotation;
+        let LogRotation { backups_max, days_max, .. } = self.rotation;
         let age_max = SignedDuration::from_hours(24 * i64::from(days_max));
         for (newer, (time, path)) in backups.into_iter().enumerate() {
             if (backups_max > 0 && newer >= backups_max) || (days_max > 0 && now.duration_since(time) > age_max) {
@@ -116,7 +116,7 @@ mod tests {
         let old = ["audit-2020-01-01T00-00-00.000.log", "audit-notes.log"];
         old.iter().for_each(|name| fs::write(directory.path().join(name), "").unwrap());
         let path = directory.path().join("audit.log");
-        let mut log = RotatingFile::open(&path, Rotation { bytes_max: 10, backups_max: 5, days_max: 30 }).unwrap();
+        let mut log = RotatingFile::open(&path, LogRotation { bytes_max: 10, backups_max: 5, days_max: 30 }).unwrap();
         assert!(["1234", "5678", "9"].iter().all(|event| log.append(event)));
         let read = |file: io::Result<fs::DirEntry>| fs::read_to_string(file.unwrap().path()).unwrap();
         let mut texts: Vec<String> = fs::read_dir(directory.path()).unwrap().map(read).collect();

@@ -1,7 +1,7 @@
 //! The audit log: which requests are recorded, their events, and the places that these go to.
 //! Follows `k8s.io/apiserver/pkg/audit`: <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>.
 //!
-//! It must not know HTTP or storage. Start reading at [`Auditor`], then [`Policy`] and [`Trail`].
+//! It must not know HTTP or storage. Start reading at [`Auditor`], then [`Policy`] and [`RequestAudit`].
 
 mod file;
 mod policy;
@@ -11,14 +11,14 @@ mod writer;
 
 use std::sync::{Arc, LazyLock};
 
-use auth::Attributes;
+use auth::RequestAttributes;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::Value;
 
-pub use file::Rotation;
+pub use file::LogRotation;
 pub use policy::{Level, Policy, PolicyError, Stage};
-pub use trail::{Received, Trail};
-pub use webhook::Webhook;
+pub use trail::{ReceivedRequest, RequestAudit};
+pub use webhook::WebhookBackend;
 pub use writer::LogFile;
 
 /// The size of the queue for the file, and of that for the webhook.
@@ -41,14 +41,18 @@ pub struct Auditor {
     pub file: Option<LogFile>,
     /// A request fails if its first event cannot be written to the file.
     pub is_strict: bool,
-    pub webhook: Option<Webhook>,
+    pub webhook: Option<WebhookBackend>,
 }
 
 impl Auditor {
     /// Begins the record of a request; `None` if the policy leaves it out.
-    pub fn begin(self: &Arc<Self>, attributes: &Attributes<'_>, received: Received<'_>) -> Option<Trail> {
+    pub fn begin(
+        self: &Arc<Self>,
+        attributes: &RequestAttributes<'_>,
+        received: ReceivedRequest<'_>,
+    ) -> Option<RequestAudit> {
         let choice = self.policy.choose(attributes);
-        (choice.level > Level::None).then(|| Trail::new(self.clone(), choice, attributes, received))
+        (choice.level > Level::None).then(|| RequestAudit::new(self.clone(), choice, attributes, received))
     }
 
     /// Waits until the file has all events that were recorded. Call it at a stop, after the last request.

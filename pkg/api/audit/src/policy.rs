@@ -1,7 +1,7 @@
 //! `audit.k8s.io/v1` `Policy`: the first rule that matches a request says how much of it is recorded.
 
 use apimachinery::decode::decode_yaml_file;
-use auth::Attributes;
+use auth::RequestAttributes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,7 @@ struct GroupResources {
 }
 
 /// The policy's decision about a request.
-pub(crate) struct Choice {
+pub(crate) struct PolicyDecision {
     pub level: Level,
     pub omit_stages: Vec<Stage>,
     pub omit_managed_fields: bool,
@@ -94,9 +94,9 @@ impl Policy {
         if policy.rules.is_empty() { Err(PolicyError::Empty) } else { Ok(policy) }
     }
 
-    pub(crate) fn choose(&self, a: &Attributes<'_>) -> Choice {
+    pub(crate) fn choose(&self, a: &RequestAttributes<'_>) -> PolicyDecision {
         let rule = self.rules.iter().find(|rule| rule.matches(a));
-        Choice {
+        PolicyDecision {
             level: rule.and_then(|rule| rule.level).unwrap_or(Level::None),
             omit_stages: rule.iter().flat_map(|rule| &rule.omit_stages).chain(&self.omit_stages).copied().collect(),
             omit_managed_fields: rule.and_then(|rule| rule.omit_managed_fields).unwrap_or(self.omit_managed_fields),
@@ -139,7 +139,7 @@ impl Rule {
         !self.namespaces.is_empty() || !self.resources.is_empty()
     }
 
-    fn matches(&self, a: &Attributes<'_>) -> bool {
+    fn matches(&self, a: &RequestAttributes<'_>) -> bool {
         let is_in_group = self.user_groups.is_empty() || self.user_groups.iter().any(|group| a.user.in_group(group));
         if !allows(&self.users, &a.user.name) || !is_in_group || !allows(&self.verbs, a.verb) {
             return false;
@@ -154,7 +154,7 @@ impl Rule {
 }
 
 impl GroupResources {
-    fn matches(&self, a: &Attributes<'_>) -> bool {
+    fn matches(&self, a: &RequestAttributes<'_>) -> bool {
         let is_meant = |name: &String| match name.split_once('/') {
             None => name == "*" || (name == a.resource && a.subresource.is_empty()),
             Some((resource, "*")) => resource == a.resource,
@@ -187,7 +187,7 @@ mod tests {
         let policy = policy.unwrap();
         let bob = UserInfo::new("bob", []);
         let quiet = UserInfo::new("quiet", []);
-        let get = |group, resource| Attributes::resource(&bob, "get", group, resource).in_namespace("a");
+        let get = |group, resource| RequestAttributes::resource(&bob, "get", group, resource).in_namespace("a");
         let anonymous = UserInfo::anonymous();
         for (asked, level) in [
             (get("", "pods"), Level::RequestResponse),
@@ -197,9 +197,9 @@ mod tests {
             (get("apps", "deployments"), Level::Request),
             (get("", "secrets").named("one"), Level::Request),
             (get("", "secrets").named("two"), Level::Metadata),
-            (Attributes::resource(&quiet, "get", "", "pods"), Level::None),
-            (Attributes::non_resource(&bob, "get", "/healthz/ping"), Level::None),
-            (Attributes::non_resource(&anonymous, "get", "/version"), Level::None),
+            (RequestAttributes::resource(&quiet, "get", "", "pods"), Level::None),
+            (RequestAttributes::non_resource(&bob, "get", "/healthz/ping"), Level::None),
+            (RequestAttributes::non_resource(&anonymous, "get", "/version"), Level::None),
         ] {
             assert_eq!(policy.choose(&asked).level, level, "{asked:?}");
         }

@@ -4,21 +4,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use apimachinery::UserInfo;
-use apimachinery::annotate::Annotate;
+use apimachinery::annotate::AuditAnnotator;
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use auth::Attributes;
+use auth::RequestAttributes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
-use crate::policy::{Choice, Level, Stage};
+use crate::policy::{Level, PolicyDecision, Stage};
 use crate::{Auditor, LogFile};
 
 /// Longer user agents are cut, as upstream does.
 const AGENT_MAX: usize = 1024;
 
 /// The facts of a request besides its attributes.
-pub struct Received<'a> {
+pub struct ReceivedRequest<'a> {
     /// The client's own `Audit-ID`, if it sent one.
     pub id: Option<&'a str>,
     pub uri: &'a str,
@@ -28,9 +28,9 @@ pub struct Received<'a> {
     pub at: Timestamp,
 }
 
-pub struct Trail {
+pub struct RequestAudit {
     auditor: Arc<Auditor>,
-    choice: Choice,
+    choice: PolicyDecision,
     event: Mutex<Map<String, Value>>,
 }
 
@@ -38,9 +38,14 @@ fn micros(at: Timestamp) -> Value {
     at.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string().into()
 }
 
-impl Trail {
-    pub(crate) fn new(auditor: Arc<Auditor>, choice: Choice, a: &Attributes<'_>, received: Received<'_>) -> Self {
-        let Received { id, uri, agent, sources, at } = received;
+impl RequestAudit {
+    pub(crate) fn new(
+        auditor: Arc<Auditor>,
+        choice: PolicyDecision,
+        a: &RequestAttributes<'_>,
+        received: ReceivedRequest<'_>,
+    ) -> Self {
+        let ReceivedRequest { id, uri, agent, sources, at } = received;
         let id = id.map_or_else(|| uuid::Uuid::new_v4().to_string(), str::to_owned);
         let mut event = json!({
             "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": choice.level, "auditID": id, "requestURI": uri,
@@ -153,7 +158,7 @@ impl Trail {
     }
 }
 
-impl Annotate for Trail {
+impl AuditAnnotator for RequestAudit {
     fn annotate(&self, key: String, value: String) {
         object_mut(self.event.lock().entry("annotations").or_insert(Value::Null)).entry(key).or_insert(value.into());
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::webhook::Endpoint;
+use auth::webhook::WebhookEndpoint;
 use component_base::Shutdown;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -19,15 +19,15 @@ const RETRIES: [Duration; 4] =
 
 type Queued = (String, OwnedSemaphorePermit);
 
-pub struct Webhook {
+pub struct WebhookBackend {
     sender: mpsc::UnboundedSender<Queued>,
     /// Limits the queue, in bytes.
     room: Arc<Semaphore>,
 }
 
-impl Webhook {
+impl WebhookBackend {
     /// Sends events until `shutdown`, and then makes one attempt for the rest.
-    pub fn start(endpoint: Arc<dyn Endpoint>, shutdown: &Shutdown) -> Self {
+    pub fn start(endpoint: Arc<dyn WebhookEndpoint>, shutdown: &Shutdown) -> Self {
         let (sender, mut events) = mpsc::unbounded_channel();
         let stop = shutdown.clone();
         shutdown.spawn(async move {
@@ -54,7 +54,7 @@ impl Webhook {
     }
 }
 
-async fn deliver(endpoint: &dyn Endpoint, batch: Vec<Queued>, stop: &Shutdown) {
+async fn deliver(endpoint: &dyn WebhookEndpoint, batch: Vec<Queued>, stop: &Shutdown) {
     let items: Vec<&str> = batch.iter().map(|(event, _)| event.as_str()).collect();
     let body = format!(
         r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{{}},"items":[{}]}}"#,

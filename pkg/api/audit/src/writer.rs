@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::file::{RotatingFile, Rotation};
+use crate::file::{LogRotation, RotatingFile};
 use crate::{ERRORS, QUEUE_BYTES_MAX};
 
 /// The longest wait for the writer. While one write takes longer than this, nobody waits at all.
@@ -56,7 +56,7 @@ pub struct LogFile {
 
 impl LogFile {
     /// Opens the file, or standard output for `-`, and starts the writer.
-    pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
+    pub fn open(path: &Path, rotation: LogRotation) -> io::Result<Self> {
         let mut file = RotatingFile::open(path, rotation)?;
         Self::start(move |event| file.append(event))
     }
@@ -132,7 +132,7 @@ mod tests {
     async fn events_are_in_the_file_after_an_append_a_flush_and_a_drop() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = || std::fs::read_to_string(file.path()).unwrap();
-        let log = LogFile::open(file.path(), Rotation { bytes_max: 0, backups_max: 0, days_max: 0 }).unwrap();
+        let log = LogFile::open(file.path(), LogRotation { bytes_max: 0, backups_max: 0, days_max: 0 }).unwrap();
         assert!(log.append("1".to_owned()).await);
         assert_eq!(read(), "1\n");
         log.append_detached("2".to_owned());

@@ -4,7 +4,7 @@ use apimachinery::{ApiError, GroupResource, UserInfo};
 
 /// A question to an authorizer. It borrows everything, so that a check allocates nothing.
 #[derive(Clone, Copy, Debug)]
-pub struct Attributes<'a> {
+pub struct RequestAttributes<'a> {
     pub user: &'a UserInfo,
     /// `get`, `list`, `create`… for resources; the lower-case HTTP method for other paths.
     pub verb: &'a str,
@@ -22,7 +22,7 @@ pub struct Attributes<'a> {
     pub field_selector: &'a str,
 }
 
-impl<'a> Attributes<'a> {
+impl<'a> RequestAttributes<'a> {
     /// Attributes of a request for a path outside the resource APIs.
     pub fn non_resource(user: &'a UserInfo, verb: &'a str, path: &'a str) -> Self {
         Self { path, ..Self::blank(user, verb, false) }
@@ -106,26 +106,29 @@ mod tests {
     #[test]
     fn refusals_have_upstreams_texts() {
         let bob = UserInfo::new("bob", []);
-        let pods = Attributes::resource(&bob, "list", "", "pods");
+        let pods = RequestAttributes::resource(&bob, "list", "", "pods");
         let cases = [
             (
                 pods.in_namespace("default").forbidden(""),
                 r#"pods is forbidden: User "bob" cannot list resource "pods" in API group "" in the namespace "default""#,
             ),
             (
-                Attributes::resource(&bob, "delete", "", "nodes").named("n1").forbidden("no"),
+                RequestAttributes::resource(&bob, "delete", "", "nodes").named("n1").forbidden("no"),
                 r#"nodes "n1" is forbidden: User "bob" cannot delete resource "nodes" in API group "" at the cluster scope: no"#,
             ),
             (
-                Attributes { verb: "create", ..pods }.sub("exec").named("p").in_namespace("a").forbidden(""),
+                RequestAttributes { verb: "create", ..pods }.sub("exec").named("p").in_namespace("a").forbidden(""),
                 r#"pods "p" is forbidden: User "bob" cannot create resource "pods/exec" in API group "" in the namespace "a""#,
             ),
             (
-                Attributes::resource(&bob, "get", "apps", "deployments").named("d").in_namespace("a").forbidden(""),
+                RequestAttributes::resource(&bob, "get", "apps", "deployments")
+                    .named("d")
+                    .in_namespace("a")
+                    .forbidden(""),
                 r#"deployments.apps "d" is forbidden: User "bob" cannot get resource "deployments" in API group "apps" in the namespace "a""#,
             ),
             (
-                Attributes::non_resource(&bob, "get", "/metrics").forbidden(""),
+                RequestAttributes::non_resource(&bob, "get", "/metrics").forbidden(""),
                 r#"forbidden: User "bob" cannot get path "/metrics""#,
             ),
         ];

@@ -10,12 +10,12 @@ type Key = [u8; 32];
 /// The keys are digests, so that no credential is stored. Entries live in two generations: when the young one reaches
 /// half of `capacity`, it becomes the old one and the previous old one is dropped. Entries in use move to the young
 /// generation.
-pub struct Bounded<V> {
+pub struct BoundedCache<V> {
     half: usize,
     generations: Mutex<(HashMap<Key, V>, HashMap<Key, V>)>,
 }
 
-impl<V: Clone> Bounded<V> {
+impl<V: Clone> BoundedCache<V> {
     pub fn new(capacity: usize) -> Self {
         Self { half: (capacity / 2).max(1), generations: Mutex::default() }
     }
@@ -54,15 +54,15 @@ mod tests {
 
     #[test]
     fn it_stays_bounded_and_keeps_used_entries() {
-        let cache = Bounded::new(8);
-        let hot = Bounded::<u32>::key(b"hot");
+        let cache = BoundedCache::new(8);
+        let hot = BoundedCache::<u32>::key(b"hot");
         cache.insert(hot, 1);
         for i in 0..100u32 {
             assert_eq!(cache.get(&hot), Some(1));
-            cache.insert(Bounded::<u32>::key(&i.to_be_bytes()), i);
+            cache.insert(BoundedCache::<u32>::key(&i.to_be_bytes()), i);
             let generations = cache.generations.lock();
             assert!(generations.0.len() + generations.1.len() <= 8);
         }
-        assert_eq!(cache.get(&Bounded::<u32>::key(&1u32.to_be_bytes())), None);
+        assert_eq!(cache.get(&BoundedCache::<u32>::key(&1u32.to_be_bytes())), None);
     }
 }

@@ -3,7 +3,7 @@
 use apimachinery::{ApiError, ApiResult, UserInfo};
 use http::HeaderMap;
 
-use crate::Attributes;
+use crate::RequestAttributes;
 use crate::authz::{Authorizer, require};
 
 /// The common prefix of these headers.
@@ -47,7 +47,7 @@ pub fn impersonate(headers: &HeaderMap, user: &UserInfo, authorizer: &dyn Author
 
 fn check(target: &UserInfo, user: &UserInfo, authorizer: &dyn Authorizer) -> ApiResult<()> {
     let ask = |group, resource, subresource, namespace, name| {
-        let attributes = Attributes::resource(user, "impersonate", group, resource);
+        let attributes = RequestAttributes::resource(user, "impersonate", group, resource);
         require(authorizer, &attributes.sub(subresource).in_namespace(namespace).named(name))
     };
     match target.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':')) {
@@ -88,7 +88,7 @@ mod tests {
     struct Only(&'static [&'static str]);
 
     impl Authorizer for Only {
-        fn authorize(&self, a: &Attributes<'_>) -> Decision {
+        fn authorize(&self, a: &RequestAttributes<'_>) -> Decision {
             let asked = format!("{}/{}:{}", a.resource, a.subresource, a.name);
             if self.0.contains(&asked.as_str()) { Decision::Allow(Arc::from("")) } else { Decision::none() }
         }

@@ -16,4 +16,4 @@ pub mod rbac;
 pub mod token;
 pub mod webhook;
 
-pub use attributes::Attributes;
+pub use attributes::RequestAttributes;

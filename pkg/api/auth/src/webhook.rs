@@ -11,10 +11,10 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 
-use crate::Attributes;
+use crate::RequestAttributes;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
 use crate::authz::{Authorizer, Decision};
-use crate::cache::Bounded;
+use crate::cache::BoundedCache;
 
 const CACHED_MAX: usize = 8192;
 /// A token is checked right after its review, so the answer must be kept at least this long.
@@ -27,13 +27,13 @@ pub struct EndpointError(pub String);
 
 /// The URL of a webhook, with the credentials for it.
 #[async_trait]
-pub trait Endpoint: Send + Sync {
+pub trait WebhookEndpoint: Send + Sync {
     /// Posts JSON and returns the body of a successful response, within a time limit.
     async fn post(&self, body: String) -> Result<String, EndpointError>;
 }
 
 /// Sends a review, and returns the `status` of the answer.
-async fn status_of(endpoint: &dyn Endpoint, review: &Value) -> Result<Value, EndpointError> {
+async fn status_of(endpoint: &dyn WebhookEndpoint, review: &Value) -> Result<Value, EndpointError> {
     let answer: Value = serde_json::from_str(&endpoint.post(review.to_string()).await?)
         .map_err(|error| EndpointError(format!("the answer is not JSON: {error}")))?;
     answer
@@ -48,40 +48,40 @@ fn texts(list: &[Value]) -> Vec<String> {
 }
 
 /// Answers with the times when they expire.
-struct Answers<V>(Bounded<(V, Instant)>);
+struct ResponseCache<V>(BoundedCache<(V, Instant)>);
 
-impl<V: Clone> Answers<V> {
+impl<V: Clone> ResponseCache<V> {
     fn new() -> Self {
-        Self(Bounded::new(CACHED_MAX))
+        Self(BoundedCache::new(CACHED_MAX))
     }
 
     fn get(&self, question: &str) -> Option<V> {
         self.0
-            .get(&Bounded::<V>::key(question.as_bytes()))
+            .get(&BoundedCache::<V>::key(question.as_bytes()))
             .filter(|(_, until)| Instant::now() < *until)
             .map(|(answer, _)| answer)
     }
 
     fn keep(&self, question: &str, answer: V, lifetime: Duration) {
-        self.0.insert(Bounded::<V>::key(question.as_bytes()), (answer, Instant::now() + lifetime));
+        self.0.insert(BoundedCache::<V>::key(question.as_bytes()), (answer, Instant::now() + lifetime));
     }
 }
 
 pub struct TokenWebhook {
-    endpoint: Arc<dyn Endpoint>,
+    endpoint: Arc<dyn WebhookEndpoint>,
     /// Of `authentication.k8s.io`.
     version: String,
     /// Those of the API server. Tokens are reviewed for them alone.
     audiences: Vec<String>,
     lifetime: Duration,
-    answers: Answers<Result<VerifiedToken, TokenError>>,
+    answers: ResponseCache<Result<VerifiedToken, TokenError>>,
 }
 
 impl TokenWebhook {
-    pub fn new(endpoint: Arc<dyn Endpoint>, version: &str, audiences: &[String], lifetime: Duration) -> Self {
+    pub fn new(endpoint: Arc<dyn WebhookEndpoint>, version: &str, audiences: &[String], lifetime: Duration) -> Self {
         let version = version.to_owned();
         let audiences = audiences.to_vec();
-        Self { endpoint, version, audiences, lifetime: lifetime.max(LIFETIME_MIN), answers: Answers::new() }
+        Self { endpoint, version, audiences, lifetime: lifetime.max(LIFETIME_MIN), answers: ResponseCache::new() }
     }
 
     fn verdict(&self, status: &Value) -> Result<VerifiedToken, TokenError> {
@@ -136,20 +136,30 @@ impl TokenAuthenticator for TokenWebhook {
 }
 
 pub struct AuthorizationWebhook {
-    endpoint: Arc<dyn Endpoint>,
+    endpoint: Arc<dyn WebhookEndpoint>,
     /// Of `authorization.k8s.io`.
     version: String,
     /// How long an answer is kept if it allows the request, and if it does not.
     lifetimes: [Duration; 2],
-    answers: Answers<Decision>,
+    answers: ResponseCache<Decision>,
 }
 
 impl AuthorizationWebhook {
-    pub fn new(endpoint: Arc<dyn Endpoint>, version: &str, allowed_for: Duration, refused_for: Duration) -> Self {
-        Self { endpoint, version: version.to_owned(), lifetimes: [allowed_for, refused_for], answers: Answers::new() }
+    pub fn new(
+        endpoint: Arc<dyn WebhookEndpoint>,
+        version: &str,
+        allowed_for: Duration,
+        refused_for: Duration,
+    ) -> Self {
+        Self {
+            endpoint,
+            version: version.to_owned(),
+            lifetimes: [allowed_for, refused_for],
+            answers: ResponseCache::new(),
+        }
     }
 
-    fn review(&self, a: &Attributes<'_>) -> Value {
+    fn review(&self, a: &RequestAttributes<'_>) -> Value {
         let given =
             |pairs: &[(&str, &str)]| pairs.iter().copied().filter(|(_, text)| !text.is_empty()).collect::<Value>();
         let mut spec = a.user.to_value();
@@ -182,7 +192,7 @@ impl AuthorizationWebhook {
 impl Authorizer for AuthorizationWebhook {
     /// Blocks until the webhook answers, after it has moved the other tasks of this thread to another one. That needs
     /// a runtime with several threads. Authorizers that could wait would slow down every request of every cluster.
-    fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+    fn authorize(&self, attributes: &RequestAttributes<'_>) -> Decision {
         let review = self.review(attributes);
         let question = review.to_string();
         if let Some(known) = self.answers.get(&question) {
@@ -219,7 +229,7 @@ mod tests {
     struct Script(Mutex<Vec<Value>>);
 
     #[async_trait]
-    impl Endpoint for Script {
+    impl WebhookEndpoint for Script {
         async fn post(&self, _: String) -> Result<String, EndpointError> {
             Ok(json!({ "status": self.0.lock().remove(0) }).to_string())
         }
@@ -233,7 +243,7 @@ mod tests {
             Script(Mutex::new(vec![Value::Null, json!({"allowed": true, "denied": true}), json!({"allowed": true})]));
         let webhook = AuthorizationWebhook::new(Arc::new(script), "v1", LONG, LONG);
         let bob = UserInfo::new("bob", []);
-        let decide = |verb| webhook.authorize(&Attributes::resource(&bob, verb, "", "pods"));
+        let decide = |verb| webhook.authorize(&RequestAttributes::resource(&bob, verb, "", "pods"));
         assert!(matches!(decide("get"), Decision::NoOpinion(_)));
         for _ in 0..2 {
             assert_eq!((decide("get"), decide("list").is_allowed()), (Decision::Deny(String::new()), true));

@@ -4,18 +4,18 @@ use apimachinery::duration::human_duration;
 use apimachinery::jsonpath::JsonPath;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::time::parse_seconds;
-use model::Column;
+use model::TableColumn;
 use serde_json::Value;
 
 /// The path and type of a cell.
-pub(crate) struct Cell {
+pub(crate) struct PrinterColumnCell {
     path: Option<JsonPath>,
     kind: String,
 }
 
 /// The columns of a version after the name. Without any, there is only the age.
-pub(crate) fn columns(version: &Value) -> (Vec<Column>, Vec<Cell>) {
-    let name = Column {
+pub(crate) fn columns(version: &Value) -> (Vec<TableColumn>, Vec<PrinterColumnCell>) {
+    let name = TableColumn {
         name: "Name".into(),
         type_: "string".into(),
         format: "name".into(),
@@ -29,20 +29,20 @@ pub(crate) fn columns(version: &Value) -> (Vec<Column>, Vec<Cell>) {
     }]);
     let wanted = if named.is_empty() { age.as_array().map_or(&[][..], Vec::as_slice) } else { named };
     let columns = std::iter::once(name).chain(wanted.iter().map(column)).collect();
-    let cells = wanted.iter().map(|column| Cell {
+    let cells = wanted.iter().map(|column| PrinterColumnCell {
         path: JsonPath::parse(column.str_at("jsonPath")).ok(),
         kind: column.str_at("type").to_owned(),
     });
     (columns, cells.collect())
 }
 
-fn column(column: &Value) -> Column {
+fn column(column: &Value) -> TableColumn {
     let text = |field: &str| column.str_at(field).to_owned();
     let description = match column.str_at("description") {
         "" => format!("Custom resource definition column (in JSONPath format): {}", column.str_at("jsonPath")),
         given => given.to_owned(),
     };
-    Column {
+    TableColumn {
         name: text("name").into(),
         type_: text("type").into(),
         format: text("format").into(),
@@ -51,7 +51,7 @@ fn column(column: &Value) -> Column {
     }
 }
 
-impl Cell {
+impl PrinterColumnCell {
     /// Formats the first value at the path; `null` if it is missing or of another type.
     pub fn of(&self, object: &Value, now: i64) -> Value {
         let found = self.path.as_ref().and_then(|path| path.find(object));

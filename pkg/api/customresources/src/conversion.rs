@@ -20,25 +20,25 @@ pub enum ConversionError {
 }
 
 /// Calls a definition's conversion webhook. The call blocks, so it must run on a thread that may wait.
-pub trait Converter: Send + Sync {
+pub trait WebhookConverter: Send + Sync {
     /// `webhook` is `spec.conversion.webhook`. Returns one object for each given one, in the same order.
     fn convert(&self, webhook: &Value, objects: Vec<Object>, api_version: &str)
     -> Result<Vec<Object>, ConversionError>;
 }
 
 /// The conversion strategy of a definition.
-pub(crate) enum Conversion {
+pub(crate) enum ConversionStrategy {
     /// Only `apiVersion` changes.
     None,
     Webhook {
         kind: String,
         webhook: Value,
-        converter: Arc<dyn Converter>,
+        converter: Arc<dyn WebhookConverter>,
     },
 }
 
-impl Conversion {
-    pub fn of(definition: &Value, converter: &Arc<dyn Converter>) -> Self {
+impl ConversionStrategy {
+    pub fn of(definition: &Value, converter: &Arc<dyn WebhookConverter>) -> Self {
         if definition.str_at("spec/conversion/strategy") != "Webhook" {
             return Self::None;
         }

@@ -12,5 +12,5 @@ mod resource;
 mod strategy;
 mod warnings;
 
-pub use conversion::{ConversionError, Converter};
+pub use conversion::{ConversionError, WebhookConverter};
 pub use resource::{defines_the_same, resource};

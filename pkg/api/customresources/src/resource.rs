@@ -6,29 +6,29 @@ use std::sync::Arc;
 use apiextensions::is_true;
 use apimachinery::Object;
 use apimachinery::jsonpath::JsonPath;
-use apimachinery::managed::Filter;
+use apimachinery::managed::OwnershipFilter;
 use apimachinery::meta::ObjectExt as _;
-use model::{ReadField, Resource, Scale, Subresource, Verbs, Version, name};
+use model::{ReadField, Resource, ScalePaths, ServedVersion, Subresource, Verbs, name};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use structural::Schemas;
+use structural::CrdSchemas;
 
 use crate::columns::columns;
-use crate::conversion::{Conversion, Converter};
-use crate::strategy::{Custom, Details};
+use crate::conversion::{ConversionStrategy, WebhookConverter};
+use crate::strategy::{CustomResourceStrategy, VersionDetails};
 use crate::warnings;
 
-const STATUS: Filter = Filter::Without(&[&["status"]]);
-const STATUS_ALONE: Filter = Filter::Only(&[&["status"]]);
+const STATUS: OwnershipFilter = OwnershipFilter::Without(&[&["status"]]);
+const STATUS_ALONE: OwnershipFilter = OwnershipFilter::Only(&[&["status"]]);
 
 /// Returns the resource that a definition describes; `None` until it is established, or if it serves no version.
-pub fn resource(definition: &Value, converter: &Arc<dyn Converter>) -> Option<Resource> {
+pub fn resource(definition: &Value, converter: &Arc<dyn WebhookConverter>) -> Option<Resource> {
     if !is_true(definition, "Established") {
         return None;
     }
     let spec = definition.get("spec")?;
     let names = definition.at("status/acceptedNames")?;
-    let schemas = Schemas::new(spec);
+    let schemas = CrdSchemas::new(spec);
     let mut declared: Vec<&Value> = spec.array_at("versions").iter().collect();
     declared.sort_by_key(|version| Reverse(model::priority(version.str_at("name"))));
     let storing = declared.iter().find(|version| is_flag(version, "storage"))?;
@@ -60,9 +60,13 @@ pub fn resource(definition: &Value, converter: &Arc<dyn Converter>) -> Option<Re
         selector_aliases: &[],
         virtual_resource: false,
         answers_deleted: false,
-        owned: if has_status { STATUS } else { Filter::NONE },
+        owned: if has_status { STATUS } else { OwnershipFilter::NONE },
         form: Some(form(storing)),
-        strategy: Box::new(Custom { schemas, conversion: Conversion::of(definition, converter), versions: details }),
+        strategy: Box::new(CustomResourceStrategy {
+            schemas,
+            conversion: ConversionStrategy::of(definition, converter),
+            versions: details,
+        }),
     })
 }
 
@@ -79,7 +83,7 @@ fn is_flag(value: &Value, field: &str) -> bool {
 }
 
 /// One version, if it is served, and the details that the strategy needs even if it is not.
-fn of_version(definition: &Value, version: &Value, schemas: &Schemas) -> (Option<Version>, Details) {
+fn of_version(definition: &Value, version: &Value, schemas: &CrdSchemas) -> (Option<ServedVersion>, VersionDetails) {
     let label = name(version.str_at("name"));
     let has_status = version.at("subresources/status").is_some();
     let scale = version.at("subresources/scale").map(scale_of);
@@ -91,16 +95,16 @@ fn of_version(definition: &Value, version: &Value, schemas: &Schemas) -> (Option
     if has_status {
         subresources.push(Subresource { owned: Some(STATUS_ALONE), ..Subresource::STATUS });
     }
-    let served = is_flag(version, "served").then(|| Version {
+    let served = is_flag(version, "served").then(|| ServedVersion {
         name: label,
-        root: schemas.version(label).and_then(structural::Version::root),
+        root: schemas.version(label).and_then(structural::VersionSchema::root),
         subresources,
         scale: scale.unwrap_or_default(),
         columns,
         deprecation: warnings::of_version(definition.get("spec").unwrap_or(&Value::Null), version),
     });
     let has_rules = warnings::has_rules(version.get("schema").unwrap_or(&Value::Null));
-    (served, Details { name: label, has_status, has_rules, cells })
+    (served, VersionDetails { name: label, has_status, has_rules, cells })
 }
 
 /// Converts `.spec.replicas` to a path of fields.
@@ -108,9 +112,9 @@ fn fields(path: &str) -> String {
     path.trim_start_matches('.').replace('.', "/")
 }
 
-fn scale_of(scale: &Value) -> Scale {
+fn scale_of(scale: &Value) -> ScalePaths {
     let selector = scale.str_at("labelSelectorPath");
-    Scale {
+    ScalePaths {
         replicas: fields(scale.str_at("specReplicasPath")),
         status_replicas: fields(scale.str_at("statusReplicasPath")),
         selector: (!selector.is_empty()).then(|| fields(selector)),

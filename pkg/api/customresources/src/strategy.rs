@@ -8,34 +8,34 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::patch::MergeSchema;
 use apimachinery::validation::{is_dns1123_subdomain, mask_trailing_dash};
 use apimachinery::{ApiResult, Object};
-use model::{Strategy, Version};
+use model::{ServedVersion, Strategy};
 use serde_json::{Map, Value};
-use structural::Schemas;
+use structural::CrdSchemas;
 
-use crate::columns::Cell;
-use crate::conversion::Conversion;
+use crate::columns::PrinterColumnCell;
+use crate::conversion::ConversionStrategy;
 use crate::warnings;
 
 /// The behaviour of one custom kind.
-pub(crate) struct Custom {
-    pub schemas: Schemas,
-    pub conversion: Conversion,
+pub(crate) struct CustomResourceStrategy {
+    pub schemas: CrdSchemas,
+    pub conversion: ConversionStrategy,
     /// All versions of the definition, served or not.
-    pub versions: Vec<Details>,
+    pub versions: Vec<VersionDetails>,
 }
 
 /// The properties of a version in addition to its schema.
-pub(crate) struct Details {
+pub(crate) struct VersionDetails {
     pub name: &'static str,
     pub has_status: bool,
     /// Its schema has validation rules.
     pub has_rules: bool,
-    pub cells: Vec<Cell>,
+    pub cells: Vec<PrinterColumnCell>,
 }
 
-impl Custom {
+impl CustomResourceStrategy {
     /// The version in the object's `apiVersion`.
-    fn details(&self, object: &Object) -> Option<&Details> {
+    fn details(&self, object: &Object) -> Option<&VersionDetails> {
         let version = version_of(object);
         self.versions.iter().find(|details| details.name == version)
     }
@@ -44,12 +44,12 @@ impl Custom {
         self.details(object).is_some_and(|details| details.has_status)
     }
 
-    fn schema(&self, object: &Object) -> Option<&structural::Version> {
+    fn schema(&self, object: &Object) -> Option<&structural::VersionSchema> {
         self.schemas.version(version_of(object))
     }
 
     /// Removes fields that the schema does not have. `metadata` has the schema of all objects.
-    fn prune(&self, schema: Option<&structural::Version>, object: &mut Object) -> Result<Vec<String>, TypeError> {
+    fn prune(&self, schema: Option<&structural::VersionSchema>, object: &mut Object) -> Result<Vec<String>, TypeError> {
         let mut metadata = object_mut(object).remove("metadata").unwrap_or_default();
         let mut unknown = match &metadata {
             Value::Null => Vec::new(),
@@ -77,12 +77,12 @@ fn contents(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
 }
 
-impl Strategy for Custom {
+impl Strategy for CustomResourceStrategy {
     fn types(&self) -> &(dyn MergeSchema + Sync) {
         &self.schemas
     }
 
-    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, TypeError> {
+    fn conform(&self, version: &ServedVersion, object: &mut Object) -> Result<Vec<String>, TypeError> {
         self.prune(self.schemas.version(version.name), object)
     }
 
@@ -164,13 +164,13 @@ impl Strategy for Custom {
 
     fn convert(&self, object: &mut Object, api_version: &str) -> ApiResult<()> {
         self.conversion.convert(object, api_version)?;
-        if matches!(self.conversion, Conversion::Webhook { .. }) {
+        if matches!(self.conversion, ConversionStrategy::Webhook { .. }) {
             self.prune(self.schema(object), object).map_err(apimachinery::ApiError::internal)?;
         }
         Ok(())
     }
 
-    fn cells(&self, version: &Version, object: &Object, now: i64) -> Vec<Value> {
+    fn cells(&self, version: &ServedVersion, object: &Object, now: i64) -> Vec<Value> {
         let details = self.versions.iter().find(|details| details.name == version.name);
         let cells = details.into_iter().flat_map(|details| &details.cells).map(|cell| cell.of(object, now));
         std::iter::once(object.name().into()).chain(cells).collect()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 
-use super::queues::Queuing;
+use super::queues::QueuingConfig;
 use super::seats::LevelLimits;
 
 /// The number of seats: the sum of upstream's `--max-requests-inflight` and `--max-mutating-requests-inflight`.
@@ -21,7 +21,7 @@ pub struct LevelSpec {
     shares: u64,
     lendable_percent: u64,
     borrowing_percent: Option<u64>,
-    queuing: Option<Queuing>,
+    queuing: Option<QueuingConfig>,
 }
 
 impl LevelSpec {
@@ -43,8 +43,9 @@ impl LevelSpec {
             shares: number(part, "nominalConcurrencyShares").unwrap_or(if exempt { 0 } else { 30 }),
             lendable_percent: number(part, "lendablePercent").unwrap_or(0).min(100),
             borrowing_percent: number(part, "borrowingLimitPercent"),
-            queuing: (object.str_at("spec/limited/limitResponse/type") == "Queue")
-                .then(|| Queuing::new(queues("queues", 64), queues("handSize", 8), queues("queueLengthLimit", 50))),
+            queuing: (object.str_at("spec/limited/limitResponse/type") == "Queue").then(|| {
+                QueuingConfig::new(queues("queues", 64), queues("handSize", 8), queues("queueLengthLimit", 50))
+            }),
         }
     }
 

@@ -7,7 +7,7 @@
 //! widths are upstream's; only lending is simpler, see `seats`.
 //!
 //! It must not know HTTP or the store: callers describe their requests and pass in the configuration. Start reading at
-//! [`Fairness::enter`], then `seats` and `queues`.
+//! [`FlowController::enter`], then `seats` and `queues`.
 
 pub mod defaults;
 mod levels;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use auth::Attributes;
+use auth::RequestAttributes;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -32,25 +32,25 @@ use tokio::sync::oneshot;
 use levels::{LevelSpec, TOTAL_SEATS, share_out};
 use metrics::FlowMetrics;
 use schema::SchemaSpec;
-use seats::{Entry, LevelId, Seat, Seats, Woken};
+use seats::{HeldSeats, LevelId, SeatAllocator, SeatOutcome, Woken};
 
-pub use seats::Refusal;
+pub use seats::RejectionReason;
 
 /// Levels, flows and running requests, shared by all requests of a server.
-pub struct Fairness {
-    index: ArcSwap<Index>,
-    seats: Mutex<Seats>,
+pub struct FlowController {
+    index: ArcSwap<FlowSchemaIndex>,
+    seats: Mutex<SeatAllocator>,
     total: u32,
 }
 
 /// The schemas, in matching order.
-struct Index {
-    flows: Vec<Arc<Flow>>,
+struct FlowSchemaIndex {
+    flows: Vec<Arc<SchemaWithLevel>>,
     levels: Vec<(Arc<str>, LevelId)>,
 }
 
 /// A schema with its level.
-pub struct Flow {
+pub struct SchemaWithLevel {
     schema: SchemaSpec,
     level: LevelId,
     width_max: u32,
@@ -61,23 +61,23 @@ pub struct Flow {
 }
 
 /// The right to run a request. Dropping it releases the seats.
-pub struct Ticket {
-    fairness: Arc<Fairness>,
-    flow: Arc<Flow>,
-    seat: Seat,
+pub struct RequestTicket {
+    fairness: Arc<FlowController>,
+    flow: Arc<SchemaWithLevel>,
+    seat: HeldSeats,
     since: Instant,
 }
 
-impl Default for Fairness {
+impl Default for FlowController {
     /// Starts with the default levels and schemas, until the stored ones are loaded.
     fn default() -> Self {
         Self::new(&defaults::levels(), &defaults::schemas(), TOTAL_SEATS)
     }
 }
 
-impl Fairness {
+impl FlowController {
     fn new(levels: &[Value], schemas: &[Value], total: u32) -> Self {
-        let index = ArcSwap::from_pointee(Index { flows: Vec::new(), levels: Vec::new() });
+        let index = ArcSwap::from_pointee(FlowSchemaIndex { flows: Vec::new(), levels: Vec::new() });
         let fairness = Self { index, seats: Mutex::default(), total };
         fairness.configure(levels, schemas);
         fairness
@@ -99,12 +99,12 @@ impl Fairness {
         let (ids, woken) = seats.configure(&wanted);
         let flow = |schema: SchemaSpec| {
             let at = levels.iter().position(|level| *level.name == *schema.level)?;
-            Some(Arc::new(Flow::new(schema, &levels[at], ids[at], levels[at].width_max(&wanted[at].1))))
+            Some(Arc::new(SchemaWithLevel::new(schema, &levels[at], ids[at], levels[at].width_max(&wanted[at].1))))
         };
         let flows = specs.into_iter().filter_map(flow).collect();
         let places = wanted.iter().map(|(name, _)| name.clone()).zip(ids.iter().copied()).collect();
         // Replaced while the table is locked, so that a request whose level is gone finds the new index.
-        let before = self.index.swap(Arc::new(Index { flows, levels: places }));
+        let before = self.index.swap(Arc::new(FlowSchemaIndex { flows, levels: places }));
         drop(seats);
         wake(woken);
         wanted.iter().for_each(|(name, limits)| metrics::configured(name, limits));
@@ -112,7 +112,7 @@ impl Fairness {
         gone.for_each(|(name, _)| metrics::removed(name));
     }
 
-    fn classify(&self, request: &Attributes<'_>) -> Option<Arc<Flow>> {
+    fn classify(&self, request: &RequestAttributes<'_>) -> Option<Arc<SchemaWithLevel>> {
         let index = self.index.load();
         let found = index.flows.iter().find(|flow| flow.schema.matches(request));
         // A user without groups matches no schema and belongs to the catch-all one too.
@@ -123,23 +123,23 @@ impl Fairness {
     /// never refused: for callers in this process, which limit themselves. `width` is the number of seats.
     pub async fn enter(
         self: &Arc<Self>,
-        request: &Attributes<'_>,
+        request: &RequestAttributes<'_>,
         wait_max: Option<Duration>,
         width: u32,
-    ) -> (Option<Arc<Flow>>, Result<Option<Ticket>, Refusal>) {
+    ) -> (Option<Arc<SchemaWithLevel>>, Result<Option<RequestTicket>, RejectionReason>) {
         loop {
             let Some(flow) = self.classify(request) else { return (None, Ok(None)) };
             let hash = flow.schema.flow(request);
             let width = width.clamp(1, flow.width_max);
             let entry = self.seats.lock().enter(flow.level, hash, width, wait_max.is_none());
             let outcome = match entry {
-                Entry::Stale => continue,
-                Entry::Runs(seat) => Ok(Ticket::new(self.clone(), flow.clone(), seat, Duration::ZERO)),
-                Entry::Refused(reason) => {
+                SeatOutcome::Stale => continue,
+                SeatOutcome::Runs(seat) => Ok(RequestTicket::new(self.clone(), flow.clone(), seat, Duration::ZERO)),
+                SeatOutcome::Refused(reason) => {
                     flow.metrics.refused(reason, Duration::ZERO);
                     Err(reason)
                 }
-                Entry::Waits { seat, id, woken, length } => {
+                SeatOutcome::Waits { seat, id, woken, length } => {
                     flow.metrics.queued(seat.width, length);
                     let place = QueuedRequest {
                         fairness: self.clone(),
@@ -167,7 +167,7 @@ impl Fairness {
     }
 }
 
-impl Flow {
+impl SchemaWithLevel {
     fn new(schema: SchemaSpec, level: &LevelSpec, id: LevelId, width_max: u32) -> Self {
         Self {
             level: id,
@@ -201,14 +201,14 @@ fn wake(woken: Woken) {
     }
 }
 
-impl Ticket {
-    fn new(fairness: Arc<Fairness>, flow: Arc<Flow>, seat: Seat, waited: Duration) -> Self {
+impl RequestTicket {
+    fn new(fairness: Arc<FlowController>, flow: Arc<SchemaWithLevel>, seat: HeldSeats, waited: Duration) -> Self {
         flow.metrics.started(seat.width, waited);
         Self { fairness, flow, seat, since: Instant::now() }
     }
 }
 
-impl Drop for Ticket {
+impl Drop for RequestTicket {
     fn drop(&mut self) {
         let took = self.since.elapsed();
         let woken = self.fairness.seats.lock().leave(self.seat, took);
@@ -219,26 +219,30 @@ impl Drop for Ticket {
 
 /// A place in a queue. Dropping it leaves the queue.
 struct QueuedRequest {
-    fairness: Arc<Fairness>,
-    flow: Arc<Flow>,
-    seat: Seat,
+    fairness: Arc<FlowController>,
+    flow: Arc<SchemaWithLevel>,
+    seat: HeldSeats,
     id: u64,
     since: Instant,
     left: bool,
 }
 
 impl QueuedRequest {
-    async fn wait(mut self, woken: oneshot::Receiver<()>, limit: Option<Duration>) -> Result<Ticket, Refusal> {
+    async fn wait(
+        mut self,
+        woken: oneshot::Receiver<()>,
+        limit: Option<Duration>,
+    ) -> Result<RequestTicket, RejectionReason> {
         match limit {
             Some(limit) => drop(tokio::time::timeout(limit, woken).await),
             None => drop(woken.await),
         }
         // The table decides whether the seat was assigned, regardless of what ended the wait.
-        self.leave(Refusal::TimeOut).ok_or(Refusal::TimeOut)
+        self.leave(RejectionReason::TimeOut).ok_or(RejectionReason::TimeOut)
     }
 
     /// Leaves the queue. Returns a ticket if a seat was assigned; otherwise counts `reason`.
-    fn leave(&mut self, reason: Refusal) -> Option<Ticket> {
+    fn leave(&mut self, reason: RejectionReason) -> Option<RequestTicket> {
         self.left = true;
         let waited = self.since.elapsed();
         let (withdrawn, woken) = self.fairness.seats.lock().withdraw(self.seat, self.id);
@@ -248,7 +252,7 @@ impl QueuedRequest {
             self.flow.metrics.refused(reason, waited);
             return None;
         }
-        Some(Ticket::new(self.fairness.clone(), self.flow.clone(), self.seat, waited))
+        Some(RequestTicket::new(self.fairness.clone(), self.flow.clone(), self.seat, waited))
     }
 }
 
@@ -256,7 +260,7 @@ impl Drop for QueuedRequest {
     fn drop(&mut self) {
         if !self.left {
             // Dropping the ticket returns a seat that was assigned in the meantime.
-            drop(self.leave(Refusal::Cancelled));
+            drop(self.leave(RejectionReason::Cancelled));
         }
     }
 }

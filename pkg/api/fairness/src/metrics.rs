@@ -10,7 +10,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 
-use super::seats::{LevelLimits, Refusal, Usage};
+use super::seats::{LevelLimits, LevelUsage, RejectionReason};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct FlowLabels {
@@ -155,7 +155,7 @@ impl FlowMetrics {
         self.queued_seats.dec_by(width.into());
     }
 
-    pub fn refused(&self, reason: Refusal, waited: Duration) {
+    pub fn refused(&self, reason: RejectionReason, waited: Duration) {
         let FlowLabels { priority_level, flow_schema } = self.labels.clone();
         METRICS.rejected.get_or_create(&RejectedLabels { priority_level, flow_schema, reason: reason.as_str() }).inc();
         METRICS.wait.get_or_create(&wait_labels(&self.labels, "false")).observe(waited.as_secs_f64());
@@ -176,7 +176,7 @@ pub fn configured(level: &str, limits: &LevelLimits) {
 }
 
 /// Records the current limit of a level.
-pub fn observed(level: &str, usage: Usage) {
+pub fn observed(level: &str, usage: LevelUsage) {
     let labels = LevelLabels { priority_level: level.to_owned() };
     METRICS.current.get_or_create(&labels).set(usage.limit.into());
 }

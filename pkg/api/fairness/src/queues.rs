@@ -17,7 +17,7 @@ const SERVICE_GUESS: Duration = Duration::from_millis(3);
 
 /// The queue settings of a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Queuing {
+pub struct QueuingConfig {
     pub queues: usize,
     /// The number of queues per flow.
     pub hand: usize,
@@ -25,7 +25,7 @@ pub struct Queuing {
     pub length: usize,
 }
 
-impl Queuing {
+impl QueuingConfig {
     pub fn new(queues: usize, hand: usize, length: usize) -> Self {
         let queues = queues.clamp(1, QUEUES_MAX);
         Self { queues, hand: hand.clamp(1, queues.min(HAND_MAX)), length }
@@ -52,7 +52,7 @@ impl Queuing {
 }
 
 /// A waiting request.
-pub struct Waiter {
+pub struct QueuedRequest {
     pub id: u64,
     pub width: u32,
     pub wake: oneshot::Sender<()>,
@@ -60,7 +60,7 @@ pub struct Waiter {
 
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Waiter>,
+    waiting: VecDeque<QueuedRequest>,
     waiting_seats: u32,
     executing_seats: u32,
     /// The service received so far, in seats × nanoseconds, on the level's clock.
@@ -75,7 +75,7 @@ impl Queue {
 
 /// The queues with their clock.
 #[derive(Default)]
-pub struct Queues {
+pub struct QueueSet {
     all: Vec<Queue>,
     /// The service of the last queue that was served. A queue that was idle starts here.
     clock: u64,
@@ -84,7 +84,7 @@ pub struct Queues {
     turn: usize,
 }
 
-impl Queues {
+impl QueueSet {
     /// Adds queues as needed. Queues are never removed, because requests may belong to them.
     pub fn resize(&mut self, queues: usize) {
         if queues > self.all.len() {
@@ -97,7 +97,7 @@ impl Queues {
     }
 
     /// The queue for a request of the flow: the one in its hand with the least work that is not full.
-    pub fn choose(&self, queuing: &Queuing, flow: u64) -> usize {
+    pub fn choose(&self, queuing: &QueuingConfig, flow: u64) -> usize {
         let (hand, size) = queuing.deal(flow);
         let load = |queue: &usize| {
             let there = self.all.get(*queue);
@@ -118,7 +118,7 @@ impl Queues {
     }
 
     /// Appends a request to a queue.
-    pub fn push(&mut self, queue: usize, waiter: Waiter) {
+    pub fn push(&mut self, queue: usize, waiter: QueuedRequest) {
         self.wake_up(queue);
         let Some(there) = self.all.get_mut(queue) else { return };
         self.waiting += 1;
@@ -138,7 +138,7 @@ impl Queues {
     }
 
     /// Removes the first request of a queue and charges it.
-    pub fn pop(&mut self, queue: usize) -> Option<Waiter> {
+    pub fn pop(&mut self, queue: usize) -> Option<QueuedRequest> {
         let there = self.all.get_mut(queue)?;
         let waiter = there.waiting.pop_front()?;
         there.waiting_seats -= waiter.width;
@@ -192,14 +192,14 @@ mod tests {
 
     use super::*;
 
-    fn waiter(id: u64, width: u32) -> Waiter {
-        Waiter { id, width, wake: oneshot::channel().0 }
+    fn waiter(id: u64, width: u32) -> QueuedRequest {
+        QueuedRequest { id, width, wake: oneshot::channel().0 }
     }
 
     #[test]
     fn a_hand_has_distinct_queues_and_uses_all_of_them() {
         for (queues, hand) in [(1, 1), (4, 4), (16, 4), (64, 6), (128, 6)] {
-            let queuing = Queuing::new(queues, hand, 50);
+            let queuing = QueuingConfig::new(queues, hand, 50);
             let mut seen = HashSet::new();
             for flow in 0..2000_u64 {
                 let (cards, size) = queuing.deal(flow.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -210,13 +210,13 @@ mod tests {
             }
             assert_eq!(seen.len(), queues, "{queues} {hand}");
         }
-        let wild = Queuing::new(10_000_000, 0, 50);
+        let wild = QueuingConfig::new(10_000_000, 0, 50);
         assert_eq!((wild.queues, wild.hand), (QUEUES_MAX, 1));
     }
 
     #[test]
     fn a_flooding_flow_waits_behind_its_own_requests() {
-        let mut queues = Queues::default();
+        let mut queues = QueueSet::default();
         queues.resize(2);
         for id in 0..50 {
             queues.push(0, waiter(id, 1));
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn requests_are_charged_by_width_and_duration() {
-        let mut queues = Queues::default();
+        let mut queues = QueueSet::default();
         queues.resize(2);
         for id in 0..20 {
             queues.push(0, waiter(id, 4));
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn an_idle_queue_accumulates_no_credit() {
-        let mut queues = Queues::default();
+        let mut queues = QueueSet::default();
         queues.resize(2);
         for _ in 0..100 {
             queues.start(0, 1);
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn withdrawn_requests_are_gone() {
-        let mut queues = Queues::default();
+        let mut queues = QueueSet::default();
         queues.resize(1);
         queues.push(0, waiter(1, 2));
         queues.push(0, waiter(2, 3));

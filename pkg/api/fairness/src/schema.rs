@@ -3,13 +3,13 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use apimachinery::meta::ObjectExt as _;
-use auth::Attributes;
-use auth::rbac::Rule;
+use auth::RequestAttributes;
+use auth::rbac::RbacRule;
 use serde_json::Value;
 
 /// How a schema divides its requests into flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Distinguisher {
+pub enum FlowDistinguisher {
     Nothing,
     User,
     Namespace,
@@ -22,24 +22,24 @@ pub struct SchemaSpec {
     /// The name of its priority level.
     pub level: String,
     pub precedence: i64,
-    distinguisher: Distinguisher,
+    distinguisher: FlowDistinguisher,
     rules: Vec<FlowRule>,
 }
 
 struct FlowRule {
-    subjects: Subjects,
+    subjects: RuleSubjects,
     resources: Vec<ResourceRule>,
-    paths: Vec<Rule>,
+    paths: Vec<RbacRule>,
 }
 
 struct ResourceRule {
-    rule: Rule,
+    rule: RbacRule,
     namespaces: Vec<String>,
     cluster_scope: bool,
 }
 
 #[derive(Default)]
-struct Subjects {
+struct RuleSubjects {
     users: Vec<String>,
     groups: Vec<String>,
     /// Namespace and name.
@@ -54,24 +54,24 @@ impl SchemaSpec {
             level: object.str_at("spec/priorityLevelConfiguration/name").to_owned(),
             precedence: object.i64_at("spec/matchingPrecedence").unwrap_or(1000),
             distinguisher: match object.str_at("spec/distinguisherMethod/type") {
-                "ByUser" => Distinguisher::User,
-                "ByNamespace" => Distinguisher::Namespace,
-                _ => Distinguisher::Nothing,
+                "ByUser" => FlowDistinguisher::User,
+                "ByNamespace" => FlowDistinguisher::Namespace,
+                _ => FlowDistinguisher::Nothing,
             },
             rules: object.array_at("spec/rules").iter().map(FlowRule::of).collect(),
         }
     }
 
-    pub fn matches(&self, request: &Attributes<'_>) -> bool {
+    pub fn matches(&self, request: &RequestAttributes<'_>) -> bool {
         self.rules.iter().any(|rule| rule.matches(request))
     }
 
     /// The hash of the request's flow.
-    pub fn flow(&self, request: &Attributes<'_>) -> u64 {
+    pub fn flow(&self, request: &RequestAttributes<'_>) -> u64 {
         let part = match self.distinguisher {
-            Distinguisher::Nothing => "",
-            Distinguisher::User => &request.user.name,
-            Distinguisher::Namespace => request.namespace,
+            FlowDistinguisher::Nothing => "",
+            FlowDistinguisher::User => &request.user.name,
+            FlowDistinguisher::Namespace => request.namespace,
         };
         let mut hasher = DefaultHasher::new();
         (&*self.name, part).hash(&mut hasher);
@@ -86,18 +86,18 @@ fn texts(owner: &Value, field: &str) -> Vec<String> {
 impl FlowRule {
     fn of(value: &Value) -> Self {
         let resource = |value: &Value| ResourceRule {
-            rule: Rule::from_value(value),
+            rule: RbacRule::from_value(value),
             namespaces: texts(value, "namespaces"),
             cluster_scope: value.at("clusterScope").and_then(Value::as_bool).unwrap_or(false),
         };
         Self {
-            subjects: Subjects::of(value.array_at("subjects")),
+            subjects: RuleSubjects::of(value.array_at("subjects")),
             resources: value.array_at("resourceRules").iter().map(resource).collect(),
-            paths: value.array_at("nonResourceRules").iter().map(Rule::from_value).collect(),
+            paths: value.array_at("nonResourceRules").iter().map(RbacRule::from_value).collect(),
         }
     }
 
-    fn matches(&self, request: &Attributes<'_>) -> bool {
+    fn matches(&self, request: &RequestAttributes<'_>) -> bool {
         self.subjects.contain(request)
             && if request.resource_request {
                 self.resources.iter().any(|rule| rule.reaches(request.namespace) && rule.rule.allows(request))
@@ -116,7 +116,7 @@ impl ResourceRule {
     }
 }
 
-impl Subjects {
+impl RuleSubjects {
     fn of(values: &[Value]) -> Self {
         let mut subjects = Self::default();
         for value in values {
@@ -133,7 +133,7 @@ impl Subjects {
         subjects
     }
 
-    fn contain(&self, request: &Attributes<'_>) -> bool {
+    fn contain(&self, request: &RequestAttributes<'_>) -> bool {
         let user = request.user;
         self.users.iter().any(|name| name == "*" || *name == user.name)
             || self.groups.iter().any(|group| group == "*" || user.in_group(group))
@@ -155,10 +155,16 @@ mod tests {
     use crate::defaults;
 
     /// Verb, group, namespace, and resource with subresource, or a path instead of the resource.
-    fn ask<'a>(user: &'a UserInfo, verb: &'a str, group: &'a str, namespace: &'a str, what: &'a str) -> Attributes<'a> {
+    fn ask<'a>(
+        user: &'a UserInfo,
+        verb: &'a str,
+        group: &'a str,
+        namespace: &'a str,
+        what: &'a str,
+    ) -> RequestAttributes<'a> {
         let is_path = what.starts_with('/');
         let (resource, subresource) = what.split_once('/').unwrap_or((what, ""));
-        Attributes {
+        RequestAttributes {
             user,
             verb,
             api_group: group,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::queues::{Queues, Queuing, Waiter};
+use super::queues::{QueueSet, QueuedRequest, QueuingConfig};
 
 /// The index of a level in the table. Indexes are reused, and the generation distinguishes their owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,22 +30,22 @@ pub struct LevelLimits {
     /// Its nominal seats plus those that it may borrow.
     pub upper: u32,
     /// Without queues, requests are refused if there is no free seat.
-    pub queuing: Option<Queuing>,
+    pub queuing: Option<QueuingConfig>,
 }
 
-struct Level {
+struct PriorityLevelState {
     name: Arc<str>,
     generation: u64,
     limits: LevelLimits,
     used: u32,
-    queues: Queues,
+    queues: QueueSet,
     /// No longer configured: it is removed once it is empty.
     retired: bool,
 }
 
 /// The seats of a running request, to be released at its end.
 #[derive(Clone, Copy, Debug)]
-pub struct Seat {
+pub struct HeldSeats {
     pub level: LevelId,
     pub queue: usize,
     pub width: u32,
@@ -53,14 +53,14 @@ pub struct Seat {
 
 /// Why a request was refused, under upstream's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum RejectionReason {
     QueueFull,
     ConcurrencyLimit,
     TimeOut,
     Cancelled,
 }
 
-impl Refusal {
+impl RejectionReason {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::QueueFull => "queue-full",
@@ -72,16 +72,16 @@ impl Refusal {
 }
 
 /// The result for a new request.
-pub enum Entry {
-    Runs(Seat),
+pub enum SeatOutcome {
+    Runs(HeldSeats),
     /// It waits; `length` is that of its queue, including this request.
     Waits {
-        seat: Seat,
+        seat: HeldSeats,
         id: u64,
         woken: oneshot::Receiver<()>,
         length: usize,
     },
-    Refused(Refusal),
+    Refused(RejectionReason),
     /// The level no longer exists: classify again.
     Stale,
 }
@@ -90,8 +90,8 @@ pub enum Entry {
 pub type Woken = Vec<oneshot::Sender<()>>;
 
 #[derive(Default)]
-pub struct Seats {
-    levels: Vec<Option<Level>>,
+pub struct SeatAllocator {
+    levels: Vec<Option<PriorityLevelState>>,
     /// The number of lent seats, and how many of them are in use.
     pool: u32,
     borrowed: u32,
@@ -102,14 +102,14 @@ pub struct Seats {
 
 /// The usage of a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub struct LevelUsage {
     pub used: u32,
     pub waiting: usize,
     /// The number of seats that it could use now.
     pub limit: u32,
 }
 
-impl Seats {
+impl SeatAllocator {
     /// Replaces the levels of the table and returns their IDs in order. Requests of removed levels can still finish.
     pub fn configure(&mut self, wanted: &[(Arc<str>, LevelLimits)]) -> (Vec<LevelId>, Woken) {
         for level in self.levels.iter_mut().flatten() {
@@ -117,13 +117,13 @@ impl Seats {
         }
         let ids = wanted.iter().map(|(name, limits)| self.place(name, limits)).collect();
         for slot in &mut self.levels {
-            if slot.as_ref().is_some_and(Level::is_over) {
+            if slot.as_ref().is_some_and(PriorityLevelState::is_over) {
                 *slot = None;
             }
         }
         let live = || self.levels.iter().flatten().filter(|level| !level.retired);
         self.pool = live().map(|level| level.limits.nominal.saturating_sub(level.limits.lower)).sum();
-        self.borrowed = self.levels.iter().flatten().map(Level::borrows).sum();
+        self.borrowed = self.levels.iter().flatten().map(PriorityLevelState::borrows).sum();
         (ids, self.dispatch())
     }
 
@@ -136,12 +136,12 @@ impl Seats {
         });
         self.generation += 1;
         let fresh = self.generation;
-        let level = self.levels[slot].get_or_insert_with(|| Level {
+        let level = self.levels[slot].get_or_insert_with(|| PriorityLevelState {
             name: name.clone(),
             generation: fresh,
             limits: limits.clone(),
             used: 0,
-            queues: Queues::default(),
+            queues: QueueSet::default(),
             retired: false,
         });
         level.retired = false;
@@ -150,43 +150,43 @@ impl Seats {
         LevelId { slot, generation: level.generation }
     }
 
-    fn level(&mut self, id: LevelId) -> Option<&mut Level> {
+    fn level(&mut self, id: LevelId) -> Option<&mut PriorityLevelState> {
         self.levels.get_mut(id.slot)?.as_mut().filter(|level| level.generation == id.generation)
     }
 
     /// Admits a request of `width` seats. `flow` is the hash of its flow. `patient` requests are queued regardless of
     /// the queue's length and never refused.
-    pub fn enter(&mut self, id: LevelId, flow: u64, width: u32, patient: bool) -> Entry {
+    pub fn enter(&mut self, id: LevelId, flow: u64, width: u32, patient: bool) -> SeatOutcome {
         let pool_left = self.pool.saturating_sub(self.borrowed);
         let contended = self.waiting > 0;
         let starving = contended && self.somebody_starves();
         let next_waiter = self.next_waiter;
-        let Some(level) = self.level(id) else { return Entry::Stale };
+        let Some(level) = self.level(id) else { return SeatOutcome::Stale };
         let queuing = level.limits.queuing;
         let queue = queuing.map_or(0, |queuing| level.queues.choose(&queuing, flow));
-        let seat = Seat { level: id, queue, width };
+        let seat = HeldSeats { level: id, queue, width };
         let free = level.queues.waiting() == 0
             && level.fits(width, pool_left)
             && !(starving && level.used >= level.limits.nominal);
         if level.limits.exempt || free || (patient && queuing.is_none()) {
             level.queues.start(queue, width);
             self.take(id, width);
-            return Entry::Runs(seat);
+            return SeatOutcome::Runs(seat);
         }
-        let Some(queuing) = queuing else { return Entry::Refused(Refusal::ConcurrencyLimit) };
+        let Some(queuing) = queuing else { return SeatOutcome::Refused(RejectionReason::ConcurrencyLimit) };
         if level.queues.length(queue) >= queuing.length && !patient {
-            return Entry::Refused(Refusal::QueueFull);
+            return SeatOutcome::Refused(RejectionReason::QueueFull);
         }
         let (wake, woken) = oneshot::channel();
-        level.queues.push(queue, Waiter { id: next_waiter, width, wake });
+        level.queues.push(queue, QueuedRequest { id: next_waiter, width, wake });
         let length = level.queues.length(queue);
         self.next_waiter += 1;
         self.waiting += 1;
-        Entry::Waits { seat, id: next_waiter, woken, length }
+        SeatOutcome::Waits { seat, id: next_waiter, woken, length }
     }
 
     /// Releases the seats of a request that ran for `took`.
-    pub fn leave(&mut self, seat: Seat, took: Duration) -> Woken {
+    pub fn leave(&mut self, seat: HeldSeats, took: Duration) -> Woken {
         let Some(level) = self.level(seat.level) else { return Woken::new() };
         level.queues.finish(seat.queue, seat.width, took);
         let before = level.borrows();
@@ -202,7 +202,7 @@ impl Seats {
 
     /// Removes a request that has stopped waiting. Returns false if it has already been assigned seats, which it must
     /// release.
-    pub fn withdraw(&mut self, seat: Seat, id: u64) -> (bool, Woken) {
+    pub fn withdraw(&mut self, seat: HeldSeats, id: u64) -> (bool, Woken) {
         let Some(level) = self.level(seat.level) else { return (true, Woken::new()) };
         if !level.queues.withdraw(seat.queue, id) {
             return (false, Woken::new());
@@ -226,7 +226,7 @@ impl Seats {
 
     /// Returns true if a level below its nominal seats is waiting.
     fn somebody_starves(&self) -> bool {
-        self.levels.iter().flatten().any(Level::starves)
+        self.levels.iter().flatten().any(PriorityLevelState::starves)
     }
 
     /// Starts as many waiting requests as possible.
@@ -262,15 +262,15 @@ impl Seats {
     }
 
     /// The current usage of a level.
-    pub fn usage(&mut self, id: LevelId) -> Option<Usage> {
+    pub fn usage(&mut self, id: LevelId) -> Option<LevelUsage> {
         let pool_left = self.pool.saturating_sub(self.borrowed);
         let level = self.level(id)?;
         let limit = (level.limits.lower + level.borrows() + pool_left).min(level.limits.upper);
-        Some(Usage { used: level.used, waiting: level.queues.waiting(), limit })
+        Some(LevelUsage { used: level.used, waiting: level.queues.waiting(), limit })
     }
 }
 
-impl Level {
+impl PriorityLevelState {
     /// The number of seats that it has borrowed.
     fn borrows(&self) -> u32 {
         if self.limits.exempt { 0 } else { self.used.saturating_sub(self.limits.lower) }

@@ -3,18 +3,18 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
-use super::queues::Queuing;
-use super::seats::{LevelLimits, Usage};
+use super::queues::QueuingConfig;
+use super::seats::{LevelLimits, LevelUsage};
 use super::*;
 
-const QUEUED: Option<Queuing> = Some(Queuing { queues: 8, hand: 2, length: 4 });
+const QUEUED: Option<QueuingConfig> = Some(QueuingConfig { queues: 8, hand: 2, length: 4 });
 
 fn limits(nominal: u32, lower: u32, upper: u32) -> LevelLimits {
     LevelLimits { exempt: false, nominal, lower, upper, queuing: QUEUED }
 }
 
-fn table(levels: &[LevelLimits]) -> (Seats, Vec<LevelId>) {
-    let mut seats = Seats::default();
+fn table(levels: &[LevelLimits]) -> (SeatAllocator, Vec<LevelId>) {
+    let mut seats = SeatAllocator::default();
     let named: Vec<(Arc<str>, LevelLimits)> =
         levels.iter().enumerate().map(|(at, limits)| (at.to_string().into(), limits.clone())).collect();
     let (ids, _) = seats.configure(&named);
@@ -22,15 +22,15 @@ fn table(levels: &[LevelLimits]) -> (Seats, Vec<LevelId>) {
 }
 
 /// Starts `count` requests of one seat each; returns the seats of those that run.
-fn fill(seats: &mut Seats, id: LevelId, count: u64) -> Vec<Seat> {
+fn fill(seats: &mut SeatAllocator, id: LevelId, count: u64) -> Vec<HeldSeats> {
     let enter = |flow| match seats.enter(id, flow, 1, false) {
-        Entry::Runs(seat) => Some(seat),
+        SeatOutcome::Runs(seat) => Some(seat),
         _ => None,
     };
     (0..count).filter_map(enter).collect()
 }
 
-fn usage(seats: &mut Seats, id: LevelId) -> Usage {
+fn usage(seats: &mut SeatAllocator, id: LevelId) -> LevelUsage {
     seats.usage(id).unwrap()
 }
 
@@ -65,7 +65,7 @@ fn borrowers_do_not_overtake_levels_below_their_nominal_seats() {
     let (mut seats, ids) = table(&[limits(4, 1, 8), limits(4, 1, 8)]);
     let borrower = fill(&mut seats, ids[0], 7);
     // A request of the lender waits, because it needs two more seats.
-    let Entry::Waits { .. } = seats.enter(ids[1], 1, 3, false) else { panic!("there is one seat left for it") };
+    let SeatOutcome::Waits { .. } = seats.enter(ids[1], 1, 3, false) else { panic!("there is one seat left for it") };
     drop(seats.leave(borrower[0], SHORT));
     assert_eq!(fill(&mut seats, ids[0], 1).len(), 0, "the seat is reserved for the waiting request");
     drop(seats.leave(borrower[1], SHORT));
@@ -76,9 +76,9 @@ fn borrowers_do_not_overtake_levels_below_their_nominal_seats() {
 fn full_queues_refuse_all_but_patient_requests() {
     let (mut seats, ids) = table(&[limits(1, 1, 1)]);
     assert_eq!(fill(&mut seats, ids[0], 1).len(), 1);
-    let enter = |seats: &mut Seats, patient| match seats.enter(ids[0], 7, 1, patient) {
-        Entry::Waits { .. } => "waits",
-        Entry::Refused(reason) => reason.as_str(),
+    let enter = |seats: &mut SeatAllocator, patient| match seats.enter(ids[0], 7, 1, patient) {
+        SeatOutcome::Waits { .. } => "waits",
+        SeatOutcome::Refused(reason) => reason.as_str(),
         _ => "runs",
     };
     let outcomes: Vec<&str> = (0..9).map(|_| enter(&mut seats, false)).collect();
@@ -86,9 +86,9 @@ fn full_queues_refuse_all_but_patient_requests() {
     assert_eq!((outcomes[8], enter(&mut seats, true)), ("queue-full", "waits"));
     let (mut seats, ids) = table(&[LevelLimits { queuing: None, ..limits(1, 1, 1) }]);
     assert_eq!(fill(&mut seats, ids[0], 1).len(), 1);
-    let Entry::Refused(reason) = seats.enter(ids[0], 1, 1, false) else { panic!("there are no queues") };
+    let SeatOutcome::Refused(reason) = seats.enter(ids[0], 1, 1, false) else { panic!("there are no queues") };
     assert_eq!(reason.as_str(), "concurrency-limit");
-    assert!(matches!(seats.enter(ids[0], 1, 1, true), Entry::Runs(_)));
+    assert!(matches!(seats.enter(ids[0], 1, 1, true), SeatOutcome::Runs(_)));
 }
 
 #[test]
@@ -103,17 +103,17 @@ fn exempt_requests_take_nothing_from_others() {
 fn a_removed_level_finishes_its_requests_and_accepts_none() {
     let (mut seats, ids) = table(&[limits(1, 1, 1)]);
     let running = fill(&mut seats, ids[0], 1);
-    let Entry::Waits { mut woken, seat, .. } = seats.enter(ids[0], 1, 1, false) else { panic!("it is full") };
+    let SeatOutcome::Waits { mut woken, seat, .. } = seats.enter(ids[0], 1, 1, false) else { panic!("it is full") };
     let (new, _) = seats.configure(&[("other".into(), limits(1, 1, 1))]);
     assert_ne!(new[0], ids[0]);
     wake(seats.leave(running[0], SHORT));
     assert!(woken.try_recv().is_ok(), "its waiting request still runs");
     drop(seats.leave(seat, SHORT));
-    assert!(matches!(seats.enter(ids[0], 1, 1, false), Entry::Stale));
+    assert!(matches!(seats.enter(ids[0], 1, 1, false), SeatOutcome::Stale));
     let (again, _) = seats.configure(&[("other".into(), limits(5, 5, 5)), ("third".into(), limits(1, 1, 1))]);
     assert_eq!(again[0], new[0], "a level keeps its slot");
     assert_ne!(again[1], ids[0], "a reused slot has another generation");
-    assert!(matches!(seats.enter(ids[0], 1, 1, false), Entry::Stale));
+    assert!(matches!(seats.enter(ids[0], 1, 1, false), SeatOutcome::Stale));
 }
 
 /// Random arrivals, ends, withdrawals and configuration changes; `CORACLE_TEST_SEED` repeats a run.
@@ -130,18 +130,18 @@ fn seats_are_neither_lost_nor_assigned_twice() {
         let levels: Vec<LevelLimits> = (0..3).map(|_| choose()).collect();
         let pool: u32 = levels.iter().map(|level| level.nominal - level.lower).sum();
         let (mut seats, ids) = table(&levels);
-        let mut running: Vec<Seat> = Vec::new();
-        let mut waiting: Vec<(Seat, u64, oneshot::Receiver<()>)> = Vec::new();
+        let mut running: Vec<HeldSeats> = Vec::new();
+        let mut waiting: Vec<(HeldSeats, u64, oneshot::Receiver<()>)> = Vec::new();
         for _ in 0..400 {
             match random.random_range(0..10) {
                 0..5 => {
                     let at = random.random_range(0..3);
                     let width = random.random_range(1..=levels[at].nominal.min(4));
                     match seats.enter(ids[at], random.random_range(0..5), width, random.random_bool(0.1)) {
-                        Entry::Runs(seat) => running.push(seat),
-                        Entry::Waits { seat, id, woken, .. } => waiting.push((seat, id, woken)),
-                        Entry::Refused(reason) => assert_eq!(reason, Refusal::QueueFull),
-                        Entry::Stale => panic!("nothing was configured meanwhile"),
+                        SeatOutcome::Runs(seat) => running.push(seat),
+                        SeatOutcome::Waits { seat, id, woken, .. } => waiting.push((seat, id, woken)),
+                        SeatOutcome::Refused(reason) => assert_eq!(reason, RejectionReason::QueueFull),
+                        SeatOutcome::Stale => panic!("nothing was configured meanwhile"),
                     }
                 }
                 5..9 if !running.is_empty() => {
@@ -181,9 +181,9 @@ fn seats_are_neither_lost_nor_assigned_twice() {
     }
 }
 
-trait PartitionReady: Iterator<Item = (Seat, u64, oneshot::Receiver<()>)> + Sized {
+trait PartitionReady: Iterator<Item = (HeldSeats, u64, oneshot::Receiver<()>)> + Sized {
     /// Separates requests that were woken from those that still wait.
-    fn partition_map_ready(self) -> (Vec<Seat>, Vec<Self::Item>) {
+    fn partition_map_ready(self) -> (Vec<HeldSeats>, Vec<Self::Item>) {
         let mut woken = Vec::new();
         let mut still = Vec::new();
         for (seat, id, mut receiver) in self {
@@ -196,10 +196,10 @@ trait PartitionReady: Iterator<Item = (Seat, u64, oneshot::Receiver<()>)> + Size
     }
 }
 
-impl<I: Iterator<Item = (Seat, u64, oneshot::Receiver<()>)>> PartitionReady for I {}
+impl<I: Iterator<Item = (HeldSeats, u64, oneshot::Receiver<()>)>> PartitionReady for I {}
 
 /// A single level with one seat for all requests.
-fn narrow() -> Arc<Fairness> {
+fn narrow() -> Arc<FlowController> {
     let queuing = json!({ "queues": 4, "handSize": 1, "queueLengthLimit": 2 });
     let level = json!({ "metadata": { "name": "narrow", "uid": "level-uid" }, "spec": { "type": "Limited", "limited": {
         "nominalConcurrencyShares": 1, "limitResponse": { "type": "Queue", "queuing": queuing },
@@ -209,20 +209,20 @@ fn narrow() -> Arc<Fairness> {
         "rules": [{ "subjects": [{ "kind": "User", "user": { "name": "*" } }],
             "resourceRules": [{ "verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "clusterScope": true }] }],
     } });
-    Arc::new(Fairness::new(&[level], &[schema], 1))
+    Arc::new(FlowController::new(&[level], &[schema], 1))
 }
 
 #[tokio::test]
 async fn waiting_requests_run_or_time_out() {
     let fairness = narrow();
     let user = UserInfo::new("bob", []);
-    let request = Attributes::resource(&user, "list", "", "pods");
+    let request = RequestAttributes::resource(&user, "list", "", "pods");
     let short = Some(Duration::from_millis(20));
     let patience = Some(Duration::from_secs(20));
     let (flow, first) = fairness.enter(&request, patience, 1).await;
     assert_eq!((flow.unwrap().schema_uid.clone(), first.is_ok()), (Bytes::from_static(b"schema-uid"), true));
     let (_, second) = fairness.enter(&request, short, 1).await;
-    assert_eq!(second.err(), Some(Refusal::TimeOut));
+    assert_eq!(second.err(), Some(RejectionReason::TimeOut));
     let waits = fairness.enter(&request, patience, 1);
     let gives_up = async { drop(first) };
     let ((_, third), ()) = tokio::join!(waits, gives_up);
@@ -234,7 +234,7 @@ async fn waiting_requests_run_or_time_out() {
 async fn cancelled_requests_leave_nothing_behind() {
     let fairness = narrow();
     let user = UserInfo::new("bob", []);
-    let request = Attributes::resource(&user, "list", "", "pods");
+    let request = RequestAttributes::resource(&user, "list", "", "pods");
     let first = fairness.enter(&request, None, 1).await.1;
     for given in [false, true] {
         let mut waiting = Box::pin(fairness.enter(&request, None, 1));
@@ -263,14 +263,14 @@ async fn users_without_groups_and_schemas_without_levels_reach_catch_all() {
         "rules": [{ "subjects": [{ "kind": "User", "user": { "name": "*" } }],
             "resourceRules": [{ "verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"] }] }],
     } });
-    let fairness = Arc::new(Fairness::new(&[], &[schema], 10));
+    let fairness = Arc::new(FlowController::new(&[], &[schema], 10));
     for user in [UserInfo { name: "loner".to_owned(), ..UserInfo::default() }, UserInfo::new("bob", [])] {
-        let request = Attributes { namespace: "a", ..Attributes::resource(&user, "get", "", "pods") };
+        let request = RequestAttributes { namespace: "a", ..RequestAttributes::resource(&user, "get", "", "pods") };
         let (flow, outcome) = fairness.enter(&request, Some(Duration::ZERO), 1).await;
         assert_eq!((flow.unwrap().name(), outcome.is_ok()), ("catch-all", true));
     }
     let master = UserInfo::new("admin", ["system:masters"]);
-    let request = Attributes::resource(&master, "get", "", "pods");
+    let request = RequestAttributes::resource(&master, "get", "", "pods");
     assert_eq!(fairness.enter(&request, None, 1).await.0.unwrap().name(), "exempt");
 }
 
@@ -279,9 +279,9 @@ async fn users_without_groups_and_schemas_without_levels_reach_catch_all() {
 #[tokio::test]
 #[ignore = "a measurement"]
 async fn what_an_entry_costs() {
-    let fairness = Arc::new(Fairness::default());
+    let fairness = Arc::new(FlowController::default());
     for user in [UserInfo::new("admin", ["system:masters"]), UserInfo::new("bob", [])] {
-        let request = Attributes { namespace: "a", ..Attributes::resource(&user, "get", "", "pods") };
+        let request = RequestAttributes { namespace: "a", ..RequestAttributes::resource(&user, "get", "", "pods") };
         let rounds = 1_000_000;
         let started = Instant::now();
         for _ in 0..rounds {

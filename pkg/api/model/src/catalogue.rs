@@ -6,24 +6,24 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiResult, GroupVersion, Object};
 
-use crate::{Resource, Version};
+use crate::{Resource, ServedVersion};
 
 /// The served resources. A catalogue never changes: when a resource is added or removed, a new one replaces it, and
 /// requests keep the catalogue that they began with.
 #[derive(Default)]
-pub struct Catalogue {
+pub struct ResourceCatalogue {
     all: Vec<Arc<Resource>>,
     by_plural: HashMap<&'static str, Vec<Arc<Resource>>>,
 }
 
 /// A resource and the requested version of it.
 #[derive(Clone, Copy)]
-pub struct Found<'a> {
+pub struct VersionedResource<'a> {
     pub resource: &'a Arc<Resource>,
-    pub version: &'a Version,
+    pub version: &'a ServedVersion,
 }
 
-impl Found<'_> {
+impl VersionedResource<'_> {
     /// Returns true if the stored bytes are already in the requested version.
     pub fn is_stored_form(&self) -> bool {
         self.version.name == self.resource.storage_version && self.resource.group == self.resource.storage_group
@@ -52,7 +52,7 @@ impl Resource {
     }
 }
 
-impl Catalogue {
+impl ResourceCatalogue {
     /// `all` is in the order of discovery.
     pub fn new(all: Vec<Arc<Resource>>) -> Self {
         let mut by_plural: HashMap<&'static str, Vec<Arc<Resource>>> = HashMap::new();
@@ -67,16 +67,16 @@ impl Catalogue {
     }
 
     /// Finds the resource at `group/version/plural`.
-    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<Found<'_>> {
+    pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<VersionedResource<'_>> {
         let resource = self.resource(group, plural)?;
-        Some(Found { resource, version: resource.version(version)? })
+        Some(VersionedResource { resource, version: resource.version(version)? })
     }
 
     /// Finds a resource, in its storage version.
-    pub fn newest(&self, group: &str, plural: &str) -> Option<Found<'_>> {
+    pub fn newest(&self, group: &str, plural: &str) -> Option<VersionedResource<'_>> {
         let resource = self.resource(group, plural)?;
         let version = resource.version(resource.storage_version).or(resource.versions.first())?;
-        Some(Found { resource, version })
+        Some(VersionedResource { resource, version })
     }
 
     /// Finds the resource of a kind, in any served version.

@@ -1,5 +1,5 @@
 //! The interface between generic code and any kind, built-in or custom: names and versions ([`Resource`]), behaviour
-//! ([`Strategy`]), and the set of all served kinds ([`Catalogue`]).
+//! ([`Strategy`]), and the set of all served kinds ([`ResourceCatalogue`]).
 //!
 //! It must not know any concrete kind, storage or HTTP. Start reading at [`Resource`].
 
@@ -10,9 +10,9 @@ mod resource;
 mod strategy;
 mod version;
 
-pub use catalogue::{Catalogue, Found};
+pub use catalogue::{ResourceCatalogue, VersionedResource};
 pub use name::name;
-pub use parts::{Column, Subresource, SubresourceUpdate, Verbs};
+pub use parts::{Subresource, SubresourceUpdate, TableColumn, Verbs};
 pub use resource::{ReadField, Resource};
 pub use strategy::Strategy;
-pub use version::{Scale, Version, priority};
+pub use version::{ScalePaths, ServedVersion, priority};

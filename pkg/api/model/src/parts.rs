@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use apimachinery::managed::{Filter, Pattern};
+use apimachinery::managed::{OwnershipFilter, Pattern};
 use apimachinery::{Object, field::ErrorList};
 
 /// The supported verbs, as listed in discovery.
@@ -31,7 +31,7 @@ pub struct Subresource {
     /// or `namespaces/finalize`. Those for `status` are in the strategy.
     pub update: Option<SubresourceUpdate>,
     /// The fields that its writers can own. `None`: as the strategy declares.
-    pub owned: Option<Filter>,
+    pub owned: Option<OwnershipFilter>,
 }
 
 /// The update rules of an endpoint such as `pods/resize`, which replace those of the parent.
@@ -58,19 +58,19 @@ impl Subresource {
         fields: &'static [Pattern],
         update: SubresourceUpdate,
     ) -> Self {
-        Self { name, kind: None, verbs: Verbs(verbs), update: Some(update), owned: Some(Filter::Only(fields)) }
+        Self { name, kind: None, verbs: Verbs(verbs), update: Some(update), owned: Some(OwnershipFilter::Only(fields)) }
     }
 
     /// The same endpoint, with writers that cannot own `fields`.
     #[must_use]
     pub const fn without(self, fields: &'static [Pattern]) -> Self {
-        Self { owned: Some(Filter::Without(fields)), ..self }
+        Self { owned: Some(OwnershipFilter::Without(fields)), ..self }
     }
 }
 
 /// A column of `kubectl get`: `TableColumnDefinition` of `meta/v1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Column {
+pub struct TableColumn {
     pub name: Cow<'static, str>,
     pub type_: Cow<'static, str>,
     pub format: Cow<'static, str>,

@@ -1,9 +1,9 @@
 //! A resource of a group, with all its served versions.
 
-use apimachinery::managed::Filter;
+use apimachinery::managed::OwnershipFilter;
 use apimachinery::{GroupResource, GroupVersion, GroupVersionKind, Object};
 
-use crate::{Strategy, Verbs, Version};
+use crate::{ServedVersion, Strategy, Verbs};
 
 /// Everything that generic code needs to know about a resource. A resource never changes: a changed definition creates
 /// a new one.
@@ -19,7 +19,7 @@ pub struct Resource {
     pub categories: Vec<&'static str>,
     pub namespaced: bool,
     /// Served versions, preferred first.
-    pub versions: Vec<Version>,
+    pub versions: Vec<ServedVersion>,
     /// The version that objects are stored in. It is served, unless `storage_group` is another group or a definition
     /// stores a version that it does not serve.
     pub storage_version: &'static str,
@@ -39,7 +39,7 @@ pub struct Resource {
     /// Whether deletion returns the object instead of a Status.
     pub answers_deleted: bool,
     /// The fields that writers through the main endpoint can own.
-    pub owned: Filter,
+    pub owned: OwnershipFilter,
     /// Identifies the schema that objects of a custom kind are stored with: a hash of the storage version and its
     /// schema, kept beside each object. While it matches, reads return the stored bytes; otherwise the object is
     /// brought into the current form on read, and its next write stores that form. Upstream decodes each object on
@@ -68,15 +68,15 @@ impl Resource {
         GroupVersionKind::new(self.group, version, self.kind)
     }
 
-    pub fn version(&self, name: &str) -> Option<&Version> {
+    pub fn version(&self, name: &str) -> Option<&ServedVersion> {
         self.versions.iter().find(|version| version.name == name)
     }
 
     /// The fields that writers through an endpoint can own.
-    pub fn owned_through(&self, version: &Version, subresource: &str) -> Filter {
+    pub fn owned_through(&self, version: &ServedVersion, subresource: &str) -> OwnershipFilter {
         if subresource.is_empty() {
             return self.owned;
         }
-        version.subresource(subresource).and_then(|sub| sub.owned).unwrap_or(Filter::NONE)
+        version.subresource(subresource).and_then(|sub| sub.owned).unwrap_or(OwnershipFilter::NONE)
     }
 }

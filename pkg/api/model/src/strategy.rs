@@ -1,12 +1,12 @@
 //! The behaviour of a kind.
 
-use apimachinery::compact::Projection;
+use apimachinery::compact::FieldProjection;
 use apimachinery::decode::TypeError;
 use apimachinery::patch::MergeSchema;
 use apimachinery::{ApiResult, Object, UserInfo, field::ErrorList};
 use serde_json::Value;
 
-use crate::Version;
+use crate::ServedVersion;
 
 /// The behaviour of a kind. Built-in kinds see objects in the storage version, custom kinds in the version of the
 /// request, because schemas of versions differ. All functions except [`Self::convert`] are pure.
@@ -15,7 +15,7 @@ pub trait Strategy: Send + Sync {
     fn types(&self) -> &(dyn MergeSchema + Sync);
     /// Brings a decoded object into canonical form. Returns the paths of unknown fields, which it removes, or an error
     /// if the object does not fit the kind.
-    fn conform(&self, version: &Version, object: &mut Object) -> Result<Vec<String>, TypeError>;
+    fn conform(&self, version: &ServedVersion, object: &mut Object) -> Result<Vec<String>, TypeError>;
     /// Brings a stored object of an earlier form into the current one. Only custom kinds have several forms.
     fn refresh(&self, _: &mut Object) {}
     /// Sets declared and computed defaults. Idempotent.
@@ -76,9 +76,9 @@ pub trait Strategy: Send + Sync {
     /// webhook converts.
     fn convert(&self, object: &mut Object, api_version: &str) -> ApiResult<()>;
     /// The cells of an object, in the order of the version's columns. `now` is in Unix seconds, for ages.
-    fn cells(&self, version: &Version, object: &Object, now: i64) -> Vec<Value>;
+    fn cells(&self, version: &ServedVersion, object: &Object, now: i64) -> Vec<Value>;
     /// The fields that [`Self::cells`] reads. A table parses no others.
-    fn cell_fields(&self) -> Projection {
-        Projection::All
+    fn cell_fields(&self) -> FieldProjection {
+        FieldProjection::All
     }
 }

@@ -4,29 +4,29 @@ use std::cmp::Reverse;
 
 use apimachinery::patch::TypeId;
 
-use crate::{Column, Subresource};
+use crate::{Subresource, TableColumn};
 
-pub struct Version {
+pub struct ServedVersion {
     pub name: &'static str,
     /// The type of its objects, for merges; `None` means that types are deduced from the values.
     pub root: Option<TypeId>,
     pub subresources: Vec<Subresource>,
-    pub scale: Scale,
-    pub columns: Vec<Column>,
+    pub scale: ScalePaths,
+    pub columns: Vec<TableColumn>,
     /// The warning for every request to a deprecated version.
     pub deprecation: Option<String>,
 }
 
 /// The fields behind the `scale` endpoint: paths with `/` between the names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scale {
+pub struct ScalePaths {
     pub replicas: String,
     pub status_replicas: String,
     /// `None` if the kind has no selector.
     pub selector: Option<String>,
 }
 
-impl Default for Scale {
+impl Default for ScalePaths {
     /// The fields of built-in kinds.
     fn default() -> Self {
         let text = str::to_owned;
@@ -54,7 +54,7 @@ pub fn priority(version: &str) -> (u8, u32, u32, Reverse<String>) {
     stage.map_or_else(other, |(stage, minor)| (stage, major, minor, Reverse(String::new())))
 }
 
-impl Version {
+impl ServedVersion {
     pub fn subresource(&self, name: &str) -> Option<&Subresource> {
         self.subresources.iter().find(|s| s.name == name)
     }

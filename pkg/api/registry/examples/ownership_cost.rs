@@ -5,16 +5,18 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use apimachinery::GroupVersionKind;
-use apimachinery::managed::{Filter, Updater, Versions, Writer, track_create, track_update};
+use apimachinery::managed::{
+    ManagedFieldsUpdater, OwnershipFilter, VersionConverter, WritingManager, track_create, track_update,
+};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::{MergeSchema, TypeId};
 use serde_json::{Value, json};
 
 struct Kind(GroupVersionKind);
 
-impl Versions for Kind {
+impl VersionConverter for Kind {
     fn schema(&self) -> &dyn MergeSchema {
-        &schema::Schema
+        &schema::BuiltinSchema
     }
 
     fn root(&self, _: &str) -> Option<Option<TypeId>> {
@@ -25,13 +27,13 @@ impl Versions for Kind {
         object.clone()
     }
 
-    fn filter(&self) -> Filter {
-        Filter::Without(&[&["status"]])
+    fn filter(&self) -> OwnershipFilter {
+        OwnershipFilter::Without(&[&["status"]])
     }
 }
 
-fn writer(manager: &'static str, subresource: &'static str) -> Writer<'static> {
-    Writer { manager, api_version: "v1", subresource, now: "2026-01-01T00:00:00Z" }
+fn writer(manager: &'static str, subresource: &'static str) -> WritingManager<'static> {
+    WritingManager { manager, api_version: "v1", subresource, now: "2026-01-01T00:00:00Z" }
 }
 
 /// Measures one call; reports the best round.
@@ -99,7 +101,7 @@ fn pod() -> Value {
 fn main() {
     for (name, object) in [("ConfigMap", config_map()), ("Pod", pod())] {
         let kind = Kind(GroupVersionKind::new("", "v1", name));
-        let updater = Updater::new(&kind);
+        let updater = ManagedFieldsUpdater::new(&kind);
         let bytes = object.to_string().len();
         let made = with_list(object.clone(), track_create(updater, &object, writer("creator", "")).encode());
         let more = made.to_string().len() - bytes;

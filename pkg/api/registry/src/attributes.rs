@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
 use model::Resource;
 use serde_json::Value;
-use storage::{Attributes, StoredObject};
+use storage::{SelectorAttributes, StoredObject};
 
 use crate::keys;
 
@@ -14,33 +14,33 @@ use crate::keys;
 pub const FORM: &str = "";
 
 /// The attributes to store beside the body of `object`, which is in the storage version.
-pub fn of(resource: &Resource, object: &Value) -> Attributes {
+pub fn of(resource: &Resource, object: &Value) -> SelectorAttributes {
     let labels = object.labels().map(|labels| {
         labels.iter().filter_map(|(key, value)| Some((key.as_str().into(), value.as_str()?.into()))).collect()
     });
     if let Some(form) = &resource.form {
         // The selectable fields of a custom kind can change with its definition, so they are read from the object on
         // demand.
-        return Attributes { labels: labels.unwrap_or_default(), fields: [(FORM.into(), form.into())].into() };
+        return SelectorAttributes { labels: labels.unwrap_or_default(), fields: [(FORM.into(), form.into())].into() };
     }
     // Empty values are not stored: an absent field reads as empty.
     let fields = resource.selectable.iter().filter_map(|(field, read)| {
         let text = read(object);
         (!text.is_empty()).then(|| ((*field).into(), text.into()))
     });
-    Attributes { labels: labels.unwrap_or_default(), fields: fields.collect() }
+    SelectorAttributes { labels: labels.unwrap_or_default(), fields: fields.collect() }
 }
 
 /// The label and field selectors of a list, watch or deletecollection request.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct SelectionPredicate {
     labels: Option<LabelSelector>,
     fields: Option<FieldSelector>,
     /// The version that fields are read in, for kinds whose versions differ.
     version: Option<&'static str>,
 }
 
-impl Selection {
+impl SelectionPredicate {
     /// Parses both selectors. Refuses fields that the resource does not support.
     pub fn parse(resource: &Resource, labels: &str, fields: &str) -> ApiResult<Self> {
         let labels = (!labels.is_empty()).then(|| LabelSelector::parse(labels)).transpose();

@@ -1,6 +1,6 @@
 //! Creation: default, mutate, default, prepare, validate, validating admission, quota and commit.
 
-use apimachinery::managed::Ordered;
+use apimachinery::managed::OrderedTree;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, size};
 use bytes::Bytes;
@@ -8,15 +8,15 @@ use model::Resource;
 use serde_json::Value;
 use storage::{NewObject, StorageError};
 
-use crate::call::{Call, Charged, Operation};
+use crate::call::{Operation, QuotaWrites, WriteCall};
 use crate::errors::from_storage;
-use crate::metadata::Seen;
+use crate::metadata::DuplicateOwnerStage;
 use crate::services::is_about_service;
 use crate::{Registry, forms, keys, managed, metadata, names};
 
 /// Who owns the fields of a written object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ownership {
+pub(crate) enum FieldOwnership {
     /// The caller owns the fields that it changed.
     Writer,
     /// The object already has its `managedFields`.
@@ -27,13 +27,13 @@ pub(crate) enum Ownership {
 ///
 /// The `managedFields` of a new object are kept as text beside it: to build a tree that is serialized once and dropped
 /// would take a tenth of the time of a pod's creation. The tree is built only for webhooks and policies.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedObject {
     pub object: Value,
     /// `managedFields` as JSON text, unless they are in the object.
     pub managed_fields: Option<String>,
 }
 
-impl Prepared {
+impl PreparedObject {
     /// An object that contains its `managedFields`, or has none.
     pub(crate) fn whole(object: Value) -> Self {
         Self { object, managed_fields: None }
@@ -61,11 +61,11 @@ impl Prepared {
 
 impl Registry {
     /// Creates `object`, which is in the call's version. Returns the stored bytes, in the storage version.
-    pub async fn create(&self, call: &Call<'_>, mut object: Value) -> ApiResult<Bytes> {
+    pub async fn create(&self, call: &WriteCall<'_>, mut object: Value) -> ApiResult<Bytes> {
         metadata::settle_namespace(call, &mut object)?;
-        metadata::dedup_owners(call, &mut object, Seen::InRequest);
+        metadata::dedup_owners(call, &mut object, DuplicateOwnerStage::InRequest);
         let generated = object.name().is_empty() && !object.meta_str("generateName").is_empty();
-        let mut built = self.prepare_create(call, object, generated, Ownership::Writer).await?;
+        let mut built = self.prepare_create(call, object, generated, FieldOwnership::Writer).await?;
         for attempt in 1.. {
             match self.commit_create(call, &mut built).await {
                 Err(error) if generated && error.reason() == "AlreadyExists" && attempt < names::ATTEMPTS => {
@@ -83,11 +83,11 @@ impl Registry {
     /// All steps before the quotas.
     pub(crate) async fn prepare_create(
         &self,
-        call: &Call<'_>,
+        call: &WriteCall<'_>,
         mut object: Value,
         generated: bool,
-        ownership: Ownership,
-    ) -> ApiResult<Prepared> {
+        ownership: FieldOwnership,
+    ) -> ApiResult<PreparedObject> {
         let strategy = &*call.resource.strategy;
         if call.resource.is_terminating {
             let why = "create not allowed while custom resource definition is terminating";
@@ -97,8 +97,8 @@ impl Registry {
         strategy.default(&mut object);
         size::check(&object, None)?;
         let mut managed_fields = match ownership {
-            Ownership::Writer => self.own_created(call, &mut object),
-            Ownership::Settled => None,
+            FieldOwnership::Writer => self.own_created(call, &mut object),
+            FieldOwnership::Settled => None,
         };
         let is_shown = call.admission.reads_managed_fields();
         let show = |object: &mut Value, text: Option<&str>| {
@@ -118,7 +118,7 @@ impl Registry {
             Some(list) => managed_fields = Some(managed::text_of(&list)),
             None => {}
         }
-        metadata::dedup_owners(call, &mut object, Seen::AfterAdmission);
+        metadata::dedup_owners(call, &mut object, DuplicateOwnerStage::AfterAdmission);
         metadata::settle_namespace(call, &mut object)?;
         strategy.default(&mut object);
         size::check(&object, None)?;
@@ -153,17 +153,17 @@ impl Registry {
         if object.resource_version().parse::<u64>().is_ok_and(|version| version != 0) {
             return Err(ApiError::new(500, "", "resourceVersion should not be set on objects to be created"));
         }
-        Ok(Prepared { object, managed_fields })
+        Ok(PreparedObject { object, managed_fields })
     }
 
     /// Writes the object, its quota changes and its allocations in one transaction. Repeats if a quota has changed, or
     /// if another write has taken an address or a port.
-    async fn commit_create(&self, call: &Call<'_>, built: &mut Prepared) -> ApiResult<Bytes> {
+    async fn commit_create(&self, call: &WriteCall<'_>, built: &mut PreparedObject) -> ApiResult<Bytes> {
         let key = keys::object(call.resource, call.namespace, built.object.name());
         let unallocated = is_about_service(call).then(|| built.object.clone());
         loop {
             let object = &mut built.object;
-            let Charged { mut companions, turn } =
+            let QuotaWrites { mut companions, turn } =
                 self.charge(&call.review(Operation::Create, object.name()), object, None).await?;
             companions.extend(self.services.allocate(call, object, None).await?);
             if call.dry_run {
@@ -187,7 +187,7 @@ impl Registry {
     }
 
     /// The error for a name that is taken. With a prefix as well, the name counts as generated.
-    fn exists(&self, call: &Call<'_>, key: &str, object: &Value) -> ApiError {
+    fn exists(&self, call: &WriteCall<'_>, key: &str, object: &Value) -> ApiError {
         let error = ApiError::already_exists(&call.group_resource(), object.name());
         let mut details = error.details().cloned().unwrap_or_default();
         let mut message = error.message().to_owned();
@@ -205,5 +205,5 @@ impl Registry {
 /// Serializes a checked object that is not stored.
 pub(crate) fn answer(resource: &Resource, object: &Value) -> ApiResult<Bytes> {
     // A tree of strings, numbers and maps with string keys can always be serialized.
-    Ok(serde_json::to_vec(&Ordered(&forms::stored_version(resource, object)?)).unwrap_or_default().into())
+    Ok(serde_json::to_vec(&OrderedTree(&forms::stored_version(resource, object)?)).unwrap_or_default().into())
 }

@@ -8,20 +8,20 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
-use storage::{Outcome, StoredObject};
+use storage::{StoredObject, UpdateOutcome};
 
-use crate::call::{Call, DeleteOptions, Operation, Propagation, Review};
+use crate::call::{AdmissionRequest, DeleteOptions, DeletionPropagation, Operation, WriteCall};
 use crate::create::answer;
 use crate::errors::flatten;
 use crate::list::{ListError, ListPage, ListQuery};
-use crate::services::Allocations;
+use crate::services::ServiceAllocations;
 use crate::{Registry, forms, keys, metadata};
 
 /// How many objects of a collection are deleted concurrently.
 const COLLECTION_WORKERS: usize = 16;
 
 /// The result of a deletion.
-pub struct Deleted {
+pub struct DeleteOutcome {
     /// The last state of the object, in the storage version.
     pub body: Bytes,
     /// False if the object is only marked, and waits for its grace period or finalizers.
@@ -34,7 +34,7 @@ const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
 impl Registry {
-    pub async fn delete(&self, call: &Call<'_>, options: &DeleteOptions) -> ApiResult<Deleted> {
+    pub async fn delete(&self, call: &WriteCall<'_>, options: &DeleteOptions) -> ApiResult<DeleteOutcome> {
         self.delete_changed(call, options, &|_| Ok(())).await
     }
 
@@ -42,15 +42,15 @@ impl Registry {
     /// change the object.
     pub(crate) async fn delete_changed(
         &self,
-        call: &Call<'_>,
+        call: &WriteCall<'_>,
         options: &DeleteOptions,
         check: &Check<'_>,
-    ) -> ApiResult<Deleted> {
+    ) -> ApiResult<DeleteOutcome> {
         let (first, next) = self.delete_step(call, options, check, None).await?;
-        let Next::MarkAndRemove { uid } = next else { return Ok(first) };
+        let DeleteAction::MarkAndRemove { uid } = next else { return Ok(first) };
         match self.delete_step(call, options, &|_| Ok(()), Some(&uid)).await {
             // Others may remove a marked pod too.
-            Err(error) if error.reason() == "NotFound" => Ok(Deleted { gone: true, ..first }),
+            Err(error) if error.reason() == "NotFound" => Ok(DeleteOutcome { gone: true, ..first }),
             second => second.map(|(deleted, _)| deleted),
         }
     }
@@ -58,32 +58,38 @@ impl Registry {
     /// One write. `marked` is the UID of the object if the step before has marked it.
     async fn delete_step(
         &self,
-        call: &Call<'_>,
+        call: &WriteCall<'_>,
         options: &DeleteOptions,
         check: &Check<'_>,
         marked: Option<&str>,
-    ) -> ApiResult<(Deleted, Next)> {
+    ) -> ApiResult<(DeleteOutcome, DeleteAction)> {
         let key = keys::object(call.resource, call.namespace, call.name);
-        let step =
-            Step { services: &self.services, call, options, check, marked, decided: Mutex::new((Next::Remove, None)) };
+        let step = DeleteAttempt {
+            services: &self.services,
+            call,
+            options,
+            check,
+            marked,
+            decided: Mutex::new((DeleteAction::Remove, None)),
+        };
         let writing = self.storage.guaranteed_update(&key, |current| Box::pin(step.attempt(current)));
         let outcome = writing.await.map_err(flatten)?;
         let (next, dry) = step.decided.into_inner().unwrap_or_else(PoisonError::into_inner);
         if let Some(body) = dry {
-            return Ok((Deleted { body, gone: next != Next::Mark }, Next::Remove));
+            return Ok((DeleteOutcome { body, gone: next != DeleteAction::Mark }, DeleteAction::Remove));
         }
         let (stored, gone) = match outcome {
-            Outcome::Deleted(stored) => (stored, true),
-            Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) => (stored, false),
-            Outcome::Unchanged(None) => return Err(call.not_found()),
+            UpdateOutcome::Deleted(stored) => (stored, true),
+            UpdateOutcome::Put(stored) | UpdateOutcome::Unchanged(Some(stored)) => (stored, false),
+            UpdateOutcome::Unchanged(None) => return Err(call.not_found()),
         };
-        Ok((Deleted { body: forms::current_body(call.resource, stored)?, gone }, next))
+        Ok((DeleteOutcome { body: forms::current_body(call.resource, stored)?, gone }, next))
     }
 
     /// Deletes all objects that `query` selects, or one page if it has a limit. Returns the list.
     pub async fn delete_collection(
         &self,
-        call: &Call<'_>,
+        call: &WriteCall<'_>,
         query: &ListQuery,
         options: &DeleteOptions,
     ) -> Result<ListPage, ListError> {
@@ -102,9 +108,14 @@ impl Registry {
         failed.map_or(Ok(page), |error| Err(error.into()))
     }
 
-    async fn delete_listed(&self, call: &Call<'_>, stored: &StoredObject, options: &DeleteOptions) -> ApiResult<()> {
+    async fn delete_listed(
+        &self,
+        call: &WriteCall<'_>,
+        stored: &StoredObject,
+        options: &DeleteOptions,
+    ) -> ApiResult<()> {
         let (namespace, name) = keys::split(call.resource, stored.key());
-        let one = Call { namespace, name, subresource: "", warnings: Mutex::default(), ..*call };
+        let one = WriteCall { namespace, name, subresource: "", warnings: Mutex::default(), ..*call };
         match self.delete(&one, options).await {
             // Another client has deleted it already.
             Err(error) if error.reason() == "NotFound" => Ok(()),
@@ -113,22 +124,22 @@ impl Registry {
     }
 }
 
-struct Step<'a> {
-    services: &'a Allocations,
-    call: &'a Call<'a>,
+struct DeleteAttempt<'a> {
+    services: &'a ServiceAllocations,
+    call: &'a WriteCall<'a>,
     options: &'a DeleteOptions,
     check: &'a Check<'a>,
     marked: Option<&'a str>,
     /// The decision of the last attempt, and the object if it is a dry run.
-    decided: Mutex<(Next, Option<Bytes>)>,
+    decided: Mutex<(DeleteAction, Option<Bytes>)>,
 }
 
-impl Step<'_> {
-    async fn attempt(&self, current: Option<StoredObject>) -> ApiResult<storage::Change> {
+impl DeleteAttempt<'_> {
+    async fn attempt(&self, current: Option<StoredObject>) -> ApiResult<storage::UpdateChange> {
         let Self { call, options, .. } = *self;
         let Some(stored) = current else { return Err(call.not_found()) };
         if options.only_unreadable {
-            return if is_readable(&stored) { Err(readable(call)) } else { Ok(storage::Change::Delete) };
+            return if is_readable(&stored) { Err(readable(call)) } else { Ok(storage::UpdateChange::Delete) };
         }
         let old = forms::judged(call.resource, call.version, &stored)?;
         match self.marked {
@@ -137,17 +148,17 @@ impl Step<'_> {
             None => check_preconditions(call, options, &old)?,
         }
         let settled = settled(call, options, &old);
-        let review = Review { deletion: Some(&settled), ..call.review(Operation::Delete, call.name) };
+        let review = AdmissionRequest { deletion: Some(&settled), ..call.review(Operation::Delete, call.name) };
         call.admission.mutate(&review, None, Some(&old)).await?;
         call.admission.validate(&review, None, Some(&old)).await?;
         let mut new = old.clone();
         (self.check)(&mut new)?;
         let next = decide(call, options, &mut new);
         let (change, dry) = match next {
-            _ if call.dry_run => (storage::Change::Keep, Some(answer(call.resource, &new)?)),
-            Next::Remove => (self.services.removal(call.resource, &old), None),
-            _ if new == old => (storage::Change::Keep, None),
-            _ => (storage::Change::Put(forms::encode(call.resource, &new, None)?), None),
+            _ if call.dry_run => (storage::UpdateChange::Keep, Some(answer(call.resource, &new)?)),
+            DeleteAction::Remove => (self.services.removal(call.resource, &old), None),
+            _ if new == old => (storage::UpdateChange::Keep, None),
+            _ => (storage::UpdateChange::Put(forms::encode(call.resource, &new, None)?), None),
         };
         *self.decided.lock().unwrap_or_else(PoisonError::into_inner) = (next, dry);
         Ok(change)
@@ -155,7 +166,7 @@ impl Step<'_> {
 }
 
 /// The options as admission sees them: with a pod's grace period, and with the UID of a namespace.
-fn settled(call: &Call<'_>, options: &DeleteOptions, object: &Value) -> DeleteOptions {
+fn settled(call: &WriteCall<'_>, options: &DeleteOptions, object: &Value) -> DeleteOptions {
     let grace = call.resource.strategy.grace_period_seconds(object, options.grace_period_seconds);
     let uid = options.uid.clone().or_else(|| is_namespace(object).then(|| object.uid().to_owned()));
     DeleteOptions { grace_period_seconds: grace.or(options.grace_period_seconds), uid, ..options.clone() }
@@ -175,7 +186,7 @@ fn is_readable(stored: &StoredObject) -> bool {
 }
 
 /// The error for `ignoreStoreReadErrorWithClusterBreakingPotential` on a readable object.
-pub(crate) fn readable(call: &Call<'_>) -> ApiError {
+pub(crate) fn readable(call: &WriteCall<'_>) -> ApiError {
     let path = field::Path::new("ignoreStoreReadErrorWithClusterBreakingPotential");
     let why = "is exclusively used to delete corrupt object(s), try again by removing this option";
     // Upstream puts the resource here where other errors have the kind.
@@ -183,7 +194,7 @@ pub(crate) fn readable(call: &Call<'_>) -> ApiError {
     ApiError::invalid(&kind, call.name, &vec![field::Error::invalid(&path, true, why)])
 }
 
-fn check_preconditions(call: &Call<'_>, options: &DeleteOptions, old: &Value) -> ApiResult<()> {
+fn check_preconditions(call: &WriteCall<'_>, options: &DeleteOptions, old: &Value) -> ApiResult<()> {
     // Upstream puts the kind here where other conflicts have the resource.
     let kind = GroupResource::new(call.resource.group, call.resource.kind);
     let refuse = |why: String| Err(ApiError::conflict(&kind, call.name, why));
@@ -208,7 +219,7 @@ fn check_preconditions(call: &Call<'_>, options: &DeleteOptions, old: &Value) ->
 }
 
 #[derive(PartialEq, Eq)]
-enum Next {
+enum DeleteAction {
     Remove,
     Mark,
     /// As on Kubernetes, watchers see the end of a pod's grace period before they see its removal.
@@ -217,7 +228,7 @@ enum Next {
     },
 }
 
-impl Next {
+impl DeleteAction {
     /// The step for an object that has just been marked with a grace period of `seconds`.
     fn after_mark(object: &Value, seconds: i64, held: bool) -> Self {
         if seconds == 0 && !held { Self::MarkAndRemove { uid: object.uid().to_owned() } } else { Self::Mark }
@@ -225,7 +236,7 @@ impl Next {
 }
 
 /// Marks `object` for deletion if it has to wait, and returns the next step.
-fn decide(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) -> Next {
+fn decide(call: &WriteCall<'_>, options: &DeleteOptions, object: &mut Value) -> DeleteAction {
     if !object.is_deleting() {
         call.resource.strategy.prepare_for_deletion(object);
     }
@@ -239,7 +250,7 @@ fn decide(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) -> Next 
         return mark_again(object, grace.is_some(), requested, seconds, held);
     }
     if grace.is_none() && !held {
-        return Next::Remove;
+        return DeleteAction::Remove;
     }
     let due = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds);
     stamp(object, due, seconds);
@@ -251,11 +262,11 @@ fn decide(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) -> Next 
         object["status"]["phase"] = "Terminating".into();
         object.metadata_mut().remove("deletionGracePeriodSeconds");
     }
-    Next::after_mark(object, seconds, held)
+    DeleteAction::after_mark(object, seconds, held)
 }
 
 /// A second deletion can only shorten the grace period.
-fn mark_again(object: &mut Value, graceful: bool, requested: Option<i64>, seconds: i64, held: bool) -> Next {
+fn mark_again(object: &mut Value, graceful: bool, requested: Option<i64>, seconds: i64, held: bool) -> DeleteAction {
     let before = object.i64_at("metadata/deletionGracePeriodSeconds").unwrap_or(0);
     let shorter = if graceful { requested.map(|_| seconds) } else { Some(0) };
     match shorter {
@@ -263,10 +274,10 @@ fn mark_again(object: &mut Value, graceful: bool, requested: Option<i64>, second
             let old: Option<jiff::Timestamp> = object.meta_str("deletionTimestamp").parse().ok();
             let due = old.unwrap_or_else(jiff::Timestamp::now) - jiff::SignedDuration::from_secs(before - wanted);
             stamp(object, due, wanted);
-            Next::after_mark(object, wanted, held)
+            DeleteAction::after_mark(object, wanted, held)
         }
-        _ if before == 0 && !held => Next::Remove,
-        _ => Next::Mark,
+        _ if before == 0 && !held => DeleteAction::Remove,
+        _ => DeleteAction::Mark,
     }
 }
 
@@ -278,13 +289,13 @@ fn stamp(object: &mut Value, due: jiff::Timestamp, seconds: i64) {
 }
 
 /// Sets or removes the two finalizers that the garbage collector handles.
-fn set_propagation(call: &Call<'_>, options: &DeleteOptions, object: &mut Value) {
+fn set_propagation(call: &WriteCall<'_>, options: &DeleteOptions, object: &mut Value) {
     let before: Vec<&str> = object.finalizers();
     let already = before.iter().find(|f| **f == ORPHAN || **f == FOREGROUND).copied();
     let wanted = match options.propagation {
-        Some(Propagation::Orphan) => Some(ORPHAN),
-        Some(Propagation::Foreground) => Some(FOREGROUND),
-        Some(Propagation::Background) => None,
+        Some(DeletionPropagation::Orphan) => Some(ORPHAN),
+        Some(DeletionPropagation::Foreground) => Some(FOREGROUND),
+        Some(DeletionPropagation::Background) => None,
         None if already.is_some() => already,
         None if call.resource.strategy.orphans_by_default() => Some(ORPHAN),
         None => None,

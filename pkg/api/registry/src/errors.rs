@@ -1,12 +1,12 @@
 //! Converts storage errors to API errors.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::status::{Cause, Details};
+use apimachinery::status::{StatusCause, StatusDetails};
 use apimachinery::{ApiError, ApiResult};
 use serde_json::Value;
 use storage::{StorageError, UpdateError};
 
-use crate::call::Call;
+use crate::call::WriteCall;
 use crate::keys;
 
 /// Errors that are the same for every verb. Callers handle `KeyExists` and `Compacted` where these have a specific
@@ -37,14 +37,14 @@ pub fn flatten(error: UpdateError<ApiError>) -> ApiError {
 /// The client has seen a newer revision than this server: it should retry after a second.
 pub fn too_large(requested: u64, current: u64) -> ApiError {
     let message = format!("Too large resource version: {requested}, current: {current}");
-    ApiError::timeout(message).with_details(Details {
-        causes: vec![Cause {
+    ApiError::timeout(message).with_details(StatusDetails {
+        causes: vec![StatusCause {
             reason: "ResourceVersionTooLarge".to_owned(),
             message: "Too large resource version".to_owned(),
             field: String::new(),
         }],
         retry_after_seconds: 1,
-        ..Details::default()
+        ..StatusDetails::default()
     })
 }
 
@@ -53,12 +53,12 @@ pub fn too_old(requested: u64, oldest: u64) -> ApiError {
 }
 
 /// Refuses a write whose body (`wanted`) has another UID than the object.
-pub fn check_uid(call: &Call<'_>, wanted: &Value, actual: &Value) -> ApiResult<()> {
+pub fn check_uid(call: &WriteCall<'_>, wanted: &Value, actual: &Value) -> ApiResult<()> {
     check_precondition(call, "UID", wanted.uid(), actual.uid())
 }
 
 /// Checks a precondition; an empty one always holds. The text is that of upstream's store.
-pub fn check_precondition(call: &Call<'_>, what: &str, wanted: &str, actual: &str) -> ApiResult<()> {
+pub fn check_precondition(call: &WriteCall<'_>, what: &str, wanted: &str, actual: &str) -> ApiResult<()> {
     if wanted.is_empty() || wanted == actual {
         return Ok(());
     }

@@ -3,12 +3,12 @@
 
 use apimachinery::labels::LabelSelector;
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::status::{Cause, Details};
+use apimachinery::status::{StatusCause, StatusDetails};
 use apimachinery::{ApiError, ApiResult};
 use serde_json::{Value, json};
 use storage::StoredObject;
 
-use crate::call::{Call, DeleteOptions, NoAdmission};
+use crate::call::{DeleteOptions, NoAdmission, WriteCall};
 use crate::delete::readable;
 use crate::errors::flatten;
 use crate::pods::set_condition;
@@ -23,7 +23,7 @@ const ATTEMPTS: u32 = 20;
 impl Registry {
     /// Evicts the pod that `call` names, if its disruption budget allows. The caller has the Eviction admitted first;
     /// admission does not see the deletion.
-    pub async fn evict(&self, call: &Call<'_>, options: &DeleteOptions) -> ApiResult<()> {
+    pub async fn evict(&self, call: &WriteCall<'_>, options: &DeleteOptions) -> ApiResult<()> {
         if options.only_unreadable {
             return Err(readable(call));
         }
@@ -37,7 +37,7 @@ impl Registry {
         unreachable!("the loop ends by returning")
     }
 
-    async fn evict_as_seen(&self, call: &Call<'_>, options: &DeleteOptions) -> ApiResult<()> {
+    async fn evict_as_seen(&self, call: &WriteCall<'_>, options: &DeleteOptions) -> ApiResult<()> {
         let pod = self.get(call.resource, call.namespace, call.name)?.decode();
         let mut options = options.clone();
         if !is_free_to_go(&pod) {
@@ -47,7 +47,7 @@ impl Registry {
             options.resource_version = Some(pod.resource_version().to_owned());
         }
         let deletion =
-            Call { subresource: "", admission: &NoAdmission, warnings: std::sync::Mutex::default(), ..*call };
+            WriteCall { subresource: "", admission: &NoAdmission, warnings: std::sync::Mutex::default(), ..*call };
         let mark = |pod: &mut Value| {
             set_condition(
                 pod,
@@ -61,7 +61,7 @@ impl Registry {
         self.delete_changed(&deletion, &options, &mark).await.map(drop)
     }
 
-    async fn ask_budget(&self, call: &Call<'_>, pod: &Value) -> ApiResult<()> {
+    async fn ask_budget(&self, call: &WriteCall<'_>, pod: &Value) -> ApiResult<()> {
         let budgets: Vec<StoredObject> = self
             .read_all("policy", "poddisruptionbudgets", call.namespace)
             .into_iter()
@@ -97,11 +97,11 @@ fn selects(budget: &Value, pod: &Value) -> bool {
 
 fn take_one(
     resource: &model::Resource,
-    call: &Call<'_>,
+    call: &WriteCall<'_>,
     pod: &Value,
     current: Option<StoredObject>,
-) -> Result<storage::Change, ApiError> {
-    let Some(stored) = current else { return Ok(storage::Change::Keep) };
+) -> Result<storage::UpdateChange, ApiError> {
+    let Some(stored) = current else { return Ok(storage::UpdateChange::Keep) };
     let mut budget = stored.decode();
     let name = budget.name().to_owned();
     let number = |path: &str| budget.i64_at(path).unwrap_or(0);
@@ -110,7 +110,7 @@ fn take_one(
     if !is_ready(pod) {
         let always = budget.str_at("spec/unhealthyPodEvictionPolicy") == "AlwaysAllow";
         if always || (healthy >= desired && desired > 0) {
-            return Ok(storage::Change::Keep);
+            return Ok(storage::UpdateChange::Keep);
         }
     }
     if number("status/observedGeneration") < budget.generation() {
@@ -132,7 +132,7 @@ fn take_one(
         return Err(refuse(why, 0));
     }
     if call.dry_run {
-        return Ok(storage::Change::Keep);
+        return Ok(storage::UpdateChange::Keep);
     }
     let status = object_mut(object_mut(&mut budget).entry("status").or_insert(Value::Null));
     status.insert("disruptionsAllowed".to_owned(), (allowed - 1).into());
@@ -146,7 +146,7 @@ fn take_one(
         });
         set_condition(&mut budget, condition);
     }
-    Ok(storage::Change::Put(forms::encode_built_in(resource, &budget, None)))
+    Ok(storage::UpdateChange::Put(forms::encode_built_in(resource, &budget, None)))
 }
 
 fn is_ready(pod: &Value) -> bool {
@@ -154,7 +154,7 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 fn refuse(why: String, retry_after_seconds: u32) -> ApiError {
-    let cause = Cause { reason: "DisruptionBudget".to_owned(), message: why, field: String::new() };
+    let cause = StatusCause { reason: "DisruptionBudget".to_owned(), message: why, field: String::new() };
     ApiError::new(429, "TooManyRequests", "Cannot evict pod as it would violate the pod's disruption budget.")
-        .with_details(Details { causes: vec![cause], retry_after_seconds, ..Details::default() })
+        .with_details(StatusDetails { causes: vec![cause], retry_after_seconds, ..StatusDetails::default() })
 }

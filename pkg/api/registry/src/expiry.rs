@@ -7,7 +7,7 @@ use std::time::Duration;
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use futures::StreamExt as _;
-use storage::{Change, EventKind, ListOptions, Storage, StoredObject};
+use storage::{EventKind, ListOptions, Storage, StoredObject, UpdateChange};
 use tokio::time::Instant;
 
 use crate::errors::from_storage;
@@ -18,13 +18,13 @@ const RETRY: Duration = Duration::from_secs(60);
 const PREFIX: &str = "/registry/core/events/";
 
 /// An event at its last write. A later write adds another entry with a newer revision.
-struct Entry {
+struct ExpiringEvent {
     due: Instant,
     key: Box<str>,
     revision: u64,
 }
 
-impl Entry {
+impl ExpiringEvent {
     fn new(stored: &StoredObject, left: Duration) -> Self {
         Self { due: Instant::now() + left, key: stored.key().into(), revision: stored.revision().get() }
     }
@@ -46,14 +46,14 @@ pub async fn run(storage: &Storage, lifetime: Duration) -> ApiResult<()> {
         tokio::select! {
             change = changes.next() => match change {
                 Some(Ok(change)) if change.kind == EventKind::Deleted => {}
-                Some(Ok(change)) => entries.push_back(Entry::new(&change.object, lifetime)),
+                Some(Ok(change)) => entries.push_back(ExpiringEvent::new(&change.object, lifetime)),
                 Some(Err(_)) | None => return Ok(()),
             },
             () = tokio::time::sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
                 let Some(entry) = entries.pop_front() else { continue };
                 if entry.is_about(storage.get(&entry.key).as_ref()) && !expire(storage, &entry).await {
                     // All later ones wait behind it.
-                    entries.push_front(Entry { due: Instant::now() + RETRY, ..entry });
+                    entries.push_front(ExpiringEvent { due: Instant::now() + RETRY, ..entry });
                 }
             }
         }
@@ -61,19 +61,19 @@ pub async fn run(storage: &Storage, lifetime: Duration) -> ApiResult<()> {
 }
 
 /// The stored events by age, and the revision of that state.
-fn load(storage: &Storage, lifetime: Duration) -> ApiResult<(VecDeque<Entry>, u64)> {
+fn load(storage: &Storage, lifetime: Duration) -> ApiResult<(VecDeque<ExpiringEvent>, u64)> {
     let page = storage.list(PREFIX, &ListOptions::default()).map_err(from_storage)?;
     let now = jiff::Timestamp::now().as_second();
-    let entry = |stored| Entry::new(stored, lifetime.saturating_sub(age(stored, now)));
-    let mut entries: Vec<Entry> = page.items.iter().map(entry).collect();
+    let entry = |stored| ExpiringEvent::new(stored, lifetime.saturating_sub(age(stored, now)));
+    let mut entries: Vec<ExpiringEvent> = page.items.iter().map(entry).collect();
     entries.sort_by_key(|entry| entry.due);
     Ok((entries.into(), page.revision.get()))
 }
 
 /// Returns false if the store failed.
-async fn expire(storage: &Storage, entry: &Entry) -> bool {
+async fn expire(storage: &Storage, entry: &ExpiringEvent) -> bool {
     let update = |current: Option<StoredObject>| {
-        let change = if entry.is_about(current.as_ref()) { Change::Delete } else { Change::Keep };
+        let change = if entry.is_about(current.as_ref()) { UpdateChange::Delete } else { UpdateChange::Keep };
         Box::pin(std::future::ready(Ok::<_, std::convert::Infallible>(change))) as futures::future::BoxFuture<'_, _>
     };
     if let Err(error) = storage.guaranteed_update(&entry.key, update).await {
@@ -104,7 +104,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let storage = Storage::open(storage::Config::new(directory.path())).await.unwrap();
         let write = async |name: &str| {
-            let event = NewObject::encode(&json!({}), storage::Attributes::default());
+            let event = NewObject::encode(&json!({}), storage::SelectorAttributes::default());
             storage.create(&format!("{PREFIX}default/{name}"), event).await.unwrap();
         };
         let mut changes = storage.watch(PREFIX, storage.revision().get()).unwrap();

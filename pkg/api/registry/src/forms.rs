@@ -7,7 +7,7 @@
 
 use apimachinery::ApiResult;
 use bytes::Bytes;
-use model::{Resource, Version};
+use model::{Resource, ServedVersion};
 use schema::Type;
 use serde_json::Value;
 use storage::{NewObject, StoredObject};
@@ -32,7 +32,7 @@ fn completed(resource: &Resource, mut object: Value) -> Value {
 }
 
 /// Converts the client's object to the version for defaults, admission and validation.
-pub fn to_judged(resource: &Resource, version: &Version, object: &mut Value) -> ApiResult<()> {
+pub fn to_judged(resource: &Resource, version: &ServedVersion, object: &mut Value) -> ApiResult<()> {
     match resource.form {
         Some(_) => resource.to_version(object, version.name),
         None => resource.to_storage(object),
@@ -40,7 +40,7 @@ pub fn to_judged(resource: &Resource, version: &Version, object: &mut Value) -> 
 }
 
 /// Converts a stored object to that version.
-pub fn judged(resource: &Resource, version: &Version, stored: &StoredObject) -> ApiResult<Value> {
+pub fn judged(resource: &Resource, version: &ServedVersion, stored: &StoredObject) -> ApiResult<Value> {
     if resource.form.is_none() {
         let object = stored.decode();
         return Ok(if is_current(resource, stored) { object } else { completed(resource, object) });

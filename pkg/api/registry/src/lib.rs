@@ -6,7 +6,7 @@
 //! its [`model::Strategy`]. Resources with effects beyond their own object (Services and their addresses, Pods and
 //! their binding and eviction, Namespaces and their finalizers, Events and their age) have a module each.
 //!
-//! It must not know HTTP, authentication, authorization or Raft. Admission is passed in with each [`Call`]. Start
+//! It must not know HTTP, authentication, authorization or Raft. Admission is passed in with each [`WriteCall`]. Start
 //! reading at [`Registry`], then [`create`](Registry::create) and [`update`](Registry::update).
 
 mod attributes;
@@ -34,21 +34,24 @@ use std::sync::Arc;
 
 use apimachinery::{ApiError, ApiResult};
 use arc_swap::ArcSwap;
-pub use model::Found;
-use model::{Catalogue, Resource};
+pub use model::VersionedResource;
+use model::{Resource, ResourceCatalogue};
 use serde_json::Value;
 use storage::Storage;
 pub use storage::StoredObject;
 
-pub use attributes::Selection;
-pub use call::{AdmissionHook, Call, Charge, DeleteOptions, NoAdmission, Operation, Propagation, Review, Stated};
-pub use delete::Deleted;
+pub use attributes::SelectionPredicate;
+pub use call::{
+    AdmissionHook, AdmissionRequest, AdmissionRequestInfo, DeleteOptions, DeletionPropagation, NoAdmission, Operation,
+    QuotaCharge, WriteCall,
+};
+pub use delete::DeleteOutcome;
 pub use keys::{SECRETS as SECRET_KEYS, VITAL as VITAL_KEYS, split as split_key};
 pub use list::{ListError, ListPage, ListQuery, ResourceVersionMatch};
-pub use managed::{Application, Check};
+pub use managed::{ApplyRequest, Check};
 pub use pods::set_condition;
 pub use services::ServiceOptions;
-pub use update::{Change, Replacement, Written};
+pub use update::{ObjectChange, ReplacementObject, WrittenObject};
 pub use watch::{Watch, WatchEvent, WatchQuery};
 
 /// The parts of a registry.
@@ -62,21 +65,21 @@ pub struct Options {
 /// All resources of one storage. Share it in an [`Arc`].
 pub struct Registry {
     storage: Storage,
-    built_in: Catalogue,
+    built_in: ResourceCatalogue,
     /// Including custom kinds.
-    catalogue: Arc<ArcSwap<Catalogue>>,
+    catalogue: Arc<ArcSwap<ResourceCatalogue>>,
     /// Notified when the catalogue is replaced.
     changed: tokio::sync::watch::Sender<()>,
-    services: services::Allocations,
+    services: services::ServiceAllocations,
 }
 
 impl Registry {
     pub fn new(options: Options) -> ApiResult<Arc<Self>> {
-        let built_in = Catalogue::new(options.resources.clone());
+        let built_in = ResourceCatalogue::new(options.resources.clone());
         let registry = Self {
-            services: services::Allocations::new(options.services, options.storage.clone(), &built_in)?,
+            services: services::ServiceAllocations::new(options.services, options.storage.clone(), &built_in)?,
             built_in,
-            catalogue: Arc::new(ArcSwap::from_pointee(Catalogue::new(options.resources))),
+            catalogue: Arc::new(ArcSwap::from_pointee(ResourceCatalogue::new(options.resources))),
             changed: tokio::sync::watch::Sender::default(),
             storage: options.storage,
         };
@@ -84,19 +87,19 @@ impl Registry {
     }
 
     /// The built-in resources.
-    pub fn built_in(&self) -> &Catalogue {
+    pub fn built_in(&self) -> &ResourceCatalogue {
         &self.built_in
     }
 
     /// All resources that are currently served.
-    pub fn catalogue(&self) -> Arc<Catalogue> {
+    pub fn catalogue(&self) -> Arc<ResourceCatalogue> {
         self.catalogue.load_full()
     }
 
     /// Replaces the custom resources. Watches of removed or changed ones end.
     pub fn serve_custom(&self, custom: impl IntoIterator<Item = Arc<Resource>>) {
         let all = self.built_in.all().iter().cloned().chain(custom).collect();
-        self.catalogue.store(Arc::new(Catalogue::new(all)));
+        self.catalogue.store(Arc::new(ResourceCatalogue::new(all)));
         self.changed.send_replace(());
     }
 

@@ -7,10 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::Resource;
 use serde::{Deserialize, Serialize};
-use storage::{At, ListOptions, Page, Predicate, StorageError, StoredObject};
+use storage::{ListOptions, ListRevision, Predicate, StorageError, StoredObject, StoredPage};
 
 use crate::errors::{from_storage, parse_revision};
-use crate::{Registry, Selection, forms, keys};
+use crate::{Registry, SelectionPredicate, forms, keys};
 
 /// How the `resourceVersion` of a list is interpreted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub(crate) const MATCH_WITH_CONTINUE: &str = "resourceVersionMatch is forbidden 
 
 #[derive(Clone, Debug, Default)]
 pub struct ListQuery {
-    pub selection: Selection,
+    pub selection: SelectionPredicate,
     /// 0 means unlimited.
     pub limit: usize,
     pub continue_token: String,
@@ -125,7 +125,7 @@ impl From<ListError> for ApiError {
 
 /// The contents of a continue token, in upstream's format.
 #[derive(Serialize, Deserialize)]
-struct Token {
+struct ContinueToken {
     v: String,
     /// 0 means the newest revision.
     rv: i64,
@@ -139,7 +139,7 @@ const EXPIRED_TOKEN: &str = "The provided continue parameter is too old to displ
      the remainder of the results. Continuing with the provided token results in an inconsistent list - objects that \
      were created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 
-impl Token {
+impl ContinueToken {
     fn encode(rv: i64, start: &str) -> String {
         let token = Self { v: TOKEN_VERSION.to_owned(), rv, start: start.to_owned() };
         // A struct of two strings and a number can always be serialized.
@@ -194,23 +194,24 @@ impl ListQuery {
     }
 
     /// Returns the revision to read, and the key to start after.
-    pub(crate) fn position(&self, prefix: &str) -> ApiResult<(At, Option<String>)> {
+    pub(crate) fn position(&self, prefix: &str) -> ApiResult<(ListRevision, Option<String>)> {
         self.check()?;
         if !self.continue_token.is_empty() {
             if !self.resource_version.is_empty() && self.resource_version != "0" {
                 return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
             }
-            let token = Token::decode(&self.continue_token)?;
-            let at = u64::try_from(token.rv).ok().filter(|rv| *rv > 0).map_or(At::Newest, At::Exact);
+            let token = ContinueToken::decode(&self.continue_token)?;
+            let at =
+                u64::try_from(token.rv).ok().filter(|rv| *rv > 0).map_or(ListRevision::Newest, ListRevision::Exact);
             return Ok((at, Some(format!("{prefix}{}", token.start))));
         }
         let revision = parse_revision(&self.resource_version)?;
         let at = match (revision, &self.version_match) {
-            (None | Some(0), _) => At::Newest,
-            (Some(rv), ResourceVersionMatch::Exact) => At::Exact(rv),
+            (None | Some(0), _) => ListRevision::Newest,
+            (Some(rv), ResourceVersionMatch::Exact) => ListRevision::Exact(rv),
             // Without `resourceVersionMatch`, a limit means exactly this revision.
-            (Some(rv), ResourceVersionMatch::Unset) if self.limit > 0 => At::Exact(rv),
-            (Some(rv), _) => At::NotOlderThan(rv),
+            (Some(rv), ResourceVersionMatch::Unset) if self.limit > 0 => ListRevision::Exact(rv),
+            (Some(rv), _) => ListRevision::NotOlderThan(rv),
         };
         Ok((at, None))
     }
@@ -251,13 +252,16 @@ impl Registry {
             let resource = resource.clone();
             Some(Arc::new(move |object: &StoredObject| selection.matches(&resource, object)))
         };
-        let exact = matches!(at, At::Exact(_));
+        let exact = matches!(at, ListRevision::Exact(_));
         let options = ListOptions { at, after: after.clone(), limit: query.limit, predicate };
         let page = match self.storage.list(&prefix, &options) {
             Ok(page) => page,
             Err(StorageError::Compacted { .. }) if after.is_some() => {
                 let start = after.as_deref().and_then(|key| key.strip_prefix(&prefix)).unwrap_or("");
-                return Err(ListError::ExpiredToken(ApiError::expired(EXPIRED_TOKEN), Token::encode(-1, start)));
+                return Err(ListError::ExpiredToken(
+                    ApiError::expired(EXPIRED_TOKEN),
+                    ContinueToken::encode(-1, start),
+                ));
             }
             Err(StorageError::Compacted { .. }) if exact => {
                 return Err(ApiError::expired("The resourceVersion for the provided list is too old.").into());
@@ -278,7 +282,7 @@ impl Registry {
         resource: &Resource,
         namespace: Option<&str>,
         query: &ListQuery,
-        at: At,
+        at: ListRevision,
         after: Option<&str>,
     ) -> Option<Result<ListPage, StorageError>> {
         let name = query.selection.single_name()?;
@@ -303,10 +307,10 @@ impl Registry {
     }
 }
 
-fn to_page(page: Page, prefix: &str, count: bool) -> ListPage {
+fn to_page(page: StoredPage, prefix: &str, count: bool) -> ListPage {
     let revision = page.revision.get();
     let start = page.next.as_deref().map(|key| key.strip_prefix(prefix).unwrap_or(key).to_owned());
-    let continue_token = start.map(|start| Token::encode(i64::try_from(revision).unwrap_or(0), &start));
+    let continue_token = start.map(|start| ContinueToken::encode(i64::try_from(revision).unwrap_or(0), &start));
     let remaining = page.remaining.filter(|_| count && continue_token.is_some());
     ListPage { items: page.items, revision, continue_token: continue_token.unwrap_or_default(), remaining }
 }

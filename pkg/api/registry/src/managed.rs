@@ -5,14 +5,16 @@
 //! that would only change times in `managedFields` is skipped.
 
 use apimachinery::decode::TypeError;
-use apimachinery::managed::{self, Applied, Filter, Ordered, Updater, Versions, Writer};
+use apimachinery::managed::{
+    self, AppliedConfiguration, ManagedFieldsUpdater, OrderedTree, OwnershipFilter, VersionConverter, WritingManager,
+};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::{MergeSchema, TypeId};
 use apimachinery::{ApiError, ApiResult, GroupVersion, GroupVersionKind};
-use model::{Catalogue, Resource};
+use model::{Resource, ResourceCatalogue};
 use serde_json::{Map, Value};
 
-use crate::call::Call;
+use crate::call::WriteCall;
 use crate::{Registry, metadata};
 
 const FIELD: &str = "managedFields";
@@ -22,7 +24,7 @@ pub type Check<'a> = dyn Fn(&Value, Option<&Value>) -> ApiResult<()> + Send + Sy
 
 /// A server-side apply request.
 #[derive(Clone, Copy)]
-pub struct Application<'a> {
+pub struct ApplyRequest<'a> {
     /// As the client sent it, in the call's version.
     pub config: &'a Value,
     /// Takes over fields that others own.
@@ -32,13 +34,13 @@ pub struct Application<'a> {
 }
 
 /// The versions of a resource, for writes through one of its endpoints.
-struct Kind<'a> {
-    built_in: &'a Catalogue,
+struct EndpointVersions<'a> {
+    built_in: &'a ResourceCatalogue,
     resource: &'a Resource,
-    filter: Filter,
+    filter: OwnershipFilter,
 }
 
-impl Versions for Kind<'_> {
+impl VersionConverter for EndpointVersions<'_> {
     fn schema(&self) -> &dyn MergeSchema {
         self.resource.strategy.types()
     }
@@ -64,21 +66,21 @@ impl Versions for Kind<'_> {
         }
     }
 
-    fn filter(&self) -> Filter {
+    fn filter(&self) -> OwnershipFilter {
         self.filter
     }
 }
 
 /// A kind in its storage version, without reset fields.
-struct Plain<'a>(&'a Resource);
+struct StorageVersionKind<'a>(&'a Resource);
 
-impl Plain<'_> {
+impl StorageVersionKind<'_> {
     fn api_version(&self) -> String {
         GroupVersion::new(self.0.storage_group, self.0.storage_version).to_string()
     }
 }
 
-impl Versions for Plain<'_> {
+impl VersionConverter for StorageVersionKind<'_> {
     fn schema(&self) -> &dyn MergeSchema {
         self.0.strategy.types()
     }
@@ -92,23 +94,23 @@ impl Versions for Plain<'_> {
         object.clone()
     }
 
-    fn filter(&self) -> Filter {
-        Filter::NONE
+    fn filter(&self) -> OwnershipFilter {
+        OwnershipFilter::NONE
     }
 }
 
 /// The kind of a body that is not stored, such as a Binding.
-pub(crate) struct Unstored<'a>(pub &'a GroupVersionKind);
+pub(crate) struct UnstoredKind<'a>(pub &'a GroupVersionKind);
 
-impl Unstored<'_> {
+impl UnstoredKind<'_> {
     pub fn api_version(&self) -> String {
         GroupVersion::new(&*self.0.group, &*self.0.version).to_string()
     }
 }
 
-impl Versions for Unstored<'_> {
+impl VersionConverter for UnstoredKind<'_> {
     fn schema(&self) -> &dyn MergeSchema {
-        &schema::Schema
+        &schema::BuiltinSchema
     }
 
     fn root(&self, api_version: &str) -> Option<Option<TypeId>> {
@@ -119,18 +121,18 @@ impl Versions for Unstored<'_> {
         object.clone()
     }
 
-    fn filter(&self) -> Filter {
-        Filter::Without(&[&["status"]])
+    fn filter(&self) -> OwnershipFilter {
+        OwnershipFilter::Without(&[&["status"]])
     }
 }
 
 /// Makes the server the owner of all fields of an object that it creates for itself.
 pub(crate) fn own_made(resource: &Resource, object: &mut Value) {
-    let kind = Plain(resource);
+    let kind = StorageVersionKind(resource);
     let api_version = kind.api_version();
     let now = metadata::now();
-    let writer = Writer { manager: SERVER, api_version: &api_version, subresource: "", now: &now };
-    let managers = managed::track_create(Updater::new(&kind), object, writer);
+    let writer = WritingManager { manager: SERVER, api_version: &api_version, subresource: "", now: &now };
+    let managers = managed::track_create(ManagedFieldsUpdater::new(&kind), object, writer);
     put(object, managers.encode());
 }
 
@@ -138,12 +140,12 @@ pub(crate) fn own_made(resource: &Resource, object: &mut Value) {
 pub(crate) const SERVER: &str = "kube-apiserver";
 
 /// The `apiVersion` that the client uses.
-fn api_version(call: &Call<'_>) -> String {
+fn api_version(call: &WriteCall<'_>) -> String {
     GroupVersion::new(call.resource.group, call.version.name).to_string()
 }
 
 /// The object in the client's version; `None` if it is the same.
-fn seen(call: &Call<'_>, object: &Value) -> Option<Value> {
+fn seen(call: &WriteCall<'_>, object: &Value) -> Option<Value> {
     let same = call.version.name == call.resource.storage_version && call.resource.group == call.resource.storage_group;
     if same || call.resource.form.is_some() {
         return None;
@@ -157,32 +159,33 @@ fn seen(call: &Call<'_>, object: &Value) -> Option<Value> {
 impl Registry {
     /// Makes the creator the owner of a new object's fields. Returns `managedFields` as text and removes them from the
     /// object.
-    pub(crate) fn own_created(&self, call: &Call<'_>, object: &mut Value) -> Option<String> {
+    pub(crate) fn own_created(&self, call: &WriteCall<'_>, object: &mut Value) -> Option<String> {
         let version = api_version(call);
         let now = metadata::now();
         let kind = self.kind(call, "");
         let view = seen(call, object);
         let managers = managed::track_create(
-            Updater::new(&kind),
+            ManagedFieldsUpdater::new(&kind),
             view.as_ref().unwrap_or(object),
-            Writer { manager: call.field_manager, api_version: &version, subresource: "", now: &now },
+            WritingManager { manager: call.field_manager, api_version: &version, subresource: "", now: &now },
         );
         take(object);
         managers.to_json()
     }
 
     /// Makes the caller the owner of the fields of a body that is not stored.
-    pub fn own_unstored(&self, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) {
-        let kind = Unstored(kind);
+    pub fn own_unstored(&self, call: &WriteCall<'_>, kind: &GroupVersionKind, object: &mut Value) {
+        let kind = UnstoredKind(kind);
         let now = metadata::now();
         let api_version = &kind.api_version();
-        let writer = Writer { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
-        let managers = managed::track_create(Updater::new(&kind), object, writer);
+        let writer =
+            WritingManager { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
+        let managers = managed::track_create(ManagedFieldsUpdater::new(&kind), object, writer);
         put(object, managers.encode());
     }
 
     /// Makes the caller the owner of the fields that differ between `old` and `new`, both in the storage version.
-    pub(crate) fn own_changed(&self, call: &Call<'_>, old: &Value, new: &mut Value) {
+    pub(crate) fn own_changed(&self, call: &WriteCall<'_>, old: &Value, new: &mut Value) {
         let kind = self.kind(call, call.subresource);
         let old_view = seen(call, old);
         let new_view = seen(call, new);
@@ -195,37 +198,37 @@ impl Registry {
     /// Applies the configuration to `live`, which is in the caller's version. Returns the object in canonical form.
     pub(crate) fn apply(
         &self,
-        call: &Call<'_>,
+        call: &WriteCall<'_>,
         live: Option<&Value>,
-        application: Application<'_>,
+        application: ApplyRequest<'_>,
     ) -> ApiResult<Value> {
         let kind = self.kind(call, call.subresource);
         let gvk = call.resource.gvk(call.version.name);
         let conform = |object: &mut Value| call.resource.strategy.conform(call.version, object);
-        apply_to(&kind, call, Applicable { gvk: &gvk, conform: &conform }, live, application)
+        apply_to(&kind, call, ApplyTarget { gvk: &gvk, conform: &conform }, live, application)
     }
 
-    fn kind<'a>(&'a self, call: &'a Call<'_>, subresource: &str) -> Kind<'a> {
+    fn kind<'a>(&'a self, call: &'a WriteCall<'_>, subresource: &str) -> EndpointVersions<'a> {
         let filter = call.resource.owned_through(call.version, subresource);
-        Kind { built_in: &self.built_in, resource: call.resource, filter }
+        EndpointVersions { built_in: &self.built_in, resource: call.resource, filter }
     }
 }
 
 /// The `managedFields` of `new` after the caller changed `old`.
 pub(crate) fn changed_by(
-    kind: &dyn Versions,
-    call: &Call<'_>,
+    kind: &dyn VersionConverter,
+    call: &WriteCall<'_>,
     api_version: &str,
     old: &Value,
     new: &Value,
 ) -> Option<Value> {
     let now = metadata::now();
-    let writer = Writer { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
-    managed::track_update(Updater::new(kind), old, new, writer)
+    let writer = WritingManager { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
+    managed::track_update(ManagedFieldsUpdater::new(kind), old, new, writer)
 }
 
 /// The kind that a configuration is applied to.
-pub(crate) struct Applicable<'a> {
+pub(crate) struct ApplyTarget<'a> {
     pub gvk: &'a GroupVersionKind,
     /// Brings an object into canonical form.
     pub conform: &'a dyn Fn(&mut Value) -> Result<Vec<String>, TypeError>,
@@ -233,18 +236,22 @@ pub(crate) struct Applicable<'a> {
 
 /// Applies a configuration and returns the object in canonical form.
 pub(crate) fn apply_to(
-    kind: &dyn Versions,
-    call: &Call<'_>,
-    Applicable { gvk, conform }: Applicable<'_>,
+    kind: &dyn VersionConverter,
+    call: &WriteCall<'_>,
+    ApplyTarget { gvk, conform }: ApplyTarget<'_>,
     live: Option<&Value>,
-    application: Application<'_>,
+    application: ApplyRequest<'_>,
 ) -> ApiResult<Value> {
-    let Application { config, force, check } = application;
+    let ApplyRequest { config, force, check } = application;
     let version = GroupVersion::new(&*gvk.group, &*gvk.version).to_string();
     let now = metadata::now();
     let writer =
-        Writer { manager: call.field_manager, api_version: &version, subresource: call.subresource, now: &now };
-    let mut object = managed::apply(Updater::new(kind), live, Applied { config, kind: gvk, writer, force })?;
+        WritingManager { manager: call.field_manager, api_version: &version, subresource: call.subresource, now: &now };
+    let mut object = managed::apply(
+        ManagedFieldsUpdater::new(kind),
+        live,
+        AppliedConfiguration { config, kind: gvk, writer, force },
+    )?;
     conform(&mut object).map_err(|why| {
         let namespace = config.namespace();
         let name = config.name();
@@ -277,7 +284,7 @@ pub(crate) const SPOILT: &str = ".metadata.managedFields was in an invalid state
 /// Serializes `managedFields`.
 pub(crate) fn text_of(list: &Value) -> String {
     // A tree of strings, numbers and maps with string keys can always be serialized.
-    serde_json::to_string(&Ordered(list)).unwrap_or_default()
+    serde_json::to_string(&OrderedTree(list)).unwrap_or_default()
 }
 
 /// Returns true if admission left invalid entries. The list is then rebuilt.

@@ -10,7 +10,7 @@ use apis::check;
 use model::Resource;
 use serde_json::{Map, Value};
 
-use crate::call::Call;
+use crate::call::WriteCall;
 
 /// The current time as `2026-01-01T00:00:00Z`, for creation and deletion timestamps.
 pub fn now() -> String {
@@ -18,7 +18,7 @@ pub fn now() -> String {
 }
 
 /// Sets the namespace of the request on the object, or refuses a different one. Removes it for cluster-scoped kinds.
-pub fn settle_namespace(call: &Call<'_>, object: &mut Value) -> ApiResult<()> {
+pub fn settle_namespace(call: &WriteCall<'_>, object: &mut Value) -> ApiResult<()> {
     let named = object.namespace();
     if !call.resource.namespaced {
         if !named.is_empty() {
@@ -37,7 +37,7 @@ pub fn settle_namespace(call: &Call<'_>, object: &mut Value) -> ApiResult<()> {
 }
 
 /// Refuses an object whose name differs from the one in the path.
-pub fn check_name(call: &Call<'_>, object: &Value) -> ApiResult<()> {
+pub fn check_name(call: &WriteCall<'_>, object: &Value) -> ApiResult<()> {
     let name = object.name();
     if name == call.name {
         return Ok(());
@@ -63,13 +63,13 @@ pub fn fill_system_fields(object: &mut Value) {
 
 /// Whether duplicate owners were found before or after admission, for the warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum DuplicateOwnerStage {
     InRequest,
     AfterAdmission,
 }
 
 /// Removes duplicate owners and warns the client.
-pub fn dedup_owners(call: &Call<'_>, object: &mut Value, seen: Seen) {
+pub fn dedup_owners(call: &WriteCall<'_>, object: &mut Value, seen: DuplicateOwnerStage) {
     let owners = object.get_mut("metadata").and_then(|metadata| metadata.get_mut("ownerReferences"));
     let Some(Value::Array(owners)) = owners else { return };
     if owners.len() < 2 {
@@ -85,7 +85,7 @@ pub fn dedup_owners(call: &Call<'_>, object: &mut Value, seen: Seen) {
     if twice.is_empty() {
         return;
     }
-    let when = if seen == Seen::InRequest { "" } else { " after mutating admission happens" };
+    let when = if seen == DuplicateOwnerStage::InRequest { "" } else { " after mutating admission happens" };
     call.warn(format!(
         ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and may \
          reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}",

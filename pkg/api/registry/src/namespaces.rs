@@ -3,13 +3,13 @@
 use apimachinery::field::ErrorList;
 use serde_json::Value;
 
-use crate::call::Call;
+use crate::call::WriteCall;
 use crate::{Registry, keys};
 
 impl Registry {
     /// Validates a write for kinds that depend on their namespace; `old` is `None` on creation. A missing namespace
     /// allows nothing.
-    pub(crate) fn refused_by_namespace(&self, call: &Call<'_>, new: &Value, old: Option<&Value>) -> ErrorList {
+    pub(crate) fn refused_by_namespace(&self, call: &WriteCall<'_>, new: &Value, old: Option<&Value>) -> ErrorList {
         if !call.resource.strategy.asks_namespace() {
             return ErrorList::new();
         }

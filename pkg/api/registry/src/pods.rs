@@ -5,7 +5,7 @@ use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, field};
 use serde_json::{Value, json};
 use storage::StoredObject;
 
-use crate::call::Call;
+use crate::call::WriteCall;
 use crate::errors::flatten;
 use crate::errors::{check_precondition, check_uid, from_storage};
 use crate::{Registry, forms, keys, metadata};
@@ -13,7 +13,7 @@ use crate::{Registry, forms, keys, metadata};
 impl Registry {
     /// Assigns a pod to the node in `binding`. `call` is for `pods`, with the pod's name. The caller has
     /// the Binding admitted first.
-    pub async fn bind(&self, call: &Call<'_>, binding: &Value) -> ApiResult<()> {
+    pub async fn bind(&self, call: &WriteCall<'_>, binding: &Value) -> ApiResult<()> {
         validate(call, binding)?;
         let key = keys::object(call.resource, call.namespace, call.name);
         let update = |current: Option<StoredObject>| {
@@ -29,7 +29,7 @@ impl Registry {
     }
 }
 
-fn validate(call: &Call<'_>, binding: &Value) -> ApiResult<()> {
+fn validate(call: &WriteCall<'_>, binding: &Value) -> ApiResult<()> {
     // Labels and annotations are copied to the pod.
     let mut errors = metadata::validate(call.resource, binding);
     let target = field::Path::new("target");
@@ -46,7 +46,11 @@ fn validate(call: &Call<'_>, binding: &Value) -> ApiResult<()> {
     Err(ApiError::invalid(&GroupVersionKind::new("", "v1", "Binding"), call.name, &errors))
 }
 
-fn bind_once(call: &Call<'_>, binding: &Value, current: Option<StoredObject>) -> Result<storage::Change, ApiError> {
+fn bind_once(
+    call: &WriteCall<'_>,
+    binding: &Value,
+    current: Option<StoredObject>,
+) -> Result<storage::UpdateChange, ApiError> {
     let mut pod = current.ok_or_else(|| call.not_found())?.decode();
     let refuse = |why: String| Err(ApiError::conflict(&GroupResource::new("", "pods/binding"), call.name, why));
     let name = call.name;
@@ -74,9 +78,9 @@ fn bind_once(call: &Call<'_>, binding: &Value, current: Option<StoredObject>) ->
     set_condition(&mut pod, scheduled);
     object_mut(&mut pod["status"]).remove("nominatedNodeName");
     if call.dry_run {
-        return Ok(storage::Change::Keep);
+        return Ok(storage::UpdateChange::Keep);
     }
-    Ok(storage::Change::Put(forms::encode_built_in(call.resource, &pod, None)))
+    Ok(storage::UpdateChange::Put(forms::encode_built_in(call.resource, &pod, None)))
 }
 
 /// Sets a condition in the object's status by its type. The transition time only changes with the status.

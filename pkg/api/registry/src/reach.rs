@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apimachinery::ApiResult;
 use futures::StreamExt as _;
-use storage::{At, WatchEnd};
+use storage::{ListRevision, WatchEnd};
 
 use crate::errors::{from_storage, parse_revision, too_large};
 use crate::{ListQuery, Registry, WatchQuery};
@@ -44,9 +44,9 @@ impl Registry {
     pub async fn reach_list(&self, query: &ListQuery) -> ApiResult<()> {
         match query.position("")?.0 {
             // Any state is acceptable, even if other servers have a newer one.
-            At::Newest if query.continue_token.is_empty() && query.resource_version == "0" => Ok(()),
-            At::Newest => self.reach_newest().await,
-            At::NotOlderThan(wanted) | At::Exact(wanted) => self.reach(wanted).await,
+            ListRevision::Newest if query.continue_token.is_empty() && query.resource_version == "0" => Ok(()),
+            ListRevision::Newest => self.reach_newest().await,
+            ListRevision::NotOlderThan(wanted) | ListRevision::Exact(wanted) => self.reach(wanted).await,
         }
     }
 

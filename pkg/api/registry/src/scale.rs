@@ -3,29 +3,29 @@
 use std::sync::{Mutex, PoisonError};
 
 use apimachinery::labels::LabelSelector;
-use apimachinery::managed::{Entry, FieldSet, Managers, Path};
+use apimachinery::managed::{ElementPath, FieldManagers, FieldSet, ManagerEntry};
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use async_trait::async_trait;
-use model::{Found, Scale};
+use model::{ScalePaths, VersionedResource};
 use serde_json::{Value, json};
 
-use crate::call::{AdmissionHook, Call, Operation, Review};
+use crate::call::{AdmissionHook, AdmissionRequest, Operation, WriteCall};
 use crate::errors::check_uid;
-use crate::managed::Unstored;
-use crate::update::Change;
-use crate::{Registry, Written, managed, metadata};
+use crate::managed::UnstoredKind;
+use crate::update::ObjectChange;
+use crate::{Registry, WrittenObject, managed, metadata};
 
 impl Registry {
     /// Returns the `autoscaling/v1` Scale of an object.
-    pub fn get_scale(&self, found: Found<'_>, namespace: &str, name: &str) -> ApiResult<Value> {
+    pub fn get_scale(&self, found: VersionedResource<'_>, namespace: &str, name: &str) -> ApiResult<Value> {
         let mut parent = self.get(found.resource, namespace, name)?.decode();
         found.resource.to_version(&mut parent, found.version.name)?;
         Ok(view(&parent, &found.version.scale))
     }
 
     /// Changes the number of replicas through a Scale object. Returns the new Scale.
-    pub async fn update_scale(&self, call: &Call<'_>, change: Change<'_>) -> ApiResult<Value> {
+    pub async fn update_scale(&self, call: &WriteCall<'_>, change: ObjectChange<'_>) -> ApiResult<Value> {
         let admission = ScaleAdmission { call, asked: Mutex::default() };
         let apply = |mut parent: Value| -> ApiResult<Value> {
             let (wanted, current, owners) = self.wanted(call, change, &parent)?;
@@ -36,35 +36,40 @@ impl Registry {
             Ok(parent)
         };
         // The parent is written with the strategy of its main endpoint.
-        let parent = Call { subresource: "", admission: &admission, warnings: Mutex::default(), ..*call };
-        let Written { body, .. } = self.update(&parent, Change::Settled(&apply)).await?;
+        let parent = WriteCall { subresource: "", admission: &admission, warnings: Mutex::default(), ..*call };
+        let WrittenObject { body, .. } = self.update(&parent, ObjectChange::Settled(&apply)).await?;
         let mut stored: Value = serde_json::from_slice(&body).map_err(ApiError::internal)?;
         call.resource.to_version(&mut stored, call.version.name)?;
         Ok(view(&stored, &call.version.scale))
     }
 
     /// Returns the new Scale, the current one, and the new `managedFields` of the parent.
-    fn wanted(&self, call: &Call<'_>, change: Change<'_>, parent: &Value) -> ApiResult<(Value, Value, Option<Value>)> {
+    fn wanted(
+        &self,
+        call: &WriteCall<'_>,
+        change: ObjectChange<'_>,
+        parent: &Value,
+    ) -> ApiResult<(Value, Value, Option<Value>)> {
         let mut current = view(parent, &call.version.scale);
         let owners = ScaleOwners::of(parent, &call.version.scale);
         managed::put(&mut current, owners.in_scale());
         let mut wanted = match change {
-            Change::Replace(replacement) => replacement.object.clone(),
-            Change::Patch(patch) | Change::Settled(patch) => patch(current.clone())?,
-            Change::Apply(application) => {
+            ObjectChange::Replace(replacement) => replacement.object.clone(),
+            ObjectChange::Patch(patch) | ObjectChange::Settled(patch) => patch(current.clone())?,
+            ObjectChange::Apply(application) => {
                 let gvk = kind();
                 let conform = |object: &mut Value| schema::conform(&gvk, object);
                 managed::apply_to(
-                    &Unstored(&gvk),
+                    &UnstoredKind(&gvk),
                     call,
-                    managed::Applicable { gvk: &gvk, conform: &conform },
+                    managed::ApplyTarget { gvk: &gvk, conform: &conform },
                     Some(&current),
                     application,
                 )?
             }
         };
-        if !matches!(change, Change::Apply(_)) {
-            let list = managed::changed_by(&Unstored(&kind()), call, API_VERSION, &current, &wanted);
+        if !matches!(change, ObjectChange::Apply(_)) {
+            let list = managed::changed_by(&UnstoredKind(&kind()), call, API_VERSION, &current, &wanted);
             managed::put(&mut wanted, list);
         }
         let owners = owners.in_parent(parent.api_version(), wanted.at("metadata/managedFields"));
@@ -75,14 +80,14 @@ impl Registry {
 /// Shows the write of the parent to admission as that of a Scale, so that rules for `deployments/scale` apply, and those
 /// for `deployments` do not.
 struct ScaleAdmission<'a> {
-    call: &'a Call<'a>,
+    call: &'a WriteCall<'a>,
     /// The client's Scale and the current one, of this attempt.
     asked: Mutex<(Value, Value)>,
 }
 
 #[async_trait]
 impl AdmissionHook for ScaleAdmission<'_> {
-    async fn mutate(&self, _: &Review<'_>, parent: Option<&mut Value>, old: Option<&Value>) -> ApiResult<()> {
+    async fn mutate(&self, _: &AdmissionRequest<'_>, parent: Option<&mut Value>, old: Option<&Value>) -> ApiResult<()> {
         let (Some(parent), Some(old)) = (parent, old) else { return Ok(()) };
         let (mut wanted, current) = std::mem::take(&mut *self.asked.lock().unwrap_or_else(PoisonError::into_inner));
         metadata::settle_namespace(self.call, &mut wanted)?;
@@ -93,13 +98,13 @@ impl AdmissionHook for ScaleAdmission<'_> {
         Ok(())
     }
 
-    async fn validate(&self, _: &Review<'_>, parent: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
+    async fn validate(&self, _: &AdmissionRequest<'_>, parent: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
         let [new, old] = [parent, old].map(|parent| parent.map(|parent| view(parent, &self.call.version.scale)));
         self.call.admission.validate(&self.call.review_as(Operation::Update, kind()), new.as_ref(), old.as_ref()).await
     }
 }
 
-fn set_replicas(call: &Call<'_>, parent: &mut Value, scale: &Value) {
+fn set_replicas(call: &WriteCall<'_>, parent: &mut Value, scale: &Value) {
     put(parent, &call.version.scale.replicas, scale.i64_at("spec/replicas").unwrap_or(0).into());
 }
 
@@ -111,44 +116,47 @@ fn kind() -> GroupVersionKind {
 
 /// The owners of the parent's replicas.
 struct ScaleOwners {
-    managers: Managers,
+    managers: FieldManagers,
     /// The field in the parent.
     replicas: FieldSet,
 }
 
 /// The same field in a Scale.
 fn in_scale() -> FieldSet {
-    FieldSet::of([Path::of_fields(["spec", "replicas"])])
+    FieldSet::of([ElementPath::of_fields(["spec", "replicas"])])
 }
 
 impl ScaleOwners {
-    fn of(parent: &Value, scale: &Scale) -> Self {
+    fn of(parent: &Value, scale: &ScalePaths) -> Self {
         Self {
-            managers: Managers::decode(parent.at("metadata/managedFields")).unwrap_or_default(),
-            replicas: FieldSet::of([Path::of_fields(scale.replicas.split('/'))]),
+            managers: FieldManagers::decode(parent.at("metadata/managedFields")).unwrap_or_default(),
+            replicas: FieldSet::of([ElementPath::of_fields(scale.replicas.split('/'))]),
         }
     }
 
     /// The owners of the replicas as `managedFields` of the Scale.
     fn in_scale(&self) -> Option<Value> {
         let owners = self.managers.0.iter().filter(|entry| !entry.fields.intersection(&self.replicas).is_empty());
-        let entries =
-            owners.map(|entry| Entry { api_version: API_VERSION.to_owned(), fields: in_scale(), ..entry.clone() });
-        Managers(entries.collect()).encode()
+        let entries = owners.map(|entry| ManagerEntry {
+            api_version: API_VERSION.to_owned(),
+            fields: in_scale(),
+            ..entry.clone()
+        });
+        FieldManagers(entries.collect()).encode()
     }
 
     /// The `managedFields` of the parent, with the owners of the replicas updated from those of the Scale.
     fn in_parent(self, api_version: &str, scale: Option<&Value>) -> Option<Value> {
-        let scale = Managers::decode(scale).unwrap_or_default();
-        let same = |a: &Entry, b: &Entry| {
+        let scale = FieldManagers::decode(scale).unwrap_or_default();
+        let same = |a: &ManagerEntry, b: &ManagerEntry| {
             a.operation == b.operation && a.manager == b.manager && a.subresource == b.subresource
         };
-        let mut all = Managers::default();
+        let mut all = FieldManagers::default();
         for entry in self.managers.0 {
             let kept = scale.0.iter().any(|owner| same(owner, &entry));
             let fields = if kept { entry.fields.clone() } else { entry.fields.difference(&self.replicas) };
             if !fields.is_empty() {
-                all.put(Entry { fields, ..entry });
+                all.put(ManagerEntry { fields, ..entry });
             }
         }
         for owner in scale.0.into_iter().filter(|owner| !owner.fields.intersection(&in_scale()).is_empty()) {
@@ -156,8 +164,12 @@ impl ScaleOwners {
                 continue;
             }
             // Kubernetes gives these entries no time.
-            let mut entry =
-                Entry { api_version: api_version.to_owned(), fields: self.replicas.clone(), time: None, ..owner };
+            let mut entry = ManagerEntry {
+                api_version: api_version.to_owned(),
+                fields: self.replicas.clone(),
+                time: None,
+                ..owner
+            };
             if let Some(other) = all.find(&entry) {
                 entry.fields = entry.fields.union(other.fields.clone());
             }
@@ -167,7 +179,7 @@ impl ScaleOwners {
     }
 }
 
-fn check(call: &Call<'_>, scale: &Value, parent: &Value) -> ApiResult<()> {
+fn check(call: &WriteCall<'_>, scale: &Value, parent: &Value) -> ApiResult<()> {
     let kind = kind();
     let replicas = scale.i64_at("spec/replicas").unwrap_or(0);
     if replicas < 0 {
@@ -193,7 +205,7 @@ fn put(object: &mut Value, path: &str, value: Value) {
 }
 
 /// Builds the Scale of `parent`; `scale` has the paths of its fields.
-fn view(parent: &Value, scale: &Scale) -> Value {
+fn view(parent: &Value, scale: &ScalePaths) -> Value {
     let mut metadata = json!({});
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = parent.at("metadata").and_then(|m| m.get(field)) {

@@ -7,38 +7,38 @@ use apimachinery::{ApiError, ApiResult, GroupVersionKind, size};
 use bytes::Bytes;
 use model::SubresourceUpdate;
 use serde_json::Value;
-use storage::{Outcome, StoredObject};
+use storage::{StoredObject, UpdateOutcome};
 
-use crate::call::{Call, Charged, Operation};
-use crate::create::{Ownership, Prepared};
+use crate::call::{Operation, QuotaWrites, WriteCall};
+use crate::create::{FieldOwnership, PreparedObject};
 use crate::errors::{check_uid, flatten};
-use crate::managed::{self, Application, Check};
-use crate::metadata::Seen;
+use crate::managed::{self, ApplyRequest, Check};
+use crate::metadata::DuplicateOwnerStage;
 use crate::{Registry, forms, keys, metadata};
 
 /// The change of an object.
 #[derive(Clone, Copy)]
-pub enum Change<'a> {
+pub enum ObjectChange<'a> {
     /// Replaces it with an object in the call's version.
-    Replace(Replacement<'a>),
+    Replace(ReplacementObject<'a>),
     /// Computes the new object from the current one, both in the call's version. Called again if the object has changed
     /// in the meantime.
     Patch(&'a (dyn Fn(Value) -> ApiResult<Value> + Send + Sync)),
     /// Like `Patch`, but the result already has its `managedFields`.
     Settled(&'a (dyn Fn(Value) -> ApiResult<Value> + Send + Sync)),
     /// Server-side apply. Creates the object if it does not exist.
-    Apply(Application<'a>),
+    Apply(ApplyRequest<'a>),
 }
 
 /// The body of a PUT request.
 #[derive(Clone, Copy)]
-pub struct Replacement<'a> {
+pub struct ReplacementObject<'a> {
     pub object: &'a Value,
     pub check: &'a Check<'a>,
 }
 
 /// The result of an update.
-pub struct Written {
+pub struct WrittenObject {
     /// The object in the storage version.
     pub body: Bytes,
     pub created: bool,
@@ -46,15 +46,15 @@ pub struct Written {
 
 /// Whether `managedFields` are stored with the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Owners {
+enum ManagedFieldsMode {
     Kept,
     Dropped,
 }
 
 /// Data of one attempt that is needed after the commit.
 #[derive(Default)]
-struct Attempt {
-    charged: Charged,
+struct UpdateAttempt {
+    charged: QuotaWrites,
     /// The result of a dry run.
     dry: Option<Bytes>,
     created: bool,
@@ -62,24 +62,29 @@ struct Attempt {
 
 impl Registry {
     /// Updates the object or subresource that the call names. Writes nothing if nothing changes.
-    pub async fn update(&self, call: &Call<'_>, change: Change<'_>) -> ApiResult<Written> {
-        if let Change::Replace(Replacement { object, .. }) = change {
+    pub async fn update(&self, call: &WriteCall<'_>, change: ObjectChange<'_>) -> ApiResult<WrittenObject> {
+        if let ObjectChange::Replace(ReplacementObject { object, .. }) = change {
             // A body that does not match the path is refused, whether the object exists or not.
             metadata::check_name(call, object)?;
         }
-        match self.update_with(call, change, Owners::Kept).await {
+        match self.update_with(call, change, ManagedFieldsMode::Kept).await {
             // The object may only be too large because of its `managedFields`. Server-side apply cannot work without
             // them.
-            Err(error) if managed::is_too_large(&error) && !matches!(change, Change::Apply(_)) => {
-                self.update_with(call, change, Owners::Dropped).await
+            Err(error) if managed::is_too_large(&error) && !matches!(change, ObjectChange::Apply(_)) => {
+                self.update_with(call, change, ManagedFieldsMode::Dropped).await
             }
             done => done,
         }
     }
 
-    async fn update_with(&self, call: &Call<'_>, change: Change<'_>, owners: Owners) -> ApiResult<Written> {
+    async fn update_with(
+        &self,
+        call: &WriteCall<'_>,
+        change: ObjectChange<'_>,
+        owners: ManagedFieldsMode,
+    ) -> ApiResult<WrittenObject> {
         let key = keys::object(call.resource, call.namespace, call.name);
-        let attempt = Mutex::new(Attempt::default());
+        let attempt = Mutex::new(UpdateAttempt::default());
         let slot = &attempt;
         let outcome = self
             .storage
@@ -88,26 +93,28 @@ impl Registry {
         let attempt = attempt.into_inner().unwrap_or_else(PoisonError::into_inner);
         let outcome = outcome.map_err(flatten)?;
         if let Some(body) = attempt.dry {
-            return Ok(Written { body, created: attempt.created });
+            return Ok(WrittenObject { body, created: attempt.created });
         }
         let stored = match outcome {
-            Outcome::Put(stored) | Outcome::Unchanged(Some(stored)) | Outcome::Deleted(stored) => stored,
-            Outcome::Unchanged(None) => return Err(call.not_found()),
+            UpdateOutcome::Put(stored) | UpdateOutcome::Unchanged(Some(stored)) | UpdateOutcome::Deleted(stored) => {
+                stored
+            }
+            UpdateOutcome::Unchanged(None) => return Err(call.not_found()),
         };
-        Ok(Written { body: forms::current_body(call.resource, stored)?, created: attempt.created })
+        Ok(WrittenObject { body: forms::current_body(call.resource, stored)?, created: attempt.created })
     }
 
     async fn update_once(
         &self,
-        call: &Call<'_>,
-        change: Change<'_>,
-        owners: Owners,
+        call: &WriteCall<'_>,
+        change: ObjectChange<'_>,
+        owners: ManagedFieldsMode,
         current: Option<StoredObject>,
-        slot: &Mutex<Attempt>,
-    ) -> Result<storage::Change, ApiError> {
+        slot: &Mutex<UpdateAttempt>,
+    ) -> Result<storage::UpdateChange, ApiError> {
         // An earlier attempt may hold the turn at the quotas, and this one would wait for it.
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Attempt::default();
-        let mut attempt = Attempt::default();
+        *slot.lock().unwrap_or_else(PoisonError::into_inner) = UpdateAttempt::default();
+        let mut attempt = UpdateAttempt::default();
         let next = match current {
             Some(stored) => self.update_existing(call, change, owners, &stored, &mut attempt).await?,
             None => self.update_absent(call, change, &mut attempt).await?,
@@ -119,21 +126,21 @@ impl Registry {
     /// A write to a missing name: creates the object if the kind allows it, or for server-side apply.
     async fn update_absent(
         &self,
-        call: &Call<'_>,
-        change: Change<'_>,
-        attempt: &mut Attempt,
-    ) -> ApiResult<storage::Change> {
+        call: &WriteCall<'_>,
+        change: ObjectChange<'_>,
+        attempt: &mut UpdateAttempt,
+    ) -> ApiResult<storage::UpdateChange> {
         if !call.subresource.is_empty() {
             return Err(call.not_found());
         }
         let (mut object, ownership) = match change {
-            Change::Replace(replacement) => (replacing_nothing(call, replacement)?, Ownership::Writer),
-            Change::Apply(application) => (self.applied_anew(call, application)?, Ownership::Settled),
-            Change::Patch(_) | Change::Settled(_) => return Err(call.not_found()),
+            ObjectChange::Replace(replacement) => (replacing_nothing(call, replacement)?, FieldOwnership::Writer),
+            ObjectChange::Apply(application) => (self.applied_anew(call, application)?, FieldOwnership::Settled),
+            ObjectChange::Patch(_) | ObjectChange::Settled(_) => return Err(call.not_found()),
         };
         metadata::settle_namespace(call, &mut object)?;
         metadata::check_name(call, &object)?;
-        metadata::dedup_owners(call, &mut object, Seen::InRequest);
+        metadata::dedup_owners(call, &mut object, DuplicateOwnerStage::InRequest);
         let mut built = self.prepare_create(call, object, false, ownership).await?;
         // The key has the name of the path, whatever a webhook has set.
         metadata::check_name(call, &built.object)?;
@@ -144,7 +151,7 @@ impl Registry {
     }
 
     /// The configuration as a new object, without fields that the server sets.
-    fn applied_anew(&self, call: &Call<'_>, application: Application<'_>) -> ApiResult<Value> {
+    fn applied_anew(&self, call: &WriteCall<'_>, application: ApplyRequest<'_>) -> ApiResult<Value> {
         let mut object = self.apply(call, None, application)?;
         let uid = object.uid();
         if !uid.is_empty() {
@@ -157,44 +164,51 @@ impl Registry {
     }
 
     /// Applies `change` to `old`, in the version of `old`.
-    fn changed(&self, call: &Call<'_>, change: Change<'_>, old: &Value) -> ApiResult<(Value, Ownership)> {
+    fn changed(
+        &self,
+        call: &WriteCall<'_>,
+        change: ObjectChange<'_>,
+        old: &Value,
+    ) -> ApiResult<(Value, FieldOwnership)> {
         let view = || {
             let mut view = old.clone();
             call.resource.to_version(&mut view, call.version.name).map(|()| view)
         };
         Ok(match change {
-            Change::Replace(Replacement { object, check }) => {
+            ObjectChange::Replace(ReplacementObject { object, check }) => {
                 check_uid(call, object, old)?;
                 check(object, Some(old))?;
-                (object.clone(), Ownership::Writer)
+                (object.clone(), FieldOwnership::Writer)
             }
-            Change::Patch(patch) => (patch(view()?)?, Ownership::Writer),
-            Change::Settled(patch) => (patch(view()?)?, Ownership::Settled),
-            Change::Apply(application) => (self.apply(call, Some(&view()?), application)?, Ownership::Settled),
+            ObjectChange::Patch(patch) => (patch(view()?)?, FieldOwnership::Writer),
+            ObjectChange::Settled(patch) => (patch(view()?)?, FieldOwnership::Settled),
+            ObjectChange::Apply(application) => {
+                (self.apply(call, Some(&view()?), application)?, FieldOwnership::Settled)
+            }
         })
     }
 
     async fn update_existing(
         &self,
-        call: &Call<'_>,
-        change: Change<'_>,
-        owners: Owners,
+        call: &WriteCall<'_>,
+        change: ObjectChange<'_>,
+        owners: ManagedFieldsMode,
         stored: &StoredObject,
-        attempt: &mut Attempt,
-    ) -> ApiResult<storage::Change> {
+        attempt: &mut UpdateAttempt,
+    ) -> ApiResult<storage::UpdateChange> {
         let strategy = &*call.resource.strategy;
         let old = forms::judged(call.resource, call.version, stored)?;
         let (mut new, ownership) = self.changed(call, change, &old)?;
         metadata::settle_namespace(call, &mut new)?;
         metadata::check_name(call, &new)?;
         check_version(call, &new, &old)?;
-        if matches!(change, Change::Replace(_)) {
-            metadata::dedup_owners(call, &mut new, Seen::InRequest);
+        if matches!(change, ObjectChange::Replace(_)) {
+            metadata::dedup_owners(call, &mut new, DuplicateOwnerStage::InRequest);
         }
         forms::to_judged(call.resource, call.version, &mut new)?;
         strategy.default(&mut new);
         size::check(&new, Some(&old))?;
-        if ownership == Ownership::Writer {
+        if ownership == FieldOwnership::Writer {
             self.own_changed(call, &old, &mut new);
         }
         let review = call.review(Operation::Update, call.name);
@@ -203,18 +217,18 @@ impl Registry {
             call.warn(managed::SPOILT);
             self.own_changed(call, &old, &mut new);
         }
-        metadata::dedup_owners(call, &mut new, Seen::AfterAdmission);
+        metadata::dedup_owners(call, &mut new, DuplicateOwnerStage::AfterAdmission);
         metadata::settle_namespace(call, &mut new)?;
         strategy.default(&mut new);
         size::check(&new, Some(&old))?;
         // Endpoints that write a part of the object restore the rest, except for `managedFields`.
         let list = managed::take(&mut new);
         self.prepare_update(call, &mut new, &old)?;
-        managed::put(&mut new, list.filter(|_| owners == Owners::Kept));
+        managed::put(&mut new, list.filter(|_| owners == ManagedFieldsMode::Kept));
         call.admission.validate(&review, Some(&new), Some(&old)).await?;
         if is_finished(&new) {
             if call.dry_run {
-                return finish(call, Prepared::whole(new), attempt);
+                return finish(call, PreparedObject::whole(new), attempt);
             }
             return Ok(self.services.removal(call.resource, &old));
         }
@@ -222,13 +236,13 @@ impl Registry {
         attempt.charged.companions.extend(self.services.allocate(call, &mut new, Some(&old)).await?);
         if managed::is_unchanged(&new, &old) && !forms::needs_migration(call.resource, stored) {
             attempt.dry = call.dry_run.then(|| forms::current_body(call.resource, stored.clone())).transpose()?;
-            return Ok(storage::Change::Keep);
+            return Ok(storage::UpdateChange::Keep);
         }
-        finish(call, Prepared::whole(new), attempt)
+        finish(call, PreparedObject::whole(new), attempt)
     }
 
     /// Restores protected fields of `new` and validates it.
-    fn prepare_update(&self, call: &Call<'_>, new: &mut Value, old: &Value) -> ApiResult<()> {
+    fn prepare_update(&self, call: &WriteCall<'_>, new: &mut Value, old: &Value) -> ApiResult<()> {
         let strategy = &*call.resource.strategy;
         metadata::keep_system_fields(new, old);
         metadata::tidy(new);
@@ -266,7 +280,10 @@ impl Registry {
 }
 
 /// A PUT to a missing name, if the kind allows it.
-fn replacing_nothing(call: &Call<'_>, Replacement { object, check }: Replacement<'_>) -> ApiResult<Value> {
+fn replacing_nothing(
+    call: &WriteCall<'_>,
+    ReplacementObject { object, check }: ReplacementObject<'_>,
+) -> ApiResult<Value> {
     if !call.resource.strategy.allows_create_on_update() {
         return Err(call.not_found());
     }
@@ -279,12 +296,12 @@ fn replacing_nothing(call: &Call<'_>, Replacement { object, check }: Replacement
 }
 
 /// The rules of an endpoint that writes a part of the object.
-fn part(call: &Call<'_>, name: &str) -> ApiResult<SubresourceUpdate> {
+fn part(call: &WriteCall<'_>, name: &str) -> ApiResult<SubresourceUpdate> {
     call.version.subresource(name).and_then(|s| s.update).ok_or_else(|| call.not_found())
 }
 
 /// If the client sent a resourceVersion, it must be the current one.
-fn check_version(call: &Call<'_>, new: &Value, old: &Value) -> ApiResult<()> {
+fn check_version(call: &WriteCall<'_>, new: &Value, old: &Value) -> ApiResult<()> {
     let version = new.resource_version();
     if matches!(version, "" | "0") {
         if call.resource.strategy.allows_unconditional_update() {
@@ -306,12 +323,16 @@ fn is_finished(object: &Value) -> bool {
         && !crate::delete::is_held(object)
 }
 
-fn finish(call: &Call<'_>, mut built: Prepared, attempt: &mut Attempt) -> ApiResult<storage::Change> {
+fn finish(
+    call: &WriteCall<'_>,
+    mut built: PreparedObject,
+    attempt: &mut UpdateAttempt,
+) -> ApiResult<storage::UpdateChange> {
     if call.dry_run {
         attempt.dry = Some(built.dry_run(call.resource)?);
-        return Ok(storage::Change::Keep);
+        return Ok(storage::UpdateChange::Keep);
     }
     let new = built.encode(call.resource)?;
     // `attempt` keeps the turn until the write is done.
-    Ok(storage::Change::PutWith(new, std::mem::take(&mut attempt.charged.companions)))
+    Ok(storage::UpdateChange::PutWith(new, std::mem::take(&mut attempt.charged.companions)))
 }

@@ -12,12 +12,12 @@ use component_base::clock::until_beat;
 use futures::Stream;
 use futures::future::BoxFuture;
 use model::Resource;
-use storage::{At, EventKind, ListOptions, Storage, StorageError, StoredObject, WatchEnd};
+use storage::{EventKind, ListOptions, ListRevision, Storage, StorageError, StoredObject, WatchEnd};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use crate::errors::{from_storage, parse_revision, too_old};
 use crate::list::{MATCH, MATCH_WITH_CONTINUE, OptionErrors};
-use crate::{Registry, ResourceVersionMatch, Selection, forms, keys};
+use crate::{Registry, ResourceVersionMatch, SelectionPredicate, forms, keys};
 
 /// The interval of bookmarks.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
@@ -26,7 +26,7 @@ const BEAT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub struct WatchQuery {
-    pub selection: Selection,
+    pub selection: SelectionPredicate,
     pub resource_version: String,
     pub version_match: ResourceVersionMatch,
     pub allow_bookmarks: bool,
@@ -51,7 +51,7 @@ pub struct Watch {
     resource: Arc<Resource>,
     /// Completes when the definition of a custom kind changes: watchers must start again. `None` for built-in kinds.
     outdated: Option<BoxFuture<'static, ()>>,
-    selection: Selection,
+    selection: SelectionPredicate,
     initial: VecDeque<StoredObject>,
     /// The revision of the bookmark that ends the initial events.
     initial_end: Option<u64>,
@@ -159,7 +159,7 @@ impl Registry {
         query: &WatchQuery,
         revision: Option<u64>,
     ) -> ApiResult<(VecDeque<StoredObject>, u64)> {
-        let at = revision.filter(|rv| *rv > 0).map_or(At::Newest, At::NotOlderThan);
+        let at = revision.filter(|rv| *rv > 0).map_or(ListRevision::Newest, ListRevision::NotOlderThan);
         // The prefix of one object may match other names too, so the selection is applied as well.
         let page = self.storage.list(prefix, &ListOptions { at, ..ListOptions::default() }).map_err(from_storage)?;
         let items = page.items.into_iter().filter(|object| query.selection.matches(resource, object));

@@ -27,7 +27,7 @@ impl Names {
                 at
             }
         };
-        format!("Name {{ at: {at}, length: {} }}", name.len())
+        format!("NameRef {{ at: {at}, length: {} }}", name.len())
     }
 }
 
@@ -150,7 +150,7 @@ fn field_row(
     let always = matches!(row[10], "a" | "n");
     let null_pointer = row[10] == "n";
     Ok(format!(
-        "FieldRow {{ name: {name}, container: Container::{container}, base: Base::{base}, target: {target}, wire: {wire:?}, \
+        "FieldRow {{ name: {name}, container: TypeContainer::{container}, base: BaseType::{base}, target: {target}, wire: {wire:?}, \
          required: {required}, vanishes: {vanishes}, always: {always}, null_pointer: {null_pointer}, merge: {merge} }},\n"
     ))
 }

@@ -11,15 +11,15 @@ use base64::Engine as _;
 use serde_json::{Map, Value};
 
 use crate::present::{add_unset, is_zero, zero};
-use crate::table::{Base, Container, Field, Type};
+use crate::table::{BaseType, Field, Type, TypeContainer};
 
 /// The position of a value; kept on the stack during the walk.
 pub(super) struct ValuePath<'a> {
     parent: Option<&'a ValuePath<'a>>,
-    step: Step<'a>,
+    step: PathStep<'a>,
 }
 
-enum Step<'a> {
+enum PathStep<'a> {
     Field(&'a str),
     Key(&'a str),
     Index(usize),
@@ -32,9 +32,9 @@ impl fmt::Display for ValuePath<'_> {
             parent.fmt(f)?;
         }
         match self.step {
-            Step::Field(name) | Step::Key(name) if self.parent.is_some() => write!(f, ".{name}"),
-            Step::Field(name) | Step::Key(name) => f.write_str(name),
-            Step::Index(index) => write!(f, "[{index}]"),
+            PathStep::Field(name) | PathStep::Key(name) if self.parent.is_some() => write!(f, ".{name}"),
+            PathStep::Field(name) | PathStep::Key(name) => f.write_str(name),
+            PathStep::Index(index) => write!(f, "[{index}]"),
         }
     }
 }
@@ -45,7 +45,7 @@ impl ValuePath<'_> {
         if let Some(parent) = self.parent {
             parent.go_path(out);
         }
-        if let Step::Field(name) = self.step {
+        if let PathStep::Field(name) = self.step {
             out.push('.');
             out.push_str(name);
         }
@@ -63,7 +63,7 @@ pub fn conform(gvk: &GroupVersionKind, object: &mut Value) -> Result<Vec<String>
 
 /// The same for a known type.
 pub fn conform_to(type_: Type, object: &mut Value) -> Result<Vec<String>, TypeError> {
-    let mut walk = Walk { unknown: Vec::new() };
+    let mut walk = SchemaWalker { unknown: Vec::new() };
     match object {
         Value::Object(map) => walk.structure(type_, map, None).map_err(TypeError)?,
         other => {
@@ -77,7 +77,7 @@ pub fn conform_to(type_: Type, object: &mut Value) -> Result<Vec<String>, TypeEr
 /// Go's zero time, which counts as unset, in canonical form.
 const ZERO_TIMES: [&str; 2] = ["0001-01-01T00:00:00Z", "0001-01-01T00:00:00.000000Z"];
 
-struct Walk {
+struct SchemaWalker {
     unknown: Vec<String>,
 }
 
@@ -87,7 +87,7 @@ fn mismatch(owner: Type, place: &ValuePath<'_>, value: &str, go_type: &str) -> S
     format!("json: cannot unmarshal {value} into Go struct field {path} of type {go_type}")
 }
 
-impl Walk {
+impl SchemaWalker {
     fn structure(
         &mut self,
         type_: Type,
@@ -113,7 +113,7 @@ impl Walk {
         gone: &mut Vec<String>,
     ) -> Result<(), String> {
         for (name, value) in map.iter_mut() {
-            let place = ValuePath { parent, step: Step::Field(name) };
+            let place = ValuePath { parent, step: PathStep::Field(name) };
             let stays = match type_.field(name) {
                 Some(field) => self.field(type_, field, value, &place)?,
                 None => {
@@ -137,37 +137,37 @@ impl Walk {
     /// Returns `Ok(false)` if the field is to be dropped.
     fn field(&mut self, owner: Type, field: Field, value: &mut Value, place: &ValuePath<'_>) -> Result<bool, String> {
         if value.is_null() {
-            return Ok(field.base() == Base::Any && field.container() == Container::One);
+            return Ok(field.base() == BaseType::Any && field.container() == TypeContainer::One);
         }
         match (field.container(), value) {
-            (Container::One, value) => {
+            (TypeContainer::One, value) => {
                 self.base(owner, field, value, place)?;
                 Ok(match field.base() {
-                    Base::Time | Base::MicroTime => !ZERO_TIMES.iter().any(|zero| value == zero),
+                    BaseType::Time | BaseType::MicroTime => !ZERO_TIMES.iter().any(|zero| value == zero),
                     _ => !(field.vanishes() && is_zero(value)),
                 })
             }
-            (Container::List, Value::Array(items)) => {
+            (TypeContainer::List, Value::Array(items)) => {
                 self.items(owner, field, items, place)?;
                 Ok(!(items.is_empty() && field.vanishes()))
             }
-            (Container::Map, Value::Object(map)) => {
+            (TypeContainer::Map, Value::Object(map)) => {
                 for (key, value) in map.iter_mut() {
-                    let place = ValuePath { parent: Some(place), step: Step::Key(key) };
+                    let place = ValuePath { parent: Some(place), step: PathStep::Key(key) };
                     self.base(owner, field, value, &place)?;
                 }
                 Ok(!(map.is_empty() && field.vanishes()))
             }
-            (Container::MapOfLists, Value::Object(map)) => {
+            (TypeContainer::MapOfLists, Value::Object(map)) => {
                 for (key, value) in map.iter_mut() {
-                    let place = ValuePath { parent: Some(place), step: Step::Key(key) };
+                    let place = ValuePath { parent: Some(place), step: PathStep::Key(key) };
                     self.inner_list(owner, field, value, &place)?;
                 }
                 Ok(!(map.is_empty() && field.vanishes()))
             }
-            (Container::ListOfLists, Value::Array(lists)) => {
+            (TypeContainer::ListOfLists, Value::Array(lists)) => {
                 for (i, list) in lists.iter_mut().enumerate() {
-                    let place = ValuePath { parent: Some(place), step: Step::Index(i) };
+                    let place = ValuePath { parent: Some(place), step: PathStep::Index(i) };
                     self.inner_list(owner, field, list, &place)?;
                 }
                 Ok(!(lists.is_empty() && field.vanishes()))
@@ -192,7 +192,7 @@ impl Walk {
 
     fn items(&mut self, owner: Type, field: Field, items: &mut [Value], place: &ValuePath<'_>) -> Result<(), String> {
         for (i, item) in items.iter_mut().enumerate() {
-            let place = ValuePath { parent: Some(place), step: Step::Index(i) };
+            let place = ValuePath { parent: Some(place), step: PathStep::Index(i) };
             self.base(owner, field, item, &place)?;
         }
         Ok(())
@@ -206,44 +206,44 @@ impl Walk {
             }
         }
         match (field.base(), &mut *value) {
-            (Base::String, Value::String(_)) | (Base::Bool, Value::Bool(_)) | (Base::Any, _) => Ok(()),
-            (Base::Double, Value::Number(n)) => {
+            (BaseType::String, Value::String(_)) | (BaseType::Bool, Value::Bool(_)) | (BaseType::Any, _) => Ok(()),
+            (BaseType::Double, Value::Number(n)) => {
                 if let Some(double) = n.as_f64().filter(|_| n.is_f64()) {
                     *value = number(double);
                 }
                 Ok(())
             }
-            (Base::Int32 | Base::Int64, Value::Number(number)) => {
-                let fits = number.as_i64().is_some_and(|n| field.base() == Base::Int64 || i32::try_from(n).is_ok());
+            (BaseType::Int32 | BaseType::Int64, Value::Number(number)) => {
+                let fits = number.as_i64().is_some_and(|n| field.base() == BaseType::Int64 || i32::try_from(n).is_ok());
                 let shown = || format!("number {number}");
                 if fits { Ok(()) } else { Err(mismatch(owner, place, &shown(), scalar_name(field.base()))) }
             }
-            (Base::Struct, Value::Object(map)) => match field.target() {
+            (BaseType::Struct, Value::Object(map)) => match field.target() {
                 Some(target) => self.structure(target, map, Some(place)),
                 None => Ok(()),
             },
-            (Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings, value) => {
+            (BaseType::SchemaOrList | BaseType::SchemaOrBool | BaseType::SchemaOrStrings, value) => {
                 self.alternative(field, value, place)
             }
-            (Base::Bytes, Value::String(text)) => canonical_base64(text),
-            (Base::Time, Value::String(text)) => replace(text, time::canonical),
-            (Base::MicroTime, Value::String(text)) => replace(text, time::canonical_micro),
-            (Base::Quantity, Value::String(text)) => replace(text, quantity::canonical),
-            (Base::Quantity, Value::Number(number)) => {
+            (BaseType::Bytes, Value::String(text)) => canonical_base64(text),
+            (BaseType::Time, Value::String(text)) => replace(text, time::canonical),
+            (BaseType::MicroTime, Value::String(text)) => replace(text, time::canonical_micro),
+            (BaseType::Quantity, Value::String(text)) => replace(text, quantity::canonical),
+            (BaseType::Quantity, Value::Number(number)) => {
                 *value = quantity::canonical(&number.to_string()).map_err(|e| e.to_string())?.into();
                 Ok(())
             }
-            (Base::Quantity, _) => Err(quantity::QuantityError::Format.to_string()),
-            (Base::IntOrString, Value::String(_)) => Ok(()),
-            (Base::IntOrString, Value::Number(n)) if n.as_i64().is_some_and(|n| i32::try_from(n).is_ok()) => Ok(()),
+            (BaseType::Quantity, _) => Err(quantity::QuantityError::Format.to_string()),
+            (BaseType::IntOrString, Value::String(_)) => Ok(()),
+            (BaseType::IntOrString, Value::Number(n)) if n.as_i64().is_some_and(|n| i32::try_from(n).is_ok()) => Ok(()),
             // These types decode themselves, so Go's error does not name the field.
-            (Base::IntOrString, Value::Number(n)) => {
+            (BaseType::IntOrString, Value::Number(n)) => {
                 Err(format!("json: cannot unmarshal number {n} into Go value of type int32"))
             }
-            (Base::IntOrString, other) => {
+            (BaseType::IntOrString, other) => {
                 Err(format!("json: cannot unmarshal {} into Go value of type int32", go_kind(other)))
             }
-            (Base::Time | Base::MicroTime, other) => {
+            (BaseType::Time | BaseType::MicroTime, other) => {
                 Err(format!("json: cannot unmarshal {} into Go value of type string", go_kind(other)))
             }
             (_, other) => Err(mismatch(owner, place, go_kind(other), &item_type(field))),
@@ -251,7 +251,7 @@ impl Walk {
     }
 }
 
-impl Walk {
+impl SchemaWalker {
     /// A JSON schema or one of its alternatives. Upstream's decoders silently ignore anything else, which leaves an
     /// empty value; here it is refused.
     fn alternative(&mut self, field: Field, value: &mut Value, place: &ValuePath<'_>) -> Result<(), String> {
@@ -262,10 +262,10 @@ impl Walk {
             };
         match (field.base(), value) {
             (_, Value::Object(map)) => schema(self, map, place),
-            (Base::SchemaOrBool, Value::Bool(_)) => Ok(()),
-            (Base::SchemaOrList, Value::Array(items)) => {
+            (BaseType::SchemaOrBool, Value::Bool(_)) => Ok(()),
+            (BaseType::SchemaOrList, Value::Array(items)) => {
                 for (i, item) in items.iter_mut().enumerate() {
-                    let place = ValuePath { parent: Some(place), step: Step::Index(i) };
+                    let place = ValuePath { parent: Some(place), step: PathStep::Index(i) };
                     match item {
                         Value::Object(map) => schema(self, map, &place)?,
                         other => return Err(alternative_mismatch(other, "v1.JSONSchemaProps")),
@@ -273,11 +273,11 @@ impl Walk {
                 }
                 Ok(())
             }
-            (Base::SchemaOrStrings, Value::Array(items)) => match items.iter().find(|item| !item.is_string()) {
+            (BaseType::SchemaOrStrings, Value::Array(items)) => match items.iter().find(|item| !item.is_string()) {
                 Some(other) => Err(alternative_mismatch(other, "string")),
                 None => Ok(()),
             },
-            (Base::SchemaOrBool, _) => Err("boolean or JSON schema expected".to_owned()),
+            (BaseType::SchemaOrBool, _) => Err("boolean or JSON schema expected".to_owned()),
             (_, other) => Err(alternative_mismatch(other, &field.go_type())),
         }
     }
@@ -288,15 +288,15 @@ fn alternative_mismatch(given: &Value, go_type: &str) -> String {
     format!("json: cannot unmarshal {} into Go value of type {go_type}", go_kind(given))
 }
 
-fn scalar_name(base: Base) -> &'static str {
-    if base == Base::Int32 { "int32" } else { "int64" }
+fn scalar_name(base: BaseType) -> &'static str {
+    if base == BaseType::Int32 { "int32" } else { "int64" }
 }
 
 /// The type of an item or map value, for error messages.
 fn item_type(field: Field) -> String {
     let whole = field.go_type();
     let inner = whole.trim_start_matches("map[string]");
-    if field.base() == Base::Bytes { inner.to_owned() } else { inner.trim_start_matches("[]").to_owned() }
+    if field.base() == BaseType::Bytes { inner.to_owned() } else { inner.trim_start_matches("[]").to_owned() }
 }
 
 fn replace<E: std::error::Error>(text: &mut String, canonical: fn(&str) -> Result<String, E>) -> Result<(), String> {

@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::present::always_present;
-use crate::table::{Base, Container, Field, Type};
+use crate::table::{BaseType, Field, Type, TypeContainer};
 
 /// How far an object may differ from the form that the server stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum FillShape {
     /// Canonical, and without empty lists and maps, which protobuf cannot represent.
     Canonical,
     /// Anything that a client may send: nulls, zero values, other notations of times and quantities, unknown fields.
@@ -20,9 +20,9 @@ pub enum Shape {
 
 /// Generates objects. The generator is SplitMix64: small, and good enough to reach every branch.
 #[derive(Clone, Debug)]
-pub struct Filler {
+pub struct ObjectGenerator {
     state: u64,
-    shape: Shape,
+    shape: FillShape,
     /// Number of structs that the object may still get before only required fields are filled.
     budget: u32,
 }
@@ -39,8 +39,8 @@ fn is_always_present(type_: Type, field: Field) -> bool {
     always_present(type_.id()).iter().any(|(name, _)| *name == field.name())
 }
 
-impl Filler {
-    pub fn new(seed: u64, shape: Shape) -> Self {
+impl ObjectGenerator {
+    pub fn new(seed: u64, shape: FillShape) -> Self {
         Self { state: seed, shape, budget: 0 }
     }
 
@@ -63,7 +63,7 @@ impl Filler {
     }
 
     fn is_wild(&mut self, one_in: u64) -> bool {
-        self.shape == Shape::Wild && self.one_in(one_in)
+        self.shape == FillShape::Wild && self.one_in(one_in)
     }
 
     /// An object of a root kind, with its apiVersion and kind.
@@ -102,11 +102,11 @@ impl Filler {
         let empty = self.is_wild(6);
         let count = if empty { 0 } else { 1 + self.below(if depth < 4 { 3 } else { 2 }) };
         Some(match field.container() {
-            Container::One => self.base(field, depth, field.vanishes()),
-            Container::List => (0..count).map(|_| self.item(field, depth)).collect(),
-            Container::ListOfLists => (0..count).map(|_| self.inner_list(field, depth)).collect(),
-            Container::Map => Value::Object((0..count).map(|_| (self.text(), self.item(field, depth))).collect()),
-            Container::MapOfLists => {
+            TypeContainer::One => self.base(field, depth, field.vanishes()),
+            TypeContainer::List => (0..count).map(|_| self.item(field, depth)).collect(),
+            TypeContainer::ListOfLists => (0..count).map(|_| self.inner_list(field, depth)).collect(),
+            TypeContainer::Map => Value::Object((0..count).map(|_| (self.text(), self.item(field, depth))).collect()),
+            TypeContainer::MapOfLists => {
                 Value::Object((0..count).map(|_| (self.text(), self.inner_list(field, depth))).collect())
             }
         })
@@ -122,27 +122,29 @@ impl Filler {
 
     /// A value; with `not_zero` not the zero value, which canonical form would drop.
     fn base(&mut self, field: Field, depth: u32, not_zero: bool) -> Value {
-        let zero = if self.shape == Shape::Wild { self.one_in(4) } else { !not_zero && self.one_in(4) };
+        let zero = if self.shape == FillShape::Wild { self.one_in(4) } else { !not_zero && self.one_in(4) };
         match field.base() {
-            Base::String if zero => "".into(),
-            Base::String => self.text().into(),
-            Base::Bool => (!zero).into(),
-            Base::Int32 | Base::Int64 | Base::Double if zero => 0.into(),
-            Base::Int32 => self.int32().into(),
-            Base::Int64 => self.int64().into(),
-            Base::Double => self.double(),
-            Base::Bytes => self.bytes(not_zero).into(),
-            Base::Quantity => self.quantity(),
-            Base::Time => self.time().into(),
-            Base::MicroTime => self.micro_time().into(),
-            Base::IntOrString if self.one_in(2) => self.text().into(),
-            Base::IntOrString => if zero { 0 } else { self.int32() }.into(),
-            Base::Any => json!({ "f:metadata": self.json(3) }),
-            Base::SchemaOrBool if self.one_in(3) => self.one_in(2).into(),
-            Base::SchemaOrList if self.one_in(3) => (0..1 + self.below(2)).map(|_| self.schema(field, depth)).collect(),
-            Base::SchemaOrStrings if self.one_in(3) => (0..1 + self.below(2)).map(|_| self.text()).collect(),
-            Base::SchemaOrBool | Base::SchemaOrList | Base::SchemaOrStrings => self.schema(field, depth),
-            Base::Struct => match field.target() {
+            BaseType::String if zero => "".into(),
+            BaseType::String => self.text().into(),
+            BaseType::Bool => (!zero).into(),
+            BaseType::Int32 | BaseType::Int64 | BaseType::Double if zero => 0.into(),
+            BaseType::Int32 => self.int32().into(),
+            BaseType::Int64 => self.int64().into(),
+            BaseType::Double => self.double(),
+            BaseType::Bytes => self.bytes(not_zero).into(),
+            BaseType::Quantity => self.quantity(),
+            BaseType::Time => self.time().into(),
+            BaseType::MicroTime => self.micro_time().into(),
+            BaseType::IntOrString if self.one_in(2) => self.text().into(),
+            BaseType::IntOrString => if zero { 0 } else { self.int32() }.into(),
+            BaseType::Any => json!({ "f:metadata": self.json(3) }),
+            BaseType::SchemaOrBool if self.one_in(3) => self.one_in(2).into(),
+            BaseType::SchemaOrList if self.one_in(3) => {
+                (0..1 + self.below(2)).map(|_| self.schema(field, depth)).collect()
+            }
+            BaseType::SchemaOrStrings if self.one_in(3) => (0..1 + self.below(2)).map(|_| self.text()).collect(),
+            BaseType::SchemaOrBool | BaseType::SchemaOrList | BaseType::SchemaOrStrings => self.schema(field, depth),
+            BaseType::Struct => match field.target() {
                 Some(type_) => Value::Object(self.structure(type_, depth + 1)),
                 None => Value::Object(Map::new()),
             },
@@ -193,7 +195,7 @@ impl Filler {
         }
         let fraction = if self.one_in(3) { ".5" } else { "" };
         let text = format!("{number}{fraction}{}", SUFFIXES[self.below(SUFFIXES.len() as u64) as usize]);
-        if self.shape == Shape::Wild { text.into() } else { quantity::canonical(&text).unwrap_or_default().into() }
+        if self.shape == FillShape::Wild { text.into() } else { quantity::canonical(&text).unwrap_or_default().into() }
     }
 
     fn timestamp(&mut self) -> Timestamp {

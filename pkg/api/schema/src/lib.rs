@@ -26,9 +26,9 @@ use serde_json::Value;
 pub use apimachinery::decode::go_kind;
 pub use conform::{conform, conform_to};
 pub use decode::{decode, decode_error, strict_error, strict_messages};
-pub use merge::Schema;
+pub use merge::BuiltinSchema;
 pub use present::{complete, complete_converted, zero_struct};
-pub use table::{Base, Container, Field, Type, roots};
+pub use table::{BaseType, Field, Type, TypeContainer, roots};
 
 /// The type of a kind's root object, for merges.
 pub fn type_of(gvk: &GroupVersionKind) -> Option<TypeId> {

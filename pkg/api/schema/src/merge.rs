@@ -1,19 +1,20 @@
 //! Gives patches access to the type table.
 
 use apimachinery::patch::{
-    Element, ListType, MapType, MergeField, MergeSchema, MergeStrategy, Present, ScalarKind, TypeId, ValueType,
+    ElementType, ListType, MapType, MergeField, MergeSchema, MergeStrategy, ScalarKind, TypeId, UnsetFieldForm,
+    ValueType,
 };
 
 use serde_json::Value;
 
 use crate::present;
-use crate::table::{Base, Container, Field, Type};
+use crate::table::{BaseType, Field, Type, TypeContainer};
 
 /// The types of the built-in kinds.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Schema;
+pub struct BuiltinSchema;
 
-impl MergeSchema for Schema {
+impl MergeSchema for BuiltinSchema {
     fn field(&self, of: TypeId, name: &str) -> Option<MergeField<'_>> {
         Type::numbered(of).field(name).map(merge_field)
     }
@@ -22,8 +23,8 @@ impl MergeSchema for Schema {
         Type::numbered(id).go_name()
     }
 
-    fn element(&self, of: TypeId) -> Element<'_> {
-        if Type::numbered(of).is_atomic() { Element::AtomicStruct } else { Element::Struct }
+    fn element(&self, of: TypeId) -> ElementType<'_> {
+        if Type::numbered(of).is_atomic() { ElementType::AtomicStruct } else { ElementType::Struct }
     }
 
     fn default_value(&self, of: TypeId, field: &str) -> Option<Value> {
@@ -32,14 +33,14 @@ impl MergeSchema for Schema {
 
     fn scalar(&self, of: TypeId, field: &str) -> ScalarKind {
         match Type::numbered(of).field(field).map(Field::base) {
-            Some(Base::String | Base::Bytes) => ScalarKind::Text,
-            Some(Base::Bool) => ScalarKind::Bool,
-            Some(Base::Int32 | Base::Int64 | Base::Double) => ScalarKind::Number,
+            Some(BaseType::String | BaseType::Bytes) => ScalarKind::Text,
+            Some(BaseType::Bool) => ScalarKind::Bool,
+            Some(BaseType::Int32 | BaseType::Int64 | BaseType::Double) => ScalarKind::Number,
             _ => ScalarKind::Any,
         }
     }
 
-    fn always_present(&self, of: TypeId) -> &[(&str, Present)] {
+    fn always_present(&self, of: TypeId) -> &[(&str, UnsetFieldForm)] {
         present::always_present(of)
     }
 }
@@ -47,13 +48,16 @@ impl MergeSchema for Schema {
 fn merge_field(field: Field) -> MergeField<'static> {
     let target = field.target().map(Type::id);
     let value = match (field.container(), field.base()) {
-        (Container::One, Base::Struct) => target.map_or(ValueType::Any, ValueType::Struct),
-        (Container::One, Base::Any | Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings) => ValueType::Any,
-        (Container::One, _) => ValueType::Scalar,
-        (Container::List | Container::ListOfLists, _) => ValueType::List(target),
-        (Container::Map | Container::MapOfLists, _) => ValueType::Map(target),
+        (TypeContainer::One, BaseType::Struct) => target.map_or(ValueType::Any, ValueType::Struct),
+        (
+            TypeContainer::One,
+            BaseType::Any | BaseType::SchemaOrList | BaseType::SchemaOrBool | BaseType::SchemaOrStrings,
+        ) => ValueType::Any,
+        (TypeContainer::One, _) => ValueType::Scalar,
+        (TypeContainer::List | TypeContainer::ListOfLists, _) => ValueType::List(target),
+        (TypeContainer::Map | TypeContainer::MapOfLists, _) => ValueType::Map(target),
     };
-    let atomic_type = || field.target().is_some_and(Type::is_atomic) && field.container() == Container::One;
+    let atomic_type = || field.target().is_some_and(Type::is_atomic) && field.container() == TypeContainer::One;
     let map_type = field.map_type().unwrap_or(if atomic_type() { MapType::Atomic } else { MapType::Granular });
     MergeField {
         value,

@@ -4,16 +4,16 @@
 
 use std::sync::{LazyLock, OnceLock};
 
-use apimachinery::patch::{Present, TypeId};
+use apimachinery::patch::{TypeId, UnsetFieldForm};
 use serde_json::{Map, Value};
 
-use crate::table::{Base, Container, Field, Type};
+use crate::table::{BaseType, Field, Type, TypeContainer};
 use crate::walk::walk_mut;
 
-type Fields = Box<[(&'static str, Present)]>;
+type Fields = Box<[(&'static str, UnsetFieldForm)]>;
 
 /// The fields that a type always has, ordered by name.
-pub(super) fn always_present(of: TypeId) -> &'static [(&'static str, Present)] {
+pub(super) fn always_present(of: TypeId) -> &'static [(&'static str, UnsetFieldForm)] {
     static TABLE: OnceLock<Box<[Fields]>> = OnceLock::new();
     let table = TABLE.get_or_init(|| Type::all().map(fields).collect());
     table.get(of.0 as usize).map_or(&[], |fields| fields)
@@ -23,27 +23,27 @@ fn fields(of: Type) -> Fields {
     of.fields().filter_map(|field| Some((field.name(), present(field)?))).collect()
 }
 
-fn present(field: Field) -> Option<Present> {
+fn present(field: Field) -> Option<UnsetFieldForm> {
     field.is_always_written().then(|| match field.base() {
-        _ if field.is_null_pointer() || field.container() != Container::One => Present::Null,
-        Base::Struct => Present::Empty,
-        Base::Bytes | Base::Time | Base::MicroTime | Base::Any => Present::Null,
-        scalar => Present::Zero(zero(scalar)),
+        _ if field.is_null_pointer() || field.container() != TypeContainer::One => UnsetFieldForm::Null,
+        BaseType::Struct => UnsetFieldForm::Empty,
+        BaseType::Bytes | BaseType::Time | BaseType::MicroTime | BaseType::Any => UnsetFieldForm::Null,
+        scalar => UnsetFieldForm::Zero(zero(scalar)),
     })
 }
 
 /// Go's zero value, which is also its result for a null item or map value.
-pub(super) fn zero(base: Base) -> &'static Value {
+pub(super) fn zero(base: BaseType) -> &'static Value {
     static ZEROS: LazyLock<[Value; 4]> = LazyLock::new(|| ["".into(), 0.into(), "0".into(), Map::new().into()]);
     let [text, number, quantity, structure] = &*ZEROS;
     match base {
-        Base::String | Base::Bytes => text,
-        Base::Bool => &Value::Bool(false),
-        Base::Int32 | Base::Int64 | Base::Double | Base::IntOrString => number,
-        Base::Quantity => quantity,
-        Base::Struct => structure,
-        Base::Any | Base::Time | Base::MicroTime => &Value::Null,
-        Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings => &Value::Null,
+        BaseType::String | BaseType::Bytes => text,
+        BaseType::Bool => &Value::Bool(false),
+        BaseType::Int32 | BaseType::Int64 | BaseType::Double | BaseType::IntOrString => number,
+        BaseType::Quantity => quantity,
+        BaseType::Struct => structure,
+        BaseType::Any | BaseType::Time | BaseType::MicroTime => &Value::Null,
+        BaseType::SchemaOrList | BaseType::SchemaOrBool | BaseType::SchemaOrStrings => &Value::Null,
     }
 }
 
@@ -60,7 +60,7 @@ pub(super) fn is_zero(value: &Value) -> bool {
 /// The initial value of a struct field that Go holds by value; `None` for other fields. For `status` of a ReplicaSet it
 /// is `{"replicas": 0}`.
 pub fn zero_struct(of: Type, field: &str) -> Option<Value> {
-    let field = of.field(field).filter(|field| present(*field) == Some(Present::Empty))?;
+    let field = of.field(field).filter(|field| present(*field) == Some(UnsetFieldForm::Empty))?;
     let mut zero = Map::new();
     add_unset(field.target()?, &mut zero);
     Some(zero.into())
@@ -71,17 +71,19 @@ pub fn zero_struct(of: Type, field: &str) -> Option<Value> {
 pub(super) fn add_unset(of: Type, map: &mut Map<String, Value>) {
     for (name, present) in always_present(of.id()) {
         let is_settled = |value: &Value| match value {
-            Value::Null => *present == Present::Null,
-            Value::Array(items) if items.is_empty() => of.field(name).is_some_and(|f| f.container() == Container::One),
+            Value::Null => *present == UnsetFieldForm::Null,
+            Value::Array(items) if items.is_empty() => {
+                of.field(name).is_some_and(|f| f.container() == TypeContainer::One)
+            }
             _ => true,
         };
         if map.get(*name).is_some_and(is_settled) {
             continue;
         }
         let unset = match present {
-            Present::Null => Value::Null,
-            Present::Zero(zero) => (*zero).clone(),
-            Present::Empty => zero_struct(of, name).unwrap_or_default(),
+            UnsetFieldForm::Null => Value::Null,
+            UnsetFieldForm::Zero(zero) => (*zero).clone(),
+            UnsetFieldForm::Empty => zero_struct(of, name).unwrap_or_default(),
         };
         map.insert((*name).to_owned(), unset);
     }

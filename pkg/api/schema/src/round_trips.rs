@@ -5,7 +5,7 @@
 use apimachinery::GroupVersionKind;
 use serde_json::Value;
 
-use crate::fill::{Filler, Shape};
+use crate::fill::{FillShape, ObjectGenerator};
 use crate::{Type, conform_to, protobuf, roots};
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -13,14 +13,14 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 /// Calls `check` with random objects of every kind.
-fn for_every_kind(shape: Shape, check: impl Fn(&GroupVersionKind, Type, Value)) {
+fn for_every_kind(shape: FillShape, check: impl Fn(&GroupVersionKind, Type, Value)) {
     let seed = setting("SEED", 20_261_128);
     let count = setting("ROUNDTRIP", 50);
     println!("SEED={seed} ROUNDTRIP={count}");
     for (i, (group, version, kind, type_)) in roots().enumerate() {
         let gvk = GroupVersionKind::new(group, version, kind);
         // Each kind has its own seed, so that a new kind does not change the others' objects.
-        let mut filler = Filler::new(seed ^ (i as u64) << 32, shape);
+        let mut filler = ObjectGenerator::new(seed ^ (i as u64) << 32, shape);
         // A list consists of several objects.
         let count = if kind.ends_with("List") { count.div_ceil(5) } else { count };
         for _ in 0..count {
@@ -57,7 +57,7 @@ fn same(gvk: &GroupVersionKind, left: &Value, right: &Value) {
 
 #[test]
 fn canonical_objects_come_through_protobuf_as_they_were() {
-    for_every_kind(Shape::Canonical, |gvk, type_, object| {
+    for_every_kind(FillShape::Canonical, |gvk, type_, object| {
         let mut canonical = object.clone();
         let unknown = conform_to(type_, &mut canonical).unwrap_or_else(|error| panic!("{gvk}: {error}: {object}"));
         let of_root = unknown.iter().all(|path| path == "apiVersion" || path == "kind");
@@ -72,7 +72,7 @@ fn canonical_objects_come_through_protobuf_as_they_were() {
 
 #[test]
 fn canonical_form_is_final_and_both_encodings_agree_on_it() {
-    for_every_kind(Shape::Wild, |gvk, type_, object| {
+    for_every_kind(FillShape::Wild, |gvk, type_, object| {
         let mut canonical = object.clone();
         conform_to(type_, &mut canonical).unwrap_or_else(|error| panic!("{gvk}: {error}: {object}"));
         for name in ["apiVersion", "kind"] {

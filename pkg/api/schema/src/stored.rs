@@ -3,11 +3,11 @@
 //! Earlier releases left many of them out. This one leaves out the few nulls that those releases cannot handle, because
 //! their servers share the store during an upgrade.
 
-use apimachinery::compact::Cursor;
+use apimachinery::compact::JsonCursor;
 use serde_json::Value;
 
 use crate::present::{add_unset, always_present};
-use crate::table::{Container, Field, Type};
+use crate::table::{Field, Type, TypeContainer};
 use crate::walk::walk_mut;
 
 /// Fields whose `null` the gateway of 0.2.0, or the proxy, DNS and scheduler of 0.1.0 cannot read. They would miss all
@@ -37,21 +37,21 @@ pub fn prepare(type_: Type, object: &mut Value) {
 
 /// Whether compact JSON can be both stored and served as it is. Builds no tree.
 pub fn is_verbatim(type_: Type, text: &[u8]) -> bool {
-    pass_struct(type_, &mut Cursor::new(text)).is_some()
+    pass_struct(type_, &mut JsonCursor::new(text)).is_some()
 }
 
 /// Moves past a struct; `None` if it is not verbatim.
-fn pass_struct(of: Type, cursor: &mut Cursor<'_>) -> Option<()> {
+fn pass_struct(of: Type, cursor: &mut JsonCursor<'_>) -> Option<()> {
     let mut written = 0;
     cursor.fields(|cursor, name| {
         let Some(field) = of.field(std::str::from_utf8(name).ok()?) else { return cursor.skip().map(drop) };
         written += usize::from(field.is_always_written());
         match (cursor.rest(), field.container(), field.target()) {
             ([b'n', ..], ..) if is_withheld(of, field) => None,
-            ([b'[', b']', ..], Container::List, _) if field.is_always_written() => None,
-            ([b'{', ..], Container::One, Some(inner)) => pass_struct(inner, cursor),
-            ([b'[', ..], Container::List, Some(inner)) => cursor.items(|cursor| pass_struct(inner, cursor)),
-            ([b'{', ..], Container::Map, Some(inner)) => cursor.fields(|cursor, _| pass_struct(inner, cursor)),
+            ([b'[', b']', ..], TypeContainer::List, _) if field.is_always_written() => None,
+            ([b'{', ..], TypeContainer::One, Some(inner)) => pass_struct(inner, cursor),
+            ([b'[', ..], TypeContainer::List, Some(inner)) => cursor.items(|cursor| pass_struct(inner, cursor)),
+            ([b'{', ..], TypeContainer::Map, Some(inner)) => cursor.fields(|cursor, _| pass_struct(inner, cursor)),
             _ => cursor.skip().map(drop),
         }
     })?;

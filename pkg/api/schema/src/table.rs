@@ -9,19 +9,19 @@ include!(concat!(env!("OUT_DIR"), "/schema_table.rs"));
 
 /// A part of `NAMES`.
 #[derive(Clone, Copy)]
-pub(super) struct Name {
+pub(super) struct NameRef {
     at: u32,
     length: u8,
 }
 
-impl Name {
+impl NameRef {
     fn get(self) -> &'static str {
         let at = self.at as usize;
         &NAMES[at..at + usize::from(self.length)]
     }
 }
 
-impl Name {
+impl NameRef {
     const fn head(self) -> u64 {
         let (_, name) = NAMES.as_bytes().split_at(self.at as usize);
         head(name.split_at(self.length as usize).0)
@@ -73,16 +73,16 @@ fn candidates<'a, R>(heads: &[u64], rows: &'a [R], name: &str) -> impl Iterator<
 }
 
 pub(super) struct TypeRow {
-    name: Name,
+    name: NameRef,
     first: u16,
     count: u8,
     atomic: bool,
 }
 
 pub(super) struct FieldRow {
-    name: Name,
-    container: Container,
-    base: Base,
+    name: NameRef,
+    container: TypeContainer,
+    base: BaseType,
     target: u16,
     wire: [u8; 3],
     required: bool,
@@ -102,15 +102,15 @@ pub(super) struct MergeRow {
 }
 
 pub(super) struct RootRow {
-    group: Name,
-    version: Name,
-    kind: Name,
+    group: NameRef,
+    version: NameRef,
+    kind: NameRef,
     type_: u16,
 }
 
 /// The type of a value, without surrounding lists and maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Base {
+pub enum BaseType {
     String,
     Bool,
     Int32,
@@ -135,7 +135,7 @@ pub enum Base {
 
 /// The lists and maps around the base type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Container {
+pub enum TypeContainer {
     One,
     List,
     Map,
@@ -247,22 +247,22 @@ impl Field {
         self.0.name.get()
     }
 
-    pub fn container(self) -> Container {
+    pub fn container(self) -> TypeContainer {
         self.0.container
     }
 
-    pub fn base(self) -> Base {
+    pub fn base(self) -> BaseType {
         self.0.base
     }
 
     /// The struct type of the value, of its items or of its map values.
     pub fn target(self) -> Option<Type> {
-        (self.0.base == Base::Struct).then_some(Type(self.0.target))
+        (self.0.base == BaseType::Struct).then_some(Type(self.0.target))
     }
 
     /// The type of the schema in a value that may be a schema or something else.
     pub fn schema_alternative(self) -> Option<Type> {
-        let either = matches!(self.0.base, Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings);
+        let either = matches!(self.0.base, BaseType::SchemaOrList | BaseType::SchemaOrBool | BaseType::SchemaOrStrings);
         either.then_some(Type(self.0.target))
     }
 
@@ -323,29 +323,29 @@ impl Field {
     /// The type as Go names it, for error messages.
     pub(super) fn go_type(self) -> String {
         let base = match self.0.base {
-            Base::String => "string",
-            Base::Bool => "bool",
-            Base::Int32 => "int32",
-            Base::Int64 => "int64",
-            Base::Double => "float64",
-            Base::Bytes => "[]uint8",
-            Base::Quantity if self.0.container == Container::Map => return "v1.ResourceList".to_owned(),
-            Base::Quantity => "resource.Quantity",
-            Base::Time => "v1.Time",
-            Base::MicroTime => "v1.MicroTime",
-            Base::IntOrString => "intstr.IntOrString",
-            Base::Any => "runtime.RawExtension",
-            Base::SchemaOrList => "v1.JSONSchemaPropsOrArray",
-            Base::SchemaOrBool => "v1.JSONSchemaPropsOrBool",
-            Base::SchemaOrStrings => "v1.JSONSchemaPropsOrStringArray",
-            Base::Struct => Type(self.0.target).go_name(),
+            BaseType::String => "string",
+            BaseType::Bool => "bool",
+            BaseType::Int32 => "int32",
+            BaseType::Int64 => "int64",
+            BaseType::Double => "float64",
+            BaseType::Bytes => "[]uint8",
+            BaseType::Quantity if self.0.container == TypeContainer::Map => return "v1.ResourceList".to_owned(),
+            BaseType::Quantity => "resource.Quantity",
+            BaseType::Time => "v1.Time",
+            BaseType::MicroTime => "v1.MicroTime",
+            BaseType::IntOrString => "intstr.IntOrString",
+            BaseType::Any => "runtime.RawExtension",
+            BaseType::SchemaOrList => "v1.JSONSchemaPropsOrArray",
+            BaseType::SchemaOrBool => "v1.JSONSchemaPropsOrBool",
+            BaseType::SchemaOrStrings => "v1.JSONSchemaPropsOrStringArray",
+            BaseType::Struct => Type(self.0.target).go_name(),
         };
         match self.0.container {
-            Container::One => base.to_owned(),
-            Container::List => format!("[]{base}"),
-            Container::Map => format!("map[string]{base}"),
-            Container::MapOfLists => format!("map[string][]{base}"),
-            Container::ListOfLists => format!("[][]{base}"),
+            TypeContainer::One => base.to_owned(),
+            TypeContainer::List => format!("[]{base}"),
+            TypeContainer::Map => format!("map[string]{base}"),
+            TypeContainer::MapOfLists => format!("map[string][]{base}"),
+            TypeContainer::ListOfLists => format!("[][]{base}"),
         }
     }
 }

@@ -43,9 +43,9 @@ fn facts_of_fields() {
     let rules = Type::by_name("io.k8s.api.admissionregistration.v1.NamedRuleWithOperations").unwrap();
     assert_eq!(rules.field("apiGroups").unwrap().wire().len(), 3);
     let volume = Type::by_name("io.k8s.api.core.v1.PersistentVolumeSpec").unwrap();
-    let claim = Schema.field(volume.id(), "claimRef").unwrap();
+    let claim = BuiltinSchema.field(volume.id(), "claimRef").unwrap();
     assert_eq!(claim.map_type, MapType::Granular);
-    assert_eq!(Schema.field(spec.id(), "nodeSelector").unwrap().map_type, MapType::Atomic);
+    assert_eq!(BuiltinSchema.field(spec.id(), "nodeSelector").unwrap().map_type, MapType::Atomic);
 }
 
 #[test]
@@ -202,11 +202,11 @@ fn merges_by_the_table() {
     let mut object = json!({"spec": {"template": {"spec": {"containers": [{"name": "a", "image": "x"}, {"name": "b", "image": "y"}]}}}});
     let patch = json!({"spec": {"template": {"spec": {"containers": [{"name": "b", "image": "z"}]}}}});
     let root = type_of(&deployment()).unwrap();
-    strategic::merge(&mut object, patch, &Schema, root).unwrap();
+    strategic::merge(&mut object, patch, &BuiltinSchema, root).unwrap();
     let expected = json!([{"name": "a", "image": "x"}, {"name": "b", "image": "z"}]);
     assert_eq!(object["spec"]["template"]["spec"]["containers"], expected);
-    let error =
-        strategic::merge(&mut json!({"spec": {"foo": {}}}), json!({"spec": {"foo": {}}}), &Schema, root).unwrap_err();
+    let error = strategic::merge(&mut json!({"spec": {"foo": {}}}), json!({"spec": {"foo": {}}}), &BuiltinSchema, root)
+        .unwrap_err();
     assert_eq!(error.message(), "unable to find api field in struct DeploymentSpec for the json field \"foo\"");
 }
 

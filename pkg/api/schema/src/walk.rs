@@ -2,22 +2,22 @@
 
 use serde_json::{Map, Value};
 
-use crate::table::{Base, Container, Type};
+use crate::table::{BaseType, Type, TypeContainer};
 
 /// Calls `visit` for every struct of an object with its type, outer ones first.
 pub fn walk_mut(type_: Type, map: &mut Map<String, Value>, visit: &mut impl FnMut(Type, &mut Map<String, Value>)) {
     visit(type_, map);
     for (name, value) in map.iter_mut() {
-        let Some(field) = type_.field(name).filter(|f| f.base() == Base::Struct) else { continue };
+        let Some(field) = type_.field(name).filter(|f| f.base() == BaseType::Struct) else { continue };
         let Some(target) = field.target() else { continue };
         match (field.container(), value) {
-            (Container::One, Value::Object(inner)) => walk_mut(target, inner, visit),
-            (Container::List, Value::Array(items)) => {
+            (TypeContainer::One, Value::Object(inner)) => walk_mut(target, inner, visit),
+            (TypeContainer::List, Value::Array(items)) => {
                 for inner in items.iter_mut().filter_map(Value::as_object_mut) {
                     walk_mut(target, inner, visit);
                 }
             }
-            (Container::Map, Value::Object(values)) => {
+            (TypeContainer::Map, Value::Object(values)) => {
                 for inner in values.values_mut().filter_map(Value::as_object_mut) {
                     walk_mut(target, inner, visit);
                 }

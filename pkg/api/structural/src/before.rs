@@ -6,15 +6,15 @@ use std::collections::HashMap;
 use apimachinery::patch::ListType;
 use serde_json::Value;
 
-use crate::table::{Id, Node, Table};
+use crate::table::{SchemaId, SchemaNode, SchemaTable};
 
 /// Items of a list by the fields that identify them.
-pub struct Keyed<'a> {
+pub struct KeyedItems<'a> {
     keys: &'a str,
     items: HashMap<String, &'a Value>,
 }
 
-impl<'a> Keyed<'a> {
+impl<'a> KeyedItems<'a> {
     /// If several items have the same keys, the first counts.
     pub fn new(keys: &'a str, list: &'a [Value]) -> Self {
         let mut items = HashMap::with_capacity(list.len());
@@ -43,15 +43,15 @@ fn key_of(keys: &str, item: &Value) -> Option<String> {
     Some(text)
 }
 
-impl Table {
+impl SchemaTable {
     /// The items of an old list, if items can have counterparts there.
-    pub fn keyed<'a>(&'a self, of: &'a Node, old: Option<&'a Value>) -> Option<Keyed<'a>> {
+    pub fn keyed<'a>(&'a self, of: &'a SchemaNode, old: Option<&'a Value>) -> Option<KeyedItems<'a>> {
         let old = old.and_then(Value::as_array).filter(|_| of.list_type == ListType::Map)?;
-        Some(Keyed::new(self.map_keys(of), old))
+        Some(KeyedItems::new(self.map_keys(of), old))
     }
 
     /// Whether a value is unchanged. Fields that the schema does not specify count as changed.
-    pub fn is_same(&self, id: Id, old: &Value, new: &Value) -> bool {
+    pub fn is_same(&self, id: SchemaId, old: &Value, new: &Value) -> bool {
         let node = self.node(id);
         match (old, new) {
             (Value::Array(olds), Value::Array(news)) => {

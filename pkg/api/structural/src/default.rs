@@ -1,18 +1,18 @@
 //! Applies declared defaults.
 
-use apimachinery::size::{Allowance, weight};
+use apimachinery::size::{SizeBudget, weight};
 use serde_json::Value;
 
-use crate::table::{Flags, Id, Node, Table};
+use crate::table::{SchemaFlags, SchemaId, SchemaNode, SchemaTable};
 
-impl Table {
+impl SchemaTable {
     /// Sets missing fields below `value`, and replaces nulls where null is not a valid value. Stops when the defaults
     /// alone exceed the limit for an object, which is then refused.
-    pub fn fill(&self, schema: Id, value: &mut Value) {
-        self.fill_within(schema, value, &mut Allowance::default());
+    pub fn fill(&self, schema: SchemaId, value: &mut Value) {
+        self.fill_within(schema, value, &mut SizeBudget::default());
     }
 
-    fn fill_within(&self, schema: Id, value: &mut Value, allowance: &mut Allowance) {
+    fn fill_within(&self, schema: SchemaId, value: &mut Value, allowance: &mut SizeBudget) {
         if allowance.is_exceeded() {
             return;
         }
@@ -43,7 +43,7 @@ impl Table {
     }
 
     /// Handles an item of a list or a value of a map.
-    fn fill_element(&self, schema: Id, value: &mut Value, allowance: &mut Allowance) {
+    fn fill_element(&self, schema: SchemaId, value: &mut Value, allowance: &mut SizeBudget) {
         let node = self.node(schema);
         if let Some(default) = node.default().filter(|_| is_wrong_null(node, value) && !allowance.is_exceeded()) {
             *value = copy(default, "", allowance);
@@ -52,12 +52,12 @@ impl Table {
     }
 }
 
-fn copy(default: &Value, name: &str, allowance: &mut Allowance) -> Value {
+fn copy(default: &Value, name: &str, allowance: &mut SizeBudget) -> Value {
     // The caller stops at the next value.
     let _ = allowance.spend(name.len() + weight(default));
     default.clone()
 }
 
-fn is_wrong_null(node: &Node, value: &Value) -> bool {
-    value.is_null() && !node.is(Flags::NULLABLE)
+fn is_wrong_null(node: &SchemaNode, value: &Value) -> bool {
+    value.is_null() && !node.is(SchemaFlags::NULLABLE)
 }

@@ -3,18 +3,23 @@
 use apimachinery::decode::TypeError;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::metadata;
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_label, is_path_segment_name};
 use serde_json::{Map, Value};
 
 use crate::place::ValuePath;
-use crate::table::{Flags, Id, Table};
+use crate::table::{SchemaFlags, SchemaId, SchemaTable};
 
 /// Converts metadata to canonical form. Returns the paths of unknown fields, or why it is not valid metadata.
 pub type Metadata<'a> = dyn Fn(&mut Value) -> Result<Vec<String>, TypeError> + 'a;
 
 /// Converts the standard fields of embedded objects to canonical form. Returns the paths of unknown fields.
-pub fn conform(table: &Table, root: Id, object: &mut Value, metadata: &Metadata<'_>) -> Result<Vec<String>, TypeError> {
+pub fn conform(
+    table: &SchemaTable,
+    root: SchemaId,
+    object: &mut Value,
+    metadata: &Metadata<'_>,
+) -> Result<Vec<String>, TypeError> {
     let mut unknown = Vec::new();
     let base = Path::default();
     walk_mut(table, root, object, &ValuePath::root(&base), &mut |fields, place| {
@@ -54,8 +59,8 @@ fn identity(
 type VisitMut<'a> = dyn FnMut(&mut Map<String, Value>, &ValuePath<'_>) -> Result<(), String> + 'a;
 
 fn walk_mut(
-    table: &Table,
-    schema: Id,
+    table: &SchemaTable,
+    schema: SchemaId,
     value: &mut Value,
     place: &ValuePath<'_>,
     visit: &mut VisitMut<'_>,
@@ -63,7 +68,7 @@ fn walk_mut(
     let node = table.node(schema);
     match value {
         Value::Object(fields) => {
-            if node.is(Flags::EMBEDDED) {
+            if node.is(SchemaFlags::EMBEDDED) {
                 visit(fields, place)?;
             }
             for (name, value) in fields.iter_mut() {
@@ -86,18 +91,18 @@ fn walk_mut(
 }
 
 /// Errors in the standard fields of embedded objects.
-pub fn faults(table: &Table, root: Id, object: &Value) -> ErrorList {
+pub fn faults(table: &SchemaTable, root: SchemaId, object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let base = Path::default();
     walk(table, root, object, &ValuePath::root(&base), &mut errors);
     errors
 }
 
-fn walk(table: &Table, schema: Id, value: &Value, place: &ValuePath<'_>, errors: &mut ErrorList) {
+fn walk(table: &SchemaTable, schema: SchemaId, value: &Value, place: &ValuePath<'_>, errors: &mut ErrorList) {
     let node = table.node(schema);
     match value {
         Value::Object(fields) => {
-            if node.is(Flags::EMBEDDED) {
+            if node.is(SchemaFlags::EMBEDDED) {
                 whole(errors, &place.path(), fields);
             }
             for (name, value) in fields {

@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
 //!
 //! The crate knows no concrete kind and does no I/O. [`definition`] checks the schemas of a definition before it is
-//! stored. [`Schemas`] is the compact form that is kept afterwards: it prunes, defaults and validates objects, and
+//! stored. [`CrdSchemas`] is the compact form that is kept afterwards: it prunes, defaults and validates objects, and
 //! tells server-side apply how they merge. [`openapi`] publishes the schemas for clients, and [`published`] reads such
 //! documents for any kind. Start reading at `table`, the data structure behind all of this.
 
@@ -31,8 +31,8 @@ mod types;
 mod value;
 
 pub use format::is_known as is_known_format;
-pub use rules::Findings;
-pub use schemas::{Schemas, Version};
+pub use rules::RuleFindings;
+pub use schemas::{CrdSchemas, VersionSchema};
 
 const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
 const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";

@@ -7,17 +7,17 @@ use apimachinery::patch::ListType;
 use serde_json::{Map, Value};
 
 use crate::place::ValuePath;
-use crate::table::{Id, Node, Table};
+use crate::table::{SchemaId, SchemaNode, SchemaTable};
 
 /// Errors for all duplicates in an object.
-pub fn duplicates(table: &Table, root: Id, object: &Value) -> ErrorList {
+pub fn duplicates(table: &SchemaTable, root: SchemaId, object: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let base = Path::default();
     walk(table, &mut errors, root, &ValuePath::root(&base), object);
     errors
 }
 
-fn walk(table: &Table, errors: &mut ErrorList, schema: Id, place: &ValuePath<'_>, value: &Value) {
+fn walk(table: &SchemaTable, errors: &mut ErrorList, schema: SchemaId, place: &ValuePath<'_>, value: &Value) {
     let node = table.node(schema);
     match value {
         Value::Object(fields) => {
@@ -47,7 +47,7 @@ fn walk(table: &Table, errors: &mut ErrorList, schema: Id, place: &ValuePath<'_>
     }
 }
 
-fn keyed(table: &Table, errors: &mut ErrorList, node: &Node, place: &ValuePath<'_>, items: &[Value]) {
+fn keyed(table: &SchemaTable, errors: &mut ErrorList, node: &SchemaNode, place: &ValuePath<'_>, items: &[Value]) {
     if let Some((i, item)) = items.iter().enumerate().find(|(_, item)| !item.is_object() && !item.is_null()) {
         let why = "must be an object for an array of list-type map";
         return errors.push(Error::invalid(&place.index(i).path(), item.clone(), why));

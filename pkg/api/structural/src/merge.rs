@@ -1,12 +1,12 @@
 //! Gives server-side apply access to schemas.
 
-use apimachinery::patch::{Element, ListType, MapType, MergeField, MergeSchema, ScalarKind, TypeId, ValueType};
+use apimachinery::patch::{ElementType, ListType, MapType, MergeField, MergeSchema, ScalarKind, TypeId, ValueType};
 use serde_json::Value;
 
-use crate::schemas::Schemas;
-use crate::table::{Flags, Id, Kind, Node, Table, Values, type_id};
+use crate::schemas::CrdSchemas;
+use crate::table::{AdditionalProperties, SchemaFlags, SchemaId, SchemaNode, SchemaTable, SchemaType, type_id};
 
-impl MergeSchema for Schemas {
+impl MergeSchema for CrdSchemas {
     fn field(&self, of: TypeId, name: &str) -> Option<MergeField<'_>> {
         let table = self.table();
         let node = self.of(of)?;
@@ -24,18 +24,18 @@ impl MergeSchema for Schemas {
         ""
     }
 
-    fn element(&self, of: TypeId) -> Element<'_> {
-        let Some(id) = Id::of_number(of.0) else { return Element::Struct };
+    fn element(&self, of: TypeId) -> ElementType<'_> {
+        let Some(id) = SchemaId::of_number(of.0) else { return ElementType::Struct };
         let field = merge_field(self.table(), id);
         match field.value {
-            ValueType::Struct(_) if field.map_type == MapType::Atomic => Element::AtomicStruct,
-            ValueType::Struct(_) => Element::Struct,
-            _ => Element::Field(field),
+            ValueType::Struct(_) if field.map_type == MapType::Atomic => ElementType::AtomicStruct,
+            ValueType::Struct(_) => ElementType::Struct,
+            _ => ElementType::Field(field),
         }
     }
 
     fn keeps_unknown(&self, of: TypeId) -> bool {
-        self.of(of).is_some_and(|node| node.is(Flags::OPEN) || node.values == Values::Any)
+        self.of(of).is_some_and(|node| node.is(SchemaFlags::OPEN) || node.values == AdditionalProperties::Any)
     }
 
     fn default_value(&self, of: TypeId, field: &str) -> Option<Value> {
@@ -48,11 +48,11 @@ impl MergeSchema for Schemas {
         let mut next = found.map(|id| self.table().node(id));
         while let Some(node) = next {
             match node.kind {
-                Kind::String => return ScalarKind::Text,
-                Kind::Integer | Kind::Number => return ScalarKind::Number,
-                Kind::Boolean => return ScalarKind::Bool,
-                Kind::Any => break,
-                Kind::Object | Kind::Array => {
+                SchemaType::String => return ScalarKind::Text,
+                SchemaType::Integer | SchemaType::Number => return ScalarKind::Number,
+                SchemaType::Boolean => return ScalarKind::Bool,
+                SchemaType::Any => break,
+                SchemaType::Object | SchemaType::Array => {
                     next = node.items.or(node.values.schema()).map(|id| self.table().node(id));
                 }
             }
@@ -61,9 +61,9 @@ impl MergeSchema for Schemas {
     }
 }
 
-impl Schemas {
-    fn of(&self, id: TypeId) -> Option<&Node> {
-        Id::of_number(id.0).map(|id| self.table().node(id))
+impl CrdSchemas {
+    fn of(&self, id: TypeId) -> Option<&SchemaNode> {
+        SchemaId::of_number(id.0).map(|id| self.table().node(id))
     }
 }
 
@@ -72,24 +72,24 @@ fn merged(value: ValueType) -> MergeField<'static> {
 }
 
 /// How a value with this schema merges.
-fn merge_field(table: &Table, id: Id) -> MergeField<'_> {
+fn merge_field(table: &SchemaTable, id: SchemaId) -> MergeField<'_> {
     let node = table.node(id);
-    let part = |id: Id| Some(type_id(id));
+    let part = |id: SchemaId| Some(type_id(id));
     let value = match (node.kind, node.values) {
-        (Kind::Array, _) => ValueType::List(node.items.and_then(part)),
-        (Kind::Object | Kind::Any, _) if !node.properties.is_empty() || node.is_resource() => {
+        (SchemaType::Array, _) => ValueType::List(node.items.and_then(part)),
+        (SchemaType::Object | SchemaType::Any, _) if !node.properties.is_empty() || node.is_resource() => {
             ValueType::Struct(type_id(id))
         }
-        (Kind::Object, Values::Of(values)) => ValueType::Map(part(values)),
-        (Kind::Object, _) => ValueType::Map(None),
-        (Kind::Any, _) => ValueType::Any,
+        (SchemaType::Object, AdditionalProperties::Of(values)) => ValueType::Map(part(values)),
+        (SchemaType::Object, _) => ValueType::Map(None),
+        (SchemaType::Any, _) => ValueType::Any,
         _ => ValueType::Scalar,
     };
     MergeField {
         value,
-        list_type: if node.kind == Kind::Array { node.list_type } else { ListType::Atomic },
+        list_type: if node.kind == SchemaType::Array { node.list_type } else { ListType::Atomic },
         list_map_keys: table.map_keys(node),
-        map_type: if node.is(Flags::ATOMIC) { MapType::Atomic } else { MapType::Granular },
+        map_type: if node.is(SchemaFlags::ATOMIC) { MapType::Atomic } else { MapType::Granular },
         ..MergeField::UNTYPED
     }
 }

@@ -1,11 +1,11 @@
 //! Paths to fields of a schema: `.spec.replicas` and `.labels['app.kubernetes.io/name']`, relative to the schema.
 
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::Value;
 
 /// Whether a path may contain names in brackets.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Brackets {
+pub enum BracketSyntax {
     Allowed,
     Forbidden,
 }
@@ -30,13 +30,13 @@ pub enum PathError {
 }
 
 /// The schema of the field at `path`, or why there is none.
-pub fn find<'a>(schema: &'a Value, path: &str, brackets: Brackets) -> Result<&'a Value, PathError> {
-    let mut tokens = Tokens { rest: path };
+pub fn find<'a>(schema: &'a Value, path: &str, brackets: BracketSyntax) -> Result<&'a Value, PathError> {
+    let mut tokens = PathTokens { rest: path };
     let mut schema = schema;
     while let Some(token) = tokens.next() {
         schema = match token {
             "." => member(schema, tokens.next().ok_or(PathError::End)?).ok_or(PathError::UnknownField)?,
-            "[" if brackets == Brackets::Forbidden => return Err(PathError::Brackets),
+            "[" if brackets == BracketSyntax::Forbidden => return Err(PathError::Brackets),
             "[" => {
                 let name = unquote(tokens.next().ok_or(PathError::End)?)?;
                 let found = member(schema, &name).ok_or(PathError::UnknownField)?;
@@ -53,7 +53,7 @@ pub fn find<'a>(schema: &'a Value, path: &str, brackets: Brackets) -> Result<&'a
 
 /// The names in a path that is known to be valid.
 pub(crate) fn names(path: &str) -> Vec<String> {
-    let tokens = Tokens { rest: path }.filter(|token| !matches!(*token, "." | "[" | "]"));
+    let tokens = PathTokens { rest: path }.filter(|token| !matches!(*token, "." | "[" | "]"));
     tokens.map(|token| unquote(token).unwrap_or_else(|_| token.to_owned())).collect()
 }
 
@@ -74,11 +74,11 @@ fn unquote(token: &str) -> Result<String, PathError> {
 }
 
 /// Splits a path into `.`, `[`, `]`, quoted texts, and the text between those.
-struct Tokens<'a> {
+struct PathTokens<'a> {
     rest: &'a str,
 }
 
-impl<'a> Iterator for Tokens<'a> {
+impl<'a> Iterator for PathTokens<'a> {
     type Item = &'a str;
 
     fn next(&mut self) -> Option<&'a str> {
@@ -136,10 +136,10 @@ mod tests {
             (".spec['a.b'x]", Err("expected ] but got x")),
             (".spec[", Err("unexpected end of JSON path")),
         ] {
-            let found = find(&schema, path, Brackets::Allowed).map(|schema| schema.text("type"));
+            let found = find(&schema, path, BracketSyntax::Allowed).map(|schema| schema.text("type"));
             assert_eq!(found.map_err(|error| error.to_string()), want.map_err(str::to_owned), "{path}");
         }
-        let plain = find(&schema, ".spec['a.b']", Brackets::Forbidden);
+        let plain = find(&schema, ".spec['a.b']", BracketSyntax::Forbidden);
         assert_eq!(plain, Err(PathError::Brackets));
     }
 }

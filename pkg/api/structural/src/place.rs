@@ -6,11 +6,11 @@ use apimachinery::field::Path;
 #[derive(Clone, Copy)]
 pub struct ValuePath<'a> {
     parent: Option<&'a ValuePath<'a>>,
-    step: Step<'a>,
+    step: PathStep<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum Step<'a> {
+enum PathStep<'a> {
     /// The start of the walk.
     Root(&'a Path),
     Field(&'a str),
@@ -21,29 +21,29 @@ enum Step<'a> {
 
 impl<'a> ValuePath<'a> {
     pub const fn root(base: &'a Path) -> Self {
-        Self { parent: None, step: Step::Root(base) }
+        Self { parent: None, step: PathStep::Root(base) }
     }
 
     pub const fn field(&'a self, name: &'a str) -> Self {
-        Self { parent: Some(self), step: Step::Field(name) }
+        Self { parent: Some(self), step: PathStep::Field(name) }
     }
 
     pub const fn key(&'a self, key: &'a str) -> Self {
-        Self { parent: Some(self), step: Step::Key(key) }
+        Self { parent: Some(self), step: PathStep::Key(key) }
     }
 
     pub const fn index(&'a self, index: usize) -> Self {
-        Self { parent: Some(self), step: Step::Index(index) }
+        Self { parent: Some(self), step: PathStep::Index(index) }
     }
 
     /// The notation of field errors: `spec.map[key].list[0]`.
     pub fn path(&self) -> Path {
         let parent = self.parent.map(ValuePath::path).unwrap_or_default();
         match self.step {
-            Step::Root(base) => base.clone(),
-            Step::Field(name) => parent.child(name),
-            Step::Key(key) => parent.key(key),
-            Step::Index(index) => parent.index(index),
+            PathStep::Root(base) => base.clone(),
+            PathStep::Field(name) => parent.child(name),
+            PathStep::Key(key) => parent.key(key),
+            PathStep::Index(index) => parent.index(index),
         }
     }
 
@@ -51,13 +51,13 @@ impl<'a> ValuePath<'a> {
     pub fn name(&self) -> String {
         let mut name = self.parent.map(ValuePath::name).unwrap_or_default();
         match self.step {
-            Step::Root(_) => {}
-            Step::Field(field) if name.is_empty() => name.push_str(field),
-            Step::Field(field) | Step::Key(field) => {
+            PathStep::Root(_) => {}
+            PathStep::Field(field) if name.is_empty() => name.push_str(field),
+            PathStep::Field(field) | PathStep::Key(field) => {
                 name.push('.');
                 name.push_str(field);
             }
-            Step::Index(index) => name.push_str(&format!("[{index}]")),
+            PathStep::Index(index) => name.push_str(&format!("[{index}]")),
         }
         name
     }
@@ -74,7 +74,7 @@ impl<'a> ValuePath<'a> {
     /// The start of the walk.
     pub fn base(&self) -> Path {
         match (self.step, self.parent) {
-            (Step::Root(base), _) => base.clone(),
+            (PathStep::Root(base), _) => base.clone(),
             (_, Some(parent)) => parent.base(),
             (_, None) => Path::default(),
         }

@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 
 use crate::META;
 use crate::place::ValuePath;
-use crate::table::{Flags, Id, Node, Table};
+use crate::table::{SchemaFlags, SchemaId, SchemaNode, SchemaTable};
 
 /// Removes the fields of an object that its schema does not specify, and returns their paths.
-pub fn prune(table: &Table, root: Id, object: &mut Value) -> Vec<String> {
+pub fn prune(table: &SchemaTable, root: SchemaId, object: &mut Value) -> Vec<String> {
     let base = apimachinery::field::Path::default();
     let mut pruner = Pruner { table, unknown: Vec::new() };
     pruner.value(Some(root), object, &ValuePath::root(&base));
@@ -18,15 +18,15 @@ pub fn prune(table: &Table, root: Id, object: &mut Value) -> Vec<String> {
 }
 
 struct Pruner<'a> {
-    table: &'a Table,
+    table: &'a SchemaTable,
     unknown: Vec<String>,
 }
 
 impl Pruner<'_> {
     /// Without a schema, nothing is specified.
-    fn value(&mut self, schema: Option<Id>, value: &mut Value, place: &ValuePath<'_>) {
+    fn value(&mut self, schema: Option<SchemaId>, value: &mut Value, place: &ValuePath<'_>) {
         let node = schema.map(|id| self.table.node(id));
-        let keeps = node.is_some_and(|node| node.is(Flags::PRESERVE));
+        let keeps = node.is_some_and(|node| node.is(SchemaFlags::PRESERVE));
         match value {
             Value::Object(fields) => self.fields(node, keeps, fields, place),
             Value::Array(items) => {
@@ -40,7 +40,7 @@ impl Pruner<'_> {
     }
 
     /// Handles an item of a list. `keeps` means that the list keeps unknown fields, and so do its items.
-    fn item(&mut self, of: Option<Id>, keeps: bool, item: &mut Value, place: &ValuePath<'_>) {
+    fn item(&mut self, of: Option<SchemaId>, keeps: bool, item: &mut Value, place: &ValuePath<'_>) {
         if !keeps {
             return self.value(of, item, place);
         }
@@ -56,11 +56,17 @@ impl Pruner<'_> {
         }
     }
 
-    fn fields(&mut self, node: Option<&Node>, keeps: bool, fields: &mut Map<String, Value>, place: &ValuePath<'_>) {
+    fn fields(
+        &mut self,
+        node: Option<&SchemaNode>,
+        keeps: bool,
+        fields: &mut Map<String, Value>,
+        place: &ValuePath<'_>,
+    ) {
         // There are usually none, and this is cheaper than a `retain`.
         let mut gone = Vec::new();
         for (name, value) in fields.iter_mut() {
-            if node.is_some_and(Node::is_resource) && META.contains(&name.as_str()) {
+            if node.is_some_and(SchemaNode::is_resource) && META.contains(&name.as_str()) {
                 // Left to the caller.
                 continue;
             }
@@ -86,9 +92,9 @@ impl Pruner<'_> {
     }
 
     /// Whether null is neither a valid value here nor replaced by a default.
-    fn is_meaningless(&self, schema: Id) -> bool {
+    fn is_meaningless(&self, schema: SchemaId) -> bool {
         let node = self.table.node(schema);
-        !node.is(Flags::NULLABLE) && node.default().is_none()
+        !node.is(SchemaFlags::NULLABLE) && node.default().is_none()
     }
 }
 

@@ -2,12 +2,12 @@
 //! kinds, and for those of other servers.
 
 use apimachinery::GroupVersionKind;
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use cel::{Environment, Type};
 use serde_json::Value;
 
-use crate::read::{Reader, SchemaPosition};
-use crate::table::{Id, Table};
+use crate::read::{SchemaPosition, SchemaReader};
+use crate::table::{SchemaId, SchemaTable};
 use crate::types::declare;
 
 /// Limit of a schema's parts; larger ones get no types. Each part has its own type, named by its path, and components
@@ -16,12 +16,12 @@ const PARTS_MAX: usize = 100_000;
 
 /// The schema of one kind.
 #[derive(Debug)]
-pub struct Published {
-    table: Table,
-    root: Id,
+pub struct PublishedSchema {
+    table: SchemaTable,
+    root: SchemaId,
 }
 
-impl Published {
+impl PublishedSchema {
     /// Finds a kind in the `components.schemas` of its version's document.
     #[must_use]
     pub fn find(schemas: &Value, kind: &GroupVersionKind) -> Option<Self> {
@@ -31,7 +31,7 @@ impl Published {
         let all = schemas.as_object()?;
         let (name, _) =
             all.iter().find(|(_, schema)| schema.list("x-kubernetes-group-version-kind").iter().any(is_meant))?;
-        let mut reader = Reader::of_components(schemas);
+        let mut reader = SchemaReader::of_components(schemas);
         let root = reader.component(schemas, name, SchemaPosition { is_root: true, is_open: false });
         let table = reader.finish();
         (table.parts(root) <= PARTS_MAX).then_some(Self { table, root })
@@ -43,14 +43,14 @@ impl Published {
     }
 }
 
-impl Table {
+impl SchemaTable {
     /// Number of a schema's parts, where repeated parts count each time.
-    fn parts(&self, root: Id) -> usize {
+    fn parts(&self, root: SchemaId) -> usize {
         let mut counts: Vec<usize> = Vec::with_capacity(self.nodes.len());
         // Parts come before the schemas that contain them.
         for node in &self.nodes {
             let parts = node.properties.iter().map(|(_, id)| *id).chain(node.items).chain(node.values.schema());
-            let count = |id: Id| counts.get(id.index()).copied().unwrap_or(1);
+            let count = |id: SchemaId| counts.get(id.index()).copied().unwrap_or(1);
             counts.push(parts.map(count).fold(1, usize::saturating_add));
         }
         counts.get(root.index()).copied().unwrap_or(1)
@@ -70,7 +70,7 @@ mod tests {
     }
 
     /// The type of an expression about `object`.
-    fn type_of(schema: &Published, expression: &str) -> String {
+    fn type_of(schema: &PublishedSchema, expression: &str) -> String {
         let mut environment = cel::kubernetes::policy_types();
         let object = schema.declare(&mut environment, "It");
         environment.set("object", object);
@@ -81,7 +81,7 @@ mod tests {
     fn parts_of_built_in_kinds_have_types() {
         let document: Value = serde_json::from_str(CORE).expect("a document");
         let schemas = document.field("components").field("schemas");
-        let pod = Published::find(schemas, &kind("Pod")).expect("a kind");
+        let pod = PublishedSchema::find(schemas, &kind("Pod")).expect("a kind");
         for (expression, want) in [
             ("object", "It"),
             ("object.metadata.creationTimestamp", "timestamp"),
@@ -93,7 +93,7 @@ mod tests {
             assert_eq!(type_of(&pod, expression), want, "{expression}");
         }
         assert!((1_000..PARTS_MAX / 10).contains(&pod.table.parts(pod.root)), "{}", pod.table.parts(pod.root));
-        assert!(Published::find(schemas, &kind("Nothing")).is_none());
+        assert!(PublishedSchema::find(schemas, &kind("Nothing")).is_none());
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         let schemas = json!({ "Node": { "type": "object", "x-kubernetes-group-version-kind": of, "properties": {
             "next": to("Node".to_owned()), "size": { "type": "integer" }, "lost": to("Missing".to_owned()),
         } } });
-        let node = Published::find(&schemas, &kind("Node")).expect("a kind");
+        let node = PublishedSchema::find(&schemas, &kind("Node")).expect("a kind");
         assert_eq!(type_of(&node, "object.next"), "It.next");
         for field in ["object.next.size", "object.lost"] {
             assert!(type_of(&node, field).contains("undefined field"), "{field}");
@@ -121,7 +121,7 @@ mod tests {
                 )
             };
             let schemas: Value = (0..count).map(component).collect();
-            let found = Published::find(&schemas, &kind("Node"));
+            let found = PublishedSchema::find(&schemas, &kind("Node"));
             assert_eq!(found.is_none(), fields.len() > 1);
         }
     }

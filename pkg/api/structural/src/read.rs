@@ -4,11 +4,14 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 
 use apimachinery::patch::ListType;
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use cel::pattern::Pattern;
 use serde_json::{Value, json};
 
-use crate::table::{Flags, Float, Id, Kind, Limit, Name, Node, Rule, Table, Values};
+use crate::table::{
+    AdditionalProperties, CelRule, HashableFloat, NameId, SchemaFlags, SchemaId, SchemaNode, SchemaTable, SchemaType,
+    ValueConstraint,
+};
 use crate::{EMBEDDED, INT_OR_STRING, PRESERVE, format};
 
 /// Nesting limit for components; deeper ones are treated as recursive.
@@ -16,17 +19,17 @@ const COMPONENTS_MAX: usize = 50;
 
 /// Fills a table.
 #[derive(Default)]
-pub struct Reader<'a> {
-    table: Table,
+pub struct SchemaReader<'a> {
+    table: SchemaTable,
     /// Nodes by their hashes.
-    nodes: HashMap<u64, Vec<Id>>,
-    names: HashMap<Box<str>, Name>,
+    nodes: HashMap<u64, Vec<SchemaId>>,
+    names: HashMap<Box<str>, NameId>,
     patterns: HashMap<Box<str>, u32>,
     hasher: RandomState,
     /// The targets of references in a document.
     components: Option<&'a Value>,
     /// Components already read; those being read have no number yet.
-    read: HashMap<Box<str>, Option<Id>>,
+    read: HashMap<Box<str>, Option<SchemaId>>,
     depth: usize,
 }
 
@@ -62,27 +65,27 @@ pub struct SchemaPosition {
     pub is_open: bool,
 }
 
-impl Table {
+impl SchemaTable {
     /// The table of a single schema at some position in an object.
-    pub fn of(schema: &Value) -> (Self, Id) {
+    pub fn of(schema: &Value) -> (Self, SchemaId) {
         Self::of_place(schema, SchemaPosition::default())
     }
 
-    pub fn of_place(schema: &Value, place: SchemaPosition) -> (Self, Id) {
-        let mut reader = Reader::default();
+    pub fn of_place(schema: &Value, place: SchemaPosition) -> (Self, SchemaId) {
+        let mut reader = SchemaReader::default();
         let id = reader.read(schema, place);
         (reader.finish(), id)
     }
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SchemaReader<'a> {
     /// Reads schemas of a document with these components.
     pub fn of_components(components: &'a Value) -> Self {
         Self { components: Some(components), ..Self::default() }
     }
 
     /// Adds a component once. Within itself it counts as an object without fields, as upstream does it.
-    pub fn component(&mut self, components: &Value, name: &str, place: SchemaPosition) -> Id {
+    pub fn component(&mut self, components: &Value, name: &str, place: SchemaPosition) -> SchemaId {
         match self.read.get(name) {
             Some(Some(known)) => return *known,
             None if self.depth < COMPONENTS_MAX => {}
@@ -96,19 +99,19 @@ impl<'a> Reader<'a> {
         id
     }
 
-    pub fn finish(mut self) -> Table {
+    pub fn finish(mut self) -> SchemaTable {
         self.table.nodes.shrink_to_fit();
         self.table.patterns.shrink_to_fit();
         self.table.names.shrink();
         self.table
     }
 
-    pub fn node(&self, id: Id) -> &Node {
+    pub fn node(&self, id: SchemaId) -> &SchemaNode {
         self.table.node(id)
     }
 
     /// Adds a schema, or the component that it refers to.
-    pub fn read(&mut self, schema: &Value, place: SchemaPosition) -> Id {
+    pub fn read(&mut self, schema: &Value, place: SchemaPosition) -> SchemaId {
         let component = self.components.and_then(|components| Some((components, reference(schema)?)));
         match component {
             Some((components, name)) => self.component(components, name, SchemaPosition::default()),
@@ -117,22 +120,22 @@ impl<'a> Reader<'a> {
     }
 
     /// Adds a schema, unless an equal one exists.
-    fn schema(&mut self, schema: &Value, place: SchemaPosition) -> Id {
+    fn schema(&mut self, schema: &Value, place: SchemaPosition) -> SchemaId {
         let mut flags = flags(schema, place);
         // The notation of built-in kinds.
-        flags.set(Flags::INT_OR_STRING, self.components.is_some() && schema.text("format") == "int-or-string");
-        let below = SchemaPosition { is_root: false, is_open: flags.has(Flags::OPEN) };
-        let mut properties: Vec<(Name, Id)> =
+        flags.set(SchemaFlags::INT_OR_STRING, self.components.is_some() && schema.text("format") == "int-or-string");
+        let below = SchemaPosition { is_root: false, is_open: flags.has(SchemaFlags::OPEN) };
+        let mut properties: Vec<(NameId, SchemaId)> =
             schema.entries("properties").map(|(name, of)| (self.name(name), self.read(of, below))).collect();
         properties.sort_by(|a, b| self.table.name(a.0).cmp(self.table.name(b.0)));
         let values = match schema.field("additionalProperties") {
-            Value::Object(_) => Values::Of(self.read(schema.field("additionalProperties"), below)),
-            Value::Bool(true) => Values::Any,
-            Value::Bool(false) => Values::Forbidden,
-            _ => Values::Unsaid,
+            Value::Object(_) => AdditionalProperties::Of(self.read(schema.field("additionalProperties"), below)),
+            Value::Bool(true) => AdditionalProperties::Any,
+            Value::Bool(false) => AdditionalProperties::Forbidden,
+            _ => AdditionalProperties::Unsaid,
         };
         let items = schema.field("items");
-        let mut node = Node {
+        let mut node = SchemaNode {
             kind: kind(schema),
             flags,
             list_type: match schema.text("x-kubernetes-list-type") {
@@ -146,24 +149,24 @@ impl<'a> Reader<'a> {
             limits: self.limits(schema),
         };
         let mut parts = node.properties.iter().map(|(_, id)| *id).chain(node.items).chain(node.values.schema());
-        let has_rules = !node.rules().is_empty() || parts.any(|id| self.node(id).is(Flags::RULES));
+        let has_rules = !node.rules().is_empty() || parts.any(|id| self.node(id).is(SchemaFlags::RULES));
         drop(parts);
-        node.flags.set(Flags::RULES, has_rules);
+        node.flags.set(SchemaFlags::RULES, has_rules);
         self.add(node)
     }
 
-    fn add(&mut self, node: Node) -> Id {
+    fn add(&mut self, node: SchemaNode) -> SchemaId {
         let same = self.nodes.entry(self.hasher.hash_one(&node)).or_default();
         if let Some(known) = same.iter().find(|known| *self.table.node(**known) == node) {
             return *known;
         }
-        let id = Id::of_index(self.table.nodes.len());
+        let id = SchemaId::of_index(self.table.nodes.len());
         self.table.nodes.push(node);
         same.push(id);
         id
     }
 
-    fn name(&mut self, name: &str) -> Name {
+    fn name(&mut self, name: &str) -> NameId {
         if let Some(known) = self.names.get(name) {
             return *known;
         }
@@ -182,44 +185,44 @@ impl<'a> Reader<'a> {
         new
     }
 
-    fn limits(&mut self, schema: &Value) -> Box<[Limit]> {
+    fn limits(&mut self, schema: &Value) -> Box<[ValueConstraint]> {
         let known = ORDER.iter().map(|name| (*name, schema.field(name))).filter(|(_, value)| !value.is_null());
         known.filter_map(|(name, value)| self.limit(schema, name, value)).collect()
     }
 
-    fn limit(&mut self, schema: &Value, name: &str, value: &Value) -> Option<Limit> {
-        let number = || value.as_f64().map(Float::new);
+    fn limit(&mut self, schema: &Value, name: &str, value: &Value) -> Option<ValueConstraint> {
+        let number = || value.as_f64().map(HashableFloat::new);
         let texts = || value.as_array().into_iter().flatten().filter_map(Value::as_str);
         let all = || value.as_array().filter(|all| !all.is_empty());
         Some(match name {
-            "default" => Limit::Default(Box::new(value.clone())),
-            "maxLength" => Limit::MaxLength(value.as_i64()?),
-            "minLength" => Limit::MinLength(value.as_i64()?),
-            "minItems" => Limit::MinItems(value.as_i64()?),
-            "maxItems" => Limit::MaxItems(value.as_i64()?),
-            "minProperties" => Limit::MinProperties(value.as_i64()?),
-            "maxProperties" => Limit::MaxProperties(value.as_i64()?),
-            "pattern" => Limit::Pattern(self.pattern(value.as_str().filter(|text| !text.is_empty())?)),
-            "format" => Limit::Format(self.name(value.as_str().filter(|format| format::is_known(format))?)),
-            "multipleOf" => Limit::MultipleOf(number()?),
-            "minimum" => Limit::Minimum(number()?, schema.flag("exclusiveMinimum")),
-            "maximum" => Limit::Maximum(number()?, schema.flag("exclusiveMaximum")),
-            "enum" => Limit::Enum(all()?.clone().into_boxed_slice()),
-            "required" => Limit::Required(texts().map(|name| self.name(name)).collect()),
-            "anyOf" => Limit::AnyOf(self.nested(all()?)),
-            "oneOf" => Limit::OneOf(self.nested(all()?)),
-            "allOf" => Limit::AllOf(self.nested(all()?)),
-            "not" => Limit::Not(self.read(value, SchemaPosition::default())),
+            "default" => ValueConstraint::Default(Box::new(value.clone())),
+            "maxLength" => ValueConstraint::MaxLength(value.as_i64()?),
+            "minLength" => ValueConstraint::MinLength(value.as_i64()?),
+            "minItems" => ValueConstraint::MinItems(value.as_i64()?),
+            "maxItems" => ValueConstraint::MaxItems(value.as_i64()?),
+            "minProperties" => ValueConstraint::MinProperties(value.as_i64()?),
+            "maxProperties" => ValueConstraint::MaxProperties(value.as_i64()?),
+            "pattern" => ValueConstraint::Pattern(self.pattern(value.as_str().filter(|text| !text.is_empty())?)),
+            "format" => ValueConstraint::Format(self.name(value.as_str().filter(|format| format::is_known(format))?)),
+            "multipleOf" => ValueConstraint::MultipleOf(number()?),
+            "minimum" => ValueConstraint::Minimum(number()?, schema.flag("exclusiveMinimum")),
+            "maximum" => ValueConstraint::Maximum(number()?, schema.flag("exclusiveMaximum")),
+            "enum" => ValueConstraint::Enum(all()?.clone().into_boxed_slice()),
+            "required" => ValueConstraint::Required(texts().map(|name| self.name(name)).collect()),
+            "anyOf" => ValueConstraint::AnyOf(self.nested(all()?)),
+            "oneOf" => ValueConstraint::OneOf(self.nested(all()?)),
+            "allOf" => ValueConstraint::AllOf(self.nested(all()?)),
+            "not" => ValueConstraint::Not(self.read(value, SchemaPosition::default())),
             "x-kubernetes-list-map-keys" => {
                 let keys: Vec<&str> = texts().collect();
-                Limit::MapKeys(self.name(&keys.join(",")))
+                ValueConstraint::MapKeys(self.name(&keys.join(",")))
             }
-            "x-kubernetes-validations" => Limit::Rules(all()?.iter().map(Rule::new).collect()),
+            "x-kubernetes-validations" => ValueConstraint::Rules(all()?.iter().map(CelRule::new).collect()),
             _ => return None,
         })
     }
 
-    fn nested(&mut self, schemas: &[Value]) -> Box<[Id]> {
+    fn nested(&mut self, schemas: &[Value]) -> Box<[SchemaId]> {
         schemas.iter().map(|schema| self.read(schema, SchemaPosition::default())).collect()
     }
 }
@@ -231,26 +234,26 @@ fn reference(schema: &Value) -> Option<&str> {
     own.or_else(|| schema.list("allOf").iter().find_map(reference))
 }
 
-fn kind(schema: &Value) -> Kind {
+fn kind(schema: &Value) -> SchemaType {
     match schema.text("type") {
-        "object" => Kind::Object,
-        "array" => Kind::Array,
-        "string" => Kind::String,
-        "integer" => Kind::Integer,
-        "number" => Kind::Number,
-        "boolean" => Kind::Boolean,
-        _ => Kind::Any,
+        "object" => SchemaType::Object,
+        "array" => SchemaType::Array,
+        "string" => SchemaType::String,
+        "integer" => SchemaType::Integer,
+        "number" => SchemaType::Number,
+        "boolean" => SchemaType::Boolean,
+        _ => SchemaType::Any,
     }
 }
 
-fn flags(schema: &Value, place: SchemaPosition) -> Flags {
-    let mut flags = Flags::default();
-    flags.set(Flags::NULLABLE, schema.flag("nullable"));
-    flags.set(Flags::PRESERVE, schema.flag(PRESERVE));
-    flags.set(Flags::OPEN, schema.flag(PRESERVE) || place.is_open);
-    flags.set(Flags::INT_OR_STRING, schema.flag(INT_OR_STRING));
-    flags.set(Flags::EMBEDDED, schema.flag(EMBEDDED));
-    flags.set(Flags::ROOT, place.is_root);
-    flags.set(Flags::ATOMIC, schema.text("x-kubernetes-map-type") == "atomic");
+fn flags(schema: &Value, place: SchemaPosition) -> SchemaFlags {
+    let mut flags = SchemaFlags::default();
+    flags.set(SchemaFlags::NULLABLE, schema.flag("nullable"));
+    flags.set(SchemaFlags::PRESERVE, schema.flag(PRESERVE));
+    flags.set(SchemaFlags::OPEN, schema.flag(PRESERVE) || place.is_open);
+    flags.set(SchemaFlags::INT_OR_STRING, schema.flag(INT_OR_STRING));
+    flags.set(SchemaFlags::EMBEDDED, schema.flag(EMBEDDED));
+    flags.set(SchemaFlags::ROOT, place.is_root);
+    flags.set(SchemaFlags::ATOMIC, schema.text("x-kubernetes-map-type") == "atomic");
     flags
 }

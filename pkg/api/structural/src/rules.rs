@@ -5,17 +5,17 @@ use std::collections::HashMap;
 use std::sync::{Arc, RwLock};
 
 use apimachinery::field::{Error, ErrorList, Path};
-use cel::{Budget, Environment, Failure, Program, Type, Variables, kubernetes};
+use cel::{CostBudget, Environment, EvalError, Program, Type, Variables, kubernetes};
 use serde_json::Value;
 
 use crate::path;
 use crate::place::ValuePath;
-use crate::table::{Flags, Id, Rule, Table};
+use crate::table::{CelRule, SchemaFlags, SchemaId, SchemaTable};
 use crate::types::declare;
 
 /// A compiled rule.
 #[derive(Debug)]
-struct Ready {
+struct CompiledRule {
     program: Result<Program, cel::CompileError>,
     message: Option<Program>,
     uses_old: bool,
@@ -23,14 +23,14 @@ struct Ready {
     path: String,
 }
 
-type Compiled = Arc<[Ready]>;
+type Compiled = Arc<[CompiledRule]>;
 
 /// Compiled rules by schema. A schema's rules are compiled when an object first needs them.
 #[derive(Debug, Default)]
-pub struct Programs(RwLock<HashMap<Id, Compiled>>);
+pub struct RulePrograms(RwLock<HashMap<SchemaId, Compiled>>);
 
-impl Programs {
-    fn get(&self, table: &Table, id: Id) -> Compiled {
+impl RulePrograms {
+    fn get(&self, table: &SchemaTable, id: SchemaId) -> Compiled {
         let known = self.0.read().ok().and_then(|known| known.get(&id).cloned());
         known.unwrap_or_else(|| {
             let compiled: Compiled = compile(table, id).into();
@@ -42,7 +42,7 @@ impl Programs {
     }
 }
 
-fn compile(table: &Table, id: Id) -> Vec<Ready> {
+fn compile(table: &SchemaTable, id: SchemaId) -> Vec<CompiledRule> {
     let mut environment = kubernetes::schema();
     let declared = declare(&mut environment, "selfType", table, id);
     let of = declared.map_or(Type::Dyn, |declared| declared.of);
@@ -50,11 +50,11 @@ fn compile(table: &Table, id: Id) -> Vec<Ready> {
     environment.set("oldSelf", of.clone());
     let mut optional = environment.clone();
     optional.set("oldSelf", Type::optional(of));
-    let compile = |rule: &Rule| {
+    let compile = |rule: &CelRule| {
         let environment: &Environment = if rule.optional_old { &optional } else { &environment };
         let program = environment.program(&rule.expression, &[Type::Bool]);
         let message = (!rule.message_expression.is_empty()).then(|| environment.program(&rule.message_expression, &[]));
-        Ready {
+        CompiledRule {
             uses_old: program.as_ref().is_ok_and(|program| program.uses("oldSelf")),
             program,
             message: message.and_then(Result::ok),
@@ -64,9 +64,9 @@ fn compile(table: &Table, id: Id) -> Vec<Ready> {
     table.node(id).rules().iter().map(compile).collect()
 }
 
-impl Table {
+impl SchemaTable {
     /// Converts a path to a field (`.labels['a.b']`) to the notation of field errors: `labels[a.b]`.
-    fn shown_path(&self, of: Id, path: &str) -> String {
+    fn shown_path(&self, of: SchemaId, path: &str) -> String {
         let mut shown = Path::default();
         let mut next = Some(of);
         for name in path::names(path) {
@@ -81,8 +81,8 @@ impl Table {
 
 /// A value and its counterpart before the update.
 #[derive(Clone, Copy)]
-struct Pair<'a> {
-    of: Id,
+struct OldAndNewValue<'a> {
+    of: SchemaId,
     old: &'a Value,
     new: &'a Value,
 }
@@ -91,55 +91,68 @@ struct Pair<'a> {
 /// unchanged.
 #[derive(Clone, Copy, Default)]
 struct Ratchet<'a> {
-    own: Option<Pair<'a>>,
-    around: Option<Pair<'a>>,
+    own: Option<OldAndNewValue<'a>>,
+    around: Option<OldAndNewValue<'a>>,
 }
 
 impl<'a> Ratchet<'a> {
     /// Moves down into the value; `part` finds the counterpart there.
-    fn below(self, part: impl FnOnce(Pair<'a>) -> Option<Pair<'a>>) -> Self {
+    fn below(self, part: impl FnOnce(OldAndNewValue<'a>) -> Option<OldAndNewValue<'a>>) -> Self {
         self.own.map_or(self, |own| Self { own: part(own), around: Some(own) })
     }
 }
 
 /// The cost budget is used up, so no more rules are evaluated.
-struct Spent;
+struct CostBudgetExceeded;
 
-type Step = Result<(), Spent>;
+type Step = Result<(), CostBudgetExceeded>;
 
 /// Errors and warnings from the rules for an object.
 #[derive(Debug, Default)]
-pub struct Findings {
+pub struct RuleFindings {
     pub errors: ErrorList,
     /// Faults that are ignored because they existed before the update.
     pub warnings: ErrorList,
 }
 
 /// State during the evaluation of one object's rules.
-struct Evaluation<'a> {
-    table: &'a Table,
-    programs: &'a Programs,
-    budget: Budget,
-    found: Findings,
+struct RuleEvaluation<'a> {
+    table: &'a SchemaTable,
+    programs: &'a RulePrograms,
+    budget: CostBudget,
+    found: RuleFindings,
 }
 
 /// Evaluates the rules for an object; `old` is the object before the update.
-pub fn evaluate(table: &Table, programs: &Programs, root: Id, new: &Value, old: Option<&Value>) -> Findings {
-    let budget = Budget::new(Budget::REQUEST_MAX);
+pub fn evaluate(
+    table: &SchemaTable,
+    programs: &RulePrograms,
+    root: SchemaId,
+    new: &Value,
+    old: Option<&Value>,
+) -> RuleFindings {
+    let budget = CostBudget::new(CostBudget::REQUEST_MAX);
     let base = Path::default();
-    let mut evaluation = Evaluation { table, programs, budget, found: Findings::default() };
-    let ratchet = Ratchet { own: old.map(|old| Pair { of: root, old, new }), around: None };
+    let mut evaluation = RuleEvaluation { table, programs, budget, found: RuleFindings::default() };
+    let ratchet = Ratchet { own: old.map(|old| OldAndNewValue { of: root, old, new }), around: None };
     // If the budget is used up, an error already says so.
     let _ = evaluation.value(root, &ValuePath::root(&base), new, old, ratchet);
     evaluation.found
 }
 
-impl Evaluation<'_> {
+impl RuleEvaluation<'_> {
     /// Evaluates the rules of a schema and of all schemas below it.
-    fn value(&mut self, id: Id, place: &ValuePath<'_>, new: &Value, old: Option<&Value>, ratchet: Ratchet<'_>) -> Step {
+    fn value(
+        &mut self,
+        id: SchemaId,
+        place: &ValuePath<'_>,
+        new: &Value,
+        old: Option<&Value>,
+        ratchet: Ratchet<'_>,
+    ) -> Step {
         let table = self.table;
         let node = self.table.node(id);
-        if new.is_null() || !node.is(Flags::RULES) {
+        if new.is_null() || !node.is(SchemaFlags::RULES) {
             return Ok(());
         }
         self.own(id, place, new, old, ratchet)?;
@@ -149,7 +162,7 @@ impl Evaluation<'_> {
                 let keyed = table.keyed(node, old);
                 for (i, item) in items.iter().enumerate() {
                     let before = keyed.as_ref().and_then(|keyed| keyed.get(item));
-                    let below = ratchet.below(|_| before.map(|old| Pair { of, old, new: item }));
+                    let below = ratchet.below(|_| before.map(|old| OldAndNewValue { of, old, new: item }));
                     self.value(of, &place.index(i), item, before, below)?;
                 }
             }
@@ -164,7 +177,7 @@ impl Evaluation<'_> {
                     // unchanged.
                     let below = match (ratchet.around, name.as_str()) {
                         (None, "apiVersion" | "kind") => Ratchet::default(),
-                        _ => ratchet.below(|pair| Some(Pair { of, old: pair.old.get(name)?, new: value })),
+                        _ => ratchet.below(|pair| Some(OldAndNewValue { of, old: pair.old.get(name)?, new: value })),
                     };
                     self.value(of, &place, value, old.and_then(|old| old.get(name)), below)?;
                 }
@@ -175,7 +188,14 @@ impl Evaluation<'_> {
     }
 
     /// Evaluates the rules of this value only.
-    fn own(&mut self, id: Id, place: &ValuePath<'_>, new: &Value, old: Option<&Value>, ratchet: Ratchet<'_>) -> Step {
+    fn own(
+        &mut self,
+        id: SchemaId,
+        place: &ValuePath<'_>,
+        new: &Value,
+        old: Option<&Value>,
+        ratchet: Ratchet<'_>,
+    ) -> Step {
         let table = self.table;
         let rules = self.table.node(id).rules();
         if rules.is_empty() {
@@ -202,7 +222,7 @@ impl Evaluation<'_> {
                     let path = if ready.path.is_empty() { place.path() } else { place.path().child(&ready.path) };
                     let (error, step) = match self.told(rule, ready, &variables) {
                         Ok(message) => (with_reason(rule, &path, kind, message), Ok(())),
-                        Err(why) => (Error::invalid(&path, kind, why), Err(Spent)),
+                        Err(why) => (Error::invalid(&path, kind, why), Err(CostBudgetExceeded)),
                     };
                     let pair = ratchet.own.or(ratchet.around).filter(|_| !ready.uses_old);
                     if pair.is_some_and(|pair| table.is_same(pair.of, pair.old, pair.new)) {
@@ -224,7 +244,12 @@ impl Evaluation<'_> {
     }
 
     /// The error message for a broken rule. Fails if nothing more can be evaluated.
-    fn told<'v>(&mut self, rule: &Rule, ready: &'v Ready, variables: &Variables<'v>) -> Result<String, String> {
+    fn told<'v>(
+        &mut self,
+        rule: &CelRule,
+        ready: &'v CompiledRule,
+        variables: &Variables<'v>,
+    ) -> Result<String, String> {
         let evaluated = ready.message.as_ref().map(|message| message.run(variables, &mut self.budget));
         match evaluated {
             Some(Ok(value)) => {
@@ -233,10 +258,10 @@ impl Evaluation<'_> {
                     return Ok(message.to_owned());
                 }
             }
-            Some(Err(Failure::OutOfBudget)) => {
+            Some(Err(EvalError::OutOfBudget)) => {
                 return Err(format!("messageExpression evaluation failed due to {OUT_OF_BUDGET_MESSAGE}"));
             }
-            Some(Err(Failure::TooCostly)) => {
+            Some(Err(EvalError::TooCostly)) => {
                 let no_more =
                     "no further validation rules will be run due to call cost exceeds limit for messageExpression";
                 return Err(format!("{no_more}: {:?}", rule.message_expression));
@@ -255,12 +280,12 @@ const OUT_OF_BUDGET: &str =
 const OUT_OF_BUDGET_MESSAGE: &str = "running out of cost budget, no further validation rules will be run";
 
 /// The message for a rule that could not be evaluated, and whether others are evaluated after it.
-fn refusal(failure: &Failure, rule: &str) -> (String, Step) {
+fn refusal(failure: &EvalError, rule: &str) -> (String, Step) {
     match failure {
-        Failure::OutOfBudget => (OUT_OF_BUDGET.to_owned(), Err(Spent)),
-        Failure::TooCostly => {
+        EvalError::OutOfBudget => (OUT_OF_BUDGET.to_owned(), Err(CostBudgetExceeded)),
+        EvalError::TooCostly => {
             let no_more = "no further validation rules will be run due to call cost exceeds limit for rule";
-            (format!("'{failure}': {no_more}: {rule}"), Err(Spent))
+            (format!("'{failure}': {no_more}: {rule}"), Err(CostBudgetExceeded))
         }
         _ if failure.to_string().starts_with("no such overload") => {
             let what = "call arguments did not match a supported operator, function or macro signature for rule";
@@ -270,7 +295,7 @@ fn refusal(failure: &Failure, rule: &str) -> (String, Step) {
     }
 }
 
-fn with_reason(rule: &Rule, path: &Path, kind: &str, message: String) -> Error {
+fn with_reason(rule: &CelRule, path: &Path, kind: &str, message: String) -> Error {
     match &*rule.reason {
         "FieldValueForbidden" => Error::forbidden(path, message),
         "FieldValueRequired" => Error::required(path, message),

@@ -2,18 +2,18 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::go_format::{go_text, go_type};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::Value;
 
 /// Paths such as `.spec.replicas`.
 #[derive(Debug)]
-pub struct Scale {
+pub struct ScalePaths {
     spec_replicas: Box<str>,
     status_replicas: Box<str>,
     selector: Option<Box<str>>,
 }
 
-impl Scale {
+impl ScalePaths {
     /// `subresources` of a version.
     pub fn of(subresources: &Value) -> Option<Self> {
         let scale = subresources.field("scale");

@@ -5,46 +5,46 @@ use std::sync::Arc;
 use apimachinery::decode::TypeError;
 use apimachinery::field::{Error, ErrorKind, ErrorList, Path};
 use apimachinery::patch::TypeId;
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::Value;
 
 use crate::embedded::{self, Metadata};
 use crate::lists::duplicates;
 use crate::object_meta::OBJECT_META;
 use crate::prune::prune;
-use crate::read::{Reader, SchemaPosition};
-use crate::rules::{Findings, Programs, evaluate};
-use crate::scale::Scale;
-use crate::table::{Flags, Id, Table, type_id};
+use crate::read::{SchemaPosition, SchemaReader};
+use crate::rules::{RuleFindings, RulePrograms, evaluate};
+use crate::scale::ScalePaths;
+use crate::table::{SchemaFlags, SchemaId, SchemaTable, type_id};
 
 /// The schemas of all versions of a kind in one compact table, built once per version of its definition.
 #[derive(Debug)]
-pub struct Schemas {
-    table: Arc<Table>,
-    versions: Vec<Version>,
-    object_meta: Id,
+pub struct CrdSchemas {
+    table: Arc<SchemaTable>,
+    versions: Vec<VersionSchema>,
+    object_meta: SchemaId,
 }
 
 /// The schema of one version.
 #[derive(Debug)]
-pub struct Version {
+pub struct VersionSchema {
     name: Box<str>,
-    table: Arc<Table>,
-    root: Option<Id>,
-    scale: Option<Scale>,
+    table: Arc<SchemaTable>,
+    root: Option<SchemaId>,
+    scale: Option<ScalePaths>,
     /// Whether it contains embedded objects.
     embeds: bool,
-    programs: Programs,
+    programs: RulePrograms,
 }
 
 /// Errors of these kinds prevent the evaluation of rules.
 const BLOCKING: [ErrorKind; 5] =
     [ErrorKind::NotSupported, ErrorKind::Required, ErrorKind::TooLong, ErrorKind::TooMany, ErrorKind::TypeInvalid];
 
-impl Schemas {
+impl CrdSchemas {
     /// `spec` of a CustomResourceDefinition (v1).
     pub fn new(spec: &Value) -> Self {
-        let mut reader = Reader::default();
+        let mut reader = SchemaReader::default();
         let object_meta = reader.read(&OBJECT_META, SchemaPosition::default());
         let place = SchemaPosition { is_root: true, is_open: false };
         let read = |version: &Value| {
@@ -52,37 +52,37 @@ impl Schemas {
             (
                 version.text("name").into(),
                 schema.is_object().then(|| reader.read(schema, place)),
-                Scale::of(version.field("subresources")),
+                ScalePaths::of(version.field("subresources")),
             )
         };
         let versions: Vec<_> = spec.list("versions").iter().map(read).collect();
         let table = Arc::new(reader.finish());
-        let embeds = table.nodes.iter().any(|node| node.is(Flags::EMBEDDED));
-        let version = |(name, root, scale)| Version {
+        let embeds = table.nodes.iter().any(|node| node.is(SchemaFlags::EMBEDDED));
+        let version = |(name, root, scale)| VersionSchema {
             name,
             table: Arc::clone(&table),
             root,
             scale,
             embeds,
-            programs: Programs::default(),
+            programs: RulePrograms::default(),
         };
         Self { versions: versions.into_iter().map(version).collect(), table, object_meta }
     }
 
-    pub fn version(&self, name: &str) -> Option<&Version> {
+    pub fn version(&self, name: &str) -> Option<&VersionSchema> {
         self.versions.iter().find(|version| &*version.name == name)
     }
 
-    pub(crate) fn table(&self) -> &Table {
+    pub(crate) fn table(&self) -> &SchemaTable {
         &self.table
     }
 
-    pub(crate) fn object_meta(&self) -> Id {
+    pub(crate) fn object_meta(&self) -> SchemaId {
         self.object_meta
     }
 }
 
-impl Version {
+impl VersionSchema {
     /// The type of whole objects for [`apimachinery::patch::MergeSchema`].
     pub fn root(&self) -> Option<TypeId> {
         self.root.map(type_id)
@@ -113,8 +113,8 @@ impl Version {
     }
 
     /// Like [`Self::validate`], with warnings for faults that are ignored because they existed before.
-    pub fn check(&self, new: &Value, old: Option<&Value>) -> Findings {
-        let Some(root) = self.root else { return Findings::default() };
+    pub fn check(&self, new: &Value, old: Option<&Value>) -> RuleFindings {
+        let Some(root) = self.root else { return RuleFindings::default() };
         let mut errors = self.table.faults(root, &Path::default(), new, old);
         if let Some(scale) = &self.scale {
             scale.check_spec(&mut errors, new);
@@ -132,8 +132,8 @@ impl Version {
     }
 
     /// Like [`Self::check`], for a write to the status endpoint.
-    pub fn check_status(&self, new: &Value, old: &Value) -> Findings {
-        let Some(root) = self.root else { return Findings::default() };
+    pub fn check_status(&self, new: &Value, old: &Value) -> RuleFindings {
+        let Some(root) = self.root else { return RuleFindings::default() };
         let status = self.table.property(self.table.node(root), "status");
         let mut errors = match (status, new.get("status")) {
             (Some(id), Some(value)) => self.table.faults(id, &Path::new("status"), value, old.get("status")),
@@ -145,14 +145,14 @@ impl Version {
         self.lists_and_rules(errors, root, new, Some(old))
     }
 
-    fn lists_and_rules(&self, mut errors: ErrorList, root: Id, new: &Value, old: Option<&Value>) -> Findings {
+    fn lists_and_rules(&self, mut errors: ErrorList, root: SchemaId, new: &Value, old: Option<&Value>) -> RuleFindings {
         let repeated = duplicates(&self.table, root, new);
         // Objects that already had duplicates may keep them.
         if !repeated.is_empty() && old.is_none_or(|old| duplicates(&self.table, root, old).is_empty()) {
             errors.extend(repeated);
         }
-        let mut found = Findings { errors, ..Findings::default() };
-        if !self.table.node(root).is(Flags::RULES) {
+        let mut found = RuleFindings { errors, ..RuleFindings::default() };
+        if !self.table.node(root).is(SchemaFlags::RULES) {
             return found;
         }
         // Rules require values with the right types and sizes.

@@ -8,15 +8,15 @@ use std::fmt;
 use std::num::NonZeroU32;
 
 use apimachinery::patch::{ListType, TypeId};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use cel::pattern::Pattern;
 use serde_json::Value;
 
 /// The number of a schema in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Id(NonZeroU32);
+pub struct SchemaId(NonZeroU32);
 
-impl Id {
+impl SchemaId {
     /// Tables come from a single request, so they have far fewer than 2³² nodes.
     pub(crate) fn of_index(index: usize) -> Self {
         Self(u32::try_from(index + 1).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MAX))
@@ -37,11 +37,11 @@ impl Id {
 
 /// The number of a name in its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Name(pub(crate) u32);
+pub struct NameId(pub(crate) u32);
 
 /// `type` of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum SchemaType {
     /// No type is given: unknown fields are kept, or it is an int-or-string, or it is inside an alternative.
     Any,
     Object,
@@ -52,7 +52,7 @@ pub enum Kind {
     Boolean,
 }
 
-impl Kind {
+impl SchemaType {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Any => "",
@@ -68,9 +68,9 @@ impl Kind {
 
 /// Boolean properties of a schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Flags(u8);
+pub struct SchemaFlags(u8);
 
-impl Flags {
+impl SchemaFlags {
     pub const NULLABLE: Self = Self(1);
     /// Unknown fields are kept here.
     pub const PRESERVE: Self = Self(2);
@@ -99,17 +99,17 @@ impl Flags {
 
 /// `additionalProperties`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Values {
+pub enum AdditionalProperties {
     #[default]
     Unsaid,
     Forbidden,
     Any,
-    Of(Id),
+    Of(SchemaId),
 }
 
-impl Values {
+impl AdditionalProperties {
     /// The schema of values, if there is one.
-    pub const fn schema(self) -> Option<Id> {
+    pub const fn schema(self) -> Option<SchemaId> {
         match self {
             Self::Of(id) => Some(id),
             _ => None,
@@ -124,9 +124,9 @@ impl Values {
 
 /// A number in a schema, compared by its bits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Float(u64);
+pub struct HashableFloat(u64);
 
-impl Float {
+impl HashableFloat {
     pub fn new(number: f64) -> Self {
         Self(number.to_bits())
     }
@@ -136,7 +136,7 @@ impl Float {
     }
 }
 
-impl fmt::Debug for Float {
+impl fmt::Debug for HashableFloat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.get().fmt(f)
     }
@@ -144,101 +144,102 @@ impl fmt::Debug for Float {
 
 /// Constraints that only some schemas have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Limit {
+pub enum ValueConstraint {
     Default(Box<Value>),
     MaxLength(i64),
     MinLength(i64),
     /// Index in the table of patterns.
     Pattern(u32),
     /// A format that is checked.
-    Format(Name),
-    MultipleOf(Float),
-    Minimum(Float, bool),
-    Maximum(Float, bool),
+    Format(NameId),
+    MultipleOf(HashableFloat),
+    Minimum(HashableFloat, bool),
+    Maximum(HashableFloat, bool),
     MinItems(i64),
     MaxItems(i64),
     Enum(Box<[Value]>),
     MinProperties(i64),
     MaxProperties(i64),
-    Required(Box<[Name]>),
-    AnyOf(Box<[Id]>),
-    OneOf(Box<[Id]>),
-    AllOf(Box<[Id]>),
-    Not(Id),
+    Required(Box<[NameId]>),
+    AnyOf(Box<[SchemaId]>),
+    OneOf(Box<[SchemaId]>),
+    AllOf(Box<[SchemaId]>),
+    Not(SchemaId),
     /// `x-kubernetes-list-map-keys`, joined by commas.
-    MapKeys(Name),
+    MapKeys(NameId),
     /// `x-kubernetes-validations`.
-    Rules(Box<[Rule]>),
+    Rules(Box<[CelRule]>),
 }
 
 /// One schema.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Node {
-    pub kind: Kind,
-    pub flags: Flags,
+pub struct SchemaNode {
+    pub kind: SchemaType,
+    pub flags: SchemaFlags,
     /// `x-kubernetes-list-type`; atomic by default.
     pub list_type: ListType,
-    pub items: Option<Id>,
-    pub values: Values,
+    pub items: Option<SchemaId>,
+    pub values: AdditionalProperties,
     /// Ordered by name.
-    pub properties: Box<[(Name, Id)]>,
-    pub limits: Box<[Limit]>,
+    pub properties: Box<[(NameId, SchemaId)]>,
+    pub limits: Box<[ValueConstraint]>,
 }
 
-impl Node {
-    pub const fn is(&self, flag: Flags) -> bool {
+impl SchemaNode {
+    pub const fn is(&self, flag: SchemaFlags) -> bool {
         self.flags.has(flag)
     }
 
     /// Whether it describes a whole object, embedded or not.
     pub const fn is_resource(&self) -> bool {
-        self.is(Flags::ROOT) || self.is(Flags::EMBEDDED)
+        self.is(SchemaFlags::ROOT) || self.is(SchemaFlags::EMBEDDED)
     }
 
     /// The first constraint for which `pick` returns a value.
-    pub fn limit<'a, T>(&'a self, pick: impl Fn(&'a Limit) -> Option<T>) -> Option<T> {
+    pub fn limit<'a, T>(&'a self, pick: impl Fn(&'a ValueConstraint) -> Option<T>) -> Option<T> {
         self.limits.iter().find_map(pick)
     }
 
     /// The declared default. As upstream, null means none.
     pub fn default(&self) -> Option<&Value> {
-        self.limit(|limit| if let Limit::Default(value) = limit { Some(&**value) } else { None })
+        self.limit(|limit| if let ValueConstraint::Default(value) = limit { Some(&**value) } else { None })
     }
 
-    pub fn rules(&self) -> &[Rule] {
-        self.limit(|limit| if let Limit::Rules(rules) = limit { Some(&**rules) } else { None }).unwrap_or_default()
+    pub fn rules(&self) -> &[CelRule] {
+        self.limit(|limit| if let ValueConstraint::Rules(rules) = limit { Some(&**rules) } else { None })
+            .unwrap_or_default()
     }
 }
 
 /// Schemas and everything they refer to.
 #[derive(Debug, Default)]
-pub struct Table {
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) names: Names,
+pub struct SchemaTable {
+    pub(crate) nodes: Vec<SchemaNode>,
+    pub(crate) names: NamePool,
     pub(crate) patterns: Vec<Pattern>,
 }
 
-impl Table {
-    pub fn node(&self, id: Id) -> &Node {
+impl SchemaTable {
+    pub fn node(&self, id: SchemaId) -> &SchemaNode {
         &self.nodes[id.index()]
     }
 
-    pub fn name(&self, name: Name) -> &str {
+    pub fn name(&self, name: NameId) -> &str {
         self.names.get(name)
     }
 
     /// The schema of a property.
-    pub fn property(&self, of: &Node, name: &str) -> Option<Id> {
+    pub fn property(&self, of: &SchemaNode, name: &str) -> Option<SchemaId> {
         let found = of.properties.binary_search_by(|(known, _)| self.name(*known).cmp(name)).ok()?;
         Some(of.properties[found].1)
     }
 
     /// The schema of a field: a property, or a value of a map.
-    pub fn field(&self, of: &Node, name: &str) -> Option<Id> {
+    pub fn field(&self, of: &SchemaNode, name: &str) -> Option<SchemaId> {
         self.property(of, name).or(of.values.schema())
     }
 
-    pub fn properties<'a>(&'a self, of: &'a Node) -> impl Iterator<Item = (&'a str, Id)> {
+    pub fn properties<'a>(&'a self, of: &'a SchemaNode) -> impl Iterator<Item = (&'a str, SchemaId)> {
         of.properties.iter().map(|(name, id)| (self.name(*name), *id))
     }
 
@@ -247,27 +248,27 @@ impl Table {
     }
 
     /// The fields that identify items of a list.
-    pub fn map_keys(&self, of: &Node) -> &str {
-        let keys = of.limit(|limit| if let Limit::MapKeys(keys) = limit { Some(*keys) } else { None });
+    pub fn map_keys(&self, of: &SchemaNode) -> &str {
+        let keys = of.limit(|limit| if let ValueConstraint::MapKeys(keys) = limit { Some(*keys) } else { None });
         keys.map_or("", |keys| self.name(keys))
     }
 }
 
 /// Concatenated texts without duplicates.
 #[derive(Debug, Default)]
-pub struct Names {
+pub struct NamePool {
     text: String,
     ends: Vec<u32>,
 }
 
-impl Names {
-    pub fn push(&mut self, name: &str) -> Name {
+impl NamePool {
+    pub fn push(&mut self, name: &str) -> NameId {
         self.text.push_str(name);
         self.ends.push(u32::try_from(self.text.len()).unwrap_or(u32::MAX));
-        Name(u32::try_from(self.ends.len() - 1).unwrap_or(u32::MAX))
+        NameId(u32::try_from(self.ends.len() - 1).unwrap_or(u32::MAX))
     }
 
-    fn get(&self, name: Name) -> &str {
+    fn get(&self, name: NameId) -> &str {
         let at = name.0 as usize;
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before] as usize);
         &self.text[start..self.ends[at] as usize]
@@ -281,7 +282,7 @@ impl Names {
 
 /// A rule as declared.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Rule {
+pub struct CelRule {
     pub expression: Box<str>,
     pub message: Box<str>,
     pub message_expression: Box<str>,
@@ -291,7 +292,7 @@ pub struct Rule {
     pub optional_old: bool,
 }
 
-impl Rule {
+impl CelRule {
     pub fn new(rule: &Value) -> Self {
         Self {
             expression: rule.text("rule").trim().into(),
@@ -309,6 +310,6 @@ impl Rule {
     }
 }
 
-pub fn type_id(id: Id) -> TypeId {
+pub fn type_id(id: SchemaId) -> TypeId {
     TypeId(id.number())
 }

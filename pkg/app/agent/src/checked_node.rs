@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail};
 use host::cgroups;
 use host::requirements::is_installed;
-use kubelet::config::Runtime;
+use kubelet::config::RuntimeChoice;
 
 use crate::node::LocalNode;
 
@@ -25,7 +25,7 @@ pub struct CniDirectories {
 impl CniDirectories {
     /// Asks a runtime that is already running, and falls back to the usual directories.
     async fn of_runtime(endpoint: &str) -> anyhow::Result<Self> {
-        let setup = cri::Remote::new(endpoint)?.setup().await?;
+        let setup = cri::RemoteRuntime::new(endpoint)?.setup().await?;
         Ok(Self {
             bin: setup.cni_bin_dir.unwrap_or_else(|| "/opt/cni/bin".into()),
             conf: setup.cni_conf_dir.unwrap_or_else(|| "/etc/cni/net.d".into()),
@@ -51,12 +51,12 @@ impl CheckedNode {
     }
 
     /// How pods are stopped when the machine shuts down.
-    pub fn machine_shutdown(&self) -> Option<kubelet::shutdown::Settings> {
+    pub fn machine_shutdown(&self) -> Option<kubelet::shutdown::ShutdownSettings> {
         self.kubelet.node_shutdown.clone()
     }
 }
 
-async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniDirectories)> {
+async fn container_runtime(node: &LocalNode) -> anyhow::Result<(RuntimeChoice, CniDirectories)> {
     if let Some(endpoint) = &node.options.container_runtime_endpoint {
         let given = node.options.containerd.given();
         if !given.is_empty() {
@@ -72,7 +72,7 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniDire
         }
         let cni = CniDirectories::of_runtime(endpoint).await;
         let cni = cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"))?;
-        return Ok((Runtime::Endpoint(endpoint.clone()), cni));
+        return Ok((RuntimeChoice::Endpoint(endpoint.clone()), cni));
     }
     for program in ["containerd", "runc"] {
         if !is_installed(program) {
@@ -84,16 +84,16 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(Runtime, CniDire
     }
     let private = private_runtime(node)?;
     let cni = CniDirectories { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() };
-    Ok((Runtime::Private(Box::new(private)), cni))
+    Ok((RuntimeChoice::Private(Box::new(private)), cni))
 }
 
 /// The containerd that the kubelet starts for itself.
-fn private_runtime(node: &LocalNode) -> anyhow::Result<kubelet::containerd::Options> {
+fn private_runtime(node: &LocalNode) -> anyhow::Result<kubelet::containerd::ContainerdOptions> {
     let agent = node.data_dir.join("agent");
     let run = &node.options.run_dir;
     let own_network = node.options.flannel_backend() != "none";
     let flags = &node.options.containerd;
-    let options = kubelet::containerd::Options {
+    let options = kubelet::containerd::ContainerdOptions {
         root: agent.join("containerd"),
         state: run.join("containerd"),
         cni_bin_dir: if own_network { agent.join("cni/bin") } else { "/opt/cni/bin".into() },

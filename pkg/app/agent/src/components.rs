@@ -4,7 +4,7 @@ use client::{Client, Informers};
 use component_base::Shutdown;
 
 use crate::checked_node::CheckedNode;
-use crate::conditions::Conditions;
+use crate::conditions::NodeConditionWriter;
 use crate::node::{KubeletTls, LocalNode};
 use crate::{kubelet, network, prepare_host, services};
 
@@ -29,9 +29,9 @@ pub fn start(
     network::start_pods(node, &checked.cni, own_node.clone(), shutdown)?;
     let policies = services::start_policies(node, clients.policies, shutdown);
     let informers = node.saved_informers("proxy", clients.proxy, shutdown);
-    let connections = kubelet::Connections { client: clients.kubelet, policies, nodes: informers.clone(), tls };
+    let connections = kubelet::KubeletConnections { client: clients.kubelet, policies, nodes: informers.clone(), tls };
     kubelet::start(checked.kubelet, node, connections, shutdown)?;
-    let conditions = Conditions::new(own_node, &node.name, shutdown);
+    let conditions = NodeConditionWriter::new(own_node, &node.name, shutdown);
     services::start_peer_checks(node, informers.clone(), shutdown);
     services::start_proxy(node, informers.clone(), &conditions, shutdown);
     services::start_dns(node, clients.dns, informers, &conditions, shutdown);

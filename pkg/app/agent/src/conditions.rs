@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{EventType, Informers, Recorder, Scope};
+use client::{EventType, Informers, Recorder, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
@@ -17,14 +17,14 @@ type Health = Option<Result<(), String>>;
 
 /// Writes conditions of one node.
 #[derive(Clone)]
-pub struct Conditions {
+pub struct NodeConditionWriter {
     informers: Informers,
     recorder: Recorder,
     node_name: String,
     shutdown: Shutdown,
 }
 
-impl Conditions {
+impl NodeConditionWriter {
     /// The client of `informers` has the node's identity.
     pub fn new(informers: Informers, node_name: &str, shutdown: &Shutdown) -> Self {
         let recorder = Recorder::new(informers.client().clone(), "coracle-network", node_name, shutdown);
@@ -45,7 +45,7 @@ impl Conditions {
         is_disabled: bool,
         mut health: watch::Receiver<Health>,
     ) -> anyhow::Result<()> {
-        let nodes = self.informers.get::<Node>(Scope::object("", &self.node_name));
+        let nodes = self.informers.get::<Node>(WatchScope::object("", &self.node_name));
         let mut changes = nodes.subscribe();
         let mut has_failed = false;
         loop {

@@ -5,27 +5,27 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
-use client::{Client, Informers, Scope};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise_to_end;
 use config::NodeOptions;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{NodeAddress, Pod};
-use kubelet::config::{Cloud, Runtime};
+use kubelet::config::{CloudProvider, RuntimeChoice};
 use kubelet::containerd::runtimes::LABEL_PREFIX;
 use kubelet::pod_network::PodNetwork;
-use kubelet_images::peers::Peers;
+use kubelet_images::peers::ImagePeers;
 
 use crate::labels::{parse_label, parse_taint};
 use crate::node::{KubeletTls, LocalNode};
 
 /// The settings that the flags alone decide. Fails with all that cannot work on this machine.
-pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::Config> {
+pub fn configure(node: &LocalNode, runtime: RuntimeChoice) -> anyhow::Result<kubelet::Config> {
     let options = &node.options;
     let agent = node.data_dir.join("agent");
     let mut config = kubelet::Config::new(&node.name, agent.join("kubelet"), runtime);
     config.other_addresses = other_addresses(options);
-    config.cloud = Cloud {
+    config.cloud = CloudProvider {
         is_external: options.cloud_provider.is_some(),
         has_chosen_addresses: options.node_ip.is_some(),
         provider_id: options.provider_id.clone(),
@@ -33,20 +33,21 @@ pub fn configure(node: &LocalNode, runtime: Runtime) -> anyhow::Result<kubelet::
     config.images_dir = Some(agent.join("images"));
     config.static_pods_dir = options.pod_manifest_path.clone();
     config.node_labels = options.node_label.iter().map(|text| parse_label(text)).collect::<anyhow::Result<_>>()?;
-    if let Runtime::Private(private) = &config.runtime {
+    if let RuntimeChoice::Private(private) = &config.runtime {
         let labels =
             private.runtimes.iter().map(|handler| (format!("{LABEL_PREFIX}{}", handler.name), "true".to_owned()));
         config.node_labels.extend(labels);
     }
     config.node_taints = options.node_taint.iter().map(|text| parse_taint(text)).collect::<anyhow::Result<_>>()?;
     let grace = options.shutdown_grace()?;
-    let switch = kubelet::shutdown::Switch::default();
-    config.node_shutdown = grace.map(|grace| kubelet::shutdown::Settings { grace, switch, logind: true });
+    let switch = kubelet::shutdown::NodeShutdownState::default();
+    config.node_shutdown = grace.map(|grace| kubelet::shutdown::ShutdownSettings { grace, switch, logind: true });
     if let Some(file) = &options.resolv_conf {
         config.resolv_conf =
             kubelet::ResolvConfSource::file(file).with_context(|| format!("--resolv-conf {}", file.display()))?;
     }
-    config.secrets = kubelet::config::Secrets { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
+    config.secrets =
+        kubelet::config::SecretStorage { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
     config.max_pods = options.resources.max_pods;
     config.reservations = options.resources.reservations()?;
     config.eviction = options.resources.eviction();
@@ -70,9 +71,9 @@ fn other_addresses(options: &NodeOptions) -> Vec<NodeAddress> {
 }
 
 /// What the kubelet needs of the cluster.
-pub struct Connections<'a> {
+pub struct KubeletConnections<'a> {
     pub client: Client,
-    pub policies: Option<network_policy::Gate>,
+    pub policies: Option<network_policy::LocalPodAddresses>,
     /// Reads all Nodes, which a kubelet may not list.
     pub nodes: Informers,
     pub tls: &'a KubeletTls,
@@ -82,7 +83,7 @@ pub struct Connections<'a> {
 pub fn start(
     mut config: kubelet::Config,
     node: &LocalNode,
-    to: Connections<'_>,
+    to: KubeletConnections<'_>,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let clients = to.tls.clients.clone();
@@ -93,14 +94,14 @@ pub fn start(
     config.cluster_domain = node.network.cluster_domain.clone();
     config.pod_network = to.policies.map(|gate| Arc::new(PolicyGate(gate)) as Arc<dyn PodNetwork>);
     config.permits = Some(crate::permits::settings(&node.options, to.tls.for_guard.clone()));
-    config.server = Some(kubelet::config::Server {
+    config.server = Some(kubelet::config::HttpsServerConfig {
         address: node.bind_address,
         port: node.options.kubelet_port,
         tls: tls.into(),
         clients,
         certificates: vec![("server", to.tls.identity.clone()), ("client", to.tls.for_peers.1.clone())],
     });
-    if let Runtime::Private(private) = &mut config.runtime {
+    if let RuntimeChoice::Private(private) = &mut config.runtime {
         private.proxies = node.proxies();
     }
     if node.options.images.embedded_registry {
@@ -112,10 +113,10 @@ pub fn start(
 }
 
 /// The other Ready nodes.
-fn image_peers(node: &LocalNode, informers: Informers, tls: &KubeletTls) -> anyhow::Result<Peers> {
+fn image_peers(node: &LocalNode, informers: Informers, tls: &KubeletTls) -> anyhow::Result<ImagePeers> {
     let (roots, identity) = &tls.for_peers;
     let own = node.name.clone();
-    let nodes = informers.get::<reachability::Node>(Scope::all());
+    let nodes = informers.get::<reachability::Node>(WatchScope::all());
     let find = move || -> BoxFuture<'static, _> {
         let nodes = nodes.clone();
         let own = own.clone();
@@ -125,11 +126,11 @@ fn image_peers(node: &LocalNode, informers: Informers, tls: &KubeletTls) -> anyh
             others.filter(|other| other.has_condition("Ready", "True")).filter_map(|other| other.kubelet()).collect()
         })
     };
-    Ok(Peers { tls: Arc::new(pki::tls::client_config(roots.clone(), Some(identity))?), find: Arc::new(find) })
+    Ok(ImagePeers { tls: Arc::new(pki::tls::client_config(roots.clone(), Some(identity))?), find: Arc::new(find) })
 }
 
 /// Connects the kubelet with the network policies.
-struct PolicyGate(network_policy::Gate);
+struct PolicyGate(network_policy::LocalPodAddresses);
 
 impl PodNetwork for PolicyGate {
     fn enter<'a>(

@@ -20,7 +20,7 @@ use anyhow::ensure;
 use component_base::Shutdown;
 use config::{AgentOptions, NetworkOptions};
 use host::{identity, memory, requirements, service};
-use join::node::{Agent, JoinedNode};
+use join::node::{AgentConfig, JoinedNode};
 
 use crate::checked_node::CheckedNode;
 use crate::components::NodeClients;
@@ -39,7 +39,7 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     }
     // A locked-out agent finds a new token in its --token-file without a restart.
     let source = options.token.clone();
-    let joined = JoinedNode::join(&Agent {
+    let joined = JoinedNode::join(&AgentConfig {
         data_dir,
         server: &options.server,
         read_token: Arc::new(move || source.read().unwrap_or_else(|_| token.clone())),
@@ -63,7 +63,7 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     let for_peers = joined.peer_tls();
     let (certificate, key) = joined.certificate_files();
     let server = client::balanced::server_address(&options.server)?;
-    let for_guard = ::kubelet::permits::Access { server, authorities: for_peers.0.clone(), certificate, key };
+    let for_guard = ::kubelet::permits::GuardAccess { server, authorities: for_peers.0.clone(), certificate, key };
     let tls = KubeletTls { identity, clients, for_peers, for_guard };
     let clients = NodeClients {
         kubelet: servers.client("kubelet"),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use client::{Informers, Recorder, Scope, Subscription};
+use client::{Informers, Recorder, Subscription, WatchScope};
 use cni::BRIDGE;
 use component_base::Shutdown;
 use component_base::durable;
@@ -24,7 +24,12 @@ const HOST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Configures the pod network as soon as the node has its pod CIDRs, and maintains the routes to other nodes' pods.
 /// These are separate tasks, so that a node that cannot reach others still runs pods.
-pub fn start_pods(node: &LocalNode, cni: &CniDirectories, informers: Informers, shutdown: &Shutdown) -> anyhow::Result<()> {
+pub fn start_pods(
+    node: &LocalNode,
+    cni: &CniDirectories,
+    informers: Informers,
+    shutdown: &Shutdown,
+) -> anyhow::Result<()> {
     let options = &node.options;
     if options.flannel_backend() == "none" {
         return Ok(());
@@ -76,7 +81,7 @@ struct PodNetwork {
 
 impl PodNetwork {
     async fn follow(self, informers: Informers) -> anyhow::Result<()> {
-        let mut changes = informers.get::<Node>(Scope::object("", &self.node_name)).subscribe();
+        let mut changes = informers.get::<Node>(WatchScope::object("", &self.node_name)).subscribe();
         // After a reboot, pods can start before any server answers.
         let mut cidrs = match self.saved_cidrs() {
             Some(saved) => saved,
@@ -93,7 +98,7 @@ impl PodNetwork {
         cidrs: PerFamily<IpNet>,
         changes: &mut Subscription<Node>,
     ) -> anyhow::Result<PerFamily<IpNet>> {
-        let rules = nft::Watch::open(cidrs.families().map(cni::watched_rules))?;
+        let rules = nft::RulesetWatch::open(cidrs.families().map(cni::watched_rules))?;
         let mut links =
             netlink::Watch::open(|event| !matches!(event, Event::Link { name, .. } if name.starts_with("veth")))?;
         let mut forwarding = netlink::ForwardingWatch::open()?;
@@ -127,7 +132,7 @@ impl PodNetwork {
 
     /// Allows pods again when a firewall is enabled or reloaded. Its programs can be slow, so this is a task of its own.
     async fn follow_firewalls(self) -> anyhow::Result<()> {
-        let rules = nft::Watch::open([])?;
+        let rules = nft::RulesetWatch::open([])?;
         let mut is_settled = true;
         loop {
             let has_changed = tokio::time::timeout(HOST_INTERVAL, rules.foreign_change()).await.is_ok();
@@ -157,13 +162,13 @@ impl PodNetwork {
         written.await?.context("saving the node's podCIDRs")
     }
 
-    async fn options(&self, pod_cidrs: PerFamily<IpNet>) -> cni::Options {
+    async fn options(&self, pod_cidrs: PerFamily<IpNet>) -> cni::NodeNetworkOptions {
         // Pods must run even without an uplink.
         let mtu = overlay::pod_mtu(&self.uplink, self.backend, pod_cidrs.families()).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot reach pods of other nodes");
             overlay::usual_pod_mtu(self.backend, pod_cidrs.families())
         });
-        cni::Options {
+        cni::NodeNetworkOptions {
             bin_dir: self.bin_dir.clone(),
             conf_dir: self.conf_dir.clone(),
             data_dir: self.data_dir.clone(),
@@ -185,7 +190,10 @@ impl PodNetwork {
     }
 }
 
-async fn run_blocking(step: fn(&cni::Options) -> Result<(), cni::Error>, options: &cni::Options) -> anyhow::Result<()> {
+async fn run_blocking(
+    step: fn(&cni::NodeNetworkOptions) -> Result<(), cni::Error>,
+    options: &cni::NodeNetworkOptions,
+) -> anyhow::Result<()> {
     let options = options.clone();
     Ok(tokio::task::spawn_blocking(move || step(&options)).await??)
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use client::{Client, Informers};
 use component_base::Shutdown;
-use component_base::proxy::Proxies;
+use component_base::proxy::ProxySettings;
 use config::{NetworkOptions, NodeOptions};
 use families::PerFamily;
 
@@ -29,11 +29,11 @@ pub struct LocalNode {
 
 /// What the kubelet's own API presents, and the CA of its clients.
 pub struct KubeletTls {
-    pub identity: pki::Identity,
+    pub identity: pki::TlsIdentity,
     pub clients: pki::ClientVerifier,
     /// The CAs of other kubelets, and the identity that this node shows them.
-    pub for_peers: (pki::Roots, pki::Identity),
-    pub for_guard: kubelet::permits::Access,
+    pub for_peers: (pki::Roots, pki::TlsIdentity),
+    pub for_guard: kubelet::permits::GuardAccess,
 }
 
 impl LocalNode {
@@ -43,11 +43,11 @@ impl LocalNode {
     }
 
     /// The proxies of the environment, for everything outside the cluster.
-    pub fn proxies(&self) -> Proxies {
+    pub fn proxies(&self) -> ProxySettings {
         let ranges = self.network.cluster_cidr.iter().chain(self.network.service_cidr.iter()).map(ToString::to_string);
         let names = [".svc".to_owned(), format!(".{}", self.network.cluster_domain)];
         let cluster: Vec<String> = ranges.chain(self.ips.iter().map(ToString::to_string)).chain(names).collect();
-        Proxies::read(|name| std::env::var(name).ok(), &cluster)
+        ProxySettings::read(|name| std::env::var(name).ok(), &cluster)
     }
 
     pub fn is_disabled(&self, component: &str) -> bool {
@@ -56,6 +56,6 @@ impl LocalNode {
 }
 
 /// The network over which nodes check each other and answer DNS queries for each other.
-pub fn peer_network(options: &NodeOptions) -> reachability::Network {
-    if options.flannel_backend() == "none" { reachability::Network::Nodes } else { reachability::Network::Pods }
+pub fn peer_network(options: &NodeOptions) -> reachability::NodeNetwork {
+    if options.flannel_backend() == "none" { reachability::NodeNetwork::Nodes } else { reachability::NodeNetwork::Pods }
 }

@@ -8,10 +8,10 @@ use client::{Client, raw};
 use config::NodeOptions;
 use futures::future::BoxFuture;
 use join::protocol::ClusterInfoResponse;
-use kubelet::permits::{Access, Settings};
+use kubelet::permits::{GuardAccess, PermitSettings};
 
-pub fn settings(options: &NodeOptions, access: Access) -> Settings {
-    Settings {
+pub fn settings(options: &NodeOptions, access: GuardAccess) -> PermitSettings {
+    PermitSettings {
         directory: options.run_dir.join("guard"),
         duration: options.permits.permit_duration,
         watchdog: options.permits.watchdog_device.clone(),

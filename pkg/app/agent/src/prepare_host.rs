@@ -6,7 +6,7 @@ use std::path::Path;
 
 use component_base::durable;
 use host::cgroups;
-use host::finding::Finding;
+use host::finding::HostCheckResult;
 use host::network_trial::NetworkUse;
 
 use crate::node::LocalNode;
@@ -22,7 +22,7 @@ pub fn prepare(node: &LocalNode) {
         disable: node.disable.clone(),
     };
     std::thread::spawn(move || {
-        cgroups::check(Path::new(cgroups::ROOT)).iter().chain(&network.check()).for_each(Finding::log)
+        cgroups::check(Path::new(cgroups::ROOT)).iter().chain(&network.check()).for_each(HostCheckResult::log)
     });
 }
 

@@ -7,7 +7,7 @@ use component_base::Shutdown;
 use component_base::task::{supervise, supervise_to_end};
 use host::data_plane;
 
-use crate::conditions::Conditions;
+use crate::conditions::NodeConditionWriter;
 use crate::node::{LocalNode, peer_network};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -33,7 +33,7 @@ pub fn start_peer_checks(node: &LocalNode, informers: Informers, shutdown: &Shut
     supervise("peer checks", shutdown, move || reachability::run(config.clone()));
 }
 
-pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditions, shutdown: &Shutdown) {
+pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeConditionWriter, shutdown: &Shutdown) {
     let health = conditions.follow(proxy::CONDITION, node.is_disabled("proxy"));
     let route_localnet = proxy::RouteLocalnet::new(&node.options.run_dir);
     if node.is_disabled("proxy") {
@@ -60,7 +60,13 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &Conditio
     supervise_to_end("proxy", shutdown, move || proxy::run(config.clone(), stop.clone()));
 }
 
-pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions: &Conditions, shutdown: &Shutdown) {
+pub fn start_dns(
+    node: &LocalNode,
+    client: Client,
+    nodes: Informers,
+    conditions: &NodeConditionWriter,
+    shutdown: &Shutdown,
+) {
     let health = conditions.follow(dns::CONDITION, node.is_disabled("dns"));
     if node.is_disabled("dns") {
         shutdown.spawn(dns::remove_rules());
@@ -83,7 +89,11 @@ pub fn start_dns(node: &LocalNode, client: Client, nodes: Informers, conditions:
 }
 
 /// Enforces network policies, unless another CNI plugin does.
-pub fn start_policies(node: &LocalNode, client: Client, shutdown: &Shutdown) -> Option<network_policy::Gate> {
+pub fn start_policies(
+    node: &LocalNode,
+    client: Client,
+    shutdown: &Shutdown,
+) -> Option<network_policy::LocalPodAddresses> {
     if node.options.flannel_backend() == "none" {
         shutdown.spawn(network_policy::remove_rules());
         return None;
@@ -93,7 +103,7 @@ pub fn start_policies(node: &LocalNode, client: Client, shutdown: &Shutdown) -> 
         shutdown.spawn(network_policy::remove_rules());
         return None;
     }
-    let gate = network_policy::Gate::default();
+    let gate = network_policy::LocalPodAddresses::default();
     let config = network_policy::Config {
         families: node.network.cluster_cidr.families().collect(),
         informers: Informers::new(client, shutdown.clone()),

@@ -3,9 +3,9 @@
 use admin_api::paths::SERVERS_PATH;
 use admin_api::servers::{ServerList, ServerMember};
 use anyhow::{Context as _, bail, ensure};
-use availability::{Focus, Server, Settings};
+use availability::{FailoverSettings, NodeFocus, StoreMember};
 use config::availability::AvailabilityOptions;
-use config::store::Form;
+use config::store::StoreOutputFormat;
 use server::quota_usage::AdmissionUsage;
 
 use crate::admin;
@@ -13,23 +13,23 @@ use crate::admin;
 /// The prediction was made, and is bad. It has an exit code of its own.
 #[derive(Debug, thiserror::Error)]
 #[error("not every workload stays up or returns in time")]
-pub struct Unavailable;
+pub struct OutagePredicted;
 
-impl Unavailable {
+impl OutagePredicted {
     pub const EXIT_CODE: u8 = 3;
 }
 
 pub async fn run(options: &AvailabilityOptions) -> anyhow::Result<()> {
     let servers: ServerList = admin::get(&options.admin, SERVERS_PATH).await?;
     let failover = servers.failover.context("the server has an earlier version; upgrade it first")?;
-    let settings: Settings = serde_json::from_value(failover)?;
-    let server = |ServerMember { name, voter, reachable, .. }| Server { name, voter, reachable };
+    let settings: FailoverSettings = serde_json::from_value(failover)?;
+    let server = |ServerMember { name, voter, reachable, .. }| StoreMember { name, voter, reachable };
     let mut members: Vec<_> = servers.members.into_iter().map(server).collect();
     // A single server without a peer port has no name in the store.
     if let [only] = &mut members[..] {
         only.name = servers.node_name;
     }
-    let snapshot = availability::read(&admin::connect(&options.admin).await?, Focus::All).await?;
+    let snapshot = availability::read(&admin::connect(&options.admin).await?, NodeFocus::All).await?;
     let mut report = availability::predict(&snapshot, &settings, &members, &AdmissionUsage);
     if let Some(unknown) = options.nodes.iter().find(|name| report.nodes.iter().all(|node| node.name != **name)) {
         bail!("there is no node {unknown:?}");
@@ -40,10 +40,10 @@ pub async fn run(options: &AvailabilityOptions) -> anyhow::Result<()> {
         report.keep_namespace(namespace);
     }
     let text = match options.output {
-        Form::Table => report.to_string(),
-        Form::Json => serde_json::to_string_pretty(&report)? + "\n",
+        StoreOutputFormat::Table => report.to_string(),
+        StoreOutputFormat::Json => serde_json::to_string_pretty(&report)? + "\n",
     };
     print!("{text}");
-    ensure!(report.passes(options.within), Unavailable);
+    ensure!(report.passes(options.within), OutagePredicted);
     Ok(())
 }

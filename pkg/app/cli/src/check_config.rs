@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::bail;
 use config::{CheckOptions, NetworkOptions, config_file};
 use host::cgroups;
-use host::finding::Finding;
+use host::finding::HostCheckResult;
 use host::network_trial::NetworkUse;
 use host::requirements::{free_bytes, is_installed};
 use kubelet_images::containerd::{self, snapshotter};
@@ -14,7 +14,7 @@ use kubelet_images::containerd::{self, snapshotter};
 /// Prints a line for each check. Fails if anything needed is missing.
 pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
     let machine = vec![overlay(options), root(), space(&options.data_dir)];
-    let findings: Vec<Finding> =
+    let findings: Vec<HostCheckResult> =
         [programs(), kernel(), cgroups::check(cgroups::ROOT.as_ref()), machine, network(options), firewalls()]
             .into_iter()
             .flatten()
@@ -41,8 +41,8 @@ const PROGRAMS: &[(&str, &str, bool)] = &[
     ("kubectl", "see https://kubernetes.io/docs/tasks/tools/", false),
 ];
 
-fn programs() -> Vec<Finding> {
-    let find = |&(name, source, needed): &(&str, &str, bool)| Finding {
+fn programs() -> Vec<HostCheckResult> {
+    let find = |&(name, source, needed): &(&str, &str, bool)| HostCheckResult {
         what: format!("program {name}"),
         remedy: (!is_installed(name)).then(|| format!("install it: {source}")),
         needed,
@@ -57,8 +57,8 @@ const KERNEL: &[(&str, &str)] = &[
     ("/proc/self/ns/pid", "a kernel with process namespaces (CONFIG_PID_NS)"),
 ];
 
-fn kernel() -> Vec<Finding> {
-    let exists = |&(path, remedy): &(&str, &str)| Finding {
+fn kernel() -> Vec<HostCheckResult> {
+    let exists = |&(path, remedy): &(&str, &str)| HostCheckResult {
         what: path.to_owned(),
         remedy: (!Path::new(path).exists()).then(|| remedy.to_owned()),
         needed: true,
@@ -67,13 +67,13 @@ fn kernel() -> Vec<Finding> {
 }
 
 /// A node needs overlayfs only if its settings name it, or its images are stored in it.
-fn overlay(options: &CheckOptions) -> Finding {
-    let runtime = containerd::Options::below(&options.data_dir);
+fn overlay(options: &CheckOptions) -> HostCheckResult {
+    let runtime = containerd::ContainerdOptions::below(&options.data_dir);
     let named = config_file::values_of(options.config.as_deref(), "snapshotter").map(|values| values.concat());
     let needed = named.as_deref().or(runtime.snapshotter_in_use()) == Some(snapshotter::OVERLAYFS);
     let otherwise = if needed { "or set `snapshotter: native`" } else { "without it, a node copies its images" };
     let remedy = snapshotter::try_overlay(&runtime.root).err().map(|error| format!("{error}; {otherwise}"));
-    Finding { what: "overlay file system".to_owned(), remedy, needed }
+    HostCheckResult { what: "overlay file system".to_owned(), remedy, needed }
 }
 
 /// The settings of the configuration file, and those that an agent has from its servers.
@@ -92,7 +92,7 @@ fn network_use(options: &CheckOptions) -> NetworkUse {
 }
 
 /// Tries the network's features, and reads the firewalls. Other checks report it if that is impossible.
-fn network(options: &CheckOptions) -> Vec<Finding> {
+fn network(options: &CheckOptions) -> Vec<HostCheckResult> {
     if !rustix::process::geteuid().is_root() || !is_installed("nft") {
         return Vec::new();
     }
@@ -105,26 +105,30 @@ fn network(options: &CheckOptions) -> Vec<Finding> {
 }
 
 /// The chain may allow pods in a way that Coracle cannot read, so this fails no check.
-fn closed_chain(obstacle: &cni::firewall::Obstacle) -> Finding {
+fn closed_chain(obstacle: &cni::firewall::FirewallObstacle) -> HostCheckResult {
     let remedy = match obstacle.is_opened_by_node {
         true => OPENED_BY_NODE.to_owned(),
         false => format!("allow it, and add the same rules to the firewall's file: {}", obstacle.commands.join(" && ")),
     };
-    Finding { what: format!("firewall ({}) drops pod traffic", obstacle.chain), remedy: Some(remedy), needed: false }
+    HostCheckResult {
+        what: format!("firewall ({}) drops pod traffic", obstacle.chain),
+        remedy: Some(remedy),
+        needed: false,
+    }
 }
 
 const OPENED_BY_NODE: &str = "a running node allows the pod range there; for several machines, open TCP 6443, 2380 and 10250 and UDP 8472 yourself";
 /// Programs that manage a firewall, and the argument that shows its state.
 const FIREWALLS: &[(&str, &str)] = &[("firewall-cmd", "--state"), ("ufw", "status")];
 
-fn firewalls() -> Vec<Finding> {
+fn firewalls() -> Vec<HostCheckResult> {
     let is_on = |program: &str, status: &str| {
         let output = std::process::Command::new(program).arg(status).output();
         let says_off = |text: &[u8]| String::from_utf8_lossy(text).contains("inactive");
         output.is_ok_and(|output| output.status.success() && !says_off(&output.stdout))
     };
     let on = FIREWALLS.iter().filter(|(program, status)| is_on(program, status));
-    let finding = |&(program, _): &(&str, &str)| Finding {
+    let finding = |&(program, _): &(&str, &str)| HostCheckResult {
         what: format!("firewall ({program}) is active"),
         remedy: Some(OPENED_BY_NODE.to_owned()),
         needed: false,
@@ -132,15 +136,15 @@ fn firewalls() -> Vec<Finding> {
     on.map(finding).collect()
 }
 
-fn root() -> Finding {
+fn root() -> HostCheckResult {
     let is_root = rustix::process::geteuid().is_root();
-    Finding { what: "run as root".to_owned(), remedy: (!is_root).then(|| "use sudo".to_owned()), needed: true }
+    HostCheckResult { what: "run as root".to_owned(), remedy: (!is_root).then(|| "use sudo".to_owned()), needed: true }
 }
 
-fn space(data_dir: &Path) -> Finding {
+fn space(data_dir: &Path) -> HostCheckResult {
     const WANTED: u64 = 2 << 30;
     let free = free_bytes(data_dir).unwrap_or(0);
-    Finding {
+    HostCheckResult {
         what: format!("{} MiB free for {}", free >> 20, data_dir.display()),
         remedy: (free < WANTED)
             .then(|| "2 GiB are recommended; free some space, or give another --data-dir".to_owned()),

@@ -11,14 +11,14 @@ use clap::{CommandFactory as _, Parser as _};
 use component_base::durable;
 use config::cluster::{ClusterArguments, ClusterCommand};
 use config::{Cli, Command, config_file, config_keys};
-use fleet::{ClusterFile, Fleet, Program, StoreIds};
+use fleet::{BinaryInfo, ClusterFile, Fleet, StoreIds};
 use serde_json::json;
 
 use crate::settings;
 
 static CLI: LazyLock<clap::Command> = LazyLock::new(Cli::command);
 
-const PROGRAM: Program = Program {
+const PROGRAM: BinaryInfo = BinaryInfo {
     check_key: |key| config_keys::unknown(&CLI, key),
     role_reads: |role, key| config_keys::is_read_by(&CLI, role, key),
     settings: |read, keys| settings::of_machine(read, keys).map_err(|error| format!("{error:#}")),

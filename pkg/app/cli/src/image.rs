@@ -7,14 +7,14 @@ use std::sync::Arc;
 use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
 use config::images::{ImageArguments, ImageCommand};
-use cri::{ImageService as _, Remote, RuntimeService as _};
+use cri::{ImageService as _, RemoteRuntime, RuntimeService as _};
 use indicatif::{ProgressBar, ProgressStyle};
 use kubelet_images::import;
 
 pub async fn run(arguments: ImageArguments) -> anyhow::Result<()> {
     let private = || format!("unix://{}/containerd/containerd.sock", arguments.run_dir.display());
     let endpoint = arguments.container_runtime_endpoint.clone().unwrap_or_else(private);
-    let remote = Remote::new(&endpoint)?;
+    let remote = RemoteRuntime::new(&endpoint)?;
     let no_answer = || format!("containerd does not answer at {endpoint}; does a node run here, and are you root?");
     remote.version().await.ok().with_context(no_answer)?;
     match &arguments.command {
@@ -28,7 +28,7 @@ fn bar(template: &str) -> ProgressBar {
         .with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-async fn import(remote: &Remote, file: &Path, root_dir: &Path) -> anyhow::Result<()> {
+async fn import(remote: &RemoteRuntime, file: &Path, root_dir: &Path) -> anyhow::Result<()> {
     ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
     let copy = (file == Path::new("-")).then(|| copy_input(root_dir)).transpose()?;
     let bar = bar("importing {bar:40} {bytes}/{total_bytes} {bytes_per_sec}");
@@ -64,7 +64,7 @@ fn copy_input(directory: &Path) -> anyhow::Result<tempfile::NamedTempFile> {
     Ok(copy)
 }
 
-async fn list(remote: &Remote) -> anyhow::Result<()> {
+async fn list(remote: &RemoteRuntime) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for image in remote.list_images().await? {
         let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::bail;
-use config::{Passthrough, config_file};
+use config::{PassthroughArgs, config_file};
 
 const KUBECONFIG: &str = "/etc/coracle/coracle.yaml";
 const RUN_DIR: &str = "/run/coracle";
@@ -25,7 +25,7 @@ fn socket() -> String {
     format!("{run_dir}/containerd/containerd.sock")
 }
 
-pub fn kubectl(options: &Passthrough) -> anyhow::Result<()> {
+pub fn kubectl(options: &PassthroughArgs) -> anyhow::Result<()> {
     let mut command = Command::new("kubectl");
     let is_chosen = |argument: &OsString| argument.to_string_lossy().starts_with("--kubeconfig");
     if std::env::var_os("KUBECONFIG").is_none() && !options.arguments.iter().any(is_chosen) {
@@ -34,7 +34,7 @@ pub fn kubectl(options: &Passthrough) -> anyhow::Result<()> {
     become_program(command, options, "1.32 or later, see https://kubernetes.io/docs/tasks/tools/")
 }
 
-pub fn crictl(options: &Passthrough) -> anyhow::Result<()> {
+pub fn crictl(options: &PassthroughArgs) -> anyhow::Result<()> {
     let mut command = Command::new("crictl");
     if std::env::var_os("CONTAINER_RUNTIME_ENDPOINT").is_none() {
         command.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", socket()));
@@ -42,7 +42,7 @@ pub fn crictl(options: &Passthrough) -> anyhow::Result<()> {
     become_program(command, options, "the cri-tools package of your distribution")
 }
 
-pub fn ctr(options: &Passthrough) -> anyhow::Result<()> {
+pub fn ctr(options: &PassthroughArgs) -> anyhow::Result<()> {
     let mut command = Command::new("ctr");
     command.args(["--namespace", "k8s.io"]);
     if std::env::var_os("CONTAINERD_ADDRESS").is_none() {
@@ -64,7 +64,7 @@ fn readable(path: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// Replaces this process by the program. Returns only if that fails.
-fn become_program(mut command: Command, options: &Passthrough, remedy: &str) -> anyhow::Result<()> {
+fn become_program(mut command: Command, options: &PassthroughArgs, remedy: &str) -> anyhow::Result<()> {
     let name: &OsStr = command.get_program();
     let name = name.to_string_lossy().into_owned();
     let error = command.args(&options.arguments).exec();

@@ -8,7 +8,7 @@ use client::raw;
 use config::joining::AdminOptions;
 use config::keys::{CertificateCommand, SecretsCommand};
 use jiff::Timestamp;
-use rotation::{Finding, Operation, Report, Request, ServerReport};
+use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
 
 use crate::admin;
 
@@ -155,7 +155,7 @@ fn status(report: Report) -> anyhow::Result<()> {
     conclude(report.encryption())
 }
 
-fn conclude(Finding { notes, problems }: Finding) -> anyhow::Result<()> {
+fn conclude(ClusterFinding { notes, problems }: ClusterFinding) -> anyhow::Result<()> {
     notes.iter().for_each(|note| println!("{note}"));
     ensure!(problems.is_empty(), problems.join("\n"));
     Ok(())

@@ -4,17 +4,17 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use client::Client;
-use client::election::Timings;
+use client::election::ElectionTimings;
 use component_base::Shutdown;
 use config::{ControllerOptions, SchedulerOptions};
 use host::{identity, service};
-use server::loops::{Controllers, start_controllers, start_scheduler};
+use server::loops::{ControllerSetup, start_controllers, start_scheduler};
 
 pub async fn scheduler(options: SchedulerOptions) -> anyhow::Result<()> {
     let config = scheduler::Config {
         client: connect(&options.kubeconfig()?, "kube-scheduler").await?,
         identity: identity::lease_identity(),
-        timings: Timings::default(),
+        timings: ElectionTimings::default(),
         configuration: options.config.unwrap_or_default(),
     };
     run_until_signal(|shutdown| {
@@ -30,7 +30,7 @@ pub async fn controllers(options: ControllerOptions) -> anyhow::Result<()> {
         Some(file) => std::fs::read_to_string(file).with_context(|| format!("--root-ca-file {}", file.display()))?,
         None => client::authority(kubeconfig).context("give --root-ca-file")?,
     };
-    let controllers = Controllers {
+    let controllers = ControllerSetup {
         client,
         client_for: None,
         cluster_cidr: options.cluster_cidr,
@@ -48,7 +48,7 @@ pub async fn controllers(options: ControllerOptions) -> anyhow::Result<()> {
         load_balancer: None,
     };
     run_until_signal(|shutdown| {
-        start_controllers(controllers, Timings::default(), shutdown);
+        start_controllers(controllers, ElectionTimings::default(), shutdown);
     })
     .await
 }

@@ -8,7 +8,7 @@ use config::ServerOptions;
 use membership::ServerDirectory;
 use membership::reset::describe_aside;
 
-use crate::restore::{Steps, restore_snapshot};
+use crate::restore::{RestoreStepPrinter, restore_snapshot};
 
 pub fn run(options: &ServerOptions) -> anyhow::Result<()> {
     options.network.check()?;
@@ -26,7 +26,7 @@ pub fn run(options: &ServerOptions) -> anyhow::Result<()> {
         return Ok(());
     }
     println!("Making this server the only one of its cluster, with its current data.");
-    let mut steps = Steps::begin();
+    let mut steps = RestoreStepPrinter::begin();
     // Otherwise the next start would repeat an interrupted join and delete the data.
     ServerDirectory::of(data_dir).complete_join()?;
     let reset = restore::reset(data_dir, SystemClock.wall().as_secs(), &mut |what| steps.done(&what))?;

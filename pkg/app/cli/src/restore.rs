@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use backup::lineage::Replaced;
+use backup::lineage::ReplacedCluster;
 use backup::{Archive, restore};
 use clap::Parser as _;
 use component_base::clock::{Clock as _, SystemClock};
@@ -13,12 +13,12 @@ use join::protocol::SharedSettings;
 use membership::reset::describe_aside;
 
 /// Prints each finished step with its duration.
-pub struct Steps {
+pub struct RestoreStepPrinter {
     begun: Instant,
     last: Instant,
 }
 
-impl Steps {
+impl RestoreStepPrinter {
     pub fn begin() -> Self {
         Self { begun: Instant::now(), last: Instant::now() }
     }
@@ -34,16 +34,16 @@ impl Steps {
 }
 
 pub fn restore_snapshot(path: &Path, data_dir: &Path) -> anyhow::Result<()> {
-    let steps = Steps::begin();
+    let steps = RestoreStepPrinter::begin();
     restore_archive((path, restore::open(path)?), None, data_dir, steps)
 }
 
 /// `steps` began before the snapshot was read.
 pub fn restore_archive(
     (path, archive): (&Path, Archive),
-    replaces: Option<Vec<Replaced>>,
+    replaces: Option<Vec<ReplacedCluster>>,
     data_dir: &Path,
-    mut steps: Steps,
+    mut steps: RestoreStepPrinter,
 ) -> anyhow::Result<()> {
     let header = archive.header.clone();
     println!("Restoring {}, saved {} on {:?}.", path.display(), format_time(header.created), header.node);

@@ -4,16 +4,16 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail};
 use config::SettingsOptions;
-use config::effective::{Effective, agreed};
+use config::effective::{EffectiveSettings, agreed};
 use config::files::{self, ReadFiles};
-use config::invocation::Invocation;
+use config::invocation::ServiceInvocation;
 use config::unit;
 use serde_json::json;
 
 pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> anyhow::Result<()> {
     let invocations = match command.is_empty() {
-        true => unit::invocations(&files::local, Invocation::running)?,
-        false => vec![Invocation::here(command)?],
+        true => unit::invocations(&files::local, ServiceInvocation::running)?,
+        false => vec![ServiceInvocation::here(command)?],
     };
     let candidates = evaluate(&invocations, &files::local)?;
     if let Some(key) = get {
@@ -38,11 +38,11 @@ pub fn of_machine(read: ReadFiles<'_>, keys: &[&str]) -> anyhow::Result<fleet::S
     keys.iter().map(|key| Ok(((*key).to_owned(), agreed(&candidates, key)?.unwrap_or_default().join(",")))).collect()
 }
 
-fn evaluate(invocations: &[Invocation], read: ReadFiles<'_>) -> anyhow::Result<Vec<Effective>> {
-    invocations.iter().map(|invocation| Effective::of(invocation, read)).collect()
+fn evaluate(invocations: &[ServiceInvocation], read: ReadFiles<'_>) -> anyhow::Result<Vec<EffectiveSettings>> {
+    invocations.iter().map(|invocation| EffectiveSettings::of(invocation, read)).collect()
 }
 
-fn as_yaml(effective: &Effective, show_secrets: bool) -> String {
+fn as_yaml(effective: &EffectiveSettings, show_secrets: bool) -> String {
     let mut text = String::new();
     for (key, value) in effective.values.iter().filter(|(_, value)| !value.texts.is_empty()) {
         // Writing to a String cannot fail.

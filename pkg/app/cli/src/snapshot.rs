@@ -13,11 +13,11 @@ use admin_api::snapshots::{
     DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
 use anyhow::{Context as _, anyhow, bail};
-use backup::directory::{self, Listed};
+use backup::directory::{self, ListedSnapshot};
 use backup::keeper::snapshot_directory;
 use client::{Client, raw};
 use config::joining::AdminOptions;
-use config::snapshots::{Output, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
+use config::snapshots::{ListFormat, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
 use futures::{Stream, StreamExt as _};
 use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -25,9 +25,9 @@ use offsite::Bucket;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use self::source::{Source, name_in, open_bucket};
+use self::source::{SnapshotSource, name_in, open_bucket};
 use crate::admin;
-use crate::restore::{Steps, format_time, restore_archive};
+use crate::restore::{RestoreStepPrinter, format_time, restore_archive};
 
 pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
     let snapshots = ServerSnapshots(arguments.directory);
@@ -39,8 +39,9 @@ pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
             snapshots.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
         }
         SnapshotCommand::Restore(source) => {
-            let steps = Steps::begin();
-            let Source { path, archive, replaces } = source::read_and_warn(&source, &snapshots.directory()).await?;
+            let steps = RestoreStepPrinter::begin();
+            let SnapshotSource { path, archive, replaces } =
+                source::read_and_warn(&source, &snapshots.directory()).await?;
             restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
         }
         SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
@@ -82,7 +83,7 @@ impl ServerSnapshots {
         Ok(response.map(serde_json::from_value).transpose()?)
     }
 
-    async fn request_list(&self) -> anyhow::Result<Option<SnapshotList<Listed>>> {
+    async fn request_list(&self) -> anyhow::Result<Option<SnapshotList<ListedSnapshot>>> {
         self.request("GET", SNAPSHOTS_PATH, &Value::Null).await
     }
 
@@ -135,7 +136,7 @@ impl ServerSnapshots {
         Ok(())
     }
 
-    async fn list(&self, output: Output, bucket: Option<Bucket>) -> anyhow::Result<()> {
+    async fn list(&self, output: ListFormat, bucket: Option<Bucket>) -> anyhow::Result<()> {
         let mut all = match self.request_list().await? {
             Some(answer) => answer.snapshots,
             // A new machine has only the bucket.
@@ -144,14 +145,14 @@ impl ServerSnapshots {
         };
         let in_bucket = async || {
             let Some(bucket) = &bucket else { return Ok(Vec::new()) };
-            let located = |one: Listed| Listed { name: bucket.location(&one.name), ..one };
+            let located = |one: ListedSnapshot| ListedSnapshot { name: bucket.location(&one.name), ..one };
             bucket.snapshots().await.map(|all| all.into_iter().map(located).collect())
         };
         // The local ones are shown in any case.
         let outcome = in_bucket().await.map(|more| all.extend(more));
         match output {
-            Output::Table => print!("{}", table(&all)),
-            Output::Json => println!("{}", serde_json::to_string_pretty(&all)?),
+            ListFormat::Table => print!("{}", table(&all)),
+            ListFormat::Json => println!("{}", serde_json::to_string_pretty(&all)?),
         }
         Ok(outcome?)
     }
@@ -210,7 +211,7 @@ fn progress_bar() -> ProgressBar {
 async fn follow(
     mut lines: impl Stream<Item = std::io::Result<Value>> + Unpin,
     bar: &ProgressBar,
-) -> anyhow::Result<SavedSnapshot<Listed>> {
+) -> anyhow::Result<SavedSnapshot<ListedSnapshot>> {
     while let Some(line) = lines.next().await {
         let line =
             line.context("the server disconnected; `coracle snapshot ls` shows whether the snapshot was saved")?;
@@ -237,10 +238,10 @@ async fn follow(
     bail!("the server stopped before the snapshot was saved")
 }
 
-fn table(all: &[Listed]) -> String {
+fn table(all: &[ListedSnapshot]) -> String {
     let width = all.iter().map(|listed| listed.name.len()).max().unwrap_or(0).max(24);
     let mut table = format!("{:<width$} {:>12} {:<20} REVISION\n", "NAME", "SIZE", "CREATED");
-    for Listed { name, size, header, problem } in all {
+    for ListedSnapshot { name, size, header, problem } in all {
         let revision = problem.clone().unwrap_or_else(|| header.revision.to_string());
         // Writing to a String cannot fail.
         let _ = writeln!(table, "{name:<width$} {size:>12} {:<20} {revision}", format_time(header.created));
@@ -250,15 +251,15 @@ fn table(all: &[Listed]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use backup::Header;
+    use backup::SnapshotHeader;
 
     use super::*;
 
     #[test]
     fn each_snapshot_has_a_row() {
-        let header = Header { created: 1_800_000_000, revision: 42, ..Header::default() };
-        let good = Listed { name: "on-demand-n-1800000000".into(), size: 4096, header, problem: None };
-        let bad = Listed { problem: Some("it is damaged at byte 20".into()), ..good.clone() };
+        let header = SnapshotHeader { created: 1_800_000_000, revision: 42, ..SnapshotHeader::default() };
+        let good = ListedSnapshot { name: "on-demand-n-1800000000".into(), size: 4096, header, problem: None };
+        let bad = ListedSnapshot { problem: Some("it is damaged at byte 20".into()), ..good.clone() };
         let rows: Vec<String> =
             table(&[good, bad]).lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(rows[0], "NAME SIZE CREATED REVISION");

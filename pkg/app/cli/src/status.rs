@@ -5,7 +5,7 @@ use admin_api::status::{BackupStatus, ClusterStatus};
 use anyhow::{anyhow, bail};
 use client::raw;
 use config::joining::AdminOptions;
-use config::store::{Form, StatusOptions};
+use config::store::{StatusOptions, StoreOutputFormat};
 use serde_json::Value;
 
 use crate::admin;
@@ -18,8 +18,8 @@ pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
     let (servers, store) = tokio::try_join!(admin::get(admin, SERVERS_PATH), admin::get(admin, STORE_PATH))?;
     let report = ClusterStatus::new(&servers, &store, ready).with_backups(check_backups(admin).await?);
     match options.output {
-        Form::Table => print!("{report}"),
-        Form::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        StoreOutputFormat::Table => print!("{report}"),
+        StoreOutputFormat::Json => println!("{}", serde_json::to_string_pretty(&report)?),
     }
     if !report.problems.is_empty() {
         bail!("{}", report.problems.join("; "));

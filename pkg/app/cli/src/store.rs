@@ -8,10 +8,10 @@ use admin_api::store::{StoreReport, format_size};
 use anyhow::bail;
 use backup::keeper::snapshot_directory;
 use config::joining::AdminOptions;
-use config::store::{Form, StoreCommand};
+use config::store::{StoreCommand, StoreOutputFormat};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use storage::Verified;
+use storage::VerifiedFile;
 
 use crate::admin;
 
@@ -24,13 +24,13 @@ pub async fn run(command: StoreCommand) -> anyhow::Result<()> {
     }
 }
 
-async fn show(options: &AdminOptions, output: Form) -> anyhow::Result<()> {
+async fn show(options: &AdminOptions, output: StoreOutputFormat) -> anyhow::Result<()> {
     // The JSON output keeps the fields that only a later server knows.
     let store: Value = admin::get(options, STORE_PATH).await?;
     let (table, problems) = report(&StoreReport::deserialize(&store)?);
     match output {
-        Form::Table => print!("{table}"),
-        Form::Json => println!("{}", serde_json::to_string_pretty(&store)?),
+        StoreOutputFormat::Table => print!("{table}"),
+        StoreOutputFormat::Json => println!("{}", serde_json::to_string_pretty(&store)?),
     }
     if !problems.is_empty() {
         bail!("{}", problems.join("; "));
@@ -72,7 +72,7 @@ fn report(store: &StoreReport) -> (String, Vec<String>) {
     (table, problems)
 }
 
-fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow::Result<()> {
+fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: StoreOutputFormat) -> anyhow::Result<()> {
     let db = data_dir.join("server/db");
     if !db.exists() {
         bail!("--data-dir {} has no store of a server", data_dir.display());
@@ -80,8 +80,8 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow:
     let mut files = storage::verify(&db)?;
     files.extend(snapshots(&snapshot_directory(data_dir, snapshot_dir))?);
     match output {
-        Form::Table => print!("{}", listing(&files)),
-        Form::Json => println!("{}", serde_json::to_string_pretty(&files_value(&files))?),
+        StoreOutputFormat::Table => print!("{}", listing(&files)),
+        StoreOutputFormat::Json => println!("{}", serde_json::to_string_pretty(&files_value(&files))?),
     }
     let damaged: Vec<_> = files.iter().filter(|file| !file.problems.is_empty()).map(|file| &*file.file).collect();
     if !damaged.is_empty() {
@@ -98,16 +98,16 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: Form) -> anyhow:
 const SNAPSHOTS: &str = "snapshots/";
 
 /// Checks all snapshots of a directory.
-fn snapshots(directory: &Path) -> anyhow::Result<Vec<Verified>> {
-    let read = |listed: backup::directory::Listed| {
+fn snapshots(directory: &Path) -> anyhow::Result<Vec<VerifiedFile>> {
+    let read = |listed: backup::directory::ListedSnapshot| {
         let mut file =
-            Verified { file: format!("{SNAPSHOTS}{}", listed.name), bytes: listed.size, ..Verified::default() };
+            VerifiedFile { file: format!("{SNAPSHOTS}{}", listed.name), bytes: listed.size, ..VerifiedFile::default() };
         match backup::restore::open(&directory.join(&listed.name)) {
             Ok(archive) => {
                 let state = &archive.state;
                 file.contents = format!("{} records at revision {}", state.len(), state.revision());
             }
-            Err(error) => file.problems.push(storage::Problem { offset: None, detail: error.to_string() }),
+            Err(error) => file.problems.push(storage::FileProblem { offset: None, detail: error.to_string() }),
         }
         file
     };
@@ -115,7 +115,7 @@ fn snapshots(directory: &Path) -> anyhow::Result<Vec<Verified>> {
 }
 
 /// A line for each file, and one for each of its problems.
-fn listing(files: &[Verified]) -> String {
+fn listing(files: &[VerifiedFile]) -> String {
     let mut text = String::new();
     for file in files {
         let state = if file.problems.is_empty() { "ok" } else { "damaged" };
@@ -128,9 +128,9 @@ fn listing(files: &[Verified]) -> String {
     text
 }
 
-fn files_value(files: &[Verified]) -> Value {
-    let problem = |problem: &storage::Problem| json!({ "offset": problem.offset, "detail": problem.detail });
-    let file = |file: &Verified| {
+fn files_value(files: &[VerifiedFile]) -> Value {
+    let problem = |problem: &storage::FileProblem| json!({ "offset": problem.offset, "detail": problem.detail });
+    let file = |file: &VerifiedFile| {
         json!({
             "file": file.file,
             "bytes": file.bytes,
@@ -180,9 +180,10 @@ mod tests {
 
     #[test]
     fn damaged_files_are_listed_with_offsets() {
-        let well = Verified { file: "a.log".into(), bytes: 100, contents: "3 frames".into(), ..Verified::default() };
-        let problem = storage::Problem { offset: Some(40), detail: "a frame".into() };
-        let damaged = Verified { file: "state.redb".into(), problems: vec![problem], ..Verified::default() };
+        let well =
+            VerifiedFile { file: "a.log".into(), bytes: 100, contents: "3 frames".into(), ..VerifiedFile::default() };
+        let problem = storage::FileProblem { offset: Some(40), detail: "a frame".into() };
+        let damaged = VerifiedFile { file: "state.redb".into(), problems: vec![problem], ..VerifiedFile::default() };
         let text = listing(&[well, damaged]);
         let lines: Vec<_> = text.lines().collect();
         assert!(lines[0].starts_with("ok       a.log") && lines[0].ends_with("100 B  3 frames"), "{text}");

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::ServerOptions;
 use crate::joining::AdminOptions;
-use crate::store::Form;
+use crate::store::StoreOutputFormat;
 
 #[derive(Clone, Debug, Args)]
 pub struct AvailabilityOptions {
@@ -21,16 +21,16 @@ pub struct AvailabilityOptions {
     pub within: Option<Duration>,
     /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
-    pub output: Form,
+    pub output: StoreOutputFormat,
     #[command(flatten)]
     pub admin: AdminOptions,
 }
 
 impl ServerOptions {
     /// The flags of this server that a prediction depends on.
-    pub fn failover_settings(&self) -> availability::Settings {
+    pub fn failover_settings(&self) -> availability::FailoverSettings {
         let has = |part: &str| !self.disable.iter().any(|disabled| disabled == part);
-        availability::Settings {
+        availability::FailoverSettings {
             node_grace_seconds: self.monitor.node_monitor_grace_period.as_secs(),
             default_toleration_seconds: self.tolerations.default_unreachable_toleration_seconds,
             makes_spares: has("spare-pods"),

@@ -11,10 +11,10 @@ use std::path::Path;
 use anyhow::bail;
 use clap::{Arg, Command, CommandFactory as _};
 
-use crate::config_flags::Flags;
-pub use crate::config_flags::Problems;
+pub use crate::config_flags::ConfigProblems;
+use crate::config_flags::FlagsFromConfig;
 use crate::config_sources::{Settings, config_path, files, merged};
-use crate::config_values::Setting;
+use crate::config_values::ConfigValue;
 use crate::{Cli, config_keys, k3s};
 
 /// The commands for administrators that read the file.
@@ -33,23 +33,26 @@ const ADMIN_COMMANDS: [&str; 10] = [
 
 /// A command line with only Coracle's own flags.
 #[derive(Debug)]
-pub struct Expanded {
+pub struct ExpandedCommandLine {
     pub arguments: Vec<OsString>,
     /// Lines for the log, about settings that have no meaning here.
     pub notes: Vec<String>,
 }
 
 /// Inserts the keys of the configuration file as flags, right after the command, and translates the settings of k3s.
-pub fn expand(arguments: Vec<OsString>) -> anyhow::Result<Expanded> {
+pub fn expand(arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
     let mut cli = Cli::command();
     // Adds global flags to all subcommands.
     cli.build();
     let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();
     if let Some(replacement) = k3s::replaced_command(word(1), word(2)) {
-        bail!(Problems { all: vec![format!("there is no `{} {}`: {replacement}", word(1), word(2))], is_usage: true });
+        bail!(ConfigProblems {
+            all: vec![format!("there is no `{} {}`: {replacement}", word(1), word(2))],
+            is_usage: true
+        });
     }
     let expanded = with_settings(&cli, arguments)?;
-    Ok(Expanded { arguments: plain_switches(&cli, expanded.arguments), ..expanded })
+    Ok(ExpandedCommandLine { arguments: plain_switches(&cli, expanded.arguments), ..expanded })
 }
 
 /// Turns `--switch=true` into `--switch` and removes `--switch=false`, two forms that Kubernetes' own programs accept.
@@ -74,18 +77,18 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     ours.into_iter().filter_map(plain).chain(rest).collect()
 }
 
-fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Expanded> {
+fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
     let (at, _) = named(cli, &arguments);
     let first = arguments.get(1).and_then(|first| first.to_str()).filter(|_| at > 0).unwrap_or_default().to_owned();
     let runs = at == 1 && matches!(first.as_str(), "server" | "agent");
     let (path, explicit) = config_path(&arguments);
     if !runs && first != "server" && !ADMIN_COMMANDS.contains(&first.as_str()) {
-        return Ok(Expanded { arguments, notes: Vec::new() });
+        return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
     }
     let files = files(&path, explicit)?;
     // The file may hold a token. Users with a kubeconfig of their own need no access to it.
     if !runs && !explicit && files.iter().any(|file| is_private(file)) {
-        return Ok(Expanded { arguments, notes: Vec::new() });
+        return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
     }
     let (expanded, problems) = insert(cli, arguments, &merged(&files)?, runs);
     if problems.all.is_empty() { Ok(expanded) } else { Err(problems.into()) }
@@ -102,12 +105,17 @@ pub(crate) fn with_usable_settings(
 }
 
 /// `runs`: the command is a server or an agent.
-fn insert(cli: &Command, mut arguments: Vec<OsString>, settings: &Settings, runs: bool) -> (Expanded, Problems) {
+fn insert(
+    cli: &Command,
+    mut arguments: Vec<OsString>,
+    settings: &Settings,
+    runs: bool,
+) -> (ExpandedCommandLine, ConfigProblems) {
     let (at, command) = named(cli, &arguments);
-    let mut flags = Flags::new(command, given_flags(&arguments));
+    let mut flags = FlagsFromConfig::new(command, given_flags(&arguments));
     let mut rest = arguments.split_off(at + 1);
     for (key, (setting, file)) in settings {
-        let is_map = (*setting == Setting::Map)
+        let is_map = (*setting == ConfigValue::Map)
             .then(|| format!("key {key:?}: expected a string, a number, true, false or a list, not a map"));
         if let Some(problem) = config_keys::unknown(cli, key).or(is_map) {
             flags.refuse(format!("{}: {problem}", file.display()), false);
@@ -119,11 +127,14 @@ fn insert(cli: &Command, mut arguments: Vec<OsString>, settings: &Settings, runs
     }
     let (inserted, problems) = flags.arguments();
     arguments.extend(inserted.into_iter().map(OsString::from).chain(rest));
-    (Expanded { arguments, notes: flags.notes() }, problems)
+    (ExpandedCommandLine { arguments, notes: flags.notes() }, problems)
 }
 
 /// Removes the settings of k3s from a command line.
-fn take_foreign(command: &Command, arguments: &mut Vec<OsString>) -> Vec<(&'static k3s::table::Row, Vec<String>)> {
+fn take_foreign(
+    command: &Command,
+    arguments: &mut Vec<OsString>,
+) -> Vec<(&'static k3s::table::K3sFlagRow, Vec<String>)> {
     let mut found = Vec::new();
     let mut rest = std::mem::take(arguments).into_iter();
     while let Some(argument) = rest.next() {
@@ -155,8 +166,8 @@ pub fn values_of(file: Option<&Path>, key: &str) -> Option<Vec<String>> {
     let (path, explicit) = file.map_or_else(|| config_path(&[]), |file| (file.to_owned(), true));
     let settings = merged(&files(&path, explicit).ok()?).ok()?;
     match &settings.get(key)?.0 {
-        Setting::Texts(texts) => Some(texts.clone()),
-        Setting::Map => None,
+        ConfigValue::Texts(texts) => Some(texts.clone()),
+        ConfigValue::Map => None,
     }
 }
 

@@ -8,8 +8,8 @@ use clap::{Arg, Command};
 
 use crate::config_keys;
 use crate::config_sources::Settings;
-use crate::config_values::Setting;
-use crate::k3s::{self, Translation};
+use crate::config_values::ConfigValue;
+use crate::k3s::{self, K3sTranslation};
 
 /// The keys that commands for administrators use, each with its flag there.
 const PLACES: [(&str, &str); 9] = [
@@ -26,13 +26,13 @@ const PLACES: [(&str, &str); 9] = [
 
 /// Everything that is wrong with the settings.
 #[derive(Debug)]
-pub struct Problems {
+pub struct ConfigProblems {
     pub(crate) all: Vec<String>,
     /// Only flags or values are wrong, and no key.
     pub is_usage: bool,
 }
 
-impl fmt::Display for Problems {
+impl fmt::Display for ConfigProblems {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.all[..] {
             [one] => out.write_str(one),
@@ -41,27 +41,27 @@ impl fmt::Display for Problems {
     }
 }
 
-impl std::error::Error for Problems {}
+impl std::error::Error for ConfigProblems {}
 
 /// The flags that the settings add to a command line.
-pub struct Flags<'a> {
+pub struct FlagsFromConfig<'a> {
     command: &'a Command,
     /// The flags on the command line.
     taken: Vec<String>,
     /// (precedence, flag, values, their place for messages)
     assigned: Vec<(u8, &'a Arg, Vec<String>, String)>,
     notes: Vec<(String, &'static str)>,
-    problems: Problems,
+    problems: ConfigProblems,
 }
 
-impl<'a> Flags<'a> {
+impl<'a> FlagsFromConfig<'a> {
     pub fn new(command: &'a Command, taken: Vec<String>) -> Self {
         Self {
             command,
             taken,
             assigned: Vec::new(),
             notes: Vec::new(),
-            problems: Problems { all: Vec::new(), is_usage: true },
+            problems: ConfigProblems { all: Vec::new(), is_usage: true },
         }
     }
 
@@ -79,16 +79,16 @@ impl<'a> Flags<'a> {
     pub fn add_places(&mut self, settings: &Settings) {
         let of_bucket = settings.keys().map(String::as_str).filter(|key| key.starts_with("etcd-s3"));
         for (key, flag) in PLACES.into_iter().rev().chain(of_bucket.map(|key| (key, key))) {
-            if let Some((Setting::Texts(values), file)) = settings.get(key) {
+            if let Some((ConfigValue::Texts(values), file)) = settings.get(key) {
                 self.assign(1, flag, values, file.display().to_string());
             }
         }
     }
 
     /// From weakest to strongest: a KubeletConfiguration, Coracle's keys, other keys, other flags, Coracle's flags.
-    pub fn add_all(&mut self, settings: &Settings, foreign: &[(&k3s::table::Row, Vec<String>)]) {
+    pub fn add_all(&mut self, settings: &Settings, foreign: &[(&k3s::table::K3sFlagRow, Vec<String>)]) {
         for (key, (setting, file)) in settings {
-            let Setting::Texts(values) = setting else { continue };
+            let ConfigValue::Texts(values) = setting else { continue };
             match k3s::table::foreign(key) {
                 _ if self.taken.contains(key) && !key.ends_with("-arg") => {}
                 Some(row) => self.translate(2, row, values, Some(file)),
@@ -99,8 +99,8 @@ impl<'a> Flags<'a> {
         self.taken.retain(|flag| k3s::table::foreign(flag).is_none());
     }
 
-    fn translate(&mut self, precedence: u8, row: &k3s::table::Row, values: &[String], file: Option<&Path>) {
-        let mut translation = Translation::default();
+    fn translate(&mut self, precedence: u8, row: &k3s::table::K3sFlagRow, values: &[String], file: Option<&Path>) {
+        let mut translation = K3sTranslation::default();
         translation.add(row, values, self.command.get_name() == "agent");
         let place = |text: &str| file.map_or_else(|| text.to_owned(), |file| format!("{}: {text}", file.display()));
         for one in translation.assignments {
@@ -112,7 +112,7 @@ impl<'a> Flags<'a> {
 
     /// The values of a list add up; of any other flag, the strongest counts.
     /// Values with a problem are left out.
-    pub fn arguments(&mut self) -> (Vec<String>, Problems) {
+    pub fn arguments(&mut self) -> (Vec<String>, ConfigProblems) {
         let mut assigned = std::mem::take(&mut self.assigned);
         assigned.sort_by_key(|(precedence, flag, ..)| (flag.get_long(), *precedence));
         let mut all = Vec::new();
@@ -134,7 +134,7 @@ impl<'a> Flags<'a> {
                 }
             }
         }
-        let problems = Problems { all: std::mem::take(&mut self.problems.all), ..self.problems };
+        let problems = ConfigProblems { all: std::mem::take(&mut self.problems.all), ..self.problems };
         (all, problems)
     }
 

@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 use strsim::levenshtein;
 
 use crate::k3s;
-use crate::k3s::table::Rule;
+use crate::k3s::table::K3sFlagRule;
 
 /// The commands whose flags are valid keys.
 const COMMANDS: [&str; 3] = ["server", "agent", "snapshot"];
@@ -33,9 +33,9 @@ pub fn is_read_by(cli: &Command, role: &str, key: &str) -> bool {
         // The commands for administrators run on servers, and read further keys.
         _ if role == "server" => true,
         None => has(key),
-        Some(Rule::Flag(flag)) => has(flag),
-        Some(Rule::Arguments(component)) => k3s::runs_on_agents(component),
-        Some(Rule::NoMeaning) => false,
+        Some(K3sFlagRule::Flag(flag)) => has(flag),
+        Some(K3sFlagRule::Arguments(component)) => k3s::runs_on_agents(component),
+        Some(K3sFlagRule::NoMeaning) => false,
         Some(_) => true,
     }
 }

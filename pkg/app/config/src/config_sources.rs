@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 
-use crate::config_values::{self, Setting};
+use crate::config_values::{self, ConfigValue};
 
 const DEFAULT_PATH: &str = "/etc/coracle/config.yaml";
 pub const VARIABLE: &str = "CORACLE_CONFIG_FILE";
 
 /// Values by key, each with the last file that has it.
-pub type Settings = BTreeMap<String, (Setting, PathBuf)>;
+pub type Settings = BTreeMap<String, (ConfigValue, PathBuf)>;
 
 /// The path of the file, and whether the user has named it.
 pub fn config_path(arguments: &[OsString]) -> (PathBuf, bool) {
@@ -88,6 +88,6 @@ pub fn merge<'a>(files: impl Iterator<Item = (&'a PathBuf, io::Result<impl io::R
     Ok(settings)
 }
 
-fn read(opened: io::Result<impl io::Read>) -> anyhow::Result<BTreeMap<String, Setting>> {
+fn read(opened: io::Result<impl io::Read>) -> anyhow::Result<BTreeMap<String, ConfigValue>> {
     config_values::parse(apimachinery::text::read_settings(opened?)?.as_bytes())
 }

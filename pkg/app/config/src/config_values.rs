@@ -8,14 +8,14 @@ use serde_json::Value;
 
 /// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Setting {
+pub enum ConfigValue {
     /// One value or a list; empty for `null`.
     Texts(Vec<String>),
     /// No flag accepts a map.
     Map,
 }
 
-impl Setting {
+impl ConfigValue {
     fn of(value: Value) -> Self {
         let items = match value {
             Value::Array(items) => items,
@@ -36,7 +36,7 @@ impl Setting {
 }
 
 /// Parses a file. An empty one has no keys.
-pub fn parse(bytes: &[u8]) -> anyhow::Result<BTreeMap<String, Setting>> {
+pub fn parse(bytes: &[u8]) -> anyhow::Result<BTreeMap<String, ConfigValue>> {
     let text = apimachinery::text::read(bytes)?;
     if text.trim().is_empty() {
         return Ok(BTreeMap::new());
@@ -44,7 +44,7 @@ pub fn parse(bytes: &[u8]) -> anyhow::Result<BTreeMap<String, Setting>> {
     let fault = |why: &str| anyhow!("not a YAML map of flag names: {why}");
     match yaml_as_text(&text).map_err(|error| fault(&yaml_fault(&error)))? {
         Value::Null => Ok(BTreeMap::new()),
-        Value::Object(keys) => Ok(keys.into_iter().map(|(key, value)| (key, Setting::of(value))).collect()),
+        Value::Object(keys) => Ok(keys.into_iter().map(|(key, value)| (key, ConfigValue::of(value))).collect()),
         _ => Err(fault("each line must look like `name: value`")),
     }
 }
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn files_as_people_save_them() {
-        let expected = BTreeMap::from([("node-name".to_owned(), Setting::Texts(vec!["grün".to_owned()]))]);
+        let expected = BTreeMap::from([("node-name".to_owned(), ConfigValue::Texts(vec!["grün".to_owned()]))]);
         let text = "# first\r\nnode-name: grün\r\n";
         let wide = |bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
             "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(bytes).collect()

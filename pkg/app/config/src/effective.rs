@@ -11,26 +11,26 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
 
 use crate::config_sources::{self, Settings};
 use crate::files::ReadFiles;
-use crate::invocation::Invocation;
+use crate::invocation::ServiceInvocation;
 use crate::unit::HOST_NAME;
 use crate::{Cli, config_file};
 
 /// The value of a flag.
-pub struct Value {
+pub struct FlagValue {
     /// Empty if the flag has no value.
     pub texts: Vec<String>,
     pub is_list: bool,
     pub is_secret: bool,
 }
 
-pub struct Effective {
-    pub values: BTreeMap<String, Value>,
+pub struct EffectiveSettings {
+    pub values: BTreeMap<String, FlagValue>,
     /// What a start would refuse.
     pub problems: Vec<String>,
 }
 
-impl Effective {
-    pub fn of(invocation: &Invocation, read: ReadFiles<'_>) -> anyhow::Result<Self> {
+impl EffectiveSettings {
+    pub fn of(invocation: &ServiceInvocation, read: ReadFiles<'_>) -> anyhow::Result<Self> {
         let mut cli = Cli::command();
         cli.build();
         let role = invocation.arguments.first().filter(|role| ["server", "agent"].contains(&role.as_str()));
@@ -74,7 +74,7 @@ impl Effective {
 }
 
 /// The values of a key, on which all candidates that have the key must agree. `None` if none has it.
-pub fn agreed<'a>(candidates: &'a [Effective], key: &str) -> anyhow::Result<Option<&'a [String]>> {
+pub fn agreed<'a>(candidates: &'a [EffectiveSettings], key: &str) -> anyhow::Result<Option<&'a [String]>> {
     let mut found = Vec::new();
     for candidate in candidates {
         found.extend(candidate.get(key)?);
@@ -103,7 +103,7 @@ fn unchecked(flag: &Arg) -> Arg {
     if flag.get_action().takes_values() { alone.value_parser(clap::value_parser!(String)) } else { alone }
 }
 
-fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &Invocation) -> Value {
+fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &ServiceInvocation) -> FlagValue {
     let id = flag.get_id().as_str();
     let variable = flag.get_env().and_then(|name| invocation.environment.get(name.to_str()?));
     let mut texts: Vec<String> = match variable.filter(|_| matches.value_source(id) != Some(ValueSource::CommandLine)) {
@@ -116,7 +116,11 @@ fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &Invocation) -> Value 
             *text = invocation.directory.join(&text).components().collect::<PathBuf>().display().to_string();
         }
     }
-    Value { texts, is_list: matches!(flag.get_action(), ArgAction::Append), is_secret: flag.is_hide_env_values_set() }
+    FlagValue {
+        texts,
+        is_list: matches!(flag.get_action(), ArgAction::Append),
+        is_secret: flag.is_hide_env_values_set(),
+    }
 }
 
 #[cfg(test)]
@@ -126,14 +130,14 @@ mod tests {
 
     const CONFIG: &str = "/etc/coracle/config.yaml";
 
-    fn effective(line: &str, variables: &[(&str, &str)], files: &[(&str, &str)]) -> anyhow::Result<Effective> {
-        let invocation = Invocation {
+    fn effective(line: &str, variables: &[(&str, &str)], files: &[(&str, &str)]) -> anyhow::Result<EffectiveSettings> {
+        let invocation = ServiceInvocation {
             source: String::new(),
             arguments: line.split(' ').map(str::to_owned).collect(),
             environment: variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
             directory: "/".into(),
         };
-        Effective::of(&invocation, &pretend(files))
+        EffectiveSettings::of(&invocation, &pretend(files))
     }
 
     fn data_dir(line: &str, variables: &[(&str, &str)], files: &[(&str, &str)]) -> Option<String> {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Invocation {
+pub struct ServiceInvocation {
     /// For messages: a unit, a process or a command.
     pub source: String,
     /// The role, and then the flags.
@@ -22,7 +22,7 @@ pub fn arguments_in(words: &[String]) -> Option<Vec<String>> {
     words.windows(2).position(is_start).map(|at| words[at + 1..].to_vec())
 }
 
-impl Invocation {
+impl ServiceInvocation {
     /// As if this process started it.
     pub fn here(arguments: Vec<String>) -> anyhow::Result<Self> {
         let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {

@@ -87,11 +87,11 @@ pub enum Command {
     /// Run only the controllers, against any API server
     ControllerManager(ControllerOptions),
     /// Run kubectl as the cluster's administrator
-    Kubectl(Passthrough),
+    Kubectl(PassthroughArgs),
     /// Run crictl on the node's container runtime
-    Crictl(Passthrough),
+    Crictl(PassthroughArgs),
     /// Run containerd's ctr on the node's containers
-    Ctr(Passthrough),
+    Ctr(PassthroughArgs),
     /// Check whether this machine can run a node
     CheckConfig(CheckOptions),
     /// Print the settings of this machine's server or agent, from its flags, configuration files and variables
@@ -320,7 +320,7 @@ pub struct ControllerOptions {
 /// Arguments that are passed to another program unchanged.
 #[derive(Clone, Debug, Args)]
 #[command(disable_help_flag = true)]
-pub struct Passthrough {
+pub struct PassthroughArgs {
     /// Arguments for the program
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGUMENTS")]
     pub arguments: Vec<std::ffi::OsString>,

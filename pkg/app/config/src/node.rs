@@ -90,7 +90,7 @@ impl NodeOptions {
     }
 
     /// The time that pods get when the machine shuts down; `None` if that is disabled.
-    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::Grace>, ShutdownGraceError> {
+    pub fn shutdown_grace(&self) -> Result<Option<kubelet::shutdown::ShutdownGrace>, ShutdownGraceError> {
         let total = self.shutdown_grace_period;
         let critical = self.shutdown_grace_period_critical_pods;
         if total.is_zero() {
@@ -99,7 +99,7 @@ impl NodeOptions {
         if critical > total {
             return Err(ShutdownGraceError { total, critical });
         }
-        Ok(Some(kubelet::shutdown::Grace { total, critical }))
+        Ok(Some(kubelet::shutdown::ShutdownGrace { total, critical }))
     }
 }
 

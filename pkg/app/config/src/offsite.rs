@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use apimachinery::text::read_settings;
 use clap::Args;
 use jiff::Timestamp;
-use offsite::lines::Id;
-use offsite::{Bucket, Lookup, Offsite, Recipient, RecoveryKey};
+use offsite::lines::LineId;
+use offsite::{AgeRecipient, Bucket, BucketLookup, OffsiteTarget, RecoveryKey};
 
 use crate::parsers::parse_duration;
 
@@ -36,7 +36,7 @@ pub struct BucketOptions {
     etcd_s3_bucket: Option<String>,
     /// Where requests name the bucket: dns (BUCKET.HOST), path (HOST/BUCKET), or auto, which is path except at Alibaba Cloud
     #[arg(long, alias = "s3-bucket-lookup-type", value_name = "TYPE", default_value = "auto")]
-    etcd_s3_bucket_lookup_type: Lookup,
+    etcd_s3_bucket_lookup_type: BucketLookup,
     /// Folder in the bucket; each cluster needs its own
     #[arg(long, alias = "s3-folder", value_name = "PATH")]
     etcd_s3_folder: Option<String>,
@@ -75,7 +75,7 @@ impl BucketOptions {
         };
         let read =
             |file: &PathBuf| std::fs::read(file).with_context(|| format!("--etcd-s3-endpoint-ca {}", file.display()));
-        let settings = offsite::Settings {
+        let settings = offsite::S3Settings {
             endpoint: self.etcd_s3_endpoint.clone(),
             bucket: needed(&self.etcd_s3_bucket, "bucket")?,
             lookup: self.etcd_s3_bucket_lookup_type,
@@ -102,7 +102,7 @@ pub struct OffsiteOptions {
     /// Public key (age1...) for which backups in the bucket are encrypted; may be repeated. `coracle snapshot keygen`
     /// creates one
     #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = RecipientParser)]
-    snapshot_recipient: Vec<Recipient>,
+    snapshot_recipient: Vec<AgeRecipient>,
     /// Number of this server's scheduled snapshots that the bucket keeps; 0 keeps all [default: --snapshot-retention]
     #[arg(long, value_name = "COUNT")]
     pub etcd_s3_retention: Option<usize>,
@@ -122,14 +122,14 @@ pub struct OffsiteOptions {
 struct RecipientParser;
 
 impl clap::builder::TypedValueParser for RecipientParser {
-    type Value = Recipient;
+    type Value = AgeRecipient;
 
     fn parse_ref(
         &self,
         _: &clap::Command,
         _: Option<&clap::Arg>,
         text: &std::ffi::OsStr,
-    ) -> Result<Recipient, clap::Error> {
+    ) -> Result<AgeRecipient, clap::Error> {
         let wrong =
             |why| clap::Error::raw(clap::error::ErrorKind::InvalidValue, format!("--snapshot-recipient: {why}\n"));
         text.to_string_lossy().parse().map_err(wrong)
@@ -137,7 +137,7 @@ impl clap::builder::TypedValueParser for RecipientParser {
 }
 
 impl OffsiteOptions {
-    pub fn open(&self) -> anyhow::Result<Option<Offsite>> {
+    pub fn open(&self) -> anyhow::Result<Option<OffsiteTarget>> {
         let Some(bucket) = self.bucket.open()? else {
             if self.log_archive || !self.snapshot_recipient.is_empty() {
                 bail!(
@@ -151,7 +151,7 @@ impl OffsiteOptions {
                 "--etcd-s3 needs --snapshot-recipient, because snapshots have the cluster's keys; run `coracle snapshot keygen FILE` to create a key"
             );
         }
-        Ok(Some(Offsite::new(bucket, self.snapshot_recipient.clone().into())))
+        Ok(Some(OffsiteTarget::new(bucket, self.snapshot_recipient.clone().into())))
     }
 
     /// The time between the leader's checks of the bucket: a minute, or less if the log archive is faster than usual.
@@ -168,10 +168,10 @@ pub struct SourceOptions {
     pub file: Option<PathBuf>,
     /// Take the state of a moment from the log archive: a time such as 2030-01-31T14:05:09Z, or latest
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
-    pub to: Option<Moment>,
+    pub to: Option<RestorePoint>,
     /// With --to: take this line from `coracle snapshot lines`, if the bucket has several
     #[arg(long, value_name = "ID", conflicts_with = "file")]
-    pub line: Option<Id>,
+    pub line: Option<LineId>,
     /// File with the secret key of the bucket's backups
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
@@ -181,11 +181,15 @@ pub struct SourceOptions {
 
 /// `None` for the latest.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment(pub Option<Timestamp>);
+pub struct RestorePoint(pub Option<Timestamp>);
 
-fn parse_moment(text: &str) -> Result<Moment, &'static str> {
+fn parse_moment(text: &str) -> Result<RestorePoint, &'static str> {
     let why = "not a time with a zone, such as 2030-01-31T14:05:09Z or 2030-01-31T15:05:09+01:00, nor `latest`";
-    if text == "latest" { Ok(Moment(None)) } else { text.parse().map(|time| Moment(Some(time))).map_err(|_| why) }
+    if text == "latest" {
+        Ok(RestorePoint(None))
+    } else {
+        text.parse().map(|time| RestorePoint(Some(time))).map_err(|_| why)
+    }
 }
 
 impl SourceOptions {

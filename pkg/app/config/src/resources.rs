@@ -5,16 +5,16 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use kubelet::config::{
-    Amount, Containers, Eviction, LogLimits, PerSignal, Reservations, Reserved, SysctlPattern, ThresholdError,
-    Thresholds,
+    ContainerSettings, EvictionSettings, EvictionThresholds, LogLimits, PerSignal, Reservations, ReservedResources,
+    SysctlPattern, ThresholdAmount, ThresholdError,
 };
-use kubelet::preconditions::Demands;
+use kubelet::preconditions::PreflightOptions;
 use kubelet_base::cpu_set::CpuSet;
 
 use crate::parsers::{parse_duration, parse_size};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Enforced {
+enum AllocatableEnforcement {
     Pods,
     KubeReserved,
     SystemReserved,
@@ -29,13 +29,13 @@ pub struct ResourceOptions {
     pub max_pods: u32,
     /// Resources that pods leave to Coracle and containerd, such as cpu=500m,memory=1Gi,ephemeral-storage=1Gi,pid=1000
     #[arg(long, value_name = "LIST")]
-    kube_reserved: Option<Reserved>,
+    kube_reserved: Option<ReservedResources>,
     /// Resources that pods leave to the rest of the system
     #[arg(long, value_name = "LIST")]
-    system_reserved: Option<Reserved>,
+    system_reserved: Option<ReservedResources>,
     /// The cgroups that get limits: pods (all pods together), kube-reserved, system-reserved, or none
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "pods")]
-    enforce_node_allocatable: Vec<Enforced>,
+    enforce_node_allocatable: Vec<AllocatableEnforcement>,
     /// Existing cgroup of Coracle and containerd, such as /system.slice/coracle.service
     #[arg(long, value_name = "PATH", value_parser = parse_cgroup)]
     kube_reserved_cgroup: Option<String>,
@@ -47,11 +47,11 @@ pub struct ResourceOptions {
     reserved_cpus: Option<CpuSet>,
     /// Eviction thresholds. Below a threshold, the node removes unused images and then evicts pods. Signals:
     /// memory.available, nodefs.available, nodefs.inodesFree, imagefs.available, imagefs.inodesFree, pid.available
-    #[arg(long, value_name = "LIST", default_value_t = Thresholds::default())]
-    eviction_hard: Thresholds,
+    #[arg(long, value_name = "LIST", default_value_t = EvictionThresholds::default())]
+    eviction_hard: EvictionThresholds,
     /// Thresholds below which the node evicts pods only after a grace period
     #[arg(long, value_name = "LIST")]
-    eviction_soft: Option<Thresholds>,
+    eviction_soft: Option<EvictionThresholds>,
     /// Those grace periods, such as memory.available=1m30s
     #[arg(long, value_name = "LIST", value_parser = parse_grace_periods)]
     eviction_soft_grace_period: Option<PerSignal<Duration>>,
@@ -60,7 +60,7 @@ pub struct ResourceOptions {
     eviction_max_pod_grace_period: u32,
     /// Amounts above the thresholds at which evictions end, such as memory.available=200Mi
     #[arg(long, value_name = "LIST", value_parser = parse_amounts)]
-    eviction_minimum_reclaim: Option<PerSignal<Amount>>,
+    eviction_minimum_reclaim: Option<PerSignal<ThresholdAmount>>,
     /// Time for which the node still reports pressure after a shortage has ended
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     eviction_pressure_transition_period: Duration,
@@ -77,17 +77,21 @@ impl ResourceOptions {
         Ok(Reservations {
             kube: self.kube_reserved.unwrap_or_default(),
             system: self.system_reserved.unwrap_or_default(),
-            kube_cgroup: cgroup(Enforced::KubeReserved, &self.kube_reserved_cgroup, "kube-reserved")?,
-            system_cgroup: cgroup(Enforced::SystemReserved, &self.system_reserved_cgroup, "system-reserved")?,
+            kube_cgroup: cgroup(AllocatableEnforcement::KubeReserved, &self.kube_reserved_cgroup, "kube-reserved")?,
+            system_cgroup: cgroup(
+                AllocatableEnforcement::SystemReserved,
+                &self.system_reserved_cgroup,
+                "system-reserved",
+            )?,
             cpus: self.reserved_cpus.clone().unwrap_or_default(),
-            limits_pods: is_enforced(Enforced::Pods),
+            limits_pods: is_enforced(AllocatableEnforcement::Pods),
         })
     }
 
-    pub fn eviction(&self) -> Eviction {
-        Eviction {
+    pub fn eviction(&self) -> EvictionSettings {
+        EvictionSettings {
             hard: self.eviction_hard.clone(),
-            soft: self.eviction_soft.clone().unwrap_or_else(Thresholds::none),
+            soft: self.eviction_soft.clone().unwrap_or_else(EvictionThresholds::none),
             soft_grace: self.eviction_soft_grace_period.clone().unwrap_or_default(),
             max_pod_grace: Duration::from_secs(self.eviction_max_pod_grace_period.into()),
             minimum_reclaim: self.eviction_minimum_reclaim.clone().unwrap_or_default(),
@@ -129,8 +133,8 @@ pub struct ContainerOptions {
 }
 
 impl ContainerOptions {
-    pub fn rules(&self) -> Containers {
-        Containers {
+    pub fn rules(&self) -> ContainerSettings {
+        ContainerSettings {
             allowed_unsafe_sysctls: self.allowed_unsafe_sysctls.clone(),
             seccomp_default: self.seccomp_default,
             limited_swap: self.swap_behavior == "LimitedSwap",
@@ -143,8 +147,8 @@ impl ContainerOptions {
         (self.pod_max_pids > 0).then_some(self.pod_max_pids)
     }
 
-    pub fn demands(&self) -> Demands {
-        Demands { no_swap: self.fail_swap_on, kernel_defaults: self.protect_kernel_defaults }
+    pub fn demands(&self) -> PreflightOptions {
+        PreflightOptions { no_swap: self.fail_swap_on, kernel_defaults: self.protect_kernel_defaults }
     }
 }
 
@@ -152,7 +156,7 @@ fn parse_grace_periods(text: &str) -> Result<PerSignal<Duration>, ThresholdError
     PerSignal::parse(text, parse_duration)
 }
 
-fn parse_amounts(text: &str) -> Result<PerSignal<Amount>, ThresholdError> {
+fn parse_amounts(text: &str) -> Result<PerSignal<ThresholdAmount>, ThresholdError> {
     PerSignal::parse(text, str::parse)
 }
 

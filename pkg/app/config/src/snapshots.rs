@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use apimachinery::cron::{CronError, Schedule};
+use apimachinery::cron::{CronError, CronSchedule};
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
-use offsite::lines::Id;
+use offsite::lines::LineId;
 
 use crate::offsite::{BucketOptions, SourceOptions};
 
@@ -18,7 +18,7 @@ pub struct SnapshotOptions {
     pub disable_snapshots: bool,
     /// Cron schedule for snapshots, in the system's time zone
     #[arg(long, value_name = "CRON", default_value = "0 */12 * * *", value_parser = parse_schedule)]
-    pub snapshot_schedule_cron: Schedule,
+    pub snapshot_schedule_cron: CronSchedule,
     /// Number of scheduled snapshots to keep; 0 keeps all
     #[arg(long, value_name = "COUNT", default_value_t = 5)]
     pub snapshot_retention: usize,
@@ -102,7 +102,7 @@ pub enum SnapshotCommand {
     Ls {
         /// Output format
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
-        output: Output,
+        output: ListFormat,
         #[command(flatten)]
         bucket: BucketOptions,
     },
@@ -145,7 +145,7 @@ pub enum SnapshotCommand {
     Lines {
         /// Output format
         #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
-        output: Output,
+        output: ListFormat,
         #[command(flatten)]
         bucket: BucketOptions,
     },
@@ -153,7 +153,7 @@ pub enum SnapshotCommand {
     Choose {
         /// ID from `coracle snapshot lines`
         #[arg(value_name = "ID")]
-        line: Id,
+        line: LineId,
         #[command(flatten)]
         bucket: BucketOptions,
     },
@@ -169,7 +169,7 @@ pub enum SnapshotCommand {
 pub struct DrillOptions {
     /// Output format
     #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
-    pub output: Output,
+    pub output: ListFormat,
     /// Leave the restored data in this new directory, for `coracle server --data-dir`
     #[arg(long, value_name = "DIR")]
     pub keep: Option<PathBuf>,
@@ -182,13 +182,13 @@ pub struct DrillOptions {
 
 /// Output formats of lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum ListFormat {
     Table,
     Json,
 }
 
-fn parse_schedule(text: &str) -> Result<Schedule, CronError> {
-    Schedule::parse_crontab(text, TimeZone::system())
+fn parse_schedule(text: &str) -> Result<CronSchedule, CronError> {
+    CronSchedule::parse_crontab(text, TimeZone::system())
 }
 
 fn parse_name(text: &str) -> Result<String, String> {

@@ -51,7 +51,7 @@ pub struct StatusOptions {
     pub admin: AdminOptions,
     /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
-    pub output: Form,
+    pub output: StoreOutputFormat,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -68,7 +68,7 @@ pub enum StoreCommand {
         admin: AdminOptions,
         /// Output format
         #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
-        output: Form,
+        output: StoreOutputFormat,
     },
     /// Check the store and snapshots of a stopped server against their checksums; read-only
     Verify {
@@ -83,13 +83,13 @@ pub enum StoreCommand {
         snapshot_dir: Option<PathBuf>,
         /// Output format
         #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
-        output: Form,
+        output: StoreOutputFormat,
     },
 }
 
 /// Output formats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Form {
+pub enum StoreOutputFormat {
     /// For people
     #[default]
     Table,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 
 use crate::files::ReadFiles;
-use crate::invocation::{Invocation, arguments_in};
+use crate::invocation::{ServiceInvocation, arguments_in};
 
 const NAMES: [&str; 2] = ["coracle", "coracle-agent"];
 /// The first one that has a file counts. `install.sh` writes to the first, and the Debian package to the last.
@@ -17,7 +17,7 @@ const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 pub const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Origin {
+enum UnitOrigin {
     /// Somebody has installed or enabled this one.
     Chosen,
     /// The Debian package has both units.
@@ -26,11 +26,16 @@ enum Origin {
 
 /// What a machine runs: its service, or else the `running` processes, or else the services of the Debian package, of which
 /// none is enabled. Without all these, it is a server without flags. Never empty.
-pub fn invocations(read: ReadFiles<'_>, running: fn() -> Vec<Invocation>) -> anyhow::Result<Vec<Invocation>> {
-    let (chosen, idle): (Vec<_>, Vec<_>) = all(read)?.into_iter().partition(|(origin, _)| *origin == Origin::Chosen);
-    let of_units = |units: Vec<(Origin, Invocation)>| units.into_iter().map(|(_, invocation)| invocation).collect();
-    let candidates: [Vec<Invocation>; 3] = [of_units(chosen), running(), of_units(idle)];
-    let plain = Invocation {
+pub fn invocations(
+    read: ReadFiles<'_>,
+    running: fn() -> Vec<ServiceInvocation>,
+) -> anyhow::Result<Vec<ServiceInvocation>> {
+    let (chosen, idle): (Vec<_>, Vec<_>) =
+        all(read)?.into_iter().partition(|(origin, _)| *origin == UnitOrigin::Chosen);
+    let of_units =
+        |units: Vec<(UnitOrigin, ServiceInvocation)>| units.into_iter().map(|(_, invocation)| invocation).collect();
+    let candidates: [Vec<ServiceInvocation>; 3] = [of_units(chosen), running(), of_units(idle)];
+    let plain = ServiceInvocation {
         source: "coracle server".to_owned(),
         arguments: vec!["server".to_owned()],
         environment: BTreeMap::new(),
@@ -40,8 +45,9 @@ pub fn invocations(read: ReadFiles<'_>, running: fn() -> Vec<Invocation>) -> any
 }
 
 /// The services of a machine.
-fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(Origin, Invocation)>> {
-    let within = |name: &str, end: &str| DIRECTORIES.map(|directory| PathBuf::from(format!("{directory}/{name}.service{end}")));
+fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(UnitOrigin, ServiceInvocation)>> {
+    let within =
+        |name: &str, end: &str| DIRECTORIES.map(|directory| PathBuf::from(format!("{directory}/{name}.service{end}")));
     let link = |name: &str| PathBuf::from(format!("{ENABLED}/{name}.service"));
     let paths = NAMES.iter().flat_map(|name| [&within(name, "")[..], &within(name, ".d"), &[link(name)]].concat());
     let files = read(&paths.chain([HOST_NAME.into()]).collect::<Vec<_>>())?;
@@ -58,10 +64,10 @@ fn all(read: ReadFiles<'_>) -> anyhow::Result<Vec<(Origin, Invocation)>> {
             drop_ins
                 .extend(files.iter().filter(|(path, _)| is_drop_in(path)).map(|(path, text)| (path.file_name(), text)));
         }
-        let service = Service { name, host, texts: [main].into_iter().chain(drop_ins.into_values()).collect() };
+        let service = SystemdService { name, host, texts: [main].into_iter().chain(drop_ins.into_values()).collect() };
         let is_chosen = !path.starts_with(DIRECTORIES[2]) || files.contains_key(&link(name));
         let invocation = service.invocation(read).with_context(|| path.display().to_string())?;
-        found.push((if is_chosen { Origin::Chosen } else { Origin::Package }, invocation));
+        found.push((if is_chosen { UnitOrigin::Chosen } else { UnitOrigin::Package }, invocation));
     }
     Ok(found)
 }
@@ -77,14 +83,14 @@ fn words(text: &str) -> anyhow::Result<Vec<String>> {
     shlex::split(text).context("a quotation mark is not closed")
 }
 
-struct Service<'a> {
+struct SystemdService<'a> {
     name: &'a str,
     host: &'a str,
     /// The unit, and then its drop-ins.
     texts: Vec<&'a String>,
 }
 
-impl Service<'_> {
+impl SystemdService<'_> {
     /// The values of a key. An empty one drops those before it.
     fn values(&self, key: &str) -> anyhow::Result<Vec<String>> {
         let all = self.texts.iter().flat_map(|text| assignments(text, " "));
@@ -135,7 +141,7 @@ impl Service<'_> {
         Ok(environment)
     }
 
-    fn invocation(&self, read: ReadFiles<'_>) -> anyhow::Result<Invocation> {
+    fn invocation(&self, read: ReadFiles<'_>) -> anyhow::Result<ServiceInvocation> {
         let environment = self.environment(read)?;
         let mut line = Vec::new();
         for word in words(self.values("ExecStart")?.last().map_or("", String::as_str))? {
@@ -144,11 +150,15 @@ impl Service<'_> {
                 None => line.push(with_variables(&word, &environment)),
             }
         }
-        Ok(Invocation {
+        Ok(ServiceInvocation {
             source: format!("{}.service", self.name),
             arguments: arguments_in(&line).context("ExecStart runs neither `coracle server` nor `coracle agent`")?,
             environment,
-            directory: self.values("WorkingDirectory")?.last().map_or("/", |directory| directory.trim_start_matches('-')).into(),
+            directory: self
+                .values("WorkingDirectory")?
+                .last()
+                .map_or("/", |directory| directory.trim_start_matches('-'))
+                .into(),
         })
     }
 }
@@ -191,7 +201,7 @@ mod tests {
         ]);
         let (origin, found) = all(&read).expect("a good unit").remove(0);
         let expected = ["server", "--node-label=a=b c%$", "--node-name=one", "--run-dir", "/r", "-d", "/srv/c"];
-        assert_eq!((origin, found.arguments), (Origin::Chosen, expected.map(str::to_owned).to_vec()));
+        assert_eq!((origin, found.arguments), (UnitOrigin::Chosen, expected.map(str::to_owned).to_vec()));
         let values = ["A", "B", "C", "D"].map(|name| found.environment.get(name).map(String::as_str));
         assert_eq!(values, [Some("one two"), Some("unit"), None, Some("last")]);
     }

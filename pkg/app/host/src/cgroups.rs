@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::finding::Finding;
+use crate::finding::HostCheckResult;
 
 pub const ROOT: &str = "/sys/fs/cgroup";
 
@@ -22,23 +22,23 @@ const V1: Controllers = &[
 ];
 
 /// One finding for each missing controller, or one that says that all are there.
-pub fn check(root: &Path) -> Vec<Finding> {
+pub fn check(root: &Path) -> Vec<HostCheckResult> {
     findings(root, &["memory"])
 }
 
 /// The first missing controller without which no container starts. With version 1, they start without that for memory.
-pub fn fatal(root: &Path) -> Option<Finding> {
+pub fn fatal(root: &Path) -> Option<HostCheckResult> {
     findings(root, &[]).into_iter().find(|finding| finding.needed && finding.remedy.is_some())
 }
 
-fn findings(root: &Path, also_needed: &[&str]) -> Vec<Finding> {
+fn findings(root: &Path, also_needed: &[&str]) -> Vec<HostCheckResult> {
     let unified = std::fs::read_to_string(root.join("cgroup.controllers")).ok();
     let (version, controllers) = if unified.is_some() { ("v2", V2) } else { ("v1", V1) };
     let has = |name: &str| match &unified {
         Some(names) => names.split_whitespace().any(|found| found == name),
         None => root.join(name).join("cgroup.procs").exists(),
     };
-    let finding = |(name, purpose): &(&str, Option<&str>)| Finding {
+    let finding = |(name, purpose): &(&str, Option<&str>)| HostCheckResult {
         what: format!(
             "the cgroup controller {name} ({version}){}",
             purpose.map(|it| format!(", for {it}")).unwrap_or_default()
@@ -46,11 +46,11 @@ fn findings(root: &Path, also_needed: &[&str]) -> Vec<Finding> {
         remedy: Some(remedy(name)),
         needed: purpose.is_none() || also_needed.contains(name),
     };
-    let missing: Vec<Finding> = controllers.iter().filter(|(name, _)| !has(name)).map(finding).collect();
+    let missing: Vec<HostCheckResult> = controllers.iter().filter(|(name, _)| !has(name)).map(finding).collect();
     let is_unmounted = unified.is_none() && missing.len() == controllers.len();
     if missing.is_empty() || is_unmounted {
         let remedy = is_unmounted.then(|| format!("mount cgroup2 on {ROOT}"));
-        return vec![Finding { what: format!("control groups ({version})"), remedy, needed: true }];
+        return vec![HostCheckResult { what: format!("control groups ({version})"), remedy, needed: true }];
     }
     missing
 }

@@ -1,6 +1,6 @@
 //! The result of a check of the machine.
 
-pub struct Finding {
+pub struct HostCheckResult {
     pub what: String,
     /// `None` if the check passed.
     pub remedy: Option<String>,
@@ -8,7 +8,7 @@ pub struct Finding {
     pub needed: bool,
 }
 
-impl Finding {
+impl HostCheckResult {
     /// Logs the check if it failed.
     pub fn log(&self) {
         match (&self.remedy, self.needed) {

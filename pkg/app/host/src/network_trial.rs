@@ -1,10 +1,10 @@
 //! Tries what the network of a node needs from nft and the kernel.
 
-use cni::trial::{Feature, try_all};
+use cni::trial::{KernelFeature, try_all};
 use families::{HasFamily as _, PerFamily};
 use ipnet::IpNet;
 
-use crate::finding::Finding;
+use crate::finding::HostCheckResult;
 
 const FOR_RULES: &str = "install nft 1.0.1 or later, and boot Linux 5.13 or later with the modules nf_tables, nft_chain_nat, nft_nat, \
                          nft_masq, nft_ct, nft_numgen, nft_fib and nft_reject";
@@ -18,9 +18,9 @@ pub struct NetworkUse {
     pub disable: Vec<String>,
 }
 
-struct Trial {
+struct NetworkTrial {
     what: String,
-    feature: Feature,
+    feature: KernelFeature,
     remedy: &'static str,
 }
 
@@ -30,49 +30,58 @@ impl NetworkUse {
     }
 
     /// Blocks for some tens of milliseconds, and needs root.
-    pub fn check(&self) -> Vec<Finding> {
+    pub fn check(&self) -> Vec<HostCheckResult> {
         let trials = self.trials();
         let outcomes = match try_all(trials.iter().map(|trial| &trial.feature)) {
             Ok(outcomes) => outcomes,
             Err(error) => {
                 let remedy = with_cause("run with CAP_SYS_ADMIN on a kernel with CONFIG_NET_NS", error);
-                return vec![Finding { what: "network namespaces".to_owned(), remedy: Some(remedy), needed: true }];
+                return vec![HostCheckResult {
+                    what: "network namespaces".to_owned(),
+                    remedy: Some(remedy),
+                    needed: true,
+                }];
             }
         };
-        let finding = |(trial, outcome): (Trial, Result<(), cni::Error>)| Finding {
+        let finding = |(trial, outcome): (NetworkTrial, Result<(), cni::Error>)| HostCheckResult {
             what: trial.what,
             remedy: outcome.err().map(|error| with_cause(trial.remedy, error)),
             // A single node works without these.
-            needed: !matches!(trial.feature, Feature::Vxlan | Feature::Conntrack),
+            needed: !matches!(trial.feature, KernelFeature::Vxlan | KernelFeature::Conntrack),
         };
         trials.into_iter().zip(outcomes).map(finding).collect()
     }
 
-    fn trials(&self) -> Vec<Trial> {
+    fn trials(&self) -> Vec<NetworkTrial> {
         let has_pods = self.has_own_pod_network();
         let runs = |part: &str| !self.disable.iter().any(|disabled| disabled == part);
         let mut all = Vec::new();
         let mut add = |is_used: bool, what: &str, feature, remedy| {
-            all.extend(is_used.then(|| Trial { what: what.to_owned(), feature, remedy }))
+            all.extend(is_used.then(|| NetworkTrial { what: what.to_owned(), feature, remedy }))
         };
-        add(has_pods, "bridges", Feature::Bridge, "modprobe bridge, or boot a kernel with CONFIG_BRIDGE");
-        add(has_pods, "veth interfaces", Feature::Veth, "modprobe veth, or boot a kernel with CONFIG_VETH");
-        add(self.flannel_backend == "vxlan", "VXLAN, to reach the pods of other nodes", Feature::Vxlan, FOR_VXLAN);
+        add(has_pods, "bridges", KernelFeature::Bridge, "modprobe bridge, or boot a kernel with CONFIG_BRIDGE");
+        add(has_pods, "veth interfaces", KernelFeature::Veth, "modprobe veth, or boot a kernel with CONFIG_VETH");
+        add(
+            self.flannel_backend == "vxlan",
+            "VXLAN, to reach the pods of other nodes",
+            KernelFeature::Vxlan,
+            FOR_VXLAN,
+        );
         add(
             has_pods || runs("proxy"),
             "access to conntrack, to move UDP clients to new pods",
-            Feature::Conntrack,
+            KernelFeature::Conntrack,
             "modprobe nf_conntrack_netlink",
         );
         for pods in self.cluster_cidr.iter().copied() {
             for (is_used, purpose, feature) in [
-                (has_pods, "pods", Feature::pod_rules(pods)),
-                (runs("proxy"), "Services", Feature::Rules(proxy::rules::trial_script(pods))),
-                (runs("dns"), "DNS", Feature::Rules(dns::table::trial_script(pods))),
+                (has_pods, "pods", KernelFeature::pod_rules(pods)),
+                (runs("proxy"), "Services", KernelFeature::Rules(proxy::rules::trial_script(pods))),
+                (runs("dns"), "DNS", KernelFeature::Rules(dns::table::trial_script(pods))),
                 (
                     has_pods && runs("network-policy"),
                     "network policies",
-                    Feature::Rules(network_policy::trial_script(pods)),
+                    KernelFeature::Rules(network_policy::trial_script(pods)),
                 ),
             ] {
                 add(is_used, &format!("nftables features for {purpose} ({})", pods.family()), feature, FOR_RULES);

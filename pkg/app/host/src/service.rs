@@ -45,7 +45,7 @@ fn send(socket: &[u8], state: &str) -> std::io::Result<()> {
 }
 
 /// Stops the pods if the whole machine is shutting down. Otherwise containers keep running.
-pub async fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::Settings>) {
+pub async fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettings>) {
     let Some(node) = node else { return };
     if !node.switch.is_going_down() && !machine_is_stopping().await {
         return;

@@ -11,7 +11,7 @@ use crate::context::ServerContext;
 use crate::elected_loops::is_disabled;
 
 pub fn start(context: &ServerContext, admin: &Client, shutdown: &Shutdown) {
-    let config = ::addons::manifests::Config {
+    let config = ::addons::manifests::ManifestsConfig {
         directory: context.options.common.data_dir.join("server/manifests"),
         client: admin.clone(),
         recorder: Recorder::new(admin.clone(), "coracle-manifests", &context.node_name, shutdown),

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use admin_api::servers::{ServerList, ServerMember};
 use admin_api::store::StoreReport;
 use apimachinery::{ApiError, ApiResult};
-use apiserver::Joining;
+use apiserver::ClusterAdminApi;
 use async_trait::async_trait;
 use auth::authn::join_token;
 use base64::Engine as _;
@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{ClusterInfo, ClusterInfoResponse, SharedSettings};
-use membership::members::Known;
+use membership::members::JoiningServerInfo;
 use membership::{Error, Members};
 use registry::Registry;
 use rotation::Rotations;
@@ -40,7 +40,7 @@ pub struct JoinApi {
     /// Except for the time and the CAs.
     cluster: ClusterInfo,
     virtual_addresses: SharedSettings,
-    failover: availability::Settings,
+    failover: availability::FailoverSettings,
     node_name: String,
 }
 
@@ -126,7 +126,7 @@ fn server_member((member, reachable): (Member, bool)) -> ServerMember {
 }
 
 #[async_trait]
-impl Joining for JoinApi {
+impl ClusterAdminApi for JoinApi {
     fn authority(&self) -> String {
         self.members.pki.server_ca().cert_pem()
     }
@@ -134,8 +134,8 @@ impl Joining for JoinApi {
     fn config(&self) -> Value {
         let pki = &self.members.pki;
         let cluster = ClusterInfo {
-            client_ca: pki.roots(pki::Ca::Client).to_pem(),
-            server_ca: pki.roots(pki::Ca::Server).to_pem(),
+            client_ca: pki.roots(pki::CaRole::Client).to_pem(),
+            server_ca: pki.roots(pki::CaRole::Server).to_pem(),
             admin_epoch: pki.keys().admin_epoch().to_owned(),
             time: SystemClock.wall().as_secs(),
             ..self.cluster.clone()
@@ -151,7 +151,7 @@ impl Joining for JoinApi {
 
     fn admit(&self, request: &Value) -> ApiResult<Value> {
         let request: join::protocol::KeysRequest = parse(request)?;
-        let known = Known {
+        let known = JoiningServerInfo {
             agent_token: self.agent_token(),
             is_agent: self.secret(&controller::node_identity_secret(&request.name)).is_some(),
         };

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 use crate::admit_servers::{JoinApi, KeysApi};
 use crate::context::ServerContext;
-use crate::security::Security;
+use crate::security::SecuritySetup;
 use crate::snapshots::SnapshotApi;
 
 pub async fn listen(options: &ServerOptions) -> anyhow::Result<TcpListener> {
@@ -31,7 +31,7 @@ pub async fn listen(options: &ServerOptions) -> anyhow::Result<TcpListener> {
 /// `accepts_servers`: this server listens on its peer port. `has_others`: the cluster has other servers.
 pub fn build(
     context: &ServerContext,
-    security: &Security,
+    security: &SecuritySetup,
     storage: Storage,
     snapshots: SnapshotApi,
     keys: KeysApi,
@@ -41,15 +41,15 @@ pub fn build(
 ) -> anyhow::Result<apiserver::Server> {
     let registry = build_registry(&context.options, storage.clone())?;
     let joining = JoinApi::new(context, storage, registry.clone(), keys, accepts_servers);
-    let policy = Arc::new(auth::rbac::Policy::default());
+    let policy = Arc::new(auth::rbac::RbacAuthorizer::default());
     let node_graph = Arc::new(auth::node::NodeGraph::default());
     let authorizer = security.authorizer(Arc::new(auth::node::NodeAuthorizer::new(node_graph.clone())), policy.clone());
 
     let pki = &context.pki;
-    let server_ca = pki.roots(pki::Ca::Server);
+    let server_ca = pki.roots(pki::CaRole::Server);
     let kubelet_tls = Arc::new(pki::tls::client_config(server_ca, Some(context.certificates.kubelet_client()))?);
     let on_pod_network = !context.options.disable_agent;
-    let outbound = apiserver::Outbound::new(registry.clone(), kubelet_tls.clone(), on_pod_network);
+    let outbound = apiserver::OutboundClient::new(registry.clone(), kubelet_tls.clone(), on_pod_network);
     let issuer = Arc::new(context.token_issuer());
     let lister = Arc::new(apiserver::reader::TokenLister(registry.clone()));
     let tokens = context.authentication.tokens(&issuer, lister, outbound.clone(), shutdown);

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use admin_api::paths::AUTHORITY_PATH;
 use anyhow::{Context as _, anyhow, bail};
-use apiserver::Outbound;
+use apiserver::OutboundClient;
 use apiserver::reader::TokenLister;
-use auth::authn::{Anonymous, Authenticator, BearerToken, BootstrapTokens, JoinTokens, Union, X509};
-use auth::oidc::{
-    Algorithm, Checked, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, Issuer, Issuers,
-    JwtAuthenticator, Options,
+use auth::authn::{
+    AnonymousAuthenticator, Authenticator, BearerToken, BootstrapTokens, JoinTokens, UnionAuthenticator,
+    X509Authenticator,
 };
-use auth::webhook::{Endpoint, TokenWebhook};
+use auth::oidc::{
+    AuthenticationConfiguration, ClaimMappings, ClaimOrExpression, ClaimValidationRule, IssuerConfig, IssuerOptions,
+    JwtAuthenticator, OidcAuthenticator, SignatureAlgorithm, ValidatedConfig,
+};
+use auth::webhook::{TokenWebhook, WebhookEndpoint};
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use component_base::task::supervise;
@@ -33,25 +36,25 @@ const REPLACE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The configuration from flags or from the file that they name.
 #[derive(Clone)]
-pub struct Authentication {
-    configuration: Checked,
-    algorithms: Vec<Algorithm>,
+pub struct AuthenticationSetup {
+    configuration: ValidatedConfig,
+    algorithms: Vec<SignatureAlgorithm>,
     /// The configuration file, with its contents when it was last read.
     file: Option<(PathBuf, Vec<u8>)>,
     /// The issuers of ServiceAccount tokens.
     own: Vec<String>,
     /// The token webhook with its version, and how long its answers are kept.
-    webhook: Option<(Arc<dyn Endpoint>, String, Duration)>,
+    webhook: Option<(Arc<dyn WebhookEndpoint>, String, Duration)>,
 }
 
-impl Authentication {
+impl AuthenticationSetup {
     /// Reads and checks the configuration. `own` has the issuers of this cluster's tokens.
     pub fn read(options: &AuthenticationOptions, own: &[String]) -> anyhow::Result<Self> {
         let own = own.to_vec();
         let invalid = |why: auth::oidc::ConfigurationError| anyhow!("invalid authentication configuration: {why}");
         let Some(path) = &options.authentication_config else {
             let (configuration, algorithms) = of_flags(&options.oidc)?;
-            let configuration = Checked::new(configuration, &own).map_err(invalid)?;
+            let configuration = ValidatedConfig::new(configuration, &own).map_err(invalid)?;
             return Ok(Self { configuration, algorithms, file: None, own, webhook: None });
         };
         if options.oidc != OidcOptions::default() {
@@ -59,11 +62,11 @@ impl Authentication {
         }
         let named = || format!("--authentication-config {}", path.display());
         let bytes = read(path).with_context(named)?;
-        let configuration = Configuration::read(&bytes).with_context(named)?;
-        let configuration = Checked::new(configuration, &own).map_err(invalid).with_context(named)?;
+        let configuration = AuthenticationConfiguration::read(&bytes).with_context(named)?;
+        let configuration = ValidatedConfig::new(configuration, &own).map_err(invalid).with_context(named)?;
         Ok(Self {
             configuration,
-            algorithms: Algorithm::ALL.to_vec(),
+            algorithms: SignatureAlgorithm::ALL.to_vec(),
             file: Some((path.clone(), bytes)),
             own,
             webhook: None,
@@ -82,20 +85,20 @@ impl Authentication {
     /// The authenticators of bearer tokens. ServiceAccounts come first, as most requests have their tokens.
     pub fn tokens(
         &self,
-        accounts: &auth::token::Issuer,
+        accounts: &auth::token::TokenIssuer,
         lister: Arc<TokenLister>,
-        outbound: Arc<Outbound>,
+        outbound: Arc<OutboundClient>,
         shutdown: &Shutdown,
     ) -> Arc<BearerToken> {
         let clock = Arc::new(SystemClock);
-        let verifier = auth::token::Verifier::new(accounts, lister.clone(), clock.clone());
-        let options = Options {
+        let verifier = auth::token::TokenVerifier::new(accounts, lister.clone(), clock.clone());
+        let options = IssuerOptions {
             audiences: accounts.audiences().to_vec(),
             algorithms: self.algorithms.clone(),
             documents: outbound,
             clock: clock.clone(),
         };
-        let issuers = Arc::new(Issuers::new(options, &self.configuration));
+        let issuers = Arc::new(OidcAuthenticator::new(options, &self.configuration));
         self.keep(issuers.clone(), shutdown);
         let bootstrap = BootstrapTokens::new(lister.clone(), clock);
         let mut readers =
@@ -108,10 +111,10 @@ impl Authentication {
 
     /// Authenticates clients by certificates and by tokens.
     pub fn authenticator(&self, clients: ClientVerifier, tokens: Arc<BearerToken>) -> Arc<dyn Authenticator> {
-        let known = Union(vec![Arc::new(X509::new(clients)), tokens]);
+        let known = UnionAuthenticator(vec![Arc::new(X509Authenticator::new(clients)), tokens]);
         Arc::new(match self.anonymous_paths() {
-            Some(paths) => Anonymous::only_on(known, &paths),
-            None => Anonymous::everywhere(known),
+            Some(paths) => AnonymousAuthenticator::only_on(known, &paths),
+            None => AnonymousAuthenticator::everywhere(known),
         })
     }
 
@@ -127,7 +130,7 @@ impl Authentication {
     }
 
     /// Fetches the issuers' keys, and reloads the file when it changes.
-    fn keep(&self, issuers: Arc<Issuers>, shutdown: &Shutdown) {
+    fn keep(&self, issuers: Arc<OidcAuthenticator>, shutdown: &Shutdown) {
         let this = self.clone();
         supervise("authentication configuration", shutdown, move || {
             let this = this.clone();
@@ -136,7 +139,7 @@ impl Authentication {
         });
     }
 
-    async fn follow(&self, issuers: &Issuers) -> std::io::Result<()> {
+    async fn follow(&self, issuers: &OidcAuthenticator) -> std::io::Result<()> {
         if let Err(why) = issuers.reach().await {
             tracing::warn!(
                 why = why.to_string(),
@@ -156,7 +159,7 @@ impl Authentication {
     }
 
     /// Returns false if the same file is worth another attempt.
-    async fn reload(&self, issuers: &Issuers, path: &Path, seen: &mut Vec<u8>) -> bool {
+    async fn reload(&self, issuers: &OidcAuthenticator, path: &Path, seen: &mut Vec<u8>) -> bool {
         let file = path.display();
         let bytes = match read(path) {
             Ok(bytes) if bytes == *seen => return true,
@@ -166,7 +169,8 @@ impl Authentication {
                 return false;
             }
         };
-        let next = Configuration::read(&bytes).and_then(|next| self.configuration.successor(next, &self.own));
+        let next =
+            AuthenticationConfiguration::read(&bytes).and_then(|next| self.configuration.successor(next, &self.own));
         match next {
             Err(error) => {
                 tracing::error!(%file, error = error.to_string(), "invalid authentication config; keeping the previous one");
@@ -192,9 +196,9 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Converts the flags for a single issuer to a configuration and its signature algorithms.
-fn of_flags(flags: &OidcOptions) -> anyhow::Result<(Configuration, Vec<Algorithm>)> {
+fn of_flags(flags: &OidcOptions) -> anyhow::Result<(AuthenticationConfiguration, Vec<SignatureAlgorithm>)> {
     if *flags == OidcOptions::default() {
-        return Ok((Configuration::default(), Vec::new()));
+        return Ok((AuthenticationConfiguration::default(), Vec::new()));
     }
     let (Some(url), Some(client)) = (&flags.oidc_issuer_url, &flags.oidc_client_id) else {
         bail!("oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set");
@@ -221,11 +225,11 @@ fn of_flags(flags: &OidcOptions) -> anyhow::Result<(Configuration, Vec<Algorithm
         ..ClaimValidationRule::default()
     };
     let authenticator = JwtAuthenticator {
-        issuer: Issuer {
+        issuer: IssuerConfig {
             url: url.clone(),
             audiences: vec![client.clone()],
             certificate_authority: authorities,
-            ..Issuer::default()
+            ..IssuerConfig::default()
         },
         claim_mappings: ClaimMappings {
             username: mapped(name, prefix),
@@ -237,11 +241,13 @@ fn of_flags(flags: &OidcOptions) -> anyhow::Result<(Configuration, Vec<Algorithm
         claim_validation_rules: flags.oidc_required_claim.iter().map(rule).collect(),
         ..JwtAuthenticator::default()
     };
-    let algorithm =
-        |name: &String| Algorithm::named(name).ok_or_else(|| anyhow!("oidc: unsupported signing alg: {name:?}"));
-    let algorithms: Vec<Algorithm> = flags.oidc_signing_algs.iter().map(algorithm).collect::<Result<_, _>>()?;
-    let algorithms = if algorithms.is_empty() { vec![Algorithm::Rs256] } else { algorithms };
-    Ok((Configuration { jwt: vec![authenticator], anonymous: None }, algorithms))
+    let algorithm = |name: &String| {
+        SignatureAlgorithm::named(name).ok_or_else(|| anyhow!("oidc: unsupported signing alg: {name:?}"))
+    };
+    let algorithms: Vec<SignatureAlgorithm> =
+        flags.oidc_signing_algs.iter().map(algorithm).collect::<Result<_, _>>()?;
+    let algorithms = if algorithms.is_empty() { vec![SignatureAlgorithm::Rs256] } else { algorithms };
+    Ok((AuthenticationConfiguration { jwt: vec![authenticator], anonymous: None }, algorithms))
 }
 
 #[cfg(test)]
@@ -268,7 +274,7 @@ mod tests {
                 "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\njwt: [{{issuer: {{url: 'https://i', \
                  audiences: [k]}}, claimMappings: {{username: {username}{more}]"
             );
-            Configuration::read(text.as_bytes()).expect("a good file")
+            AuthenticationConfiguration::read(text.as_bytes()).expect("a good file")
         };
         let name = "{claim: sub, prefix: 'https://i#'}";
         let rules = "}, claimValidationRules: [{claim: hd, requiredValue: a=b}]}";
@@ -281,9 +287,9 @@ mod tests {
             (&["--oidc-groups-claim=g", "--oidc-groups-prefix=p"], file(name, ", groups: {claim: g, prefix: p}}}")),
             (&["--oidc-required-claim=hd=a=b"], file(name, rules)),
         ] {
-            assert_eq!(of(flags), (expected, vec![Algorithm::Rs256]), "{flags:?}");
+            assert_eq!(of(flags), (expected, vec![SignatureAlgorithm::Rs256]), "{flags:?}");
         }
-        assert_eq!(of(&["--oidc-signing-algs=ES256,RS512"]).1, [Algorithm::Es256, Algorithm::Rs512]);
+        assert_eq!(of(&["--oidc-signing-algs=ES256,RS512"]).1, [SignatureAlgorithm::Es256, SignatureAlgorithm::Rs512]);
     }
 
     #[test]
@@ -308,11 +314,11 @@ mod tests {
             (&[ISSUER[0], ISSUER[1], "--oidc-ca-file=/nonexistent"], "--oidc-ca-file /nonexistent: No such file"),
         ];
         for (flags, expected) in cases {
-            let error = Authentication::read(&options(flags), &[OWN.to_owned()]).err().expect("refused");
+            let error = AuthenticationSetup::read(&options(flags), &[OWN.to_owned()]).err().expect("refused");
             let text = format!("{error:#}");
             assert!(text.contains(expected), "{flags:?}: {text}");
         }
-        assert!(Authentication::read(&options(&[]), &[OWN.to_owned()]).is_ok());
+        assert!(AuthenticationSetup::read(&options(&[]), &[OWN.to_owned()]).is_ok());
     }
 
     #[test]
@@ -321,10 +327,15 @@ mod tests {
             let text = format!(
                 "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\nanonymous: {anonymous}"
             );
-            let configuration = Configuration::read(text.as_bytes()).expect("a good file");
-            let configuration = Checked::new(configuration, &[]).expect("a good configuration");
-            let read =
-                Authentication { configuration, algorithms: Vec::new(), file: None, own: Vec::new(), webhook: None };
+            let configuration = AuthenticationConfiguration::read(text.as_bytes()).expect("a good file");
+            let configuration = ValidatedConfig::new(configuration, &[]).expect("a good configuration");
+            let read = AuthenticationSetup {
+                configuration,
+                algorithms: Vec::new(),
+                file: None,
+                own: Vec::new(),
+                webhook: None,
+            };
             read.anonymous_paths().map(|paths| paths.join(" "))
         };
         assert_eq!(paths("null").as_deref(), Some("/livez /readyz /healthz /version /cacerts"));

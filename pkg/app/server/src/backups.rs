@@ -1,11 +1,11 @@
 //! The loops that save snapshots and send them and the changes to the bucket.
 
-use backup::schedule::{self, Schedule};
+use backup::schedule::{self, SnapshotSchedule};
 use client::recorder::{EventType, ObjectReference};
 use client::{Client, Recorder};
 use component_base::Shutdown;
 use config::ServerOptions;
-use offsite::archiver::Archiver;
+use offsite::archiver::LogArchiver;
 use offsite::uploader::Uploader;
 
 use crate::snapshots::SnapshotApi;
@@ -31,7 +31,7 @@ pub fn start(
     let flags = &options.snapshots;
     let sending = &options.offsite;
     let cron = flags.snapshot_schedule_cron.clone();
-    let schedule = Schedule {
+    let schedule = SnapshotSchedule {
         next_time: move |now| cron.next(now),
         name: flags.snapshot_name.clone(),
         retention: flags.snapshot_retention,
@@ -39,7 +39,7 @@ pub fn start(
     if let Some(offsite) = offsite.clone().filter(|_| sending.log_archive) {
         let interval = sending.log_archive_interval;
         let report = report.clone();
-        let archiver = Archiver { offsite, keeper: keeper.clone(), interval, report };
+        let archiver = LogArchiver { offsite, keeper: keeper.clone(), interval, report };
         let stop = archive_stop.clone();
         archive_stop.spawn(async move { archiver.run(&stop).await });
     }

@@ -14,7 +14,7 @@ use pki::renewal::{ServerCertificates, ServerNames};
 use pki::{Pki, Sans};
 use storage::PEER_SERVER_NAME;
 
-use crate::authentication::Authentication;
+use crate::authentication::AuthenticationSetup;
 
 pub const TOKEN_FILE: &str = "server/token";
 
@@ -25,8 +25,8 @@ pub struct ServerContext {
     pub pki: Pki,
     pub certificates: ServerCertificates,
     /// The names and addresses at which clients may reach the API server.
-    pub api_server_names: pki::Options,
-    pub authentication: Authentication,
+    pub api_server_names: pki::PkiOptions,
+    pub authentication: AuthenticationSetup,
     /// The token with which other servers join.
     pub token: pki::JoinToken,
     /// Whether the token was given on the command line.
@@ -35,7 +35,11 @@ pub struct ServerContext {
 
 impl ServerContext {
     /// Creates the server's directory with its keys and certificates. Call this when all flags are checked.
-    pub fn prepare(options: ServerOptions, authentication: Authentication, node: &LocalNode) -> anyhow::Result<Self> {
+    pub fn prepare(
+        options: ServerOptions,
+        authentication: AuthenticationSetup,
+        node: &LocalNode,
+    ) -> anyhow::Result<Self> {
         let data_dir = &options.common.data_dir;
         std::fs::create_dir_all(data_dir.join("server"))
             .with_context(|| format!("cannot create --data-dir {}", data_dir.display()))?;
@@ -95,11 +99,12 @@ impl ServerContext {
     }
 
     /// Signs tokens of ServiceAccounts.
-    pub fn token_issuer(&self) -> auth::token::Issuer {
+    pub fn token_issuer(&self) -> auth::token::TokenIssuer {
         let issuers = account_issuers(&self.options);
         let given = &self.options.authentication.api_audiences;
         let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
-        let issuer = auth::token::Issuer::new(self.pki.service_keys(), &issuers[0], &audiences, Arc::new(SystemClock));
+        let issuer =
+            auth::token::TokenIssuer::new(self.pki.service_keys(), &issuers[0], &audiences, Arc::new(SystemClock));
         issuer.also_known_as(&issuers[1..])
     }
 }
@@ -126,7 +131,7 @@ fn encrypt_new_cluster(pki: &Pki) -> Result<(), pki::Error> {
     )
 }
 
-fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::Options {
+fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::PkiOptions {
     let domain = &options.network.cluster_domain;
     let mut hostnames: Vec<String> =
         ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(str::to_owned).to_vec();
@@ -144,5 +149,5 @@ fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::Options {
             Err(_) => hostnames.push(name.clone()),
         }
     }
-    pki::Options { hostnames, ips }
+    pki::PkiOptions { hostnames, ips }
 }

@@ -21,7 +21,7 @@ pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
         });
         return;
     }
-    let config = dns::service::Config {
+    let config = dns::service::DnsServiceConfig {
         recorder: Recorder::new(admin.clone(), "coracle-dns", "", shutdown),
         informers: Informers::new(admin, shutdown.clone()),
         addresses: options.network.dns_addresses(),

@@ -3,7 +3,7 @@
 use std::path::Component;
 
 use apimachinery::UserInfo;
-use client::election::{Timings, lease_timings};
+use client::election::{ElectionTimings, lease_timings};
 use component_base::Shutdown;
 use config::ServerOptions;
 use controller::{HostPort, LoadBalancerSettings};
@@ -30,7 +30,7 @@ pub fn start(
         let config = scheduler::Config {
             client: clients::in_process(server, "kube-scheduler", user),
             identity: identity.clone(),
-            timings: Timings::default(),
+            timings: ElectionTimings::default(),
             configuration: options.scheduler_config.clone().unwrap_or_default(),
         };
         let links = links.clone();
@@ -42,7 +42,7 @@ pub fn start(
     }
     if !options.disable_controller_manager {
         let user = UserInfo::new("system:kube-controller-manager", []);
-        let controllers = loops::Controllers {
+        let controllers = loops::ControllerSetup {
             client: clients::in_process(server, clients::CONTROLLER_MANAGER, user),
             client_for: Some(clients::for_controllers(server)),
             cluster_cidr: options.network.cluster_cidr,
@@ -77,19 +77,20 @@ pub fn start(
 /// Runs the controllers with the current CAs, and starts them again when those change. No node may get a
 /// certificate for `reserved`.
 async fn run_controllers(
-    controllers: loops::Controllers,
+    controllers: loops::ControllerSetup,
     pki: pki::Pki,
-    reserved: pki::Options,
-    timings: Timings,
+    reserved: pki::PkiOptions,
+    timings: ElectionTimings,
     stop: Shutdown,
 ) {
-    let roots = pki.roots(pki::Ca::Server);
+    let roots = pki.roots(pki::CaRole::Server);
     while !stop.is_triggered() {
         let mut changes = roots.changes();
         let run = stop.child();
         let reserved = pki::Sans { hostnames: reserved.hostnames.clone(), ips: reserved.ips.clone() };
-        let signers = controller::Signers { client_ca: pki.client_ca(), server_ca: pki.server_ca(), reserved };
-        let current = loops::Controllers { root_ca_pem: roots.to_pem(), signers: Some(signers), ..controllers.clone() };
+        let signers = controller::CsrSigners { client_ca: pki.client_ca(), server_ca: pki.server_ca(), reserved };
+        let current =
+            loops::ControllerSetup { root_ca_pem: roots.to_pem(), signers: Some(signers), ..controllers.clone() };
         let running = loops::start_controllers(current, timings, &run);
         stop.race(changes.changed()).await;
         run.trigger();

@@ -8,7 +8,7 @@ use config::ServerOptions;
 use host::requirements;
 use join::ClusterClient;
 use join::protocol::{ClusterInfoResponse, KeysRequest};
-use membership::{Admitted, JoiningServer, ServerDirectory, reset};
+use membership::{JoiningServer, ServerAdmission, ServerDirectory, reset};
 
 use crate::virtual_addresses;
 
@@ -53,7 +53,12 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
     Ok(Some(JoiningServer::begin(directory, &token, request_keys(options, url, &token, name)).await?))
 }
 
-async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &str) -> Result<Admitted, join::Error> {
+async fn request_keys(
+    options: &ServerOptions,
+    url: &str,
+    token: &str,
+    name: &str,
+) -> Result<ServerAdmission, join::Error> {
     let cluster = Arc::new(ClusterClient::find(url, token, None).await?);
     // If this fails, the next request says why.
     if let Ok(info) = cluster.cluster_info::<ClusterInfoResponse>().await {
@@ -74,5 +79,5 @@ async fn request_keys(options: &ServerOptions, url: &str, token: &str, name: &st
         let name = name.clone();
         Box::pin(async move { cluster.request_membership(&name, &request).await }) as _
     });
-    Ok(Admitted { ca_pem, keys, request_membership })
+    Ok(ServerAdmission { ca_pem, keys, request_membership })
 }

@@ -47,7 +47,7 @@ pub fn rotations(context: &ServerContext, storage: Storage) -> Rotations {
     let options = Arc::clone(&context.options);
     let pki = context.pki.clone();
     let write_files = Box::new(move || write_files(&options, &pki).map_err(|error| format!("{error:#}").into()));
-    Rotations::new(rotation::Server {
+    Rotations::new(rotation::RotationServer {
         pki: context.pki.clone(),
         certificates: context.certificates.clone(),
         storage,

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use anyhow::Context as _;
 use component_base::durable;
 use config::ServerOptions;
-use pki::{Ca, Kubeconfig, Pki, UserAuth};
+use pki::{CaRole, Kubeconfig, Pki, UserAuth};
 
 /// The address at which this machine reaches its API server.
 pub fn local_address(options: &ServerOptions) -> SocketAddr {
@@ -20,7 +20,7 @@ pub fn write(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     let api = &options.api;
     let text = Kubeconfig {
         server: &format!("https://{}", local_address(options)),
-        ca_pem: &pki.roots(Ca::Server).to_pem(),
+        ca_pem: &pki.roots(CaRole::Server).to_pem(),
         cluster: "coracle",
         user: "coracle-admin",
         auth: UserAuth::Certificate(&leaf),

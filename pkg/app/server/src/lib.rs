@@ -47,10 +47,10 @@ use storage::Storage;
 use tokio::net::TcpListener;
 
 use crate::admit_servers::KeysApi;
-use crate::authentication::Authentication;
+use crate::authentication::AuthenticationSetup;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
-use crate::security::Security;
+use crate::security::SecuritySetup;
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 
@@ -60,8 +60,8 @@ const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let started = Instant::now();
     let options = options.with_implied();
-    let stages = Stages::default();
-    let Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
+    let stages = ShutdownStages::default();
+    let PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
         check(&options, &stages.api).await?;
     let joining = join_cluster::begin(&options, &node.name).await?;
     let context = ServerContext::prepare(options, authentication, &node)?;
@@ -99,7 +99,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
     let admin = clients::admin(&server);
     let addresses = VirtualAddresses::default();
-    let running = Running {
+    let running = RunningServer {
         context: &context,
         server: &server,
         storage: &storage,
@@ -121,10 +121,10 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
 }
 
 /// What is known to work before the server joins a cluster or opens its store.
-struct Checked {
-    authentication: Authentication,
-    security: Security,
-    offsite: Option<offsite::Offsite>,
+struct PreflightResults {
+    authentication: AuthenticationSetup,
+    security: SecuritySetup,
+    offsite: Option<offsite::OffsiteTarget>,
     node: LocalNode,
     /// `None` with `--disable-agent`.
     runnable_node: Option<CheckedNode>,
@@ -134,17 +134,17 @@ struct Checked {
 }
 
 /// The checks that need no port and change nothing, so they can run beside a server.
-pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::Offsite>> {
+pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::OffsiteTarget>> {
     options.network.check()?;
     options.store.timing()?;
     options.offsite.open()
 }
 
-async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Checked> {
+async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<PreflightResults> {
     let offsite = check_values(options)?;
-    let authentication = Authentication::read(&options.authentication, &context::account_issuers(options))?;
+    let authentication = AuthenticationSetup::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;
-    let security = Security::read(options, shutdown).await?;
+    let security = SecuritySetup::read(options, shutdown).await?;
     options.encryption.secrets_encryption_key_file.as_deref().map(pki::SecretKey::read_file).transpose()?;
     reset::check_leftovers(&options.common.data_dir, &options.shared_settings())?;
     let node = local_node::describe(options)?;
@@ -156,12 +156,12 @@ async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<C
     };
     let listener = api_server::listen(options).await?;
     let peer_listener = open_store::listen(options).await?;
-    Ok(Checked { authentication, security, offsite, node, runnable_node, listener, peer_listener })
+    Ok(PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener })
 }
 
 /// The parts of a server, in the order in which they stop.
 #[derive(Default)]
-struct Stages {
+struct ShutdownStages {
     gateway: Shutdown,
     /// They still release their Leases through the API server.
     loops: Shutdown,
@@ -173,7 +173,7 @@ struct Stages {
 }
 
 /// A server whose store is open.
-struct Running<'a> {
+struct RunningServer<'a> {
     context: &'a ServerContext,
     server: &'a apiserver::Server,
     storage: &'a Storage,
@@ -182,10 +182,10 @@ struct Running<'a> {
     node: &'a LocalNode,
     addresses: VirtualAddresses,
     links: LossyLinks,
-    stages: Stages,
+    stages: ShutdownStages,
 }
 
-impl Running<'_> {
+impl RunningServer<'_> {
     async fn start(&self, node: Option<CheckedNode>, snapshots: SnapshotApi, started: Instant) -> anyhow::Result<()> {
         let mut ready =
             Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
@@ -235,7 +235,7 @@ impl Running<'_> {
         elected_loops::start(self.context, self.server, !self.storage.is_alone(), &self.links, shutdown)
     }
 
-    async fn stop(self, machine: Option<kubelet::shutdown::Settings>) {
+    async fn stop(self, machine: Option<kubelet::shutdown::ShutdownSettings>) {
         service::notify("STOPPING=1");
         self.storage.set_unready(Some("is stopping"));
         self.addresses.hand_over().await;
@@ -245,7 +245,7 @@ impl Running<'_> {
         }
         service::stop_pods_if_machine_stops(machine).await;
         tracing::info!("stopping; containers keep running");
-        let Stages { gateway, loops, api, archive, addresses } = self.stages;
+        let ShutdownStages { gateway, loops, api, archive, addresses } = self.stages;
         service::stop([gateway, loops, api, addresses, archive]).await;
         self.storage.shutdown().await;
     }

@@ -1,7 +1,7 @@
 //! The node beside this server.
 
 use agent::node::{KubeletTls, LocalNode};
-use client::{Client, Informers, Scope};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::ServerOptions;
@@ -37,10 +37,11 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
 pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
     let certificates = &context.certificates;
     let pki = &context.pki;
-    let for_peers = (pki.roots(pki::Ca::Server), certificates.kubelet_client().clone());
+    let for_peers = (pki.roots(pki::CaRole::Server), certificates.kubelet_client().clone());
     let (certificate, key) = certificates.node_client_files();
     let server = kubeconfig::local_address(&context.options).to_string();
-    let for_guard = kubelet::permits::Access { server, authorities: pki.roots(pki::Ca::Server), certificate, key };
+    let for_guard =
+        kubelet::permits::GuardAccess { server, authorities: pki.roots(pki::CaRole::Server), certificate, key };
     KubeletTls {
         identity: certificates.kubelet_serving().clone(),
         clients: pki.client_verifier(),
@@ -64,7 +65,7 @@ pub fn start_metadata(node: &LocalNode, client: Client, shutdown: &Shutdown) {
 }
 
 async fn label_role(client: Client, informers: Informers, name: String) -> anyhow::Result<()> {
-    let mut changes = informers.get::<Node>(Scope::object("", &name)).subscribe();
+    let mut changes = informers.get::<Node>(WatchScope::object("", &name)).subscribe();
     let nodes: Api<Node> = Api::all(client);
     let patch = serde_json::json!({"metadata": {"labels": {CONTROL_PLANE_LABEL: "true"}}});
     while let Some(change) = changes.next().await {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Client;
-use client::election::Timings;
+use client::election::ElectionTimings;
 use component_base::Shutdown;
 use component_base::clock::{self, SystemClock};
 use component_base::task::supervise_to_end;
-use controller::lost_nodes::Forecast;
+use controller::lost_nodes::LostNodeForecast;
 use families::PerFamily;
 use ipnet::IpNet;
 use tokio::task::JoinHandle;
@@ -21,7 +21,7 @@ pub fn start_scheduler(config: scheduler::Config, shutdown: &Shutdown) -> JoinHa
 
 /// What differs between controllers in a server's process and in one of their own.
 #[derive(Clone)]
-pub struct Controllers {
+pub struct ControllerSetup {
     pub client: Client,
     pub client_for: Option<controller::ClientFor>,
     pub cluster_cidr: PerFamily<IpNet>,
@@ -31,15 +31,19 @@ pub struct Controllers {
     pub ended_pods_max: usize,
     /// Distinguishes processes that want the same Lease.
     pub identity: String,
-    pub failover: Option<availability::Settings>,
-    pub signers: Option<controller::Signers>,
+    pub failover: Option<availability::FailoverSettings>,
+    pub signers: Option<controller::CsrSigners>,
     pub token_signer: Option<controller::TokenSigner>,
     pub local_storage: controller::LocalStorage,
     /// `None` leaves Services of type LoadBalancer to another controller.
     pub load_balancer: Option<controller::LoadBalancerSettings>,
 }
 
-pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &Shutdown) -> JoinHandle<()> {
+pub fn start_controllers(
+    controllers: ControllerSetup,
+    timings: ElectionTimings,
+    shutdown: &Shutdown,
+) -> JoinHandle<()> {
     let config = controller::Config {
         client: controllers.client,
         client_for: controllers.client_for,
@@ -53,7 +57,8 @@ pub fn start_controllers(controllers: Controllers, timings: Timings, shutdown: &
         ended_pods_max: controllers.ended_pods_max,
         quota_usage: Some(Arc::new(AdmissionUsage)),
         forecast: controllers.failover.map(|settings| {
-            Arc::new(availability::Events { settings, quota_usage: Arc::new(AdmissionUsage) }) as Arc<dyn Forecast>
+            Arc::new(availability::EventForecaster { settings, quota_usage: Arc::new(AdmissionUsage) })
+                as Arc<dyn LostNodeForecast>
         }),
         signers: controllers.signers,
         token_signer: controllers.token_signer,

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use component_base::Shutdown;
-use reachability::{Judgement, OtherServers, Standing};
-use storage::{PacketLoss, Roster, Storage};
+use reachability::{ConnectivityRank, LinkAssessment, OtherServers};
+use storage::{MemberRoster, PacketLoss, Storage};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -18,7 +18,7 @@ const RECOVERY: Duration = Duration::from_secs(60);
 /// The state of this server's links. Clones share it.
 #[derive(Clone, Default)]
 pub struct LossyLinks {
-    judgement: watch::Sender<Judgement>,
+    judgement: watch::Sender<LinkAssessment>,
     /// Whether this server is lossy and another one leads the store. If all are lossy, the leader is the best place.
     is_bad_place: watch::Sender<bool>,
 }
@@ -40,7 +40,7 @@ impl LossyLinks {
         });
     }
 
-    pub fn judgement(&self) -> watch::Receiver<Judgement> {
+    pub fn judgement(&self) -> watch::Receiver<LinkAssessment> {
         self.judgement.subscribe()
     }
 
@@ -48,12 +48,12 @@ impl LossyLinks {
         let mut roster = storage.roster();
         let mut judgement = self.judgement();
         loop {
-            let Roster { others, other_leader } = roster.borrow_and_update().clone();
-            let Judgement { standing, shunned, excused } = judgement.borrow_and_update().clone();
+            let MemberRoster { others, other_leader } = roster.borrow_and_update().clone();
+            let LinkAssessment { standing, shunned, excused } = judgement.borrow_and_update().clone();
             let machine = |(id, address): (u64, String)| Some((id, address.parse::<SocketAddr>().ok()?.ip()));
             servers.send_replace(others.into_iter().filter_map(machine).collect());
             storage.set_packet_loss(PacketLoss { shunned, excused });
-            self.is_bad_place.send_replace(standing == Standing::Lossy && other_leader.is_some());
+            self.is_bad_place.send_replace(standing == ConnectivityRank::Lossy && other_leader.is_some());
             let changed = tokio::select! {
                 changed = roster.changed() => changed,
                 changed = judgement.changed() => changed,

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
 
-use apiserver::Component;
+use apiserver::MetricsComponent;
 use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::metrics::register;
@@ -18,18 +18,18 @@ use storage::Storage;
 use crate::context::ServerContext;
 
 /// Each component with the name of its Service, and its port if it runs and has one.
-fn components(options: &ServerOptions) -> [(Component, &'static str, Option<u16>); 2] {
+fn components(options: &ServerOptions) -> [(MetricsComponent, &'static str, Option<u16>); 2] {
     let port = |port: u16, is_disabled: bool| Some(port).filter(|port| *port != 0 && !is_disabled);
     let controllers = port(options.api.controller_manager_port, options.disable_controller_manager);
     [
-        (Component::Scheduler, "kube-scheduler", port(options.api.scheduler_port, options.disable_scheduler)),
-        (Component::ControllerManager, "kube-controller-manager", controllers),
+        (MetricsComponent::Scheduler, "kube-scheduler", port(options.api.scheduler_port, options.disable_scheduler)),
+        (MetricsComponent::ControllerManager, "kube-controller-manager", controllers),
     ]
 }
 
 /// Opens the ports. A server can do without them.
 pub async fn serve(context: &ServerContext, server: &apiserver::Server, shutdown: &Shutdown) {
-    let certificates = Expiry { own: context.certificates.clone(), pki: context.pki.clone() };
+    let certificates = CertificateExpiry { own: context.certificates.clone(), pki: context.pki.clone() };
     register("coracle_certificate_expiration_timestamp_seconds", "Unix time of a certificate's end.", certificates);
     for (component, name, port) in components(&context.options) {
         let Some(port) = port else { continue };
@@ -70,20 +70,20 @@ pub fn start_services(options: &ServerOptions, storage: &Storage, admin: &Client
 
 /// The ends of this server's certificates and of the CAs.
 #[derive(Clone)]
-struct Expiry {
+struct CertificateExpiry {
     own: ServerCertificates,
     pki: pki::Pki,
 }
 
-impl fmt::Debug for Expiry {
+impl fmt::Debug for CertificateExpiry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Expiry")
     }
 }
 
-impl EncodeMetric for Expiry {
+impl EncodeMetric for CertificateExpiry {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let authorities = pki::Ca::ALL.map(|ca| (ca.name(), self.pki.authority(ca).cert().clone()));
+        let authorities = pki::CaRole::ALL.map(|ca| (ca.name(), self.pki.authority(ca).cert().clone()));
         for (name, certificate) in self.own.in_use().into_iter().chain(authorities) {
             let Some(facts) = pki::inspect::certificate_facts(&certificate) else { continue };
             encoder.encode_family(&[("certificate", name)])?.encode_gauge(&facts.not_after)?;

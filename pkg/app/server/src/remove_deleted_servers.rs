@@ -1,6 +1,6 @@
 //! `kubectl delete node` of a server also removes it from the members of the store.
 
-use client::{Client, Informers, Scope};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
@@ -17,7 +17,7 @@ pub fn start(client: Client, storage: Storage, shutdown: &Shutdown) {
 
 async fn follow(informers: Informers, storage: Storage) -> anyhow::Result<()> {
     let nodes = Api::<Node>::all(informers.client().clone());
-    let mut changes = informers.get::<Node>(Scope::all().labels(CONTROL_PLANE_LABEL)).subscribe();
+    let mut changes = informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE_LABEL)).subscribe();
     while let Some(change) = changes.next().await {
         // A Node also leaves this watch when it loses the label.
         if change.new.is_none() && nodes.get_opt(change.key.name.as_str()).await?.is_none() {

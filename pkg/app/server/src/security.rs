@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admission::settings::Settings;
+use admission::settings::AdmissionSettings;
 use anyhow::{Context as _, bail, ensure};
 use async_trait::async_trait;
-use audit::{Auditor, LogFile, Policy, Rotation};
-use auth::authz::{Authorizer, PrivilegedGroups, Union};
-use auth::webhook::{AuthorizationWebhook, Endpoint, EndpointError};
+use audit::{Auditor, LogFile, LogRotation, Policy};
+use auth::authz::{Authorizer, PrivilegedGroups, UnionAuthorizer};
+use auth::webhook::{AuthorizationWebhook, EndpointError, WebhookEndpoint};
 use component_base::Shutdown;
 use config::ServerOptions;
 use config::security::{AuditOptions, AuthorizationMode, AuthorizationOptions};
@@ -18,13 +18,13 @@ use config::security::{AuditOptions, AuthorizationMode, AuthorizationOptions};
 const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A webhook from a kubeconfig.
-struct Webhook {
+struct KubeconfigWebhook {
     client: client::Client,
     target: String,
 }
 
 #[async_trait]
-impl Endpoint for Webhook {
+impl WebhookEndpoint for KubeconfigWebhook {
     async fn post(&self, body: String) -> Result<String, EndpointError> {
         let request = http::Request::post(&self.target).header(http::header::CONTENT_TYPE, "application/json");
         let request = request.body(body.into_bytes()).map_err(|error| EndpointError(error.to_string()))?;
@@ -36,30 +36,30 @@ impl Endpoint for Webhook {
 }
 
 /// The webhook in the kubeconfig that `flag` names, if it is given.
-pub async fn webhook(flag: &str, kubeconfig: Option<&Path>) -> anyhow::Result<Option<Arc<dyn Endpoint>>> {
+pub async fn webhook(flag: &str, kubeconfig: Option<&Path>) -> anyhow::Result<Option<Arc<dyn WebhookEndpoint>>> {
     let Some(path) = kubeconfig else { return Ok(None) };
     let (client, target) = client::webhook_from_kubeconfig(path).await.with_context(|| format!("--{flag}"))?;
     let (url_path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
     let target = apiserver::webhook_path(url_path) + query;
-    Ok(Some(Arc::new(Webhook { client, target })))
+    Ok(Some(Arc::new(KubeconfigWebhook { client, target })))
 }
 
-pub struct Security {
+pub struct SecuritySetup {
     modes: Vec<AuthorizationMode>,
     webhook: Option<Arc<dyn Authorizer>>,
-    pub admission: Settings,
+    pub admission: AdmissionSettings,
     pub auditor: Option<Arc<Auditor>>,
 }
 
-impl Security {
+impl SecuritySetup {
     /// Events for an audit webhook are sent until `shutdown`.
     pub async fn read(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<Self> {
         let flags = &options.authorization;
-        let mut admission = Settings {
+        let mut admission = AdmissionSettings {
             enabled: flags.enable_admission_plugins.clone(),
             disabled: flags.disable_admission_plugins.clone(),
             tolerations: options.tolerations.plugin(),
-            ..Settings::default()
+            ..AdmissionSettings::default()
         };
         if let Some(path) = &flags.admission_control_config_file {
             admission.read_file(path).context("--admission-control-config-file")?;
@@ -70,13 +70,13 @@ impl Security {
     }
 
     /// The group `system:masters` comes before all modes, as upstream.
-    pub fn authorizer(&self, node: Arc<dyn Authorizer>, rbac: Arc<dyn Authorizer>) -> Arc<Union> {
+    pub fn authorizer(&self, node: Arc<dyn Authorizer>, rbac: Arc<dyn Authorizer>) -> Arc<UnionAuthorizer> {
         let modes = self.modes.iter().filter_map(|mode| match mode {
             AuthorizationMode::Node => Some(node.clone()),
             AuthorizationMode::Rbac => Some(rbac.clone()),
             AuthorizationMode::Webhook => self.webhook.clone(),
         });
-        Arc::new(Union([Arc::new(PrivilegedGroups::default()) as _].into_iter().chain(modes).collect()))
+        Arc::new(UnionAuthorizer([Arc::new(PrivilegedGroups::default()) as _].into_iter().chain(modes).collect()))
     }
 }
 
@@ -109,7 +109,7 @@ async fn auditor(flags: &AuditOptions, shutdown: &Shutdown) -> anyhow::Result<Op
     };
     let named = || format!("--audit-policy-file {}", path.display());
     let policy = Policy::read(&std::fs::read(path).with_context(named)?).with_context(named)?;
-    let rotation = Rotation {
+    let rotation = LogRotation {
         bytes_max: u64::from(flags.audit_log_maxsize) << 20,
         backups_max: flags.audit_log_maxbackup,
         days_max: flags.audit_log_maxage,
@@ -120,6 +120,6 @@ async fn auditor(flags: &AuditOptions, shutdown: &Shutdown) -> anyhow::Result<Op
         policy,
         file: flags.audit_log_path.as_deref().map(open).transpose()?,
         is_strict: flags.audit_log_mode == "blocking-strict",
-        webhook: endpoint.map(|endpoint| audit::Webhook::start(endpoint, shutdown)),
+        webhook: endpoint.map(|endpoint| audit::WebhookBackend::start(endpoint, shutdown)),
     })))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Informers, Scope};
+use client::{Informers, WatchScope};
 use failover::suspicion::{REPORT, report, report_of};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
@@ -14,7 +14,7 @@ const RETRY: Duration = Duration::from_millis(500);
 
 /// Keeps the report on the Node `name` up to date.
 pub async fn publish(informers: Informers, name: String, silent: SilentNodes) -> anyhow::Result<()> {
-    let own = informers.get::<Node>(Scope::object("", &name));
+    let own = informers.get::<Node>(WatchScope::object("", &name));
     let nodes: Api<Node> = Api::all(informers.client().clone());
     let mut node_changes = own.subscribe();
     let mut silent = silent.subscribe();

@@ -7,12 +7,12 @@ use admin_api::snapshots::{
     BackupCheck, DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
 use apimachinery::{ApiError, ApiResult};
-use apiserver::snapshots::{Saving as Progress, Snapshots};
+use apiserver::snapshots::{Saving as Progress, SnapshotService};
 use async_trait::async_trait;
 use backup::directory;
-use backup::{Saving, SnapshotKeeper, keeper};
+use backup::{SaveHandle, SnapshotKeeper, keeper};
 use futures::{StreamExt as _, stream};
-use offsite::Offsite;
+use offsite::OffsiteTarget;
 use serde_json::json;
 use storage::Storage;
 use tokio::task::JoinHandle;
@@ -24,7 +24,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
     let options = &context.options;
-    SnapshotKeeper::new(keeper::Source {
+    SnapshotKeeper::new(keeper::SnapshotSource {
         storage,
         pki: context.pki.clone(),
         token: options.common.data_dir.join("server/token"),
@@ -37,7 +37,7 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
 
 /// The API of snapshots.
 #[derive(Clone)]
-pub struct SnapshotApi(pub SnapshotKeeper, pub Option<Offsite>);
+pub struct SnapshotApi(pub SnapshotKeeper, pub Option<OffsiteTarget>);
 
 fn api_error(error: backup::Error) -> ApiError {
     match error {
@@ -48,7 +48,7 @@ fn api_error(error: backup::Error) -> ApiError {
 }
 
 #[async_trait]
-impl Snapshots for SnapshotApi {
+impl SnapshotService for SnapshotApi {
     async fn list(&self) -> ApiResult<SnapshotList> {
         let listed = self.0.list().await.map_err(api_error)?;
         Ok(SnapshotList {
@@ -67,7 +67,7 @@ impl Snapshots for SnapshotApi {
         directory::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
         let Self(keeper, offsite) = self.clone();
-        let saving = Arc::<Saving>::default();
+        let saving = Arc::<SaveHandle>::default();
         let watched = saving.clone();
         let task = tokio::spawn(async move {
             let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;
@@ -105,7 +105,7 @@ impl Snapshots for SnapshotApi {
 
 /// A snapshot that a client waits for. Dropping it cancels the snapshot.
 struct InProgress {
-    saving: Arc<Saving>,
+    saving: Arc<SaveHandle>,
     task: JoinHandle<ApiResult<SavedSnapshot>>,
 }
 
@@ -157,7 +157,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_disconnects_cancels_the_snapshot() {
-        let saving = Arc::<Saving>::default();
+        let saving = Arc::<SaveHandle>::default();
         let task = tokio::spawn(std::future::pending());
         let stream = InProgress { saving: saving.clone(), task }.into_stream();
         assert!(!saving.is_cancelled());

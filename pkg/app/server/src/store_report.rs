@@ -66,7 +66,7 @@ pub fn warnings(storage: &Storage) -> Vec<String> {
         warnings.extend(known.problem());
     } else if !known.own && !known.differing.is_empty() {
         let names = known.differing.join(", ");
-        warnings.push(format!("the state of {names} differs from that of the quorum at revision {}", known.revision));
+        warnings.push(format!("the state of {names} differs from that of the majority at revision {}", known.revision));
     }
     warnings
 }

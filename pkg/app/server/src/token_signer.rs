@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use auth::token::{Issuer, ObjectRef};
+use auth::token::{ObjectRef, TokenIssuer};
 
-pub fn token_signer(issuer: Issuer) -> controller::TokenSigner {
+pub fn token_signer(issuer: TokenIssuer) -> controller::TokenSigner {
     Arc::new(move |token| {
         let account = ObjectRef::new(token.account, token.account_uid);
         issuer.sign_legacy(token.namespace, &account, token.secret)

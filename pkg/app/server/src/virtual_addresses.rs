@@ -10,10 +10,10 @@ use config::ServerOptions;
 use join::protocol::SharedSettings;
 use join::protocol::settings::differences;
 use netlink::Netlink;
-use reachability::Judgement;
+use reachability::LinkAssessment;
 use storage::Storage;
 use tokio::sync::watch;
-use virtual_ip::Fitness;
+use virtual_ip::HolderEligibility;
 
 use crate::clients;
 use crate::context::ServerContext;
@@ -39,7 +39,7 @@ pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<
 /// This server's part in holding the addresses.
 #[derive(Default)]
 pub struct VirtualAddresses {
-    fitness: watch::Sender<Fitness>,
+    fitness: watch::Sender<HolderEligibility>,
     can_hand_over: watch::Sender<bool>,
 }
 
@@ -87,16 +87,16 @@ impl VirtualAddresses {
 }
 
 async fn follow_fitness(
-    fitness: watch::Sender<Fitness>,
+    fitness: watch::Sender<HolderEligibility>,
     server: apiserver::Server,
     mut routes: watch::Receiver<bool>,
-    mut links: watch::Receiver<Judgement>,
+    mut links: watch::Receiver<LinkAssessment>,
 ) {
     let mut has_api = false;
     loop {
         let has_routes = *routes.borrow_and_update();
         let standing = links.borrow_and_update().standing;
-        fitness.send_modify(|fitness| *fitness = Fitness { has_routes, has_api, standing, ..*fitness });
+        fitness.send_modify(|fitness| *fitness = HolderEligibility { has_routes, has_api, standing, ..*fitness });
         tokio::select! {
             () = server.becomes_ready(!has_api) => has_api = !has_api,
             Ok(()) = routes.changed() => {}

@@ -1,7 +1,7 @@
 //! Notes about a request for its audit event.
 
 /// The audit event of a request, as admission sees it.
-pub trait Annotate: Send + Sync {
+pub trait AuditAnnotator: Send + Sync {
     /// Adds an annotation. The first value of a key stays.
     fn annotate(&self, key: String, value: String);
 

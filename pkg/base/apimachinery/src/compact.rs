@@ -8,22 +8,22 @@ use std::borrow::Cow;
 use serde_json::{Map, Value};
 
 /// A position in compact JSON.
-pub struct Cursor<'a> {
+pub struct JsonCursor<'a> {
     text: &'a [u8],
     at: usize,
 }
 
 /// The parts of an object that a reader needs.
 #[derive(Clone, Copy, Debug)]
-pub enum Projection {
+pub enum FieldProjection {
     All,
     /// These fields of an object, or of each item of a list.
-    Only(&'static [(&'static str, Projection)]),
+    Only(&'static [(&'static str, FieldProjection)]),
     /// All fields. Those in the list are reduced.
-    With(&'static [(&'static str, Projection)]),
+    With(&'static [(&'static str, FieldProjection)]),
 }
 
-impl Projection {
+impl FieldProjection {
     /// The needed parts of a field; `None` if the field is not needed.
     pub fn of_field(self, name: &[u8]) -> Option<Self> {
         let find =
@@ -36,7 +36,7 @@ impl Projection {
     }
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> JsonCursor<'a> {
     pub fn new(text: &'a [u8]) -> Self {
         Self { text, at: 0 }
     }
@@ -123,14 +123,14 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves past a value and returns the needed parts as a tree.
-    pub fn project(&mut self, projection: Projection) -> Option<Value> {
+    pub fn project(&mut self, projection: FieldProjection) -> Option<Value> {
         match (projection, self.text.get(self.at)?) {
-            (Projection::Only(_) | Projection::With(_), b'{') => {
+            (FieldProjection::Only(_) | FieldProjection::With(_), b'{') => {
                 let mut fields = Map::new();
                 self.fields(|cursor, name| cursor.project_field(projection, name, &mut fields))?;
                 Some(fields.into())
             }
-            (Projection::Only(_) | Projection::With(_), b'[') => {
+            (FieldProjection::Only(_) | FieldProjection::With(_), b'[') => {
                 let mut items = Vec::new();
                 self.items(|cursor| cursor.project(projection).map(|item| items.push(item)))?;
                 Some(items.into())
@@ -140,7 +140,12 @@ impl<'a> Cursor<'a> {
     }
 
     /// Moves past the value of the field `name`, and adds it to `fields` if the projection of its object needs it.
-    pub fn project_field(&mut self, object: Projection, name: &[u8], fields: &mut Map<String, Value>) -> Option<()> {
+    pub fn project_field(
+        &mut self,
+        object: FieldProjection,
+        name: &[u8],
+        fields: &mut Map<String, Value>,
+    ) -> Option<()> {
         let Some(projection) = object.of_field(name) else { return self.skip().map(drop) };
         fields.insert(unescape(name)?.into_owned(), self.project(projection)?);
         Some(())
@@ -170,7 +175,7 @@ fn end_of_string(text: &[u8], mut at: usize) -> Option<usize> {
 mod tests {
     use serde_json::json;
 
-    use super::Projection::{All, Only, With};
+    use super::FieldProjection::{All, Only, With};
     use super::*;
 
     fn sample() -> Value {
@@ -185,7 +190,7 @@ mod tests {
         let object = sample();
         let mut seen = Vec::new();
         let text = object.to_string();
-        let mut cursor = Cursor::new(text.as_bytes());
+        let mut cursor = JsonCursor::new(text.as_bytes());
         cursor.fields(|cursor, _| cursor.skip().map(|value| seen.push(value))).unwrap();
         let values = object.as_object().unwrap().values();
         assert_eq!(seen, values.map(|value| value.to_string().into_bytes()).collect::<Vec<_>>());
@@ -195,8 +200,8 @@ mod tests {
     #[test]
     fn projections_keep_the_named_parts() {
         let text = sample().to_string();
-        let project = |projection| Cursor::new(text.as_bytes()).project(projection).unwrap();
-        const LIST: &[(&str, Projection)] = &[("list", Only(&[("keep", All)]))];
+        let project = |projection| JsonCursor::new(text.as_bytes()).project(projection).unwrap();
+        const LIST: &[(&str, FieldProjection)] = &[("list", Only(&[("keep", All)]))];
         let reduced = json!([{"keep": {"x": "é"}}, {}, null]);
         assert_eq!(project(All), sample());
         assert_eq!(project(Only(LIST)), json!({ "list": reduced }));
@@ -209,7 +214,7 @@ mod tests {
     fn only_fields_of_the_object_itself_are_found() {
         let text = sample().to_string();
         let find = |name| {
-            let mut cursor = Cursor::new(text.as_bytes());
+            let mut cursor = JsonCursor::new(text.as_bytes());
             cursor.find(name).and_then(|()| cursor.skip())
         };
         assert_eq!((find("last"), find("keep")), (Some(&b"7"[..]), None));
@@ -219,8 +224,8 @@ mod tests {
     fn text_that_ends_early_gives_nothing() {
         let text = sample().to_string().into_bytes();
         for end in 0..text.len() {
-            assert_eq!(Cursor::new(&text[..end]).skip(), None, "{end}");
-            assert_eq!(Cursor::new(&text[..end]).project(With(&[])), None, "{end}");
+            assert_eq!(JsonCursor::new(&text[..end]).skip(), None, "{end}");
+            assert_eq!(JsonCursor::new(&text[..end]).project(With(&[])), None, "{end}");
         }
     }
 
@@ -228,10 +233,10 @@ mod tests {
     fn strings_are_read_with_and_without_escapes() {
         for value in ["", "plain é", "\"", "ends with \\", "line\nand \u{7}"] {
             let text = format!("{},1", json!(value));
-            let mut cursor = Cursor::new(text.as_bytes());
+            let mut cursor = JsonCursor::new(text.as_bytes());
             assert_eq!(cursor.string().and_then(unescape).as_deref(), Some(value));
             assert_eq!(cursor.rest(), b",1");
         }
-        assert_eq!(Cursor::new(b"1,\"").string(), None);
+        assert_eq!(JsonCursor::new(b"1,\"").string(), None);
     }
 }

@@ -8,7 +8,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use serde_json::map::Entry;
 use serde_json::{Map, Number, Value};
 
-use crate::size::{self, Allowance, TooLarge};
+use crate::size::{self, SizeBudget, TooLarge};
 use crate::status::{ApiError, ApiResult};
 
 /// A value does not have the type that its kind declares. The text is that of Go's decoder.
@@ -29,7 +29,7 @@ pub enum ContentType {
 
 /// A decoded body, with the duplicates that strict field validation reports.
 #[derive(Debug, PartialEq)]
-pub struct Decoded {
+pub struct DecodedBody {
     pub object: Value,
     /// Paths of duplicate keys, such as `spec.containers[0].image`. The last value was used.
     pub duplicates: Vec<String>,
@@ -37,12 +37,12 @@ pub struct Decoded {
 
 /// What the values of one body share while they are decoded.
 #[derive(Default)]
-struct Notes {
+struct DecodeState {
     duplicates: RefCell<Vec<String>>,
-    allowance: Cell<Allowance>,
+    allowance: Cell<SizeBudget>,
 }
 
-impl Notes {
+impl DecodeState {
     fn spend<E: serde::de::Error>(&self, weight: usize) -> Result<(), E> {
         let mut allowance = self.allowance.get();
         let outcome = allowance.spend(weight);
@@ -50,20 +50,20 @@ impl Notes {
         outcome.map_err(E::custom)
     }
 
-    fn finish(self, object: ApiResult<Value>) -> ApiResult<Decoded> {
+    fn finish(self, object: ApiResult<Value>) -> ApiResult<DecodedBody> {
         if self.allowance.get().is_exceeded() {
             return Err(TooLarge::Weight.into());
         }
-        Ok(Decoded { object: object?, duplicates: self.duplicates.into_inner() })
+        Ok(DecodedBody { object: object?, duplicates: self.duplicates.into_inner() })
     }
 }
 
 /// Decodes one document.
-pub fn decode(body: &[u8], content_type: ContentType) -> ApiResult<Decoded> {
+pub fn decode(body: &[u8], content_type: ContentType) -> ApiResult<DecodedBody> {
     match content_type {
         ContentType::Json => {
-            let notes = Notes::default();
-            let object = decode_json(body, Node { parent: None, depth: 0, notes: &notes });
+            let notes = DecodeState::default();
+            let object = decode_json(body, ValueSeed { parent: None, depth: 0, notes: &notes });
             notes.finish(object)
         }
         ContentType::Yaml => {
@@ -74,7 +74,7 @@ pub fn decode(body: &[u8], content_type: ContentType) -> ApiResult<Decoded> {
     }
 }
 
-fn decode_json(body: &[u8], seed: Node<'_>) -> ApiResult<Value> {
+fn decode_json(body: &[u8], seed: ValueSeed<'_>) -> ApiResult<Value> {
     let refused = |e: serde_json::Error| {
         ApiError::bad_request(format!("couldn't get version/kind; json parse error: {}", json_error(&e, body)))
     };
@@ -89,7 +89,7 @@ fn decode_json(body: &[u8], seed: Node<'_>) -> ApiResult<Value> {
 
 fn read_json<'de, R: serde_json::de::Read<'de>>(
     mut reader: serde_json::Deserializer<R>,
-    seed: Node<'_>,
+    seed: ValueSeed<'_>,
 ) -> Result<Value, serde_json::Error> {
     let value = seed.deserialize(&mut reader)?;
     reader.end()?;
@@ -104,14 +104,14 @@ fn json_error(error: &serde_json::Error, body: &[u8]) -> String {
 
 thread_local! {
     /// serde-saphyr does not support seeds, so the visitor gets its notes this way, for the duration of one call.
-    static YAML_NOTES: RefCell<Notes> = RefCell::default();
+    static YAML_NOTES: RefCell<DecodeState> = RefCell::default();
 }
 
 struct YamlDocument(Value);
 
 impl<'de> serde::Deserialize<'de> for YamlDocument {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        YAML_NOTES.with_borrow(|notes| Node { parent: None, depth: 0, notes }.deserialize(deserializer)).map(Self)
+        YAML_NOTES.with_borrow(|notes| ValueSeed { parent: None, depth: 0, notes }.deserialize(deserializer)).map(Self)
     }
 }
 
@@ -146,7 +146,7 @@ fn yaml_error(error: &str, text: &str) -> String {
 }
 
 /// The first document of a file that a person wrote, such as a policy.
-pub fn decode_yaml_file(bytes: &[u8]) -> ApiResult<Decoded> {
+pub fn decode_yaml_file(bytes: &[u8]) -> ApiResult<DecodedBody> {
     check_spaces(&crate::text::read(bytes).unwrap_or_default())?;
     decode(bytes, ContentType::Yaml)
 }
@@ -180,10 +180,10 @@ pub(crate) fn yaml_options() -> serde_saphyr::Options {
 /// The position of a value in the tree, kept on the stack: a path is built only when it is reported.
 struct ValuePath<'a> {
     parent: Option<&'a ValuePath<'a>>,
-    step: Step<'a>,
+    step: PathStep<'a>,
 }
 
-enum Step<'a> {
+enum PathStep<'a> {
     Key(&'a str),
     Index(usize),
 }
@@ -194,27 +194,27 @@ impl fmt::Display for ValuePath<'_> {
             parent.fmt(f)?;
         }
         match self.step {
-            Step::Key(key) if self.parent.is_some() => write!(f, ".{key}"),
-            Step::Key(key) => f.write_str(key),
-            Step::Index(index) => write!(f, "[{index}]"),
+            PathStep::Key(key) if self.parent.is_some() => write!(f, ".{key}"),
+            PathStep::Key(key) => f.write_str(key),
+            PathStep::Index(index) => write!(f, "[{index}]"),
         }
     }
 }
 
-struct Node<'a> {
+struct ValueSeed<'a> {
     parent: Option<&'a ValuePath<'a>>,
     depth: usize,
-    notes: &'a Notes,
+    notes: &'a DecodeState,
 }
 
-impl<'de> DeserializeSeed<'de> for Node<'_> {
+impl<'de> DeserializeSeed<'de> for ValueSeed<'_> {
     type Value = Value;
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
         if self.depth > DEPTH_MAX {
             return Err(D::Error::custom(TooLarge::Depth));
         }
         let notes = self.notes;
-        let is_item = matches!(self.parent, Some(ValuePath { step: Step::Index(_), .. }));
+        let is_item = matches!(self.parent, Some(ValuePath { step: PathStep::Index(_), .. }));
         let value = deserializer.deserialize_any(self)?;
         let own = match &value {
             Value::String(text) => text.len(),
@@ -226,7 +226,7 @@ impl<'de> DeserializeSeed<'de> for Node<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Node<'_> {
+impl<'de> Visitor<'de> for ValueSeed<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -269,8 +269,8 @@ impl<'de> Visitor<'de> for Node<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
         loop {
-            let place = ValuePath { parent: self.parent, step: Step::Index(items.len()) };
-            let seed = Node { parent: Some(&place), depth: self.depth + 1, notes: self.notes };
+            let place = ValuePath { parent: self.parent, step: PathStep::Index(items.len()) };
+            let seed = ValueSeed { parent: Some(&place), depth: self.depth + 1, notes: self.notes };
             match seq.next_element_seed(seed)? {
                 Some(item) => items.push(item),
                 None => return Ok(Value::Array(items)),
@@ -280,10 +280,10 @@ impl<'de> Visitor<'de> for Node<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
-        while let Some(key) = access.next_key_seed(Key)? {
+        while let Some(key) = access.next_key_seed(MapKey)? {
             self.notes.spend(size::KEY + key.len())?;
-            let place = ValuePath { parent: self.parent, step: Step::Key(&key) };
-            let seed = Node { parent: Some(&place), depth: self.depth + 1, notes: self.notes };
+            let place = ValuePath { parent: self.parent, step: PathStep::Key(&key) };
+            let seed = ValueSeed { parent: Some(&place), depth: self.depth + 1, notes: self.notes };
             let value = access.next_value_seed(seed)?;
             match map.entry(key) {
                 Entry::Vacant(slot) => {
@@ -291,7 +291,7 @@ impl<'de> Visitor<'de> for Node<'_> {
                 }
                 Entry::Occupied(mut slot) => {
                     if self.notes.duplicates.borrow().len() < STRICT_ERRORS_MAX {
-                        let place = ValuePath { parent: self.parent, step: Step::Key(slot.key()) };
+                        let place = ValuePath { parent: self.parent, step: PathStep::Key(slot.key()) };
                         self.notes.duplicates.borrow_mut().push(place.to_string());
                     }
                     slot.insert(value);
@@ -303,16 +303,16 @@ impl<'de> Visitor<'de> for Node<'_> {
 }
 
 /// A map key. Numbers and booleans in YAML become text, as in upstream's converter.
-struct Key;
+struct MapKey;
 
-impl<'de> DeserializeSeed<'de> for Key {
+impl<'de> DeserializeSeed<'de> for MapKey {
     type Value = String;
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<String, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
-impl Visitor<'_> for Key {
+impl Visitor<'_> for MapKey {
     type Value = String;
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a key")

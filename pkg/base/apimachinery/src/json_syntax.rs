@@ -2,18 +2,18 @@
 
 /// The first syntax error in `text`; `None` if it is valid JSON.
 pub fn fault(text: &[u8]) -> Option<String> {
-    let mut scanner = Scanner { text, at: 0 };
+    let mut scanner = JsonScanner { text, at: 0 };
     scanner.document().err().map(|fault| match fault {
-        Fault::End => "unexpected end of JSON input".to_owned(),
-        Fault::Character(byte, place) => format!("invalid character {} {place}", quoted(byte)),
-        Fault::Literal(byte, word, expected) => {
+        JsonSyntaxFault::End => "unexpected end of JSON input".to_owned(),
+        JsonSyntaxFault::Character(byte, place) => format!("invalid character {} {place}", quoted(byte)),
+        JsonSyntaxFault::Literal(byte, word, expected) => {
             format!("invalid character {} in literal {word} (expecting {})", quoted(byte), quoted(expected))
         }
-        Fault::Depth => "exceeded max depth".to_owned(),
+        JsonSyntaxFault::Depth => "exceeded max depth".to_owned(),
     })
 }
 
-enum Fault {
+enum JsonSyntaxFault {
     End,
     /// An unexpected byte, and its context.
     Character(u8, &'static str),
@@ -22,26 +22,26 @@ enum Fault {
     Depth,
 }
 
-type Scan = Result<(), Fault>;
+type Scan = Result<(), JsonSyntaxFault>;
 
 /// Go's own limit.
 const DEPTH_MAX: usize = 10_000;
 
-struct Scanner<'a> {
+struct JsonScanner<'a> {
     text: &'a [u8],
     at: usize,
 }
 
 /// What may follow in the current object or list.
 #[derive(Clone, Copy)]
-enum Open {
+enum ExpectedToken {
     Object,
     List,
 }
 
-impl Scanner<'_> {
-    fn next(&mut self) -> Result<u8, Fault> {
-        let byte = *self.text.get(self.at).ok_or(Fault::End)?;
+impl JsonScanner<'_> {
+    fn next(&mut self) -> Result<u8, JsonSyntaxFault> {
+        let byte = *self.text.get(self.at).ok_or(JsonSyntaxFault::End)?;
         self.at += 1;
         Ok(byte)
     }
@@ -51,7 +51,7 @@ impl Scanner<'_> {
     }
 
     /// The next byte that is not whitespace.
-    fn token(&mut self) -> Result<u8, Fault> {
+    fn token(&mut self) -> Result<u8, JsonSyntaxFault> {
         while self.peek().is_some_and(|byte| b" \t\r\n".contains(&byte)) {
             self.at += 1;
         }
@@ -66,44 +66,46 @@ impl Scanner<'_> {
         while let Some(outer) = open.last().copied() {
             let byte = self.token()?;
             match (outer, byte) {
-                (Open::Object, b'}') | (Open::List, b']') => drop(open.pop()),
-                (Open::Object, b',') => {
+                (ExpectedToken::Object, b'}') | (ExpectedToken::List, b']') => drop(open.pop()),
+                (ExpectedToken::Object, b',') => {
                     let byte = self.token()?;
                     let byte = self.name(byte)?;
                     self.value(byte, &mut open)?;
                 }
-                (Open::List, b',') => {
+                (ExpectedToken::List, b',') => {
                     let byte = self.token()?;
                     self.value(byte, &mut open)?;
                 }
-                (Open::Object, _) => return Err(Fault::Character(byte, "after object key:value pair")),
-                (Open::List, _) => return Err(Fault::Character(byte, "after array element")),
+                (ExpectedToken::Object, _) => {
+                    return Err(JsonSyntaxFault::Character(byte, "after object key:value pair"));
+                }
+                (ExpectedToken::List, _) => return Err(JsonSyntaxFault::Character(byte, "after array element")),
             }
         }
         match self.token() {
-            Ok(byte) => Err(Fault::Character(byte, "after top-level value")),
+            Ok(byte) => Err(JsonSyntaxFault::Character(byte, "after top-level value")),
             Err(_) => Ok(()),
         }
     }
 
     /// A value that begins with `byte`. Objects and lists that are not empty stay open after their first value.
-    fn value(&mut self, mut byte: u8, open: &mut Vec<Open>) -> Scan {
+    fn value(&mut self, mut byte: u8, open: &mut Vec<ExpectedToken>) -> Scan {
         loop {
             if open.len() > DEPTH_MAX {
-                return Err(Fault::Depth);
+                return Err(JsonSyntaxFault::Depth);
             }
             byte = match byte {
                 b'{' => match self.token()? {
                     b'}' => return Ok(()),
                     first => {
-                        open.push(Open::Object);
+                        open.push(ExpectedToken::Object);
                         self.name(first)?
                     }
                 },
                 b'[' => match self.token()? {
                     b']' => return Ok(()),
                     first => {
-                        open.push(Open::List);
+                        open.push(ExpectedToken::List);
                         first
                     }
                 },
@@ -112,20 +114,20 @@ impl Scanner<'_> {
                 b't' => return self.literal("true"),
                 b'f' => return self.literal("false"),
                 b'n' => return self.literal("null"),
-                _ => return Err(Fault::Character(byte, "looking for beginning of value")),
+                _ => return Err(JsonSyntaxFault::Character(byte, "looking for beginning of value")),
             };
         }
     }
 
     /// A name that begins with `byte`, and the colon. Returns the first byte of the value.
-    fn name(&mut self, byte: u8) -> Result<u8, Fault> {
+    fn name(&mut self, byte: u8) -> Result<u8, JsonSyntaxFault> {
         if byte != b'"' {
-            return Err(Fault::Character(byte, "looking for beginning of object key string"));
+            return Err(JsonSyntaxFault::Character(byte, "looking for beginning of object key string"));
         }
         self.string()?;
         match self.token()? {
             b':' => self.token(),
-            other => Err(Fault::Character(other, "after object key")),
+            other => Err(JsonSyntaxFault::Character(other, "after object key")),
         }
     }
 
@@ -134,7 +136,7 @@ impl Scanner<'_> {
             match self.next()? {
                 b'"' => return Ok(()),
                 b'\\' => self.escape()?,
-                control @ 0..0x20 => return Err(Fault::Character(control, "in string literal")),
+                control @ 0..0x20 => return Err(JsonSyntaxFault::Character(control, "in string literal")),
                 _ => {}
             }
         }
@@ -145,9 +147,9 @@ impl Scanner<'_> {
             b'b' | b'f' | b'n' | b'r' | b't' | b'\\' | b'/' | b'"' => Ok(()),
             b'u' => (0..4).try_for_each(|_| match self.next()? {
                 byte if byte.is_ascii_hexdigit() => Ok(()),
-                byte => Err(Fault::Character(byte, "in \\u hexadecimal character escape")),
+                byte => Err(JsonSyntaxFault::Character(byte, "in \\u hexadecimal character escape")),
             }),
-            byte => Err(Fault::Character(byte, "in string escape code")),
+            byte => Err(JsonSyntaxFault::Character(byte, "in string escape code")),
         }
     }
 
@@ -157,10 +159,10 @@ impl Scanner<'_> {
         }
     }
 
-    fn digit(&mut self, place: &'static str) -> Result<u8, Fault> {
+    fn digit(&mut self, place: &'static str) -> Result<u8, JsonSyntaxFault> {
         match self.next()? {
             byte if byte.is_ascii_digit() => Ok(byte),
-            byte => Err(Fault::Character(byte, place)),
+            byte => Err(JsonSyntaxFault::Character(byte, place)),
         }
     }
 
@@ -190,7 +192,7 @@ impl Scanner<'_> {
         for expected in word.bytes().skip(1) {
             let byte = self.next()?;
             if byte != expected {
-                return Err(Fault::Literal(byte, word, expected));
+                return Err(JsonSyntaxFault::Literal(byte, word, expected));
             }
         }
         Ok(())

@@ -26,10 +26,10 @@ pub enum JsonPathError {
 
 /// A parsed path.
 #[derive(Clone, Debug, PartialEq)]
-pub struct JsonPath(Vec<Step>);
+pub struct JsonPath(Vec<JsonPathStep>);
 
 #[derive(Clone, Debug, PartialEq)]
-enum Step {
+enum JsonPathStep {
     Field(String),
     /// Negative indices count from the end.
     Index(i64),
@@ -40,13 +40,13 @@ enum Step {
     /// The value itself and everything in it that has values.
     Descend,
     /// The results of one step after the other.
-    AnyOf(Vec<Step>),
+    AnyOf(Vec<JsonPathStep>),
     /// Items where the value at a path exists, or compares to a literal.
-    Where(JsonPath, Option<(Comparison, Value)>),
+    Where(JsonPath, Option<(FilterComparison, Value)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Comparison {
+enum FilterComparison {
     Equal,
     NotEqual,
     Less,
@@ -55,13 +55,13 @@ enum Comparison {
     GreaterOrEqual,
 }
 
-const COMPARISONS: [(&str, Comparison); 6] = [
-    ("==", Comparison::Equal),
-    ("!=", Comparison::NotEqual),
-    ("<=", Comparison::LessOrEqual),
-    (">=", Comparison::GreaterOrEqual),
-    ("<", Comparison::Less),
-    (">", Comparison::Greater),
+const COMPARISONS: [(&str, FilterComparison); 6] = [
+    ("==", FilterComparison::Equal),
+    ("!=", FilterComparison::NotEqual),
+    ("<=", FilterComparison::LessOrEqual),
+    (">=", FilterComparison::GreaterOrEqual),
+    ("<", FilterComparison::Less),
+    (">", FilterComparison::Greater),
 ];
 
 /// Stops after this many values, because most callers want one.
@@ -72,9 +72,9 @@ const NESTING_MAX: usize = 8;
 const VISITS_MAX: usize = 200_000;
 
 /// The visits that are left. A search without any finds nothing more.
-struct Visits(Cell<usize>);
+struct VisitBudget(Cell<usize>);
 
-impl Visits {
+impl VisitBudget {
     fn spend(&self, count: usize) -> bool {
         self.0.set(self.0.get().saturating_sub(count));
         self.0.get() > 0
@@ -97,7 +97,7 @@ impl JsonPath {
         rest = rest.strip_prefix(['$', '@']).unwrap_or(rest);
         while !rest.is_empty() {
             let (step, after) = if let Some(after) = rest.strip_prefix("..") {
-                (Some(Step::Descend), after)
+                (Some(JsonPathStep::Descend), after)
             } else if let Some(inner) = rest.strip_prefix('[') {
                 let end = closing(inner).ok_or_else(|| JsonPathError::Unterminated(text.to_owned()))?;
                 (Some(brackets(inner[..end].trim(), filters)?), &inner[end + 1..])
@@ -120,16 +120,16 @@ impl JsonPath {
 
     /// The values at the path, in Kubernetes' order.
     pub fn find_all<'v>(&self, root: &'v Value) -> Vec<&'v Value> {
-        self.search(root, &Visits(Cell::new(VISITS_MAX)))
+        self.search(root, &VisitBudget(Cell::new(VISITS_MAX)))
     }
 
-    fn search<'v>(&self, root: &'v Value, visits: &Visits) -> Vec<&'v Value> {
+    fn search<'v>(&self, root: &'v Value, visits: &VisitBudget) -> Vec<&'v Value> {
         self.0.iter().fold(vec![root], |values, step| step.of_all(&values, visits))
     }
 }
 
 /// Splits off the name before the next dot or bracket; `\.` is a dot in the name.
-fn field(text: &str) -> (Option<Step>, &str) {
+fn field(text: &str) -> (Option<JsonPathStep>, &str) {
     let mut name = String::new();
     let mut escaped = false;
     let mut end = text.len();
@@ -149,8 +149,8 @@ fn field(text: &str) -> (Option<Step>, &str) {
     }
     let step = match name.as_str() {
         "" => None,
-        "*" => Some(Step::All),
-        _ => Some(Step::Field(name)),
+        "*" => Some(JsonPathStep::All),
+        _ => Some(JsonPathStep::Field(name)),
     };
     (step, &text[end..])
 }
@@ -186,7 +186,7 @@ fn unquoted(text: &str) -> impl Iterator<Item = (usize, char)> {
     })
 }
 
-fn brackets(inner: &str, filters: usize) -> Result<Step, JsonPathError> {
+fn brackets(inner: &str, filters: usize) -> Result<JsonPathStep, JsonPathError> {
     if let Some(filter) = inner.strip_prefix("?(").and_then(|rest| rest.strip_suffix(')')) {
         return filter_of(filter, filters);
     }
@@ -197,20 +197,20 @@ fn brackets(inner: &str, filters: usize) -> Result<Step, JsonPathError> {
         steps.push(choice(inner[start..end].trim())?);
         start = end + 1;
     }
-    Ok(if steps.len() == 1 { steps.remove(0) } else { Step::AnyOf(steps) })
+    Ok(if steps.len() == 1 { steps.remove(0) } else { JsonPathStep::AnyOf(steps) })
 }
 
 /// One of the parts between commas.
-fn choice(text: &str) -> Result<Step, JsonPathError> {
+fn choice(text: &str) -> Result<JsonPathStep, JsonPathError> {
     if text == "*" {
-        return Ok(Step::All);
+        return Ok(JsonPathStep::All);
     }
     if let Some(name) = quoted(text) {
-        return Ok(Step::Field(name));
+        return Ok(JsonPathStep::Field(name));
     }
     let wrong = || JsonPathError::Index(text.to_owned());
     if !text.contains(':') {
-        return text.parse().map(Step::Index).map_err(|_| wrong());
+        return text.parse().map(JsonPathStep::Index).map_err(|_| wrong());
     }
     let mut bounds = [None; 3];
     for (at, bound) in text.split(':').enumerate() {
@@ -221,10 +221,10 @@ fn choice(text: &str) -> Result<Step, JsonPathError> {
     }
     let [start, end, step] = bounds;
     let step = usize::try_from(step.unwrap_or(1)).ok().filter(|step| *step > 0);
-    Ok(Step::Slice(start, end, step.ok_or(JsonPathError::Step)?))
+    Ok(JsonPathStep::Slice(start, end, step.ok_or(JsonPathError::Step)?))
 }
 
-fn filter_of(text: &str, filters: usize) -> Result<Step, JsonPathError> {
+fn filter_of(text: &str, filters: usize) -> Result<JsonPathStep, JsonPathError> {
     let found = COMPARISONS.iter().filter_map(|(sign, comparison)| Some((text.find(sign)?, *sign, *comparison)));
     // At the same position, the longer operator comes first in the list and wins.
     let first = found.min_by_key(|(at, ..)| *at);
@@ -240,7 +240,7 @@ fn filter_of(text: &str, filters: usize) -> Result<Step, JsonPathError> {
         None => (text, None),
     };
     let path = path.trim().strip_prefix('@').ok_or_else(|| JsonPathError::Filter(text.to_owned()))?;
-    Ok(Step::Where(JsonPath::parse_within(path, filters + 1)?, compared))
+    Ok(JsonPathStep::Where(JsonPath::parse_within(path, filters + 1)?, compared))
 }
 
 fn quoted(text: &str) -> Option<String> {
@@ -249,8 +249,8 @@ fn quoted(text: &str) -> Option<String> {
     Some(inner.replace("\\'", "'").replace("\\\"", "\""))
 }
 
-impl Step {
-    fn of_all<'v>(&self, values: &[&'v Value], visits: &Visits) -> Vec<&'v Value> {
+impl JsonPathStep {
+    fn of_all<'v>(&self, values: &[&'v Value], visits: &VisitBudget) -> Vec<&'v Value> {
         match self {
             Self::AnyOf(steps) => steps.iter().flat_map(|step| step.of_all(values, visits)).take(VALUES_MAX).collect(),
             step => {
@@ -260,7 +260,7 @@ impl Step {
         }
     }
 
-    fn of<'v>(&self, value: &'v Value, visits: &Visits) -> Vec<&'v Value> {
+    fn of<'v>(&self, value: &'v Value, visits: &VisitBudget) -> Vec<&'v Value> {
         match (self, value) {
             (Self::Field(name), Value::Object(map)) => map.get(name).into_iter().collect(),
             (Self::Index(index), Value::Array(items)) => {
@@ -298,7 +298,7 @@ fn from_start(index: i64, items: &[Value]) -> Option<usize> {
     usize::try_from(if index < 0 { length.saturating_add(index) } else { index }).ok()
 }
 
-fn descend<'v>(value: &'v Value, found: &mut Vec<&'v Value>, visits: &Visits) {
+fn descend<'v>(value: &'v Value, found: &mut Vec<&'v Value>, visits: &VisitBudget) {
     let below: Vec<&Value> = match value {
         Value::Array(items) => items.iter().collect(),
         Value::Object(map) => map.values().collect(),
@@ -310,7 +310,7 @@ fn descend<'v>(value: &'v Value, found: &mut Vec<&'v Value>, visits: &Visits) {
     }
 }
 
-impl Comparison {
+impl FilterComparison {
     fn holds(self, a: &Value, b: &Value) -> bool {
         let order = match (a, b) {
             (Value::Number(a), Value::Number(b)) => a.as_f64().partial_cmp(&b.as_f64()),

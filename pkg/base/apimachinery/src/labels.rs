@@ -123,7 +123,7 @@ impl LabelSelector {
 
     /// Parses the text form: `a=b,c!=d,e in (f,g),h,!i,j>1`.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
-        Ok(Self::new(Parser::new(text).parse()?))
+        Ok(Self::new(SelectorParser::new(text).parse()?))
     }
 
     /// Reads a `meta/v1` `LabelSelector` object. A missing or null one selects nothing, `{}` everything.
@@ -222,13 +222,13 @@ impl std::str::FromStr for LabelSelector {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Token<'a> {
+enum SelectorToken<'a> {
     Word(&'a str),
     Symbol(&'a str),
     End,
 }
 
-impl<'a> Token<'a> {
+impl<'a> SelectorToken<'a> {
     fn text(self) -> &'a str {
         match self {
             Self::Word(text) | Self::Symbol(text) => text,
@@ -237,35 +237,35 @@ impl<'a> Token<'a> {
     }
 }
 
-struct Parser<'a> {
+struct SelectorParser<'a> {
     rest: &'a str,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> SelectorParser<'a> {
     fn new(text: &'a str) -> Self {
         Self { rest: text }
     }
 
-    fn next(&mut self) -> Token<'a> {
+    fn next(&mut self) -> SelectorToken<'a> {
         self.rest = self.rest.trim_start_matches([' ', '\t', '\r', '\n']);
         let special = |c: char| "=!(),><".contains(c);
         let token = match self.rest.chars().next() {
-            None => return Token::End,
+            None => return SelectorToken::End,
             Some(c) if special(c) => {
                 let long = ["==", "!="].iter().find(|s| self.rest.starts_with(**s));
-                Token::Symbol(&self.rest[..long.map_or(1, |s| s.len())])
+                SelectorToken::Symbol(&self.rest[..long.map_or(1, |s| s.len())])
             }
             Some(_) => {
                 let end = self.rest.find(|c: char| special(c) || c.is_ascii_whitespace()).unwrap_or(self.rest.len());
-                Token::Word(&self.rest[..end])
+                SelectorToken::Word(&self.rest[..end])
             }
         };
         self.rest = &self.rest[token.text().len()..];
         token
     }
 
-    fn peek(&self) -> Token<'a> {
-        Parser { rest: self.rest }.next()
+    fn peek(&self) -> SelectorToken<'a> {
+        SelectorParser { rest: self.rest }.next()
     }
 
     fn parse(mut self) -> Result<Vec<Requirement>, SelectorError> {
@@ -273,14 +273,16 @@ impl<'a> Parser<'a> {
         let mut requirements = Vec::new();
         loop {
             match self.peek() {
-                Token::End => return Ok(requirements),
-                Token::Word(_) | Token::Symbol("!") => requirements.push(self.requirement().map_err(wrap)?),
+                SelectorToken::End => return Ok(requirements),
+                SelectorToken::Word(_) | SelectorToken::Symbol("!") => {
+                    requirements.push(self.requirement().map_err(wrap)?)
+                }
                 other => return Err(found(other, "!, identifier, or 'end of string'")),
             }
             match self.next() {
-                Token::End => return Ok(requirements),
-                Token::Symbol(",") => match self.peek() {
-                    Token::Word(_) | Token::Symbol("!") => {}
+                SelectorToken::End => return Ok(requirements),
+                SelectorToken::Symbol(",") => match self.peek() {
+                    SelectorToken::Word(_) | SelectorToken::Symbol("!") => {}
                     other => return Err(found(other, "identifier after ','")),
                 },
                 other => return Err(found(other, "',' or 'end of string'")),
@@ -289,12 +291,12 @@ impl<'a> Parser<'a> {
     }
 
     fn requirement(&mut self) -> Result<Requirement, SelectorError> {
-        let negated = self.peek() == Token::Symbol("!");
+        let negated = self.peek() == SelectorToken::Symbol("!");
         if negated {
             self.next();
         }
         let key = match self.next() {
-            Token::Word(key) => key,
+            SelectorToken::Word(key) => key,
             other => return Err(found(other, "identifier")),
         };
         let faults = is_qualified_name(key);
@@ -305,13 +307,13 @@ impl<'a> Parser<'a> {
             return Requirement::new(key, Operator::DoesNotExist, []);
         }
         let operator = match self.peek() {
-            Token::End | Token::Symbol(",") => return Requirement::new(key, Operator::Exists, []),
-            Token::Word("in") => Operator::In,
-            Token::Word("notin") => Operator::NotIn,
-            Token::Symbol("=" | "==") => Operator::Equals,
-            Token::Symbol("!=") => Operator::NotEquals,
-            Token::Symbol(">") => Operator::GreaterThan,
-            Token::Symbol("<") => Operator::LessThan,
+            SelectorToken::End | SelectorToken::Symbol(",") => return Requirement::new(key, Operator::Exists, []),
+            SelectorToken::Word("in") => Operator::In,
+            SelectorToken::Word("notin") => Operator::NotIn,
+            SelectorToken::Symbol("=" | "==") => Operator::Equals,
+            SelectorToken::Symbol("!=") => Operator::NotEquals,
+            SelectorToken::Symbol(">") => Operator::GreaterThan,
+            SelectorToken::Symbol("<") => Operator::LessThan,
             other => return Err(found(other, "in, notin, =, ==, !=, gt, lt")),
         };
         self.next();
@@ -322,8 +324,8 @@ impl<'a> Parser<'a> {
     /// The text after `=`: a word, or nothing.
     fn value(&mut self) -> Result<String, SelectorError> {
         match self.peek() {
-            Token::End | Token::Symbol(",") => Ok(String::new()),
-            Token::Word(_) => Ok(self.next().text().to_owned()),
+            SelectorToken::End | SelectorToken::Symbol(",") => Ok(String::new()),
+            SelectorToken::Word(_) => Ok(self.next().text().to_owned()),
             other => Err(found(other, "identifier")),
         }
     }
@@ -331,18 +333,18 @@ impl<'a> Parser<'a> {
     /// `(a,b)`; nothing between two commas means the empty value.
     fn set(&mut self) -> Result<Vec<String>, SelectorError> {
         match self.next() {
-            Token::Symbol("(") => {}
+            SelectorToken::Symbol("(") => {}
             other => return Err(SelectorError(format!("found '{}' expected: '('", other.text()))),
         }
         let mut values = Vec::new();
         match self.peek() {
-            Token::Word(_) | Token::Symbol("," | ")") => {}
+            SelectorToken::Word(_) | SelectorToken::Symbol("," | ")") => {}
             other => return Err(found(other, "',', ')' or identifier")),
         }
         loop {
             let mut value = String::new();
             let named = match self.peek() {
-                Token::Word(word) => {
+                SelectorToken::Word(word) => {
                     self.next();
                     word.clone_into(&mut value);
                     true
@@ -351,8 +353,8 @@ impl<'a> Parser<'a> {
             };
             values.push(value);
             match self.next() {
-                Token::Symbol(",") => {}
-                Token::Symbol(")") => return Ok(values),
+                SelectorToken::Symbol(",") => {}
+                SelectorToken::Symbol(")") => return Ok(values),
                 other if named => return Err(found(other, "',' or ')'")),
                 other => return Err(found(other, "',', or identifier")),
             }
@@ -360,7 +362,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn found(token: Token<'_>, expected: &str) -> SelectorError {
+fn found(token: SelectorToken<'_>, expected: &str) -> SelectorError {
     SelectorError(format!("found '{}', expected: {expected}", token.text()))
 }
 

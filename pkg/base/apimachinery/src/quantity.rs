@@ -16,7 +16,7 @@ const DIGITS_PRECISE: i32 = 18;
 
 /// The notation of a quantity, which is kept when it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum QuantityFormat {
     /// `1k`, `1M`, `100m`.
     DecimalSi,
     /// `1Ki`, `1Mi`.
@@ -40,19 +40,19 @@ pub enum QuantityError {
 #[derive(Clone, Copy, Debug)]
 pub struct Quantity {
     nanos: i128,
-    format: Format,
+    format: QuantityFormat,
 }
 
 impl Quantity {
-    pub const ZERO: Self = Self { nanos: 0, format: Format::DecimalSi };
+    pub const ZERO: Self = Self { nanos: 0, format: QuantityFormat::DecimalSi };
 
     /// A whole number.
-    pub fn new(value: i64, format: Format) -> Self {
+    pub fn new(value: i64, format: QuantityFormat) -> Self {
         Self { nanos: i128::from(value) * NANO, format }
     }
 
     /// A number of thousandths, the unit of `cpu`.
-    pub fn from_milli(milli: i64, format: Format) -> Self {
+    pub fn from_milli(milli: i64, format: QuantityFormat) -> Self {
         Self { nanos: i128::from(milli) * (NANO / 1000), format }
     }
 
@@ -75,7 +75,7 @@ impl Quantity {
         }
     }
 
-    pub fn format(&self) -> Format {
+    pub fn format(&self) -> QuantityFormat {
         self.format
     }
 
@@ -117,8 +117,9 @@ pub fn canonical(text: &str) -> Result<String, QuantityError> {
     let quantity = Quantity::parse(text)?;
     let form = quantity.to_string();
     // A number that is not a multiple of any suffix is written without one, and from then on is a decimal number.
-    let plain =
-        quantity.format != Format::DecimalSi && form.ends_with(|c: char| c.is_ascii_digit()) && !form.contains('e');
+    let plain = quantity.format != QuantityFormat::DecimalSi
+        && form.ends_with(|c: char| c.is_ascii_digit())
+        && !form.contains('e');
     // Written in full, it may have more digits than are parsed precisely, and is capped from then on.
     let long = form.len() > DIGITS_PRECISE as usize;
     if plain || long { Quantity::parse(&form).map(|q| q.to_string()) } else { Ok(form) }
@@ -169,7 +170,7 @@ fn number(digits: &str) -> Option<i128> {
 }
 
 /// Base, exponent and format of a suffix.
-fn interpret(suffix: &str) -> Option<(u32, i32, Format)> {
+fn interpret(suffix: &str) -> Option<(u32, i32, QuantityFormat)> {
     let (base, exponent) = match suffix {
         "" => (10, 0),
         "n" => (10, -9),
@@ -190,10 +191,10 @@ fn interpret(suffix: &str) -> Option<(u32, i32, Format)> {
         _ => {
             let exponent = suffix.strip_prefix(['e', 'E'])?;
             let exponent: i64 = exponent.parse().ok()?;
-            return Some((10, exponent.clamp(-1000, 1000) as i32, Format::DecimalExponent));
+            return Some((10, exponent.clamp(-1000, 1000) as i32, QuantityFormat::DecimalExponent));
         }
     };
-    Some((base, exponent, if base == 2 { Format::BinarySi } else { Format::DecimalSi }))
+    Some((base, exponent, if base == 2 { QuantityFormat::BinarySi } else { QuantityFormat::DecimalSi }))
 }
 
 /// The magnitude in nanos, rounded up and capped at [`MAX`].
@@ -252,9 +253,9 @@ impl fmt::Display for Quantity {
         }
         let small = self.nanos.abs() < 1024 * NANO;
         match self.format {
-            Format::BinarySi if !small && self.is_whole() => write_binary(f, self.nanos / NANO),
-            Format::DecimalExponent => write_decimal(f, self.nanos, true),
-            Format::BinarySi | Format::DecimalSi => write_decimal(f, self.nanos, false),
+            QuantityFormat::BinarySi if !small && self.is_whole() => write_binary(f, self.nanos / NANO),
+            QuantityFormat::DecimalExponent => write_decimal(f, self.nanos, true),
+            QuantityFormat::BinarySi | QuantityFormat::DecimalSi => write_decimal(f, self.nanos, false),
         }
     }
 }

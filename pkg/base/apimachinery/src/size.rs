@@ -39,15 +39,15 @@ impl From<TooLarge> for ApiError {
 
 /// The weight that a tree may still gain.
 #[derive(Clone, Copy, Debug)]
-pub struct Allowance(Option<usize>);
+pub struct SizeBudget(Option<usize>);
 
-impl Default for Allowance {
+impl Default for SizeBudget {
     fn default() -> Self {
         Self(Some(WEIGHT_MAX))
     }
 }
 
-impl Allowance {
+impl SizeBudget {
     pub fn spend(&mut self, weight: usize) -> Result<(), TooLarge> {
         self.0 = self.0.and_then(|left| left.checked_sub(weight));
         self.0.map(drop).ok_or(TooLarge::Weight)

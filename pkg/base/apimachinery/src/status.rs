@@ -10,7 +10,7 @@ pub type ApiResult<T> = Result<T, ApiError>;
 
 /// One entry of `Status.details.causes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cause {
+pub struct StatusCause {
     pub reason: String,
     pub message: String,
     pub field: String,
@@ -18,13 +18,13 @@ pub struct Cause {
 
 /// `Status.details`; empty parts are omitted in JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Details {
+pub struct StatusDetails {
     pub name: String,
     pub group: String,
     /// As in upstream, the plural resource for most errors and the kind for validation errors.
     pub kind: String,
     pub uid: String,
-    pub causes: Vec<Cause>,
+    pub causes: Vec<StatusCause>,
     /// Seconds after which a retry makes sense; 0 if unspecified. Also sent as the Retry-After header.
     pub retry_after_seconds: u32,
 }
@@ -32,24 +32,24 @@ pub struct Details {
 /// A refused request. Boxed to keep `Result<T, ApiError>` small.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.message)]
-pub struct ApiError(Box<Failure>);
+pub struct ApiError(Box<FailureStatus>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Failure {
+struct FailureStatus {
     code: u16,
     reason: &'static str,
     message: String,
-    details: Option<Details>,
+    details: Option<StatusDetails>,
 }
 
 impl ApiError {
     /// Any error; prefer the named constructors, which have upstream's messages.
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
-        Self(Box::new(Failure { code, reason, message: message.into(), details: None }))
+        Self(Box::new(FailureStatus { code, reason, message: message.into(), details: None }))
     }
 
     #[must_use]
-    pub fn with_details(mut self, details: Details) -> Self {
+    pub fn with_details(mut self, details: StatusDetails) -> Self {
         self.0.details = Some(details);
         self
     }
@@ -67,7 +67,7 @@ impl ApiError {
         &self.0.message
     }
 
-    pub fn details(&self) -> Option<&Details> {
+    pub fn details(&self) -> Option<&StatusDetails> {
         self.0.details.as_ref()
     }
 
@@ -101,7 +101,8 @@ impl ApiError {
 
     /// The path does not exist.
     pub fn page_not_found() -> Self {
-        Self::new(404, "NotFound", "the server could not find the requested resource").with_details(Details::default())
+        Self::new(404, "NotFound", "the server could not find the requested resource")
+            .with_details(StatusDetails::default())
     }
 
     pub fn already_exists(resource: &GroupResource, name: &str) -> Self {
@@ -149,14 +150,14 @@ impl ApiError {
         }
         let causes = errors
             .iter()
-            .map(|e| Cause { reason: e.kind.reason().to_owned(), message: e.body(), field: e.path.clone() })
+            .map(|e| StatusCause { reason: e.kind.reason().to_owned(), message: e.body(), field: e.path.clone() })
             .collect();
-        Self::new(422, "Invalid", format!("{group_kind} {name:?} is invalid: {text}")).with_details(Details {
+        Self::new(422, "Invalid", format!("{group_kind} {name:?} is invalid: {text}")).with_details(StatusDetails {
             name: name.to_owned(),
             group: kind.group.clone(),
             kind: kind.kind.clone(),
             causes,
-            ..Details::default()
+            ..StatusDetails::default()
         })
     }
 
@@ -178,13 +179,14 @@ impl ApiError {
     }
 
     pub fn too_many_requests(message: impl Into<String>, retry_after_seconds: u32) -> Self {
-        Self::new(429, "TooManyRequests", message).with_details(Details { retry_after_seconds, ..Details::default() })
+        Self::new(429, "TooManyRequests", message)
+            .with_details(StatusDetails { retry_after_seconds, ..StatusDetails::default() })
     }
 
     pub fn internal(cause: impl std::fmt::Display) -> Self {
-        Self::new(500, "InternalError", format!("Internal error occurred: {cause}")).with_details(Details {
-            causes: vec![Cause { reason: String::new(), message: cause.to_string(), field: String::new() }],
-            ..Details::default()
+        Self::new(500, "InternalError", format!("Internal error occurred: {cause}")).with_details(StatusDetails {
+            causes: vec![StatusCause { reason: String::new(), message: cause.to_string(), field: String::new() }],
+            ..StatusDetails::default()
         })
     }
 
@@ -197,11 +199,11 @@ impl ApiError {
     }
 
     fn about(self, resource: &GroupResource, name: &str) -> Self {
-        self.with_details(Details {
+        self.with_details(StatusDetails {
             name: name.to_owned(),
             group: resource.group.clone(),
             kind: resource.resource.clone(),
-            ..Details::default()
+            ..StatusDetails::default()
         })
     }
 
@@ -236,7 +238,7 @@ fn reported(errors: &ErrorList) -> usize {
     fitting.count()
 }
 
-impl Details {
+impl StatusDetails {
     fn to_value(&self) -> Value {
         let mut map = Map::new();
         let texts = [("name", &self.name), ("group", &self.group), ("kind", &self.kind), ("uid", &self.uid)];
@@ -244,7 +246,7 @@ impl Details {
             map.insert(key.to_owned(), text.as_str().into());
         }
         if !self.causes.is_empty() {
-            map.insert("causes".to_owned(), self.causes.iter().map(Cause::to_value).collect());
+            map.insert("causes".to_owned(), self.causes.iter().map(StatusCause::to_value).collect());
         }
         if self.retry_after_seconds > 0 {
             map.insert("retryAfterSeconds".to_owned(), self.retry_after_seconds.into());
@@ -253,7 +255,7 @@ impl Details {
     }
 }
 
-impl Cause {
+impl StatusCause {
     fn to_value(&self) -> Value {
         let mut map = Map::new();
         let texts = [("reason", &self.reason), ("message", &self.message), ("field", &self.field)];
@@ -265,6 +267,6 @@ impl Cause {
 }
 
 /// `Status` of success, the response to a completed deletion.
-pub fn success(details: Details) -> Value {
+pub fn success(details: StatusDetails) -> Value {
     json!({ "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Success", "details": details.to_value() })
 }

@@ -19,7 +19,7 @@ pub fn items(value: &Value) -> &[Value] {
 }
 
 /// Reads fields of a tree; missing fields and those of another type count as empty.
-pub trait Tree {
+pub trait JsonFields {
     fn field(&self, name: &str) -> &Value;
 
     /// Whether the field exists and is not null.
@@ -48,20 +48,20 @@ pub trait Tree {
     }
 }
 
-impl Tree for Value {
+impl JsonFields for Value {
     fn field(&self, name: &str) -> &Value {
         self.get(name).unwrap_or(&Value::Null)
     }
 }
 
-impl Tree for Map<String, Value> {
+impl JsonFields for Map<String, Value> {
     fn field(&self, name: &str) -> &Value {
         self.get(name).unwrap_or(&Value::Null)
     }
 }
 
 /// Sets fields of an object.
-pub trait Fill {
+pub trait FillFields {
     /// Sets a field that is missing or null.
     fn default_value(&mut self, name: &str, value: impl FnOnce() -> Value);
     /// Sets a text that is missing, null or empty, for fields that do not distinguish empty from unset.
@@ -83,7 +83,7 @@ pub fn each_of(list: &mut Value, visit: impl FnMut(&mut Map<String, Value>)) {
     list.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut).for_each(visit);
 }
 
-impl Fill for Map<String, Value> {
+impl FillFields for Map<String, Value> {
     fn default_value(&mut self, name: &str, value: impl FnOnce() -> Value) {
         if self.get(name).is_none_or(Value::is_null) {
             self.insert(name.to_owned(), value());

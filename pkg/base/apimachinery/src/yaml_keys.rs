@@ -11,22 +11,22 @@ use crate::decode::{STRICT_ERRORS_MAX, yaml_options};
 /// `line 3: key "a" already set in map` for each duplicate key in the first document. Errors within a value come before
 /// those of its key. Returns nothing for invalid YAML.
 pub fn repeated(text: &str) -> Vec<String> {
-    let documents = serde_saphyr::from_multiple_with_options::<Faults>(text, yaml_options());
+    let documents = serde_saphyr::from_multiple_with_options::<YamlKeyFaults>(text, yaml_options());
     let first = documents.ok().and_then(|documents| documents.into_iter().next());
     first.map(|faults| faults.0).unwrap_or_default()
 }
 
-struct Faults(Vec<String>);
+struct YamlKeyFaults(Vec<String>);
 
-impl<'de> Deserialize<'de> for Faults {
+impl<'de> Deserialize<'de> for YamlKeyFaults {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Walk).map(Faults)
+        deserializer.deserialize_any(YamlKeyVisitor).map(YamlKeyFaults)
     }
 }
 
-struct Walk;
+struct YamlKeyVisitor;
 
-impl<'de> Visitor<'de> for Walk {
+impl<'de> Visitor<'de> for YamlKeyVisitor {
     type Value = Vec<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -65,7 +65,7 @@ impl<'de> Visitor<'de> for Walk {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
         let mut all = Vec::new();
-        while let Some(Faults(faults)) = seq.next_element()? {
+        while let Some(YamlKeyFaults(faults)) = seq.next_element()? {
             put(&mut all, faults);
         }
         Ok(all)
@@ -79,7 +79,8 @@ impl<'de> Visitor<'de> for Walk {
                 access.next_value::<IgnoredAny>()?;
                 continue;
             }
-            let Spanned { value: Faults(faults), referenced, .. } = access.next_value::<Spanned<Faults>>()?;
+            let Spanned { value: YamlKeyFaults(faults), referenced, .. } =
+                access.next_value::<Spanned<YamlKeyFaults>>()?;
             put(&mut all, faults);
             if !keys.insert(key.clone()) {
                 put(&mut all, vec![format!("line {}: key {key:?} already set in map", referenced.line())]);

@@ -7,11 +7,11 @@ pub struct Expr {
     /// Its number in the tree, under which type checking records its results.
     pub number: usize,
     pub at: usize,
-    pub kind: Kind,
+    pub kind: ExprKind,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
+pub enum ExprKind {
     Literal(Literal),
     Ident(String),
     /// `operand.field`. With `test` only its presence is tested, from `has()`.
@@ -26,12 +26,12 @@ pub enum Kind {
         function: String,
         args: Vec<Expr>,
     },
-    List(Vec<Element>),
-    Map(Vec<Entry>),
+    List(Vec<ListElement>),
+    Map(Vec<MapEntry>),
     /// An object of a named type.
     Object {
         name: String,
-        fields: Vec<Field>,
+        fields: Vec<FieldInitializer>,
     },
     Comprehension(Box<Comprehension>),
     /// An unreadable part, for which an error was reported.
@@ -51,20 +51,20 @@ pub enum Literal {
 
 /// An item of a list; an optional one (`?x`) is omitted if it has no value.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Element {
+pub struct ListElement {
     pub optional: bool,
     pub value: Expr,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
+pub struct MapEntry {
     pub optional: bool,
     pub key: Expr,
     pub value: Expr,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Field {
+pub struct FieldInitializer {
     pub at: usize,
     pub optional: bool,
     pub name: String,
@@ -85,36 +85,36 @@ pub struct Comprehension {
 }
 
 impl Expr {
-    pub fn new(at: usize, kind: Kind) -> Self {
+    pub fn new(at: usize, kind: ExprKind) -> Self {
         Self { number: 0, at, kind }
     }
 
     pub fn literal(at: usize, literal: Literal) -> Self {
-        Self::new(at, Kind::Literal(literal))
+        Self::new(at, ExprKind::Literal(literal))
     }
 
     pub fn ident(at: usize, name: impl Into<String>) -> Self {
-        Self::new(at, Kind::Ident(name.into()))
+        Self::new(at, ExprKind::Ident(name.into()))
     }
 
     /// A call without a target.
     pub fn call(at: usize, function: &str, args: Vec<Expr>) -> Self {
-        Self::new(at, Kind::Call { target: None, function: function.to_owned(), args })
+        Self::new(at, ExprKind::Call { target: None, function: function.to_owned(), args })
     }
 
     /// Visits the direct parts of the expression.
     pub fn each_part<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
         match &self.kind {
-            Kind::Literal(_) | Kind::Ident(_) | Kind::Error => {}
-            Kind::Select { operand, .. } => visit(operand),
-            Kind::Call { target, args, .. } => target.iter().map(AsRef::as_ref).chain(args).for_each(visit),
-            Kind::List(elements) => elements.iter().for_each(|element| visit(&element.value)),
-            Kind::Map(entries) => entries.iter().for_each(|entry| {
+            ExprKind::Literal(_) | ExprKind::Ident(_) | ExprKind::Error => {}
+            ExprKind::Select { operand, .. } => visit(operand),
+            ExprKind::Call { target, args, .. } => target.iter().map(AsRef::as_ref).chain(args).for_each(visit),
+            ExprKind::List(elements) => elements.iter().for_each(|element| visit(&element.value)),
+            ExprKind::Map(entries) => entries.iter().for_each(|entry| {
                 visit(&entry.key);
                 visit(&entry.value);
             }),
-            Kind::Object { fields, .. } => fields.iter().for_each(|field| visit(&field.value)),
-            Kind::Comprehension(inner) => {
+            ExprKind::Object { fields, .. } => fields.iter().for_each(|field| visit(&field.value)),
+            ExprKind::Comprehension(inner) => {
                 [&inner.range, &inner.init, &inner.condition, &inner.step, &inner.result].into_iter().for_each(visit);
             }
         }
@@ -126,16 +126,16 @@ impl Expr {
         let mut next = before + 1;
         let mut part = |expr: &mut Self| next = expr.number_from(next);
         match &mut self.kind {
-            Kind::Literal(_) | Kind::Ident(_) | Kind::Error => {}
-            Kind::Select { operand, .. } => part(operand),
-            Kind::Call { target, args, .. } => target.iter_mut().map(AsMut::as_mut).chain(args).for_each(part),
-            Kind::List(elements) => elements.iter_mut().for_each(|element| part(&mut element.value)),
-            Kind::Map(entries) => entries.iter_mut().for_each(|entry| {
+            ExprKind::Literal(_) | ExprKind::Ident(_) | ExprKind::Error => {}
+            ExprKind::Select { operand, .. } => part(operand),
+            ExprKind::Call { target, args, .. } => target.iter_mut().map(AsMut::as_mut).chain(args).for_each(part),
+            ExprKind::List(elements) => elements.iter_mut().for_each(|element| part(&mut element.value)),
+            ExprKind::Map(entries) => entries.iter_mut().for_each(|entry| {
                 part(&mut entry.key);
                 part(&mut entry.value);
             }),
-            Kind::Object { fields, .. } => fields.iter_mut().for_each(|field| part(&mut field.value)),
-            Kind::Comprehension(inner) => {
+            ExprKind::Object { fields, .. } => fields.iter_mut().for_each(|field| part(&mut field.value)),
+            ExprKind::Comprehension(inner) => {
                 let Comprehension { range, init, condition, step, result, .. } = inner.as_mut();
                 [range, init, condition, step, result].into_iter().for_each(part);
             }
@@ -149,11 +149,11 @@ impl Expr {
         let mut expr = self;
         loop {
             match &expr.kind {
-                Kind::Select { operand, field, test: false } => {
+                ExprKind::Select { operand, field, test: false } => {
                     fields.push(field.as_str());
                     expr = operand;
                 }
-                Kind::Ident(name) => {
+                ExprKind::Ident(name) => {
                     fields.push(name);
                     fields.reverse();
                     return Some(fields.join("."));

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use crate::cost::{Shape, Shapes};
+use crate::cost::{SizeShape, VariableShapes};
 use crate::functions::{self, Functions, Overload};
 use crate::types::Type;
-use crate::value::{self, Identity, Lists, Reader};
+use crate::value::{self, ListIdentity, ListReader, ValueReader};
 
 /// Fields of an object type with their types, in the notation of [`Type::read`].
 pub(crate) type Fields = &'static [(&'static str, &'static str)];
@@ -55,13 +55,13 @@ pub struct Environment {
     /// Fields of `variables`.
     own: Vec<(String, Type)>,
     /// Object types with a schema.
-    shapes: Arc<HashMap<String, Shaped>>,
+    shapes: Arc<HashMap<String, SchemaObjectType>>,
     /// Whether there are types of objects and of patches.
     patches: bool,
     /// Additional functions besides the common ones.
     functions: Option<&'static LazyLock<Functions>>,
     /// Maximum sizes of the variables' data.
-    data: Shapes,
+    data: VariableShapes,
 }
 
 #[derive(Clone, Debug)]
@@ -74,13 +74,13 @@ struct Variable {
 
 /// An object type with a schema: the types of its fields, and how they are read.
 #[derive(Clone, Debug)]
-struct Shaped {
+struct SchemaObjectType {
     types: Arc<HashMap<String, Type>>,
-    readers: Arc<value::Fields>,
+    readers: Arc<value::ObjectFields>,
 }
 
 /// Type information about a field.
-pub(crate) enum Field {
+pub(crate) enum FieldLookup {
     Of(Type),
     /// The type has no such field.
     Unknown,
@@ -124,17 +124,17 @@ impl Environment {
         self
     }
 
-    pub(crate) fn with_data(mut self, data: Shapes) -> Self {
+    pub(crate) fn with_data(mut self, data: VariableShapes) -> Self {
         self.data = data;
         self
     }
 
     /// Sets the maximum size of the data for all variables.
-    pub fn set_shape(&mut self, shape: Shape) {
-        self.data = Shapes::Anywhere(Arc::new(shape));
+    pub fn set_shape(&mut self, shape: SizeShape) {
+        self.data = VariableShapes::Anywhere(Arc::new(shape));
     }
 
-    pub(crate) fn shapes(&self) -> &Shapes {
+    pub(crate) fn shapes(&self) -> &VariableShapes {
         &self.data
     }
 
@@ -149,9 +149,9 @@ impl Environment {
         let field = |(name, of): (&String, &Type)| {
             (value::unescape(name).map_or_else(|| name.clone(), Cow::into_owned), self.reader_of(of))
         };
-        let readers = Arc::new(value::Fields(fields.iter().map(field).collect()));
+        let readers = Arc::new(value::ObjectFields(fields.iter().map(field).collect()));
         let types = Arc::new(fields.into_iter().map(|(name, of)| (name, of.checked())).collect());
-        Arc::make_mut(&mut self.shapes).insert(name.to_owned(), Shaped { types, readers });
+        Arc::make_mut(&mut self.shapes).insert(name.to_owned(), SchemaObjectType { types, readers });
         Type::Object(Cow::Owned(name.to_owned()))
     }
 
@@ -182,8 +182,8 @@ impl Environment {
         self.patches && (name == "JSONPatch" || name == "Object" || name.starts_with("Object."))
     }
 
-    pub(crate) fn field(&self, object: &str, name: &str) -> Field {
-        let found = |of: Option<Type>| of.map_or(Field::Unknown, Field::Of);
+    pub(crate) fn field(&self, object: &str, name: &str) -> FieldLookup {
+        let found = |of: Option<Type>| of.map_or(FieldLookup::Unknown, FieldLookup::Of);
         if object == VARIABLES {
             return found(self.own.iter().find(|(known, _)| known == name).map(|(_, of)| of.clone()));
         }
@@ -200,42 +200,43 @@ impl Environment {
         }
         match self.objects.iter().find(|(known, _)| *known == object) {
             Some((_, fields)) => found(fields.iter().find(|(known, _)| *known == name).map(|(_, of)| read(of))),
-            None => Field::NoFields,
+            None => FieldLookup::NoFields,
         }
     }
 
     /// How the data of a variable are read; `None` if there is no such variable.
-    pub(crate) fn reader(&self, name: &str) -> Option<Reader> {
+    pub(crate) fn reader(&self, name: &str) -> Option<ValueReader> {
         self.variables.iter().find(|known| known.name == name).map(|known| self.reader_of(&known.declared))
     }
 
-    fn reader_of(&self, of: &Type) -> Reader {
-        let list = |item: &Type, identity| Reader::List(Arc::new(Lists { item: self.reader_of(item), identity }));
+    fn reader_of(&self, of: &Type) -> ValueReader {
+        let list =
+            |item: &Type, identity| ValueReader::List(Arc::new(ListReader { item: self.reader_of(item), identity }));
         match of {
-            Type::Any => Reader::Attribute,
-            Type::String | Type::Bool => Reader::Plain,
-            Type::Int => Reader::Int,
-            Type::Double => Reader::Double,
-            Type::Bytes => Reader::Bytes,
-            Type::Timestamp => Reader::Timestamp,
-            Type::Duration => Reader::Duration,
-            Type::Optional(value) => Reader::Optional(Arc::new(self.reader_of(value))),
-            Type::List(item) => list(item, Identity::Position),
+            Type::Any => ValueReader::Attribute,
+            Type::String | Type::Bool => ValueReader::Plain,
+            Type::Int => ValueReader::Int,
+            Type::Double => ValueReader::Double,
+            Type::Bytes => ValueReader::Bytes,
+            Type::Timestamp => ValueReader::Timestamp,
+            Type::Duration => ValueReader::Duration,
+            Type::Optional(value) => ValueReader::Optional(Arc::new(self.reader_of(value))),
+            Type::List(item) => list(item, ListIdentity::Position),
             Type::Listed(listed) => list(&listed.0, listed.1.clone()),
-            Type::Map(entry) => Reader::Map(Arc::new(self.reader_of(&entry.1))),
-            Type::Object(name) if name == "kubernetes.Quantity" => Reader::Quantity,
+            Type::Map(entry) => ValueReader::Map(Arc::new(self.reader_of(&entry.1))),
+            Type::Object(name) if name == "kubernetes.Quantity" => ValueReader::Quantity,
             Type::Object(name) => self.object_reader(name),
-            _ => Reader::Dyn,
+            _ => ValueReader::Dyn,
         }
     }
 
-    fn object_reader(&self, name: &str) -> Reader {
+    fn object_reader(&self, name: &str) -> ValueReader {
         if let Some(shaped) = self.shapes.get(name) {
-            return Reader::Object(Arc::clone(&shaped.readers));
+            return ValueReader::Object(Arc::clone(&shaped.readers));
         }
-        let Some((_, fields)) = self.objects.iter().find(|(known, _)| *known == name) else { return Reader::Dyn };
+        let Some((_, fields)) = self.objects.iter().find(|(known, _)| *known == name) else { return ValueReader::Dyn };
         let field = |(name, of): &(&str, &str)| ((*name).to_owned(), self.reader_of(&read(of)));
-        Reader::Object(Arc::new(value::Fields(fields.iter().map(field).collect())))
+        ValueReader::Object(Arc::new(value::ObjectFields(fields.iter().map(field).collect())))
     }
 
     /// The overloads of a function.

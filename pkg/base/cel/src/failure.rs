@@ -9,7 +9,7 @@ use crate::value::Value;
 
 /// Why an evaluation has no value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum EvalError {
     /// An error in cel-go's words. `&&`, `||` and quantifiers may not need the value.
     #[error("{0}")]
     Error(Cow<'static, str>),
@@ -25,9 +25,9 @@ pub enum Failure {
 }
 
 /// The result of evaluating a part.
-pub type Outcome<'a> = Result<Value<'a>, Failure>;
+pub type Outcome<'a> = Result<Value<'a>, EvalError>;
 
-impl Failure {
+impl EvalError {
     pub(crate) fn error(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Error(text.into())
     }
@@ -52,7 +52,7 @@ pub enum CompileError {
     ResultType { wanted: Vec<Type>, found: Type },
     /// A constant in the expression has no value.
     #[error("program instantiation failed: {0}")]
-    Constant(Failure),
+    Constant(EvalError),
 }
 
 fn one_of(types: &[Type]) -> String {

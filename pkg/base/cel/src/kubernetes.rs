@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use crate::cost::{Shape, Shapes};
+use crate::cost::{SizeShape, VariableShapes};
 use crate::environment::{Environment, Fields};
 use crate::functions;
 
@@ -92,24 +92,24 @@ const IDENTIFIER_MAX: u64 = 32;
 const DRIVER_MAX: u64 = 63;
 const ATTRIBUTE_MAX: u64 = 64;
 
-static DEVICE_SHAPE: LazyLock<Arc<Shape>> = LazyLock::new(|| {
-    let domain = Shape::simple(DOMAIN_MAX);
-    let identifier = Shape::simple(IDENTIFIER_MAX);
+static DEVICE_SHAPE: LazyLock<Arc<SizeShape>> = LazyLock::new(|| {
+    let domain = SizeShape::simple(DOMAIN_MAX);
+    let identifier = SizeShape::simple(IDENTIFIER_MAX);
     let most = ATTRIBUTES_AND_CAPACITIES_MAX;
-    let attributes = Shape::named_map(identifier.clone(), Shape::simple(ATTRIBUTE_MAX), most);
-    let capacities = Shape::map(identifier, Shape::simple(0), most);
+    let attributes = SizeShape::named_map(identifier.clone(), SizeShape::simple(ATTRIBUTE_MAX), most);
+    let capacities = SizeShape::map(identifier, SizeShape::simple(0), most);
     let fields = [
-        ("driver", Shape::simple(DRIVER_MAX)),
-        ("allowMultipleAllocations", Shape::simple(1)),
-        ("attributes", Shape::map(domain.clone(), attributes, most)),
-        ("capacity", Shape::map(domain, capacities, most)),
+        ("driver", SizeShape::simple(DRIVER_MAX)),
+        ("allowMultipleAllocations", SizeShape::simple(1)),
+        ("attributes", SizeShape::map(domain.clone(), attributes, most)),
+        ("capacity", SizeShape::map(domain, capacities, most)),
     ];
-    Arc::new(Shape::object(fields.map(|(name, shape)| (name.to_owned(), shape))))
+    Arc::new(SizeShape::object(fields.map(|(name, shape)| (name.to_owned(), shape))))
 });
 
 /// What admission offers besides the request.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Admission {
+pub struct AdmissionVariables {
     /// `params`.
     pub params: bool,
     /// `authorizer`.
@@ -120,7 +120,7 @@ pub struct Admission {
     pub patches: bool,
 }
 
-impl Admission {
+impl AdmissionVariables {
     /// The environment for policies and for match conditions of webhooks.
     #[must_use]
     pub fn environment(self) -> Environment {
@@ -151,7 +151,7 @@ pub fn policy_types() -> Environment {
 pub fn device() -> Environment {
     Environment::new(&[("device", "Device")], &[DEVICE])
         .with_functions(&functions::DEVICES)
-        .with_data(Shapes::Named(vec![("device", Arc::clone(&DEVICE_SHAPE))]))
+        .with_data(VariableShapes::Named(vec![("device", Arc::clone(&DEVICE_SHAPE))]))
 }
 
 /// The environment for rules in schemas of custom resources. The schema determines the types of `self` and `oldSelf`.

@@ -38,7 +38,7 @@ const WORDS: &[(&str, Kind)] = &[("in", Kind::In), ("true", Kind::True), ("false
 
 /// A candidate for a token: its length as a valid token (0 if it is none), and how far it was readable.
 #[derive(Clone, Copy, Default)]
-struct Scan {
+struct TokenCandidate {
     end: usize,
     reach: usize,
 }
@@ -158,13 +158,13 @@ fn word_length(bytes: &[u8]) -> usize {
 }
 
 /// An identifier in backquotes.
-fn escaped_identifier(bytes: &[u8]) -> Scan {
+fn escaped_identifier(bytes: &[u8]) -> TokenCandidate {
     if bytes[0] != b'`' {
-        return Scan::default();
+        return TokenCandidate::default();
     }
     let inner = bytes[1..].iter().take_while(|c| is_word(c) || matches!(c, b'.' | b'-' | b'/' | b' ')).count();
     let closed = inner > 0 && bytes.get(1 + inner) == Some(&b'`');
-    Scan { end: if closed { inner + 2 } else { 0 }, reach: inner + 1 }
+    TokenCandidate { end: if closed { inner + 2 } else { 0 }, reach: inner + 1 }
 }
 
 fn digits(bytes: &[u8]) -> usize {
@@ -206,55 +206,55 @@ fn number(bytes: &[u8]) -> Option<(Kind, usize)> {
 }
 
 /// A string, or bytes if the flag is true.
-fn string(bytes: &[u8]) -> (Scan, bool) {
+fn string(bytes: &[u8]) -> (TokenCandidate, bool) {
     let is_bytes = matches!(bytes[0], b'b' | b'B');
     let is_raw = matches!(bytes.get(usize::from(is_bytes)), Some(b'r' | b'R'));
     let prefix = usize::from(is_bytes) + usize::from(is_raw);
-    let Some(quote @ (b'"' | b'\'')) = bytes.get(prefix).copied() else { return (Scan::default(), false) };
+    let Some(quote @ (b'"' | b'\'')) = bytes.get(prefix).copied() else { return (TokenCandidate::default(), false) };
     let body = &bytes[prefix..];
     let short = short_string(body, quote, is_raw);
     let long = long_string(body, quote, is_raw);
     let ahead = |length: usize| if length == 0 { 0 } else { prefix + length };
-    (Scan { end: ahead(short.end.max(long.end)), reach: ahead(short.reach.max(long.reach)) }, is_bytes)
+    (TokenCandidate { end: ahead(short.end.max(long.end)), reach: ahead(short.reach.max(long.reach)) }, is_bytes)
 }
 
 /// `"…"` on one line.
-fn short_string(bytes: &[u8], quote: u8, is_raw: bool) -> Scan {
+fn short_string(bytes: &[u8], quote: u8, is_raw: bool) -> TokenCandidate {
     let mut at = 1;
     while let Some(&c) = bytes.get(at) {
         match c {
-            _ if c == quote => return Scan { end: at + 1, reach: at + 1 },
+            _ if c == quote => return TokenCandidate { end: at + 1, reach: at + 1 },
             b'\n' | b'\r' => break,
             b'\\' if !is_raw => match escape(&bytes[at..]) {
                 Ok(length) => at += length,
-                Err(reach) => return Scan { end: 0, reach: at + reach },
+                Err(reach) => return TokenCandidate { end: 0, reach: at + reach },
             },
             _ => at += 1,
         }
     }
-    Scan { end: 0, reach: at }
+    TokenCandidate { end: 0, reach: at }
 }
 
 /// `"""…"""`.
-fn long_string(bytes: &[u8], quote: u8, is_raw: bool) -> Scan {
+fn long_string(bytes: &[u8], quote: u8, is_raw: bool) -> TokenCandidate {
     let marks = bytes.iter().take(3).take_while(|c| **c == quote).count();
     if marks < 3 {
-        return Scan { end: 0, reach: marks };
+        return TokenCandidate { end: 0, reach: marks };
     }
     let mut at = 3;
     while let Some(&c) = bytes.get(at) {
         if bytes[at..].starts_with(&[quote; 3]) {
-            return Scan { end: at + 3, reach: at + 3 };
+            return TokenCandidate { end: at + 3, reach: at + 3 };
         }
         match c {
             b'\\' if !is_raw => match escape(&bytes[at..]) {
                 Ok(length) => at += length,
-                Err(reach) => return Scan { end: 0, reach: at + reach },
+                Err(reach) => return TokenCandidate { end: 0, reach: at + reach },
             },
             _ => at += 1,
         }
     }
-    Scan { end: 0, reach: at }
+    TokenCandidate { end: 0, reach: at }
 }
 
 /// Length of an escape; the error is the length of its valid part.

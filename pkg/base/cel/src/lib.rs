@@ -4,7 +4,7 @@
 //! using the tables in [`functions`]. [`cost`] estimates the cost of a checked expression. [`kubernetes`] has the
 //! environments for expressions in Kubernetes' API.
 //!
-//! [`Environment::program`] returns a program, which [`run`] evaluates with [`Variables`] and a [`Budget`]; [`library`]
+//! [`Environment::program`] returns a program, which [`run`] evaluates with [`Variables`] and a [`CostBudget`]; [`library`]
 //! contains the functions. [`pattern`] has the regular expressions, which other crates use too.
 //!
 //! The `cel` crate is not used: it needs an ANTLR runtime, has no types and no cost limits, and copies objects.
@@ -30,18 +30,18 @@ mod token;
 mod types;
 mod value;
 
-pub use cost::{Range, Shape};
+pub use cost::{CostRange, SizeShape};
 pub use environment::Environment;
-pub use failure::{CompileError, Failure};
+pub use failure::{CompileError, EvalError};
 pub use issue::Issues;
-pub use library::access::{Access, Authorizer, Verdict};
+pub use library::access::{AccessDecision, AccessRequest, Authorizer};
 pub use parser::{is_identifier, is_reserved};
-pub use run::{Budget, Program, Variables};
+pub use run::{CostBudget, Program, Variables};
 pub use types::Type;
 pub use value::{ObjectTypeError, Value, escape};
 
 use ast::Expr;
-use check::{Checked, Origin};
+use check::{CheckedExpr, ExprOrigin};
 
 /// Up to this depth, a thread's usual stack is large enough by far.
 const SHALLOW: usize = 30;
@@ -50,10 +50,10 @@ const DEEP_STACK: usize = 32 * 1024 * 1024;
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
-pub struct Compiled {
+pub struct CompiledExpr {
     pub of: Type,
     /// The estimated cost of an evaluation, from the best to the worst case.
-    pub cost: Range,
+    pub cost: CostRange,
     /// The program, or why it cannot be evaluated: a constant in it has no value.
     pub program: Result<Program, CompileError>,
 }
@@ -61,14 +61,14 @@ pub struct Compiled {
 impl Environment {
     /// The type of a new expression, or all its errors.
     pub fn compile(&self, text: &str) -> Result<Type, Issues> {
-        self.with_checked(text, Origin::New, |_, checked| checked.of)
+        self.with_checked(text, ExprOrigin::New, |_, checked| checked.of)
     }
 
     /// The type and the estimated cost of a new expression, or why it does not compile, in the API server's words.
-    pub fn estimate(&self, text: &str) -> Result<Compiled, CompileError> {
-        let compiled = self.with_checked(text, Origin::New, |expr, mut checked| {
+    pub fn estimate(&self, text: &str) -> Result<CompiledExpr, CompileError> {
+        let compiled = self.with_checked(text, ExprOrigin::New, |expr, mut checked| {
             let cost = cost::estimate(expr, &mut checked.notes, self);
-            Compiled { of: checked.of.clone(), cost, program: Program::new(expr, checked, self) }
+            CompiledExpr { of: checked.of.clone(), cost, program: Program::new(expr, checked, self) }
         });
         compiled.map_err(CompileError::Issues)
     }
@@ -76,10 +76,10 @@ impl Environment {
     /// A program for an expression whose type must be one of `wanted` (any, if that is empty), or why there is none, in
     /// the API server's words. Errors that only apply to new expressions are ignored.
     pub fn program(&self, text: &str, wanted: &[Type]) -> Result<Program, CompileError> {
-        self.program_of(text, wanted, Origin::Stored)
+        self.program_of(text, wanted, ExprOrigin::Stored)
     }
 
-    fn program_of(&self, text: &str, wanted: &[Type], origin: Origin) -> Result<Program, CompileError> {
+    fn program_of(&self, text: &str, wanted: &[Type], origin: ExprOrigin) -> Result<Program, CompileError> {
         let planned = self.with_checked(text, origin, |expr, checked| {
             is_wanted(&checked.of, wanted)?;
             Program::new(expr, checked, self)
@@ -91,8 +91,8 @@ impl Environment {
     fn with_checked<T: Send>(
         &self,
         text: &str,
-        origin: Origin,
-        then: impl Fn(&Expr, Checked) -> T + Sync,
+        origin: ExprOrigin,
+        then: impl Fn(&Expr, CheckedExpr) -> T + Sync,
     ) -> Result<T, Issues> {
         let work = || {
             let mut expr = parser::parse(text)?;
@@ -112,7 +112,7 @@ impl Environment {
     /// The type of a new expression that can be evaluated, which must be one of `wanted` (any, if that is empty);
     /// otherwise the reason in the API server's words.
     pub fn compile_to(&self, text: &str, wanted: &[Type]) -> Result<Type, CompileError> {
-        self.program_of(text, wanted, Origin::New).map(|program| program.result_type().clone())
+        self.program_of(text, wanted, ExprOrigin::New).map(|program| program.result_type().clone())
     }
 }
 

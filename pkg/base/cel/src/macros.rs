@@ -1,6 +1,6 @@
 //! Expands macros. They are found by name, style and number of arguments.
 
-use crate::ast::{Comprehension, Element, Expr, Kind, Literal, operator};
+use crate::ast::{Comprehension, Expr, ExprKind, ListElement, Literal, operator};
 
 /// The accumulator of loops. No user-defined identifier can have this name.
 pub const ACCUMULATOR: &str = "@result";
@@ -11,33 +11,33 @@ const UNUSED: &str = "#unused";
 
 /// Invalid arguments of a macro.
 #[derive(Debug)]
-pub struct Misuse {
+pub struct MacroError {
     pub at: usize,
     pub text: String,
 }
 
-impl Misuse {
+impl MacroError {
     fn new(expr: &Expr, text: impl Into<String>) -> Self {
         Self { at: expr.at, text: text.into() }
     }
 }
 
 /// The use of a macro: position, the expression before the dot, and the arguments, whose number is right.
-struct Use {
+struct MacroCall {
     at: usize,
     target: Expr,
     args: Vec<Expr>,
 }
 
-type Expanded = Result<Expr, Misuse>;
+type Expanded = Result<Expr, MacroError>;
 
 struct Macro {
     name: &'static str,
     args: usize,
-    expand: fn(Use) -> Expanded,
+    expand: fn(MacroCall) -> Expanded,
 }
 
-const fn of(name: &'static str, args: usize, expand: fn(Use) -> Expanded) -> Macro {
+const fn of(name: &'static str, args: usize, expand: fn(MacroCall) -> Expanded) -> Macro {
     Macro { name, args, expand }
 }
 
@@ -70,57 +70,61 @@ pub fn expand(at: usize, name: &str, target: Option<Expr>, args: Vec<Expr>) -> E
     match target {
         None if name == "has" && args.len() == 1 => has(at, args),
         None => Ok(Expr::call(at, name, args)),
-        Some(target) if name == "bind" && args.len() == 3 && is_ident(&target, "cel") => bind(Use { at, target, args }),
+        Some(target) if name == "bind" && args.len() == 3 && is_ident(&target, "cel") => {
+            bind(MacroCall { at, target, args })
+        }
         Some(target) => match RECEIVER.iter().find(|m| m.name == name && m.args == args.len()) {
-            Some(found) => (found.expand)(Use { at, target, args }),
+            Some(found) => (found.expand)(MacroCall { at, target, args }),
             None => Ok(call_of(at, target, name, args)),
         },
     }
 }
 
 fn is_ident(expr: &Expr, name: &str) -> bool {
-    matches!(&expr.kind, Kind::Ident(known) if known == name)
+    matches!(&expr.kind, ExprKind::Ident(known) if known == name)
 }
 
 fn call_of(at: usize, target: Expr, function: &str, args: Vec<Expr>) -> Expr {
-    Expr::new(at, Kind::Call { target: Some(Box::new(target)), function: function.to_owned(), args })
+    Expr::new(at, ExprKind::Call { target: Some(Box::new(target)), function: function.to_owned(), args })
 }
 
 fn has(at: usize, mut args: Vec<Expr>) -> Expanded {
     let arg = args.swap_remove(0);
     match arg.kind {
-        Kind::Select { operand, field, test: false } => Ok(Expr::new(at, Kind::Select { operand, field, test: true })),
-        _ => Err(Misuse::new(&arg, "invalid argument to has() macro")),
+        ExprKind::Select { operand, field, test: false } => {
+            Ok(Expr::new(at, ExprKind::Select { operand, field, test: true }))
+        }
+        _ => Err(MacroError::new(&arg, "invalid argument to has() macro")),
     }
 }
 
 /// The name of a variable.
-fn variable(expr: &Expr, otherwise: &str) -> Result<String, Misuse> {
+fn variable(expr: &Expr, otherwise: &str) -> Result<String, MacroError> {
     match &expr.kind {
-        Kind::Ident(name) if matches!(name.as_str(), ACCUMULATOR | "__result__") => {
-            Err(Misuse::new(expr, "iteration variable overwrites accumulator variable"))
+        ExprKind::Ident(name) if matches!(name.as_str(), ACCUMULATOR | "__result__") => {
+            Err(MacroError::new(expr, "iteration variable overwrites accumulator variable"))
         }
-        Kind::Ident(name) => Ok(name.clone()),
-        _ => Err(Misuse::new(expr, otherwise)),
+        ExprKind::Ident(name) => Ok(name.clone()),
+        _ => Err(MacroError::new(expr, otherwise)),
     }
 }
 
 /// A loop under construction: the macro, and the arguments after the variables.
-struct Loop {
+struct ComprehensionBuilder {
     at: usize,
     range: Expr,
     variables: Vec<String>,
     args: std::vec::IntoIter<Expr>,
 }
 
-impl Loop {
+impl ComprehensionBuilder {
     /// Uses the first `count` arguments as variables.
-    fn new(used: Use, count: usize, otherwise: &str) -> Result<Self, Misuse> {
+    fn new(used: MacroCall, count: usize, otherwise: &str) -> Result<Self, MacroError> {
         let variables = used.args[..count].iter().map(|arg| variable(arg, otherwise)).collect::<Result<Vec<_>, _>>()?;
         if let [first, second] = &variables[..]
             && first == second
         {
-            return Err(Misuse::new(&used.args[1], format!("duplicate variable name: {second}")));
+            return Err(MacroError::new(&used.args[1], format!("duplicate variable name: {second}")));
         }
         let mut args = used.args.into_iter();
         args.by_ref().take(count).for_each(drop);
@@ -128,13 +132,13 @@ impl Loop {
     }
 
     /// A predicate for an item, or for index or key and item.
-    fn quantifier(used: Use) -> Result<Self, Misuse> {
+    fn quantifier(used: MacroCall) -> Result<Self, MacroError> {
         let count = used.args.len() - 1;
         Self::new(used, count, "argument must be a simple name")
     }
 
     fn arg(&mut self) -> Expr {
-        self.args.next().unwrap_or_else(|| Expr::new(self.at, Kind::Error))
+        self.args.next().unwrap_or_else(|| Expr::new(self.at, ExprKind::Error))
     }
 
     fn accumulator(&self) -> Expr {
@@ -155,8 +159,8 @@ impl Loop {
 
     /// `[item]`.
     fn list(&self, item: Option<Expr>) -> Expr {
-        let elements = item.into_iter().map(|value| Element { optional: false, value }).collect();
-        Expr::new(self.at, Kind::List(elements))
+        let elements = item.into_iter().map(|value| ListElement { optional: false, value }).collect();
+        Expr::new(self.at, ExprKind::List(elements))
     }
 
     /// `step`, or the unchanged accumulator if `filter` is false.
@@ -177,7 +181,7 @@ impl Loop {
             step,
             result,
         };
-        Expr::new(self.at, Kind::Comprehension(Box::new(comprehension)))
+        Expr::new(self.at, ExprKind::Comprehension(Box::new(comprehension)))
     }
 
     /// A loop that builds a value from all items.
@@ -188,8 +192,8 @@ impl Loop {
     }
 }
 
-fn all(used: Use) -> Expanded {
-    let mut loops = Loop::quantifier(used)?;
+fn all(used: MacroCall) -> Expanded {
+    let mut loops = ComprehensionBuilder::quantifier(used)?;
     let predicate = loops.arg();
     let init = loops.bool(true);
     let result = loops.accumulator();
@@ -198,8 +202,8 @@ fn all(used: Use) -> Expanded {
     Ok(loops.end(init, condition, step, result))
 }
 
-fn exists(used: Use) -> Expanded {
-    let mut loops = Loop::quantifier(used)?;
+fn exists(used: MacroCall) -> Expanded {
+    let mut loops = ComprehensionBuilder::quantifier(used)?;
     let predicate = loops.arg();
     let init = loops.bool(false);
     let result = loops.accumulator();
@@ -209,8 +213,8 @@ fn exists(used: Use) -> Expanded {
     Ok(loops.end(init, condition, step, result))
 }
 
-fn exists_one(used: Use) -> Expanded {
-    let mut loops = Loop::quantifier(used)?;
+fn exists_one(used: MacroCall) -> Expanded {
+    let mut loops = ComprehensionBuilder::quantifier(used)?;
     let predicate = loops.arg();
     let init = loops.int(0);
     let condition = loops.bool(true);
@@ -221,7 +225,7 @@ fn exists_one(used: Use) -> Expanded {
 }
 
 /// A list of the results of `transform` for the items that pass `filter`.
-fn collect(mut loops: Loop, has_filter: bool) -> Expr {
+fn collect(mut loops: ComprehensionBuilder, has_filter: bool) -> Expr {
     let filter = has_filter.then(|| loops.arg());
     let transform = loops.arg();
     let more = loops.call(operator::ADD, vec![loops.accumulator(), loops.list(Some(transform))]);
@@ -230,14 +234,14 @@ fn collect(mut loops: Loop, has_filter: bool) -> Expr {
     loops.gather(init, step)
 }
 
-fn map(used: Use) -> Expanded {
+fn map(used: MacroCall) -> Expanded {
     let has_filter = used.args.len() == 3;
-    Ok(collect(Loop::new(used, 1, "argument is not an identifier")?, has_filter))
+    Ok(collect(ComprehensionBuilder::new(used, 1, "argument is not an identifier")?, has_filter))
 }
 
-fn filter(used: Use) -> Expanded {
+fn filter(used: MacroCall) -> Expanded {
     let item = used.args[0].clone();
-    let mut loops = Loop::new(used, 1, "argument is not an identifier")?;
+    let mut loops = ComprehensionBuilder::new(used, 1, "argument is not an identifier")?;
     let predicate = loops.arg();
     let more = loops.call(operator::ADD, vec![loops.accumulator(), loops.list(Some(item))]);
     let init = loops.list(None);
@@ -245,29 +249,29 @@ fn filter(used: Use) -> Expanded {
     Ok(loops.gather(init, step))
 }
 
-fn transform_list(used: Use) -> Expanded {
+fn transform_list(used: MacroCall) -> Expanded {
     let has_filter = used.args.len() == 4;
-    Ok(collect(Loop::new(used, 2, "argument must be a simple name")?, has_filter))
+    Ok(collect(ComprehensionBuilder::new(used, 2, "argument must be a simple name")?, has_filter))
 }
 
-fn transform_map(used: Use) -> Expanded {
+fn transform_map(used: MacroCall) -> Expanded {
     let key = used.args[0].clone();
     insert_all(used, Some(key))
 }
 
-fn transform_map_entry(used: Use) -> Expanded {
+fn transform_map_entry(used: MacroCall) -> Expanded {
     insert_all(used, None)
 }
 
 /// Inserts all entries into a map: under `key`, or from maps of entries.
-fn insert_all(used: Use, key: Option<Expr>) -> Expanded {
+fn insert_all(used: MacroCall, key: Option<Expr>) -> Expanded {
     let has_filter = used.args.len() == 4;
-    let mut loops = Loop::new(used, 2, "argument must be a simple name")?;
+    let mut loops = ComprehensionBuilder::new(used, 2, "argument must be a simple name")?;
     let filter = has_filter.then(|| loops.arg());
     let transform = loops.arg();
     let args = [loops.accumulator()].into_iter().chain(key).chain([transform]).collect();
     let step = loops.when(filter, loops.call("cel.@mapInsert", args));
-    let init = Expr::new(loops.at, Kind::Map(Vec::new()));
+    let init = Expr::new(loops.at, ExprKind::Map(Vec::new()));
     Ok(loops.gather(init, step))
 }
 
@@ -275,34 +279,34 @@ fn insert_all(used: Use, key: Option<Expr>) -> Expanded {
 fn with_name(at: usize, name: &str, value: Expr, result: Expr) -> Expr {
     let comprehension = Comprehension {
         variables: vec![UNUSED.to_owned()],
-        range: Expr::new(at, Kind::List(Vec::new())),
+        range: Expr::new(at, ExprKind::List(Vec::new())),
         accumulator: name.to_owned(),
         init: value,
         condition: Expr::literal(at, Literal::Bool(false)),
         step: Expr::ident(at, name),
         result,
     };
-    Expr::new(at, Kind::Comprehension(Box::new(comprehension)))
+    Expr::new(at, ExprKind::Comprehension(Box::new(comprehension)))
 }
 
-fn bind(used: Use) -> Expanded {
+fn bind(used: MacroCall) -> Expanded {
     let mut args = used.args.into_iter();
     match (args.next(), args.next(), args.next()) {
-        (Some(Expr { kind: Kind::Ident(name), .. }), Some(value), Some(result)) => {
+        (Some(Expr { kind: ExprKind::Ident(name), .. }), Some(value), Some(result)) => {
             Ok(with_name(used.at, &name, value, result))
         }
-        (Some(other), ..) => Err(Misuse::new(&other, "cel.bind() variable names must be simple identifiers")),
-        _ => Ok(Expr::new(used.at, Kind::Error)),
+        (Some(other), ..) => Err(MacroError::new(&other, "cel.bind() variable names must be simple identifiers")),
+        _ => Ok(Expr::new(used.at, ExprKind::Error)),
     }
 }
 
 /// `optMap` and `optFlatMap`. The target gets a name, so that it exists only once in the tree.
-fn optional_map(used: Use, name: &str) -> Expanded {
+fn optional_map(used: MacroCall, name: &str) -> Expanded {
     let at = used.at;
     let mut args = used.args.into_iter();
-    let (Some(item), Some(transform)) = (args.next(), args.next()) else { return Ok(Expr::new(at, Kind::Error)) };
-    let Kind::Ident(variable) = &item.kind else {
-        return Err(Misuse::new(&item, format!("{name}() variable name must be a simple identifier")));
+    let (Some(item), Some(transform)) = (args.next(), args.next()) else { return Ok(Expr::new(at, ExprKind::Error)) };
+    let ExprKind::Ident(variable) = &item.kind else {
+        return Err(MacroError::new(&item, format!("{name}() variable name must be a simple identifier")));
     };
     let target = || Expr::ident(at, REPEATED);
     let value = call_of(at, target(), "value", Vec::new());
@@ -314,16 +318,16 @@ fn optional_map(used: Use, name: &str) -> Expanded {
     Ok(with_name(at, REPEATED, used.target, result))
 }
 
-fn sort_by(used: Use) -> Expanded {
+fn sort_by(used: MacroCall) -> Expanded {
     const INPUT: &str = "@__sortBy_input__";
     let at = used.at;
     let target = used.target;
-    if matches!(target.kind, Kind::Literal(_) | Kind::Map(_) | Kind::Object { .. }) {
+    if matches!(target.kind, ExprKind::Literal(_) | ExprKind::Map(_) | ExprKind::Object { .. }) {
         let text = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
-        return Err(Misuse::new(&target, text));
+        return Err(MacroError::new(&target, text));
     }
     let input = || Expr::ident(at, INPUT);
-    let keys = map(Use { at, target: input(), args: used.args })?;
+    let keys = map(MacroCall { at, target: input(), args: used.args })?;
     let sorted = call_of(at, input(), "@sortByAssociatedKeys", vec![keys]);
     Ok(with_name(at, INPUT, target, sorted))
 }

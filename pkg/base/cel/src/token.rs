@@ -34,9 +34,9 @@ pub struct Token {
 
 /// A set of kinds of tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Set(u64);
+pub struct TokenSet(u64);
 
-impl Set {
+impl TokenSet {
     pub const NONE: Self = Self(0);
 
     pub const fn of(kinds: &[Kind]) -> Self {
@@ -58,7 +58,7 @@ impl Set {
     }
 }
 
-impl fmt::Display for Set {
+impl fmt::Display for TokenSet {
     /// A single name alone, several in braces.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> = KINDS.iter().filter(|(kind, _)| self.has(*kind)).map(|(_, name)| *name).collect();

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::value::Identity;
+use crate::value::ListIdentity;
 
 /// The type of a value, as far as it is known before evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub enum Type {
     Type(Option<Arc<Type>>),
     List(Arc<Type>),
     /// A list in the data whose items have an identity; an ordinary one for type checking.
-    Listed(Arc<(Type, Identity)>),
+    Listed(Arc<(Type, ListIdentity)>),
     Map(Arc<(Type, Type)>),
     Optional(Arc<Type>),
     /// Values that only functions can examine.
@@ -105,14 +105,14 @@ impl Type {
     /// has no effect.
     #[must_use]
     pub fn set(item: Self) -> Self {
-        Self::Listed(Arc::new((item, Identity::Value)))
+        Self::Listed(Arc::new((item, ListIdentity::Value)))
     }
 
     /// A list of objects in the data, identified by these properties. Comparisons ignore the order, and an added object
     /// replaces the one with the same identity.
     #[must_use]
     pub fn keyed_list(item: Self, keys: Vec<String>) -> Self {
-        Self::Listed(Arc::new((item, Identity::Keys(keys))))
+        Self::Listed(Arc::new((item, ListIdentity::Keys(keys))))
     }
 
     /// A map with such keys and values.

@@ -27,7 +27,7 @@ use tower::{BoxError, Service, ServiceBuilder};
 
 use crate::connect::{Https, transport};
 use crate::refusals::reporting_client;
-use crate::servers::{HEAD_START, Servers};
+use crate::servers::{HEAD_START, ServerList};
 
 /// The name in every server's certificate.
 const SERVER_NAME: &str = "kubernetes";
@@ -47,15 +47,15 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
 /// Connections that several clients share. Cheap to clone.
 #[derive(Clone)]
-pub struct Balanced {
-    servers: Servers,
-    transport: legacy::Client<Https<Connector>, Body>,
+pub struct ServerBalancer {
+    servers: ServerList,
+    transport: legacy::Client<Https<FailoverConnector>, Body>,
 }
 
-impl Balanced {
+impl ServerBalancer {
     /// `tls` must trust the cluster's servers; it also has the client's own identity.
-    pub fn new(servers: Servers, tls: rustls::ClientConfig) -> Self {
-        let transport = transport(tls, Connector(servers.clone()), PING_AFTER);
+    pub fn new(servers: ServerList, tls: rustls::ClientConfig) -> Self {
+        let transport = transport(tls, FailoverConnector(servers.clone()), PING_AFTER);
         Self { servers, transport }
     }
 
@@ -84,8 +84,8 @@ impl Balanced {
 
 /// Sends the request, and tells `servers` how that went.
 async fn send(
-    transport: legacy::Client<Https<Connector>, Body>,
-    servers: Servers,
+    transport: legacy::Client<Https<FailoverConnector>, Body>,
+    servers: ServerList,
     mut request: Request<Body>,
 ) -> Result<Response<Incoming>, BoxError> {
     let connection = capture_connection(&mut request);
@@ -112,7 +112,7 @@ async fn abandoned(mut connection: CaptureConnection) {
     let closed = |connected: &Option<Connected>| {
         let mut extras = http::Extensions::new();
         connected.iter().for_each(|connected| connected.get_extras(&mut extras));
-        extras.remove::<Closed>().unwrap_or_default().0
+        extras.remove::<CloseSignal>().unwrap_or_default().0
     };
     loop {
         let current = closed(&*connection.wait_for_connection_metadata().await);
@@ -126,7 +126,7 @@ async fn abandoned(mut connection: CaptureConnection) {
 
 /// Triggered when a connection is dropped.
 #[derive(Clone, Default)]
-struct Closed(CancellationToken);
+struct CloseSignal(CancellationToken);
 
 /// Adds the servers' common name and the headers to a request.
 fn prepare(mut request: Request<Body>, agent: &'static str, token: Option<&HeaderValue>) -> Request<Body> {
@@ -144,12 +144,12 @@ fn prepare(mut request: Request<Body>, agent: &'static str, token: Option<&Heade
 
 /// Connects to the first server that answers.
 #[derive(Clone)]
-pub struct Connector(Servers);
+pub struct FailoverConnector(ServerList);
 
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Guarded>;
+impl Service<Uri> for FailoverConnector {
+    type Response = TokioIo<FailoverConnection>;
     type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<TokioIo<Guarded>>>;
+    type Future = BoxFuture<'static, io::Result<TokioIo<FailoverConnection>>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
@@ -162,21 +162,21 @@ impl Service<Uri> for Connector {
             let guard = servers.chosen(&server);
             let left = Box::pin(guard.token().cancelled_owned());
             let silent = Some(Box::pin(tokio::time::sleep(GREETING_TIMEOUT)));
-            Ok(TokioIo::new(Guarded {
+            Ok(TokioIo::new(FailoverConnection {
                 stream,
                 server,
                 servers,
                 left,
                 silent,
                 heard: Instant::now(),
-                closed: Closed::default(),
+                closed: CloseSignal::default(),
             }))
         })
     }
 }
 
 /// Tries the servers in order, each with a head start before the next.
-async fn first_that_answers(servers: &Servers) -> io::Result<(String, TcpStream)> {
+async fn first_that_answers(servers: &ServerList) -> io::Result<(String, TcpStream)> {
     let mut waiting = servers.order().into_iter();
     let mut running = FuturesUnordered::new();
     let mut failures = Vec::new();
@@ -224,19 +224,19 @@ fn watch_over(stream: &TcpStream) -> io::Result<()> {
 }
 
 /// A connection that closes when the client switches to another server.
-pub struct Guarded {
+pub struct FailoverConnection {
     stream: TcpStream,
     server: String,
-    servers: Servers,
+    servers: ServerList,
     left: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Set until the server has sent something.
     silent: Option<Pin<Box<Sleep>>>,
     /// When the server last sent something.
     heard: Instant,
-    closed: Closed,
+    closed: CloseSignal,
 }
 
-impl Drop for Guarded {
+impl Drop for FailoverConnection {
     /// HTTP/2 drops a connection whose ping got no answer. The next one must not wait for the same server.
     fn drop(&mut self) {
         self.closed.0.cancel();
@@ -246,7 +246,7 @@ impl Drop for Guarded {
     }
 }
 
-impl Guarded {
+impl FailoverConnection {
     /// Passes on what was read, or fails if the server has been silent from the start for too long.
     fn poll_greeting(&mut self, cx: &mut Context<'_>, read: Poll<io::Result<()>>) -> Poll<io::Result<()>> {
         match (&mut self.silent, &read) {
@@ -279,7 +279,7 @@ impl Guarded {
     }
 }
 
-impl AsyncRead for Guarded {
+impl AsyncRead for FailoverConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.poll_left(cx)?;
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
@@ -291,7 +291,7 @@ impl AsyncRead for Guarded {
     }
 }
 
-impl AsyncWrite for Guarded {
+impl AsyncWrite for FailoverConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.note(outcome)
@@ -306,7 +306,7 @@ impl AsyncWrite for Guarded {
     }
 }
 
-impl Connection for Guarded {
+impl Connection for FailoverConnection {
     fn connected(&self) -> Connected {
         Connected::new().extra(self.closed.clone())
     }
@@ -336,9 +336,9 @@ pub fn server_address(url: &str) -> Result<String, AddressError> {
 }
 
 /// Keeps `servers` up to date with the cluster's `kubernetes` EndpointSlice.
-pub async fn follow(servers: Servers, informers: crate::Informers) -> Result<(), std::convert::Infallible> {
+pub async fn follow(servers: ServerList, informers: crate::Informers) -> Result<(), std::convert::Infallible> {
     use k8s_openapi::api::discovery::v1::EndpointSlice;
-    let slices = informers.get::<EndpointSlice>(crate::Scope::object("default", "kubernetes"));
+    let slices = informers.get::<EndpointSlice>(crate::WatchScope::object("default", "kubernetes"));
     let mut changes = slices.subscribe();
     while let Some(change) = changes.next().await {
         if let Some(slice) = change.new {
@@ -364,8 +364,8 @@ mod tests {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = silent.local_addr().expect("bound").to_string();
         let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let servers = Servers::new(&address, None);
-        let connection = Connector(servers.clone()).call(Uri::from_static("https://kubernetes")).await;
+        let servers = ServerList::new(&address, None);
+        let connection = FailoverConnector(servers.clone()).call(Uri::from_static("https://kubernetes")).await;
         servers.learn(vec![address.clone(), other.local_addr().expect("bound").to_string()]);
         let mut connection = connection.expect("the kernel answers").into_inner();
         let read = tokio::io::AsyncReadExt::read(&mut connection, &mut [0; 8]).await;
@@ -377,8 +377,8 @@ mod tests {
     async fn the_client_leaves_a_server_that_freezes() {
         let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = frozen.local_addr().expect("bound").to_string();
-        let servers = Servers::new(&address, None);
-        let connect = || Connector(servers.clone()).call(Uri::from_static("https://kubernetes"));
+        let servers = ServerList::new(&address, None);
+        let connect = || FailoverConnector(servers.clone()).call(Uri::from_static("https://kubernetes"));
         drop(connect().await.expect("the kernel answers"));
         assert_eq!(servers.current(), Some(address), "an ordinary close is no failure");
         let connection = connect().await.expect("the kernel answers");

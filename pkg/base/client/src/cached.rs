@@ -63,12 +63,12 @@ pub trait Cached: DeserializeOwned + Send + Sync + 'static {
 
 /// An object in a cache, whatever its kind. Caches, reflectors and subscriptions work with this type, so that the program
 /// has one copy of them instead of a hundred.
-pub(crate) trait Object: Any + Send + Sync {
+pub(crate) trait ErasedObject: Any + Send + Sync {
     fn key(&self) -> ObjectKey;
     fn revision(&self) -> &str;
 }
 
-impl<T: Cached> Object for T {
+impl<T: Cached> ErasedObject for T {
     fn key(&self) -> ObjectKey {
         ObjectKey::of(self)
     }
@@ -79,7 +79,7 @@ impl<T: Cached> Object for T {
 }
 
 /// Returns the object with the type that it was put into its cache with.
-pub(crate) fn typed<T: Cached>(object: Arc<dyn Object>) -> Arc<T> {
+pub(crate) fn typed<T: Cached>(object: Arc<dyn ErasedObject>) -> Arc<T> {
     let object: Arc<dyn Any + Send + Sync> = object;
     object.downcast().unwrap_or_else(|_| unreachable!("a cache holds objects of one type"))
 }
@@ -137,13 +137,13 @@ where
 
 /// Selects objects of a kind: all, those of one namespace, or those that match selectors.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Scope {
+pub struct WatchScope {
     pub namespace: Option<String>,
     pub field_selector: Option<String>,
     pub label_selector: Option<String>,
 }
 
-impl Scope {
+impl WatchScope {
     /// All objects of the kind in the cluster.
     pub fn all() -> Self {
         Self::default()
@@ -174,7 +174,7 @@ impl Scope {
 
 /// What a reflector lists and watches: the collection's path, selectors and media type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Source {
+pub struct ListWatchSource {
     /// The collection's path, e.g. `/apis/apps/v1/namespaces/default/deployments`.
     pub path: String,
     pub field_selector: Option<String>,
@@ -182,14 +182,14 @@ pub struct Source {
     pub accept: String,
 }
 
-impl Source {
+impl ListWatchSource {
     /// Requests only `metadata` of each object.
     pub const METADATA_ONLY: &'static str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
     /// The form for lists comes first, then the one for objects, which also serves as a fallback.
     const METADATA_LIST: &'static str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,\
                                          application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
-    pub fn of<T: Cached>(scope: &Scope) -> Self {
+    pub fn of<T: Cached>(scope: &WatchScope) -> Self {
         let mut source = Self::at(T::GROUP, T::VERSION, T::PLURAL, scope.namespace.as_deref());
         source.field_selector.clone_from(&scope.field_selector);
         source.label_selector.clone_from(&scope.label_selector);
@@ -251,11 +251,11 @@ mod tests {
 
     #[test]
     fn paths_and_queries() {
-        let all = Source::of::<Pod>(&Scope::all());
+        let all = ListWatchSource::of::<Pod>(&WatchScope::all());
         assert_eq!(all.uri(&[]), "/api/v1/pods");
-        let scope = Scope::namespace("default").fields("spec.nodeName=a b").labels("a in (b,c)");
+        let scope = WatchScope::namespace("default").fields("spec.nodeName=a b").labels("a in (b,c)");
         assert_eq!(
-            Source::of::<Deployment>(&scope).uri(&[("limit", "500")]),
+            ListWatchSource::of::<Deployment>(&scope).uri(&[("limit", "500")]),
             "/apis/apps/v1/namespaces/default/deployments?fieldSelector=spec.nodeName%3Da%20b\
              &labelSelector=a%20in%20%28b%2Cc%29&limit=500"
         );

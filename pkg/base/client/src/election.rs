@@ -17,7 +17,7 @@ use kube::api::{ObjectMeta, PostParams};
 use kube::{Api, Client};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cached::Scope;
+use crate::cached::WatchScope;
 use crate::informer::Informers;
 use crate::store::Subscription;
 
@@ -26,13 +26,13 @@ pub mod lease_timings;
 /// The time limits of an election. A leader that cannot renew for `renew_deadline` stops before another can take over
 /// after `lease_duration`.
 #[derive(Clone, Copy, Debug)]
-pub struct Timings {
+pub struct ElectionTimings {
     pub lease_duration: Duration,
     pub renew_deadline: Duration,
     pub retry_period: Duration,
 }
 
-impl Default for Timings {
+impl Default for ElectionTimings {
     /// Upstream's: 15 s, 10 s, 2 s.
     fn default() -> Self {
         Self {
@@ -46,7 +46,7 @@ impl Default for Timings {
 /// The longest time that a slow store adds to the deadline of a renewal, in seconds.
 const ALLOWANCE_MAX: u64 = 10;
 
-impl Timings {
+impl ElectionTimings {
     /// The whole seconds that a renewal needs beyond its half of the deadline if writes take this long. The Lease lasts
     /// longer by twice as much and says so, so the other candidates need not measure the same.
     fn allowance(&self, write_time: Duration) -> Duration {
@@ -62,12 +62,12 @@ pub struct Election {
     pub name: String,
     /// Differs between processes, such as `<host>_<uuid>`.
     pub identity: String,
-    pub timings: Timings,
+    pub timings: ElectionTimings,
 }
 
 impl Election {
     /// A Lease in `kube-system`, as upstream's components have it.
-    pub fn new(name: &str, identity: &str, timings: Timings) -> Self {
+    pub fn new(name: &str, identity: &str, timings: ElectionTimings) -> Self {
         Self { namespace: "kube-system".into(), name: name.into(), identity: identity.into(), timings }
     }
 }
@@ -81,7 +81,7 @@ where
     Fut: Future<Output = ()>,
 {
     let informers = Informers::new(client.clone(), shutdown.clone());
-    let scope = Scope::object(&election.namespace, &election.name);
+    let scope = WatchScope::object(&election.namespace, &election.name);
     let api: Api<Lease> = Api::namespaced(client, &election.namespace);
     let mut elector = Elector { api, election, lease: None, seen_at: Instant::now(), write_time: Duration::ZERO };
     while !shutdown.is_triggered() {
@@ -96,23 +96,23 @@ where
         let term = shutdown.child();
         let mut leading = std::pin::pin!(lead(term.clone()));
         let end = tokio::select! {
-            () = &mut leading => End::Returned,
-            () = elector.renew() => End::Lost,
-            () = shutdown.triggered() => End::Stopping,
+            () = &mut leading => LeadershipEnd::Returned,
+            () = elector.renew() => LeadershipEnd::Lost,
+            () = shutdown.triggered() => LeadershipEnd::Stopping,
         };
         term.trigger();
         match end {
-            End::Lost => {
+            LeadershipEnd::Lost => {
                 tracing::warn!(lease = elector.election.name, "lost the lease; stopping its loops");
                 leading.await;
                 continue;
             }
             // The Lease is renewed while the loops stop.
-            End::Stopping => tokio::select! {
+            LeadershipEnd::Stopping => tokio::select! {
                 () = &mut leading => {}
                 () = elector.renew() => {}
             },
-            End::Returned => {}
+            LeadershipEnd::Returned => {}
         }
         elector.release().await;
         shutdown.race(sleep(elector.election.timings.retry_period)).await;
@@ -120,7 +120,7 @@ where
 }
 
 /// Why leadership ended.
-enum End {
+enum LeadershipEnd {
     Returned,
     Lost,
     Stopping,

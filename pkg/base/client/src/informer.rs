@@ -16,38 +16,38 @@ use component_base::Shutdown;
 use kube::Client;
 use parking_lot::Mutex;
 
-use crate::cached::{Cached, Scope, Source};
+use crate::cached::{Cached, ListWatchSource, WatchScope};
 use crate::reflector;
 use crate::repeats::should_log;
 use crate::saved::SavedCopy;
-use crate::store::{Change, Core, Feeder, Handler, Store, Subscription};
+use crate::store::{Handler, ObjectChange, Store, StoreCore, StoreFeeder, Subscription};
 
 /// How long an informer with a saved copy waits for the first list.
 const FIRST_LIST_WAIT: Duration = Duration::from_secs(1);
 
 /// Stops the reflector when the last handle is dropped.
-struct Running(Shutdown);
+struct RunningReflector(Shutdown);
 
-impl Drop for Running {
+impl Drop for RunningReflector {
     fn drop(&mut self) {
         self.0.trigger();
     }
 }
 
-struct Shared {
-    core: Arc<Core>,
-    running: Running,
+struct SharedInformer {
+    core: Arc<StoreCore>,
+    running: RunningReflector,
 }
 
 /// Informers with the same type and source are shared.
-type Id = (TypeId, Source);
+type Id = (TypeId, ListWatchSource);
 
 /// The informers of one process, or of one identity in it. Cheap to clone.
 #[derive(Clone)]
 pub struct Informers {
     client: Client,
     shutdown: Shutdown,
-    running: Arc<Mutex<HashMap<Id, Weak<Shared>>>>,
+    running: Arc<Mutex<HashMap<Id, Weak<SharedInformer>>>>,
     directory: Option<Arc<Path>>,
     /// For the copies of Secrets.
     keys: pki::SecretKeys,
@@ -73,25 +73,30 @@ impl Informers {
     }
 
     /// Returns the informer of a kind. It runs as long as anyone holds a handle.
-    pub fn get<T: Cached>(&self, scope: Scope) -> Informer<T> {
-        self.get_at(Source::of::<T>(&scope))
+    pub fn get<T: Cached>(&self, scope: WatchScope) -> Informer<T> {
+        self.get_at(ListWatchSource::of::<T>(&scope))
     }
 
     /// The same for a resource that is only known at run time, or that is read in another form.
-    pub fn get_at<T: Cached>(&self, source: Source) -> Informer<T> {
-        let feeder = |core| reflector::receiver::<T, _>(Feeder(core));
-        let make = |path| Core::new(path, |change| Box::new(change.clone().typed::<T>()));
+    pub fn get_at<T: Cached>(&self, source: ListWatchSource) -> Informer<T> {
+        let feeder = |core| reflector::receiver::<T, _>(StoreFeeder(core));
+        let make = |path| StoreCore::new(path, |change| Box::new(change.clone().typed::<T>()));
         Informer { shared: self.shared((TypeId::of::<T>(), source), make, feeder), kind: PhantomData }
     }
 
-    fn shared(&self, id: Id, make: fn(String) -> Core, feeder: fn(Arc<Core>) -> reflector::Receiver) -> Arc<Shared> {
+    fn shared(
+        &self,
+        id: Id,
+        make: fn(String) -> StoreCore,
+        feeder: fn(Arc<StoreCore>) -> reflector::Receiver,
+    ) -> Arc<SharedInformer> {
         let mut running = self.running.lock();
         if let Some(shared) = running.get(&id).and_then(Weak::upgrade) {
             return shared;
         }
         let stop = self.shutdown.child();
         let core = Arc::new(make(id.1.path.clone()));
-        let shared = Arc::new(Shared { core: core.clone(), running: Running(stop.clone()) });
+        let shared = Arc::new(SharedInformer { core: core.clone(), running: RunningReflector(stop.clone()) });
         let client = self.client.clone();
         let source = id.1.clone();
         let keys = || if source.path.ends_with("/secrets") { self.keys.clone() } else { pki::SecretKeys::default() };
@@ -126,7 +131,7 @@ impl Informers {
 
 /// Fills the store from its copy unless a server answers first. It runs in the reflector's task, so that the copy never
 /// replaces a server's list.
-async fn start_from_copy(copy: &SavedCopy, core: &Core, mut receiver: reflector::Receiver) {
+async fn start_from_copy(copy: &SavedCopy, core: &StoreCore, mut receiver: reflector::Receiver) {
     let is_late = tokio::time::timeout(FIRST_LIST_WAIT, core.synced_if_served()).await.is_err();
     if is_late && copy.list(&mut *receiver).await && !core.is_answered() {
         if should_log("starting from saved objects") {
@@ -138,7 +143,7 @@ async fn start_from_copy(copy: &SavedCopy, core: &Core, mut receiver: reflector:
 
 /// A handle to a shared list and watch. Cheap to clone.
 pub struct Informer<T> {
-    shared: Arc<Shared>,
+    shared: Arc<SharedInformer>,
     kind: PhantomData<fn() -> T>,
 }
 
@@ -181,7 +186,7 @@ impl<T: Cached> Informer<T> {
     ///
     /// A panic ends only this handler; [`Handler::panics`] reports it.
     #[must_use]
-    pub fn handle(&self, function: impl FnMut(&Change<T>) + Send + 'static) -> Handler<T> {
+    pub fn handle(&self, function: impl FnMut(&ObjectChange<T>) + Send + 'static) -> Handler<T> {
         let handler = Handler::new(function, self.shared.clone());
         self.shared.core.register(handler.callee());
         handler

@@ -13,62 +13,62 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Resource {
+struct ResourceLabel {
     resource: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Name {
+struct QueueNameLabel {
     name: String,
 }
 
-static LISTS: LazyLock<Family<Resource, Counter>> =
+static LISTS: LazyLock<Family<ResourceLabel, Counter>> =
     LazyLock::new(|| register("reflector_lists", "Lists made by reflectors", Family::default()));
-static WATCHES: LazyLock<Family<Resource, Counter>> =
+static WATCHES: LazyLock<Family<ResourceLabel, Counter>> =
     LazyLock::new(|| register("reflector_watches", "Watches opened by reflectors", Family::default()));
-static RELIST_CHANGES: LazyLock<Family<Resource, Counter>> = LazyLock::new(|| {
+static RELIST_CHANGES: LazyLock<Family<ResourceLabel, Counter>> = LazyLock::new(|| {
     let help = "Objects whose change was missed by a watch and found by a relist";
     register("reflector_relist_changes", help, Family::default())
 });
 
 pub(crate) fn list(path: &str) {
-    LISTS.get_or_create(&Resource { resource: path.to_owned() }).inc();
+    LISTS.get_or_create(&ResourceLabel { resource: path.to_owned() }).inc();
 }
 
 pub(crate) fn watch(path: &str) {
-    WATCHES.get_or_create(&Resource { resource: path.to_owned() }).inc();
+    WATCHES.get_or_create(&ResourceLabel { resource: path.to_owned() }).inc();
 }
 
 pub(crate) fn relist_changes(path: &str, count: u64) {
-    RELIST_CHANGES.get_or_create(&Resource { resource: path.to_owned() }).inc_by(count);
+    RELIST_CHANGES.get_or_create(&ResourceLabel { resource: path.to_owned() }).inc_by(count);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Refusal {
+struct RefusedRequestLabels {
     method: String,
     code: u16,
 }
 
-static REFUSED_WRITES: LazyLock<Family<Refusal, Counter>> = LazyLock::new(|| {
+static REFUSED_WRITES: LazyLock<Family<RefusedRequestLabels, Counter>> = LazyLock::new(|| {
     let help = "Writes of Coracle's own loops that the API server refused as forbidden or invalid";
     register("coracle_client_refused_writes", help, Family::default())
 });
 
 pub(crate) fn refused_write(method: &str, code: u16) {
-    REFUSED_WRITES.get_or_create(&Refusal { method: method.to_owned(), code }).inc();
+    REFUSED_WRITES.get_or_create(&RefusedRequestLabels { method: method.to_owned(), code }).inc();
 }
 
-static DEPTH: LazyLock<Family<Name, Gauge>> =
+static DEPTH: LazyLock<Family<QueueNameLabel, Gauge>> =
     LazyLock::new(|| register("workqueue_depth", "Current depth of workqueue", Family::default()));
-static ADDS: LazyLock<Family<Name, Counter>> =
+static ADDS: LazyLock<Family<QueueNameLabel, Counter>> =
     LazyLock::new(|| register("workqueue_adds", "Total number of adds handled by workqueue", Family::default()));
-static RETRIES: LazyLock<Family<Name, Counter>> =
+static RETRIES: LazyLock<Family<QueueNameLabel, Counter>> =
     LazyLock::new(|| register("workqueue_retries", "Total number of retries handled by workqueue", Family::default()));
-static WAITED: LazyLock<Family<Name, Histogram>> = LazyLock::new(|| {
+static WAITED: LazyLock<Family<QueueNameLabel, Histogram>> = LazyLock::new(|| {
     let help = "How long in seconds an item stays in workqueue before being requested";
     register("workqueue_queue_duration_seconds", help, Family::new_with_constructor(seconds))
 });
-static WORKED: LazyLock<Family<Name, Histogram>> = LazyLock::new(|| {
+static WORKED: LazyLock<Family<QueueNameLabel, Histogram>> = LazyLock::new(|| {
     let help = "How long in seconds processing an item from workqueue takes";
     register("workqueue_work_duration_seconds", help, Family::new_with_constructor(seconds))
 });
@@ -79,7 +79,7 @@ fn seconds() -> Histogram {
 
 /// The metrics of one named queue.
 #[derive(Clone)]
-pub(crate) struct Queue {
+pub(crate) struct QueueMetrics {
     pub depth: Gauge,
     pub adds: Counter,
     pub retries: Counter,
@@ -87,9 +87,9 @@ pub(crate) struct Queue {
     pub worked: Histogram,
 }
 
-impl Queue {
+impl QueueMetrics {
     pub(crate) fn new(name: &str) -> Self {
-        let name = Name { name: name.to_owned() };
+        let name = QueueNameLabel { name: name.to_owned() };
         Self {
             depth: DEPTH.get_or_create(&name).clone(),
             adds: ADDS.get_or_create(&name).clone(),
@@ -100,22 +100,22 @@ impl Queue {
     }
 }
 
-static REQUESTS: LazyLock<Family<Answered, Counter>> =
+static REQUESTS: LazyLock<Family<ResponseLabels, Counter>> =
     LazyLock::new(|| register("rest_client_requests", "Requests of Coracle's own loops", Family::default()));
 static DURATIONS: LazyLock<Durations<Labels<1>>> =
     LazyLock::new(|| durations("rest_client_request_duration_seconds", "Time until a response begins"));
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Answered {
+struct ResponseLabels {
     method: &'static str,
-    code: Code,
+    code: StatusCodeLabel,
 }
 
 /// `None` if no response came.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Code(Option<StatusCode>);
+struct StatusCodeLabel(Option<StatusCode>);
 
-impl EncodeLabelValue for Code {
+impl EncodeLabelValue for StatusCodeLabel {
     fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> fmt::Result {
         encoder.write_str(self.0.as_ref().map_or("<error>", StatusCode::as_str))
     }
@@ -124,6 +124,6 @@ impl EncodeLabelValue for Code {
 pub(crate) fn request(method: &Method, code: Option<StatusCode>, took: Duration) {
     let known = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|known| *known == method.as_str());
     let method = known.unwrap_or("other");
-    REQUESTS.get_or_create(&Answered { method, code: Code(code) }).inc();
+    REQUESTS.get_or_create(&ResponseLabels { method, code: StatusCodeLabel(code) }).inc();
     DURATIONS.get_or_create(&[("verb", method)]).observe(took.as_secs_f64());
 }

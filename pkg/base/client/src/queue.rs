@@ -18,7 +18,7 @@ use crate::metrics;
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_secs(1000);
 
-struct State<K> {
+struct QueueState<K> {
     ready: VecDeque<K>,
     /// Keys that need processing, with the time when they were added: those in `ready`, and those added while being
     /// processed.
@@ -35,13 +35,13 @@ struct State<K> {
 
 /// A work queue; clones share it.
 pub struct WorkQueue<K> {
-    inner: Arc<Inner<K>>,
+    inner: Arc<SharedQueue<K>>,
 }
 
-struct Inner<K> {
-    state: Mutex<State<K>>,
+struct SharedQueue<K> {
+    state: Mutex<QueueState<K>>,
     changed: Notify,
-    metrics: metrics::Queue,
+    metrics: metrics::QueueMetrics,
 }
 
 impl<K> Clone for WorkQueue<K> {
@@ -53,7 +53,7 @@ impl<K> Clone for WorkQueue<K> {
 impl<K: Clone + Eq + Hash> WorkQueue<K> {
     /// `name` is the label of the `workqueue_*` metrics.
     pub fn new(name: &str) -> Self {
-        let state = State {
+        let state = QueueState {
             ready: VecDeque::new(),
             dirty: HashMap::new(),
             processing: HashMap::new(),
@@ -64,7 +64,8 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
             failures: HashMap::new(),
             closed: false,
         };
-        let inner = Inner { state: Mutex::new(state), changed: Notify::new(), metrics: metrics::Queue::new(name) };
+        let inner =
+            SharedQueue { state: Mutex::new(state), changed: Notify::new(), metrics: metrics::QueueMetrics::new(name) };
         Self { inner: Arc::new(inner) }
     }
 
@@ -74,7 +75,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         self.add_locked(&mut state, key);
     }
 
-    fn add_locked(&self, state: &mut State<K>, key: K) {
+    fn add_locked(&self, state: &mut QueueState<K>, key: K) {
         if state.closed || state.dirty.contains_key(&key) {
             return;
         }
@@ -169,7 +170,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         }
     }
 
-    fn take(&self, state: &mut State<K>) -> Option<K> {
+    fn take(&self, state: &mut QueueState<K>) -> Option<K> {
         let key = state.ready.pop_front()?;
         let now = Instant::now();
         if let Some(added) = state.dirty.remove(&key) {
@@ -184,7 +185,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
         Some(key)
     }
 
-    fn promote_due(&self, state: &mut State<K>) {
+    fn promote_due(&self, state: &mut QueueState<K>) {
         let now = Instant::now();
         while let Some(Reverse((at, sequence))) = state.later.peek().copied() {
             let Some(key) = state.later_keys.get(&sequence) else {

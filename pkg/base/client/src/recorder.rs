@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 pub use k8s_openapi::api::core::v1::ObjectReference;
 
-use correlate::{Correlator, Verdict};
+use correlate::{CorrelationResult, EventCorrelator};
 
 /// The size of the queue.
 const QUEUE: usize = 1000;
@@ -45,14 +45,14 @@ impl EventType {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shape {
+enum EventApi {
     Core,
     Events,
 }
 
 /// One occurrence, as reported by a loop.
 #[derive(Clone, Debug)]
-struct Occurrence {
+struct EventOccurrence {
     regarding: ObjectReference,
     related: Option<ObjectReference>,
     kind: EventType,
@@ -66,13 +66,13 @@ struct Occurrence {
 /// Records Events for one component. Cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
-    sender: mpsc::Sender<Occurrence>,
+    sender: mpsc::Sender<EventOccurrence>,
 }
 
 /// The reporting component, for `source` or `reportingController` and `reportingInstance`.
 #[derive(Clone, Debug)]
-struct Reporter {
-    shape: Shape,
+struct EventReporter {
+    shape: EventApi,
     component: String,
     host: String,
 }
@@ -80,15 +80,23 @@ struct Reporter {
 impl Recorder {
     /// Writes `v1` Events, as controllers and the kubelet do. `host` is empty for controllers.
     pub fn new(client: Client, component: &str, host: &str, shutdown: &Shutdown) -> Self {
-        Self::start(client, Reporter { shape: Shape::Core, component: component.into(), host: host.into() }, shutdown)
+        Self::start(
+            client,
+            EventReporter { shape: EventApi::Core, component: component.into(), host: host.into() },
+            shutdown,
+        )
     }
 
     /// Writes `events.k8s.io/v1` Events, as the scheduler does. `host` is part of the instance name.
     pub fn events_v1(client: Client, component: &str, host: &str, shutdown: &Shutdown) -> Self {
-        Self::start(client, Reporter { shape: Shape::Events, component: component.into(), host: host.into() }, shutdown)
+        Self::start(
+            client,
+            EventReporter { shape: EventApi::Events, component: component.into(), host: host.into() },
+            shutdown,
+        )
     }
 
-    fn start(client: Client, reporter: Reporter, shutdown: &Shutdown) -> Self {
+    fn start(client: Client, reporter: EventReporter, shutdown: &Shutdown) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let stop = shutdown.clone();
         shutdown.spawn(write_events(client, reporter, receiver, stop));
@@ -110,7 +118,7 @@ impl Recorder {
         action: &str,
         message: &str,
     ) {
-        let occurrence = Occurrence {
+        let occurrence = EventOccurrence {
             regarding: regarding.clone(),
             related: related.cloned(),
             kind,
@@ -142,11 +150,11 @@ pub fn reference<K: k8s_openapi::Metadata<Ty = ObjectMeta>>(object: &K) -> Objec
 
 async fn write_events(
     client: Client,
-    reporter: Reporter,
-    mut receiver: mpsc::Receiver<Occurrence>,
+    reporter: EventReporter,
+    mut receiver: mpsc::Receiver<EventOccurrence>,
     shutdown: Shutdown,
 ) {
-    let mut correlator = Correlator::default();
+    let mut correlator = EventCorrelator::default();
     while let Some(Some(occurrence)) = shutdown.race(receiver.recv()).await {
         write_one(&client, &reporter, &mut correlator, occurrence).await;
     }
@@ -159,13 +167,18 @@ async fn write_events(
     let _ = tokio::time::timeout(DRAIN, drain).await;
 }
 
-async fn write_one(client: &Client, reporter: &Reporter, correlator: &mut Correlator, mut occurrence: Occurrence) {
+async fn write_one(
+    client: &Client,
+    reporter: &EventReporter,
+    correlator: &mut EventCorrelator,
+    mut occurrence: EventOccurrence,
+) {
     cut(&mut occurrence.message, NOTE_BYTES_MAX);
     let namespace = occurrence.regarding.namespace.clone().unwrap_or_else(|| "default".into());
     let verdict = correlator.judge(&mut occurrence);
-    let Verdict::Write { key, repeat } = verdict else { return };
+    let CorrelationResult::Write { key, repeat } = verdict else { return };
     if let Some(repeat) = repeat {
-        if reporter.shape == Shape::Events && !repeat.count.is_power_of_two() {
+        if reporter.shape == EventApi::Events && !repeat.count.is_power_of_two() {
             // A series is updated at growing intervals.
             return;
         }
@@ -190,10 +203,10 @@ fn event_name(object: &str, at: Timestamp) -> String {
     format!("{}{suffix}", start.trim_end_matches(['-', '.']))
 }
 
-fn collection(shape: Shape, namespace: &str) -> String {
+fn collection(shape: EventApi, namespace: &str) -> String {
     match shape {
-        Shape::Core => format!("/api/v1/namespaces/{namespace}/events"),
-        Shape::Events => format!("/apis/events.k8s.io/v1/namespaces/{namespace}/events"),
+        EventApi::Core => format!("/api/v1/namespaces/{namespace}/events"),
+        EventApi::Events => format!("/apis/events.k8s.io/v1/namespaces/{namespace}/events"),
     }
 }
 
@@ -213,13 +226,13 @@ fn micros(at: Timestamp) -> String {
     at.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
-fn body(reporter: &Reporter, o: &Occurrence, namespace: &str, name: &str) -> Value {
+fn body(reporter: &EventReporter, o: &EventOccurrence, namespace: &str, name: &str) -> Value {
     let mut metadata = json!({ "name": name, "namespace": namespace });
     if !o.annotations.is_empty() {
         metadata["annotations"] = o.annotations.iter().map(|(k, v)| (k.clone(), Value::from(v.as_str()))).collect();
     }
     let mut body = match reporter.shape {
-        Shape::Core => json!({
+        EventApi::Core => json!({
             "apiVersion": "v1",
             "kind": "Event",
             "metadata": metadata,
@@ -234,7 +247,7 @@ fn body(reporter: &Reporter, o: &Occurrence, namespace: &str, name: &str) -> Val
             "reportingComponent": reporter.component,
             "reportingInstance": reporter.host,
         }),
-        Shape::Events => json!({
+        EventApi::Events => json!({
             "apiVersion": "events.k8s.io/v1",
             "kind": "Event",
             "metadata": metadata,
@@ -248,7 +261,7 @@ fn body(reporter: &Reporter, o: &Occurrence, namespace: &str, name: &str) -> Val
             "reportingInstance": format!("{}-{}", reporter.component, reporter.host),
         }),
     };
-    if reporter.shape == Shape::Core && !reporter.host.is_empty() {
+    if reporter.shape == EventApi::Core && !reporter.host.is_empty() {
         body["source"]["host"] = reporter.host.as_str().into();
     }
     if let Some(related) = &o.related {
@@ -257,10 +270,10 @@ fn body(reporter: &Reporter, o: &Occurrence, namespace: &str, name: &str) -> Val
     body
 }
 
-fn repeat_body(shape: Shape, o: &Occurrence, count: u32) -> Value {
+fn repeat_body(shape: EventApi, o: &EventOccurrence, count: u32) -> Value {
     match shape {
-        Shape::Core => json!({ "count": count, "lastTimestamp": seconds(o.at), "message": o.message }),
-        Shape::Events => json!({ "series": { "count": count, "lastObservedTime": micros(o.at) } }),
+        EventApi::Core => json!({ "count": count, "lastTimestamp": seconds(o.at), "message": o.message }),
+        EventApi::Events => json!({ "series": { "count": count, "lastObservedTime": micros(o.at) } }),
     }
 }
 
@@ -300,7 +313,7 @@ mod tests {
     fn both_shapes() {
         let at: Timestamp = "2026-01-02T03:04:05.1234567Z".parse().unwrap();
         let regarding = ObjectReference { name: Some("web".into()), ..Default::default() };
-        let occurrence = Occurrence {
+        let occurrence = EventOccurrence {
             regarding,
             related: None,
             kind: EventType::Normal,
@@ -310,11 +323,11 @@ mod tests {
             at,
             annotations: Vec::new(),
         };
-        let core = Reporter { shape: Shape::Core, component: "kubelet".into(), host: "n1".into() };
+        let core = EventReporter { shape: EventApi::Core, component: "kubelet".into(), host: "n1".into() };
         let body_core = body(&core, &occurrence, "default", "web.1");
         assert_eq!(body_core["firstTimestamp"], "2026-01-02T03:04:05Z");
         assert_eq!(body_core["source"], json!({ "component": "kubelet", "host": "n1" }));
-        let events = Reporter { shape: Shape::Events, component: "default-scheduler".into(), host: "h".into() };
+        let events = EventReporter { shape: EventApi::Events, component: "default-scheduler".into(), host: "h".into() };
         let body_events = body(&events, &occurrence, "default", "web.1");
         assert_eq!(body_events["eventTime"], "2026-01-02T03:04:05.123456Z");
         assert_eq!(body_events["reportingInstance"], "default-scheduler-h");

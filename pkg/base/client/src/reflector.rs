@@ -2,7 +2,7 @@
 //! longer has that revision (410). Follows `k8s.io/client-go/tools/cache`.
 //!
 //! Events stay in order, and a lost connection resumes at the last revision that was seen, bookmarks included. The
-//! [`Sink`] gets each relist as a whole, so that it finds deletions by comparison. No event is skipped: if one cannot
+//! [`ReflectorSink`] gets each relist as a whole, so that it finds deletions by comparison. No event is skipped: if one cannot
 //! be parsed, the watch ends and the collection is listed again.
 
 mod event;
@@ -24,12 +24,12 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use self::event::{Event, JustRevision};
-use self::lines::Lines;
-pub use self::receive::Sink;
+use self::event::{JustRevision, WatchLine};
+use self::lines::LineSplitter;
+pub use self::receive::ReflectorSink;
 use self::receive::advance;
-pub(crate) use self::receive::{Receive, Receiver, receiver};
-use crate::cached::Source;
+pub(crate) use self::receive::{Receiver, UntypedSink, receiver};
+use crate::cached::ListWatchSource;
 use crate::repeats::should_log;
 use crate::{metrics, raw};
 
@@ -48,7 +48,7 @@ const WATCH_GRACE: Duration = Duration::from_secs(30);
 
 /// Why a list or a watch ended.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum ListWatchError {
     #[error("{}", raw::root_cause(.0))]
     Request(#[from] kube::Error),
     #[error("reading the response: {0}")]
@@ -69,7 +69,7 @@ enum Failure {
     Short,
 }
 
-impl Failure {
+impl ListWatchError {
     /// Whether the watch cannot continue from its revision, so that a new list is needed.
     fn needs_list(&self) -> bool {
         match self {
@@ -101,25 +101,25 @@ impl Failure {
 /// Lists and watches `source` until `shutdown`. Failures are logged and retried forever.
 pub async fn run<T: DeserializeOwned + Send + 'static>(
     client: Client,
-    source: Source,
-    sink: impl Sink<T> + 'static,
+    source: ListWatchSource,
+    sink: impl ReflectorSink<T> + 'static,
     shutdown: Shutdown,
 ) {
     follow(client, source, receiver(sink), shutdown).await;
 }
 
 /// Like [`run`], for objects of any type.
-pub(crate) async fn follow(client: Client, source: Source, mut sink: Receiver, shutdown: Shutdown) {
+pub(crate) async fn follow(client: Client, source: ListWatchSource, mut sink: Receiver, shutdown: Shutdown) {
     let reflect = async {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let failure = reflect(&client, &source, &mut *sink, &mut backoff).await;
             match &failure {
-                Failure::Status { code: 410, .. } => {
+                ListWatchError::Status { code: 410, .. } => {
                     tracing::debug!(path = source.path, "revision expired; listing again")
                 }
                 // The definition of the kind was deleted. The owner of this reflector will learn about it, too.
-                Failure::Status { code: 404, .. } => {
+                ListWatchError::Status { code: 404, .. } => {
                     tracing::debug!(path = source.path, "not served, retrying");
                     sink.not_served();
                 }
@@ -132,7 +132,12 @@ pub(crate) async fn follow(client: Client, source: Source, mut sink: Receiver, s
 }
 
 /// Lists once and watches from there, until a new list is needed.
-async fn reflect(client: &Client, source: &Source, sink: &mut dyn Receive, backoff: &mut Backoff) -> Failure {
+async fn reflect(
+    client: &Client,
+    source: &ListWatchSource,
+    sink: &mut dyn UntypedSink,
+    backoff: &mut Backoff,
+) -> ListWatchError {
     let mut revision = match list(client, source, sink).await {
         Ok(revision) => revision,
         Err(failure) => return failure,
@@ -147,7 +152,7 @@ async fn reflect(client: &Client, source: &Source, sink: &mut dyn Receive, backo
         }
         let failure = match ended {
             Ok(()) if revision != before || started.elapsed() > SHORT_WATCH => continue,
-            Ok(()) => Failure::Short,
+            Ok(()) => ListWatchError::Short,
             Err(failure) if failure.needs_list() => return failure,
             Err(failure) => failure,
         };
@@ -165,7 +170,7 @@ struct ListMeta {
 }
 
 #[derive(Deserialize)]
-struct List<'a> {
+struct ListPage<'a> {
     metadata: ListMeta,
     // Go writes `null` for an empty list.
     #[serde(default, borrow)]
@@ -174,20 +179,20 @@ struct List<'a> {
 
 /// Reads all pages of a consistent list and returns its revision. If the snapshot expires between pages, it lists
 /// everything again in one response.
-async fn list(client: &Client, source: &Source, sink: &mut dyn Receive) -> Result<String, Failure> {
+async fn list(client: &Client, source: &ListWatchSource, sink: &mut dyn UntypedSink) -> Result<String, ListWatchError> {
     metrics::list(&source.path);
     match list_paged(client, source, Some(PAGE), sink).await {
-        Err(Failure::Status { code: 410, .. }) => list_paged(client, source, None, sink).await,
+        Err(ListWatchError::Status { code: 410, .. }) => list_paged(client, source, None, sink).await,
         other => other,
     }
 }
 
 async fn list_paged(
     client: &Client,
-    source: &Source,
+    source: &ListWatchSource,
     limit: Option<&str>,
-    sink: &mut dyn Receive,
-) -> Result<String, Failure> {
+    sink: &mut dyn UntypedSink,
+) -> Result<String, ListWatchError> {
     sink.begin();
     let mut next = String::new();
     loop {
@@ -197,10 +202,10 @@ async fn list_paged(
             query.push(("continue", next.as_str()));
         }
         let body = send(client, source.list_accept(), &source.uri(&query)).await?;
-        let bytes = body.collect().await.map_err(|e| Failure::Body(e.to_string()))?.to_bytes();
-        let page: List<'_> = parse("a list", text(&bytes)?)?;
+        let bytes = body.collect().await.map_err(|e| ListWatchError::Body(e.to_string()))?.to_bytes();
+        let page: ListPage<'_> = parse("a list", text(&bytes)?)?;
         for object in page.items.unwrap_or_default() {
-            sink.add(object.get()).map_err(|source| Failure::Parse { what: "a listed object", source })?;
+            sink.add(object.get()).map_err(|source| ListWatchError::Parse { what: "a listed object", source })?;
         }
         match page.metadata.next {
             Some(token) if !token.is_empty() => next = token,
@@ -210,17 +215,17 @@ async fn list_paged(
 }
 
 /// Checks the encoding once for the whole text instead of for each string.
-fn text(bytes: &[u8]) -> Result<&str, Failure> {
+fn text(bytes: &[u8]) -> Result<&str, ListWatchError> {
     let checked = std::str::from_utf8(bytes).map_err(serde::de::Error::custom);
-    checked.map_err(|source| Failure::Parse { what: "text", source })
+    checked.map_err(|source| ListWatchError::Parse { what: "text", source })
 }
 
-fn parse<'a, T: Deserialize<'a>>(what: &'static str, text: &'a str) -> Result<T, Failure> {
-    serde_json::from_str(text).map_err(|source| Failure::Parse { what, source })
+fn parse<'a, T: Deserialize<'a>>(what: &'static str, text: &'a str) -> Result<T, ListWatchError> {
+    serde_json::from_str(text).map_err(|source| ListWatchError::Parse { what, source })
 }
 
 /// Sends a GET request and returns the body of a successful response.
-async fn send(client: &Client, accept: &str, uri: &str) -> Result<Body, Failure> {
+async fn send(client: &Client, accept: &str, uri: &str) -> Result<Body, ListWatchError> {
     let request = Request::get(uri).header(header::ACCEPT, accept).body(Body::empty());
     let request = request.map_err(kube::Error::HttpError)?;
     let response = client.send(request).await?;
@@ -228,14 +233,14 @@ async fn send(client: &Client, accept: &str, uri: &str) -> Result<Body, Failure>
     if response.status().is_success() {
         return Ok(response.into_body());
     }
-    let bytes = response.into_body().collect().await.map_err(|e| Failure::Body(e.to_string()))?.to_bytes();
+    let bytes = response.into_body().collect().await.map_err(|e| ListWatchError::Body(e.to_string()))?.to_bytes();
     Err(status_failure(code, &bytes))
 }
 
-fn status_failure(code: u16, body: &[u8]) -> Failure {
+fn status_failure(code: u16, body: &[u8]) -> ListWatchError {
     let status: StatusBody = serde_json::from_slice(body).unwrap_or_default();
     let code = if status.code == 0 { code } else { status.code };
-    Failure::Status { code, reason: status.reason, message: status.message }
+    ListWatchError::Status { code, reason: status.reason, message: status.message }
 }
 
 #[derive(Default, Deserialize)]
@@ -249,7 +254,12 @@ struct StatusBody {
 }
 
 /// Watches from `revision`, which follows the events. Returns `Ok` when the server ends the watch normally.
-async fn watch(client: &Client, source: &Source, revision: &mut String, sink: &mut dyn Receive) -> Result<(), Failure> {
+async fn watch(
+    client: &Client,
+    source: &ListWatchSource,
+    revision: &mut String,
+    sink: &mut dyn UntypedSink,
+) -> Result<(), ListWatchError> {
     metrics::watch(&source.path);
     // Random, so that the watches of a process do not all end at once.
     let seconds = rand::rng().random_range(300..600_u64);
@@ -264,9 +274,9 @@ async fn watch(client: &Client, source: &Source, revision: &mut String, sink: &m
     let deadline = Instant::now() + Duration::from_secs(seconds) + WATCH_GRACE;
     let uri = source.uri(&query);
     let open = send(client, &source.accept, &uri);
-    let mut body = timeout_at(deadline, open).await.map_err(|_| Failure::Silent)??;
+    let mut body = timeout_at(deadline, open).await.map_err(|_| ListWatchError::Silent)??;
     let mut over = pin!(sleep_until(deadline));
-    let mut lines = Lines::default();
+    let mut lines = LineSplitter::default();
     loop {
         while let Some(line) = lines.next()? {
             apply(&line, revision, sink)?;
@@ -276,11 +286,11 @@ async fn watch(client: &Client, source: &Source, revision: &mut String, sink: &m
         let frame = tokio::select! {
             biased;
             frame = body.frame() => frame,
-            () = over.as_mut() => return Err(Failure::Silent),
+            () = over.as_mut() => return Err(ListWatchError::Silent),
         };
         match frame {
             None => return Ok(()),
-            Some(Err(error)) => return Err(Failure::Body(error.to_string())),
+            Some(Err(error)) => return Err(ListWatchError::Body(error.to_string())),
             Some(Ok(frame)) => {
                 if let Ok(data) = frame.into_data() {
                     lines.push(data);
@@ -291,7 +301,7 @@ async fn watch(client: &Client, source: &Source, revision: &mut String, sink: &m
 }
 
 /// Passes one event to the sink.
-fn apply(line: &[u8], revision: &mut String, sink: &mut dyn Receive) -> Result<(), Failure> {
+fn apply(line: &[u8], revision: &mut String, sink: &mut dyn UntypedSink) -> Result<(), ListWatchError> {
     let line = text(line)?;
     let done = match event::usual(line) {
         Some(("ADDED" | "MODIFIED", object)) => sink.upsert(object, revision).is_ok(),
@@ -302,8 +312,8 @@ fn apply(line: &[u8], revision: &mut String, sink: &mut dyn Receive) -> Result<(
     if done { Ok(()) } else { apply_unusual(line, revision, sink) }
 }
 
-fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn Receive) -> Result<(), Failure> {
-    let event: Event<'_> = parse("a watch event", line)?;
+fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn UntypedSink) -> Result<(), ListWatchError> {
+    let event: WatchLine<'_> = parse("a watch event", line)?;
     let object = event.object.get();
     let parsed = match &*event.kind {
         "ADDED" | "MODIFIED" => sink.upsert(object, revision),
@@ -316,10 +326,10 @@ fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn Receive) -> R
             Ok(())
         }
     };
-    parsed.map_err(|source| Failure::Parse { what: "the object of a watch event", source })
+    parsed.map_err(|source| ListWatchError::Parse { what: "the object of a watch event", source })
 }
 
-fn delay_after(failure: &Failure, backoff: &mut Backoff) -> Duration {
+fn delay_after(failure: &ListWatchError, backoff: &mut Backoff) -> Duration {
     backoff.next_delay_up_to(if failure.is_outage() { OUTAGE_BACKOFF_MAX } else { BACKOFF_MAX })
 }
 
@@ -335,7 +345,7 @@ mod tests {
     #[derive(Clone, Default)]
     struct Told(Arc<Mutex<String>>);
 
-    impl Sink<serde_json::Value> for Told {
+    impl ReflectorSink<serde_json::Value> for Told {
         fn revision(object: &serde_json::Value) -> &str {
             object["metadata"]["resourceVersion"].as_str().unwrap_or_default()
         }
@@ -368,16 +378,16 @@ mod tests {
         let failure =
             |line: &str| apply(line.as_bytes(), &mut "1".to_owned(), &mut *receiver(Told::default())).unwrap_err();
         let gone = failure(r#"{"type":"ERROR","object":{"kind":"Status","code":410,"reason":"Expired"}}"#);
-        assert!(gone.needs_list() && matches!(gone, Failure::Status { code: 410, .. }), "{gone}");
+        assert!(gone.needs_list() && matches!(gone, ListWatchError::Status { code: 410, .. }), "{gone}");
         for line in ["", "{}", "[]", r#"{"type":"ADDED"}"#, r#"{"object":{}}"#, r#"{"type":"ADDED","object":{}"#] {
-            assert!(matches!(failure(line), Failure::Parse { .. }), "{line}");
+            assert!(matches!(failure(line), ListWatchError::Parse { .. }), "{line}");
         }
     }
 
     #[test]
     fn backoff_grows_and_stays_bounded() {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-        let waits: Vec<_> = (0..40).map(|_| delay_after(&Failure::TooLarge, &mut backoff)).collect();
+        let waits: Vec<_> = (0..40).map(|_| delay_after(&ListWatchError::TooLarge, &mut backoff)).collect();
         assert!(waits[0] >= BACKOFF_MIN / 2 && waits[0] <= BACKOFF_MIN);
         assert!(waits.iter().all(|wait| *wait <= BACKOFF_MAX));
         assert!(*waits.last().unwrap() >= BACKOFF_MAX / 2);

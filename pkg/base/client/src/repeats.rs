@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 const QUIET: Duration = Duration::from_secs(300);
 const FAILURES_MAX: usize = 1024;
 
-static LOGGED: LazyLock<Mutex<Logged>> = LazyLock::new(Mutex::default);
+static LOGGED: LazyLock<Mutex<LoggedWarnings>> = LazyLock::new(Mutex::default);
 
 /// Returns whether to log the failure that `key` identifies: at its first occurrence in this process, and then every
 /// five minutes.
@@ -20,9 +20,9 @@ pub fn should_log(key: impl Hash) -> bool {
 }
 
 #[derive(Default)]
-struct Logged(HashMap<u64, Instant>);
+struct LoggedWarnings(HashMap<u64, Instant>);
 
-impl Logged {
+impl LoggedWarnings {
     fn admit(&mut self, key: impl Hash, now: Instant) -> bool {
         let key = self.0.hasher().hash_one(key);
         if self.0.get(&key).is_some_and(|at| now - *at < QUIET) {
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn a_failure_is_logged_once_in_a_while() {
-        let mut logged = Logged::default();
+        let mut logged = LoggedWarnings::default();
         let now = Instant::now();
         assert!(logged.admit("refused", now));
         assert!(!logged.admit("refused", now + QUIET / 2));

@@ -20,9 +20,9 @@ use serde::Deserialize;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
-use self::journal::{Journal, Objects};
-use crate::cached::{Source, percent_encode};
-use crate::reflector::{Receive, Receiver};
+use self::journal::{CacheJournal, Objects};
+use crate::cached::{ListWatchSource, percent_encode};
+use crate::reflector::{Receiver, UntypedSink};
 use crate::repeats::should_log;
 
 /// The changes of this period share a write.
@@ -30,13 +30,13 @@ const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Changes that the file lacks.
 #[derive(Default)]
-struct Unwritten {
+struct UnwrittenChanges {
     /// Whether `objects` is the whole collection.
     is_whole: bool,
     objects: Objects,
 }
 
-impl Unwritten {
+impl UnwrittenChanges {
     fn add(&mut self, later: Self) {
         if later.is_whole {
             *self = later;
@@ -49,20 +49,20 @@ impl Unwritten {
 /// The copy of one collection.
 pub(crate) struct SavedCopy {
     path: PathBuf,
-    journal: Mutex<Journal>,
+    journal: Mutex<CacheJournal>,
     keys: SecretKeys,
     /// The key of all objects in the file, once that is known.
     written_with: Mutex<Option<String>>,
-    unwritten: Mutex<Unwritten>,
+    unwritten: Mutex<UnwrittenChanges>,
     changed: Notify,
 }
 
 impl SavedCopy {
-    pub fn new(directory: &Path, source: &Source, keys: SecretKeys) -> Arc<Self> {
+    pub fn new(directory: &Path, source: &ListWatchSource, keys: SecretKeys) -> Arc<Self> {
         let resource = source.path.rsplit('/').next().unwrap_or_default();
         let hash = pki::fingerprint(format!("{} {}", source.uri(&[]), source.accept).as_bytes());
         let path = directory.join(format!("{resource}-{hash:.16}"));
-        let journal = Mutex::new(Journal::new(path.clone()));
+        let journal = Mutex::new(CacheJournal::new(path.clone()));
         Arc::new(Self {
             path,
             journal,
@@ -75,11 +75,11 @@ impl SavedCopy {
 
     /// Returns a receiver that notes everything for the file, and passes it on to `next`.
     pub fn record(self: &Arc<Self>, next: Receiver) -> Receiver {
-        Box::new(Recording { copy: self.clone(), next, listed: Objects::new(), is_served: true })
+        Box::new(RecordingSink { copy: self.clone(), next, listed: Objects::new(), is_served: true })
     }
 
     /// Adds the saved objects to a new list of `receiver`. Returns whether that list is complete.
-    pub async fn list(&self, receiver: &mut dyn Receive) -> bool {
+    pub async fn list(&self, receiver: &mut dyn UntypedSink) -> bool {
         let path = self.path.clone();
         let objects = spawn_blocking(move || journal::read(&path)).await.map_err(io::Error::from).flatten();
         let objects = objects.and_then(|all| self.decrypted(all));
@@ -110,9 +110,9 @@ impl SavedCopy {
     fn write(&self) {
         let changes = std::mem::take(&mut *self.unwritten.lock());
         let written = match &changes {
-            Unwritten { is_whole: true, objects } => self.replace(objects),
-            Unwritten { objects, .. } if objects.is_empty() => Ok(()),
-            Unwritten { objects, .. } => self.append(objects),
+            UnwrittenChanges { is_whole: true, objects } => self.replace(objects),
+            UnwrittenChanges { objects, .. } if objects.is_empty() => Ok(()),
+            UnwrittenChanges { objects, .. } => self.append(objects),
         };
         let Err(error) = written else { return };
         if should_log("saving objects") {
@@ -169,19 +169,19 @@ impl SavedCopy {
     }
 
     fn note(&self, is_whole: bool, objects: Objects) {
-        self.unwritten.lock().add(Unwritten { is_whole, objects });
+        self.unwritten.lock().add(UnwrittenChanges { is_whole, objects });
         self.changed.notify_one();
     }
 }
 
-struct Recording {
+struct RecordingSink {
     copy: Arc<SavedCopy>,
     next: Receiver,
     listed: Objects,
     is_served: bool,
 }
 
-impl Receive for Recording {
+impl UntypedSink for RecordingSink {
     fn begin(&mut self) {
         self.listed.clear();
         self.next.begin();
@@ -218,16 +218,16 @@ impl Receive for Recording {
 
 fn key(object: &str) -> serde_json::Result<String> {
     #[derive(Deserialize)]
-    struct Named {
-        metadata: Names,
+    struct NamedObject {
+        metadata: ObjectName,
     }
     #[derive(Deserialize)]
-    struct Names {
+    struct ObjectName {
         #[serde(default)]
         namespace: String,
         name: String,
     }
-    let Names { namespace, name } = serde_json::from_str::<Named>(object)?.metadata;
+    let ObjectName { namespace, name } = serde_json::from_str::<NamedObject>(object)?.metadata;
     let mut key = String::new();
     percent_encode(&format!("{namespace}/{name}"), &mut key);
     Ok(key)

@@ -26,17 +26,17 @@ const COMPLAINTS_MAX: u32 = 3;
 
 /// The servers of one cluster. Clones share them.
 #[derive(Clone)]
-pub struct Servers(Arc<Shared>);
+pub struct ServerList(Arc<SharedServerList>);
 
-struct Shared {
+struct SharedServerList {
     /// Where the list is kept. Tests and short-lived commands have no file.
     file: Option<PathBuf>,
-    state: Mutex<State>,
+    state: Mutex<ServerListState>,
     rejections: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct State {
+struct ServerListState {
     /// The address that the user configured.
     seed: String,
     learned: Vec<String>,
@@ -49,7 +49,7 @@ struct State {
     guard: Shutdown,
 }
 
-impl State {
+impl ServerListState {
     fn all(&self) -> Vec<String> {
         let mut all = self.learned.clone();
         if !all.contains(&self.seed) {
@@ -85,15 +85,15 @@ impl State {
     }
 }
 
-impl Servers {
+impl ServerList {
     /// `seed` is `host:port`. Servers from an earlier list in `file` are also tried.
     pub fn new(seed: &str, file: Option<PathBuf>) -> Self {
         let text = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
         // If the file is unreadable, the list is learned again.
         let learned: Vec<String> = serde_json::from_slice(&text).unwrap_or_default();
         let learned = learned.into_iter().take(SERVERS_MAX).collect();
-        let state = State { seed: seed.to_owned(), learned, ..State::default() };
-        Self(Arc::new(Shared { file, state: Mutex::new(state), rejections: watch::Sender::new(()) }))
+        let state = ServerListState { seed: seed.to_owned(), learned, ..ServerListState::default() };
+        Self(Arc::new(SharedServerList { file, state: Mutex::new(state), rejections: watch::Sender::new(()) }))
     }
 
     /// All servers, as `host:port`.
@@ -224,19 +224,19 @@ mod tests {
     fn the_configured_server_is_never_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("servers.json");
-        let servers = Servers::new("seed:1", Some(file.clone()));
+        let servers = ServerList::new("seed:1", Some(file.clone()));
         assert_eq!(servers.order(), ["seed:1"]);
         servers.learn(names(&["b:1", "a:1"]));
         assert_eq!(servers.order(), ["a:1", "b:1", "seed:1"]);
         servers.learn(Vec::new());
-        assert_eq!(Servers::new("seed:2", Some(file.clone())).order(), ["a:1", "b:1", "seed:2"]);
+        assert_eq!(ServerList::new("seed:2", Some(file.clone())).order(), ["a:1", "b:1", "seed:2"]);
         std::fs::write(&file, "junk").unwrap();
-        assert_eq!(Servers::new("seed:2", Some(file)).order(), ["seed:2"]);
+        assert_eq!(ServerList::new("seed:2", Some(file)).order(), ["seed:2"]);
     }
 
     #[test]
     fn the_current_server_comes_first_and_failed_ones_last() {
-        let servers = Servers::new("c:1", None);
+        let servers = ServerList::new("c:1", None);
         servers.learn(names(&["a:1", "b:1"]));
         let guard = servers.chosen("b:1");
         assert_eq!(servers.order(), ["b:1", "a:1", "c:1"]);
@@ -252,20 +252,20 @@ mod tests {
     fn servers_that_were_stopped_in_turn_are_tried_last() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("servers.json");
-        let servers = Servers::new("a:1", Some(file.clone()));
+        let servers = ServerList::new("a:1", Some(file.clone()));
         for running in [&["a:1", "b:1", "c:1"][..], &["b:1", "c:1"], &["c:1"]] {
             servers.learn(names(running));
         }
         servers.failed("c:1", &"refused");
         assert_eq!(servers.order(), ["a:1", "c:1", "b:1"]);
-        assert_eq!(Servers::new("a:1", Some(file)).order(), ["c:1", "b:1", "a:1"]);
+        assert_eq!(ServerList::new("a:1", Some(file)).order(), ["c:1", "b:1", "a:1"]);
         (0..9).for_each(|number| servers.learn(vec![format!("new:{number}")]));
         assert_eq!(servers.order(), ["new:8", "a:1", "new:7", "new:6", "new:5", "new:4"]);
     }
 
     #[test]
     fn the_client_leaves_a_server_that_left_the_cluster() {
-        let servers = Servers::new("seed:1", None);
+        let servers = ServerList::new("seed:1", None);
         servers.learn(names(&["a:1", "b:1"]));
         let guard = servers.chosen("a:1");
         servers.learn(names(&["a:1", "b:1", "c:1"]));
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn the_client_leaves_a_server_that_only_refuses() {
-        let servers = Servers::new("a:1", None);
+        let servers = ServerList::new("a:1", None);
         let guard = servers.chosen("a:1");
         let refuse = |times: u32| (0..times).for_each(|_| servers.answered(StatusCode::SERVICE_UNAVAILABLE));
         refuse(9);

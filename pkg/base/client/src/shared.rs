@@ -10,21 +10,21 @@ use parking_lot::Mutex;
 const SWEEP_MIN: usize = 1024;
 
 /// The values in use.
-pub struct Shared<T: ?Sized>(Mutex<Known<T>>);
+pub struct Interner<T: ?Sized>(Mutex<InternedValues<T>>);
 
-struct Known<T: ?Sized> {
+struct InternedValues<T: ?Sized> {
     by_hash: HashMap<u64, Vec<Weak<T>>>,
     /// The number of hashes that triggers the next removal of unused values.
     sweep_at: usize,
 }
 
-impl<T: ?Sized> Default for Shared<T> {
+impl<T: ?Sized> Default for Interner<T> {
     fn default() -> Self {
-        Self(Mutex::new(Known { by_hash: HashMap::new(), sweep_at: SWEEP_MIN }))
+        Self(Mutex::new(InternedValues { by_hash: HashMap::new(), sweep_at: SWEEP_MIN }))
     }
 }
 
-impl<T: PartialEq + ?Sized> Shared<T> {
+impl<T: PartialEq + ?Sized> Interner<T> {
     /// Returns the shared copy of `value`. `hash` may leave out parts that rarely differ.
     pub fn get<V: Borrow<T> + Into<Arc<T>>>(&self, value: V, hash: impl FnOnce(&T, &mut DefaultHasher)) -> Arc<T> {
         let mut hasher = DefaultHasher::new();
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn equal_values_are_stored_once() {
-        let shared = Shared::<[String]>::default();
+        let shared = Interner::<[String]>::default();
         let get = |text: &str| shared.get(vec![text.to_owned()], |value, hasher| value.hash(hasher));
         let first = get("a");
         let second = get("a");
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn unused_values_are_forgotten() {
-        let shared = Shared::<str>::default();
+        let shared = Interner::<str>::default();
         for number in 0..10 * SWEEP_MIN {
             shared.get(number.to_string(), |value, hasher| value.hash(hasher));
         }

@@ -13,44 +13,44 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
-use self::handler::Callee;
 pub use self::handler::Handler;
-use self::state::State;
-use self::subscription::Pending;
+use self::handler::WeakHandler;
+use self::state::StoreState;
+use self::subscription::PendingChanges;
 pub use self::subscription::Subscription;
-use crate::cached::{Cached, Object, ObjectKey, typed};
+use crate::cached::{Cached, ErasedObject, ObjectKey, typed};
 use crate::metrics;
-use crate::reflector::Sink;
+use crate::reflector::ReflectorSink;
 
 /// A change of one object. At least one of `old` and `new` is present. With both it is an update, which may hide a
 /// deletion and re-creation (compare UIDs if that matters): a relist only shows what exists, and changes that a
 /// [`Subscription`] has not read yet are merged.
-pub struct Change<T: ?Sized> {
+pub struct ObjectChange<T: ?Sized> {
     pub key: ObjectKey,
     pub old: Option<Arc<T>>,
     pub new: Option<Arc<T>>,
 }
 
-impl<T: ?Sized> Clone for Change<T> {
+impl<T: ?Sized> Clone for ObjectChange<T> {
     fn clone(&self) -> Self {
         Self { key: self.key.clone(), old: self.old.clone(), new: self.new.clone() }
     }
 }
 
 /// A change of an object of any kind.
-pub(crate) type AnyChange = Change<dyn Object>;
+pub(crate) type AnyChange = ObjectChange<dyn ErasedObject>;
 
 impl AnyChange {
-    fn addition(object: Arc<dyn Object>) -> Self {
+    fn addition(object: Arc<dyn ErasedObject>) -> Self {
         Self { key: object.key(), old: None, new: Some(object) }
     }
 
-    pub(crate) fn typed<T: Cached>(self) -> Change<T> {
-        Change { key: self.key, old: self.old.map(typed), new: self.new.map(typed) }
+    pub(crate) fn typed<T: Cached>(self) -> ObjectChange<T> {
+        ObjectChange { key: self.key, old: self.old.map(typed), new: self.new.map(typed) }
     }
 }
 
-impl<T> Change<T> {
+impl<T> ObjectChange<T> {
     /// The newest known state: the current object, or its last state before the deletion.
     pub fn latest(&self) -> Option<&Arc<T>> {
         self.new.as_ref().or(self.old.as_ref())
@@ -59,7 +59,7 @@ impl<T> Change<T> {
 
 /// What the server has said about the collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
+enum SyncProgress {
     Unknown,
     /// It does not know the kind, as an older version or without a definition.
     NotServed,
@@ -67,19 +67,19 @@ enum Progress {
 }
 
 /// The contents with their handlers and subscribers, shared by the reflector's task and all handles.
-pub(crate) struct Core {
+pub(crate) struct StoreCore {
     resource: String,
     /// Gives a change its type, once for all handlers.
     typed: fn(&AnyChange) -> Box<dyn Any>,
-    state: RwLock<State>,
+    state: RwLock<StoreState>,
     /// Handlers that have received the contents. Only the reflector's task locks them, while it calls them.
-    handlers: Mutex<Vec<Weak<Callee>>>,
+    handlers: Mutex<Vec<Weak<WeakHandler>>>,
     /// Wakes the reflector's task for a new handler.
     arrival: Notify,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<SyncProgress>,
 }
 
-impl Core {
+impl StoreCore {
     pub(crate) fn new(resource: String, typed: fn(&AnyChange) -> Box<dyn Any>) -> Self {
         let handlers = Mutex::default();
         let arrival = Notify::new();
@@ -89,34 +89,34 @@ impl Core {
             state: RwLock::default(),
             handlers,
             arrival,
-            progress: watch::Sender::new(Progress::Unknown),
+            progress: watch::Sender::new(SyncProgress::Unknown),
         }
     }
 
     pub(crate) async fn synced(&self) {
-        self.reached(|progress| progress == Progress::Synced).await;
+        self.reached(|progress| progress == SyncProgress::Synced).await;
     }
 
     pub(crate) async fn synced_if_served(&self) {
-        self.reached(|progress| progress != Progress::Unknown).await;
+        self.reached(|progress| progress != SyncProgress::Unknown).await;
     }
 
-    async fn reached(&self, is_enough: impl Fn(Progress) -> bool) {
+    async fn reached(&self, is_enough: impl Fn(SyncProgress) -> bool) {
         // This cannot fail, as `self` owns the sender.
         let _ = self.progress.subscribe().wait_for(|progress| is_enough(*progress)).await;
     }
 
     pub(crate) fn is_synced(&self) -> bool {
-        *self.progress.borrow() == Progress::Synced
+        *self.progress.borrow() == SyncProgress::Synced
     }
 
     /// Whether the server has listed the collection, or said that it does not know it.
     pub(crate) fn is_answered(&self) -> bool {
-        *self.progress.borrow() != Progress::Unknown
+        *self.progress.borrow() != SyncProgress::Unknown
     }
 
-    pub(crate) fn subscribe(&self) -> Arc<Pending> {
-        let pending = Arc::new(Pending::default());
+    pub(crate) fn subscribe(&self) -> Arc<PendingChanges> {
+        let pending = Arc::new(PendingChanges::default());
         let mut state = self.state.write();
         for object in state.all() {
             pending.push(AnyChange::addition(object.clone()));
@@ -126,7 +126,7 @@ impl Core {
     }
 
     /// Registers a handler. It gets the contents before any change.
-    pub(crate) fn register(&self, callee: &Arc<Callee>) {
+    pub(crate) fn register(&self, callee: &Arc<WeakHandler>) {
         self.state.write().arrived.push_back(Arc::downgrade(callee));
         self.arrival.notify_one();
     }
@@ -142,16 +142,16 @@ impl Core {
         }
     }
 
-    fn get(&self, namespace: &str, name: &str) -> Option<Arc<dyn Object>> {
+    fn get(&self, namespace: &str, name: &str) -> Option<Arc<dyn ErasedObject>> {
         self.state.read().objects.get(namespace)?.get(name).cloned()
     }
 
     fn greet_one(&self) -> bool {
         let mut state = self.state.write();
         let Some(arrived) = state.arrived.pop_front() else { return false };
-        let contents: Vec<Arc<dyn Object>> = state.all().cloned().collect();
+        let contents: Vec<Arc<dyn ErasedObject>> = state.all().cloned().collect();
         drop(state);
-        let tell = |callee: Arc<Callee>| {
+        let tell = |callee: Arc<WeakHandler>| {
             contents.into_iter().all(|object| callee.call(&*(self.typed)(&AnyChange::addition(object))))
         };
         if arrived.upgrade().is_some_and(tell) {
@@ -161,7 +161,7 @@ impl Core {
     }
 
     /// Locks the state for a change. Every handler has received the current contents.
-    fn state_to_change(&self) -> RwLockWriteGuard<'_, State> {
+    fn state_to_change(&self) -> RwLockWriteGuard<'_, StoreState> {
         loop {
             let state = self.state.write();
             if state.arrived.is_empty() {
@@ -182,8 +182,8 @@ impl Core {
     }
 }
 
-impl Core {
-    fn replace(&self, objects: Vec<Arc<dyn Object>>) {
+impl StoreCore {
+    fn replace(&self, objects: Vec<Arc<dyn ErasedObject>>) {
         let mut state = self.state_to_change();
         let mut gone: HashSet<ObjectKey> = state.all().map(|object| object.key()).collect();
         let mut changes = Vec::new();
@@ -203,25 +203,25 @@ impl Core {
         for change in changes {
             self.tell(&change);
         }
-        self.progress.send_replace(Progress::Synced);
+        self.progress.send_replace(SyncProgress::Synced);
     }
 
     fn not_served(&self) {
         self.progress.send_if_modified(|progress| {
-            let is_news = *progress == Progress::Unknown;
+            let is_news = *progress == SyncProgress::Unknown;
             if is_news {
-                *progress = Progress::NotServed;
+                *progress = SyncProgress::NotServed;
             }
             is_news
         });
     }
 
-    fn upsert(&self, object: Arc<dyn Object>) {
+    fn upsert(&self, object: Arc<dyn ErasedObject>) {
         let change = self.state_to_change().put(object.key(), object);
         self.tell(&change);
     }
 
-    fn delete(&self, object: Arc<dyn Object>) {
+    fn delete(&self, object: Arc<dyn ErasedObject>) {
         let change = self.state_to_change().remove(object.key(), Some(object));
         if let Some(change) = change {
             self.tell(&change);
@@ -230,9 +230,9 @@ impl Core {
 }
 
 /// Puts objects of one type into a cache.
-pub(crate) struct Feeder(pub(crate) Arc<Core>);
+pub(crate) struct StoreFeeder(pub(crate) Arc<StoreCore>);
 
-impl<T: Cached> Sink<T> for Feeder {
+impl<T: Cached> ReflectorSink<T> for StoreFeeder {
     fn revision(object: &T) -> &str {
         object.resource_version()
     }
@@ -255,14 +255,14 @@ impl<T: Cached> Sink<T> for Feeder {
 }
 
 /// Prepares an object for the cache by removing what no loop reads.
-fn kept<T: Cached>(mut object: T) -> Arc<dyn Object> {
+fn kept<T: Cached>(mut object: T) -> Arc<dyn ErasedObject> {
     object.forget_owners();
     Arc::new(object)
 }
 
 /// A read handle to an informer's contents. Cheap to clone. The informer runs as long as one exists.
 pub struct Store<T> {
-    core: Arc<Core>,
+    core: Arc<StoreCore>,
     _running: Arc<dyn Send + Sync>,
     kind: PhantomData<fn() -> T>,
 }
@@ -274,7 +274,7 @@ impl<T> Clone for Store<T> {
 }
 
 impl<T: Cached> Store<T> {
-    pub(crate) fn new(core: Arc<Core>, running: Arc<dyn Send + Sync>) -> Self {
+    pub(crate) fn new(core: Arc<StoreCore>, running: Arc<dyn Send + Sync>) -> Self {
         Self { core, _running: running, kind: PhantomData }
     }
 
@@ -314,7 +314,8 @@ impl<T: Cached> Store<T> {
         name: &'static str,
         extract: impl Fn(&T) -> Vec<CompactString> + Send + Sync + 'static,
     ) -> Index<T> {
-        let extract = move |object: &dyn Object| (object as &dyn Any).downcast_ref().map(&extract).unwrap_or_default();
+        let extract =
+            move |object: &dyn ErasedObject| (object as &dyn Any).downcast_ref().map(&extract).unwrap_or_default();
         let slot = self.core.state.write().index(name, Box::new(extract));
         Index { store: self.clone(), slot }
     }

@@ -86,22 +86,22 @@ async fn sleep_until_on(time: SystemTime, now: impl Fn() -> SystemTime, mut jump
     }
 }
 
-struct Jumps {
+struct ClockJumps {
     sender: watch::Sender<()>,
     /// The clocks after the last jump.
-    last: Mutex<Reading>,
+    last: Mutex<ClockReading>,
 }
 
-static JUMPS: LazyLock<Jumps> =
-    LazyLock::new(|| Jumps { sender: watch::Sender::new(()), last: Mutex::new(Reading::of(&SystemClock)) });
+static JUMPS: LazyLock<ClockJumps> =
+    LazyLock::new(|| ClockJumps { sender: watch::Sender::new(()), last: Mutex::new(ClockReading::of(&SystemClock)) });
 
 #[derive(Clone, Copy)]
-struct Reading {
+struct ClockReading {
     monotonic: Instant,
     wall: Duration,
 }
 
-impl Reading {
+impl ClockReading {
     fn of(clock: &impl Clock) -> Self {
         Self { monotonic: clock.now(), wall: clock.wall() }
     }
@@ -112,9 +112,9 @@ impl Reading {
 }
 
 /// Tells the subscribers if `is_jump` holds for the clocks now and after the last jump.
-fn announce(is_jump: impl FnOnce(Reading, Reading) -> bool) {
+fn announce(is_jump: impl FnOnce(ClockReading, ClockReading) -> bool) {
     let mut last = JUMPS.last.lock();
-    let now = Reading::of(&SystemClock);
+    let now = ClockReading::of(&SystemClock);
     if is_jump(now, *last) {
         *last = now;
         tracing::info!("system clock was changed; looking again at what is due");
@@ -152,7 +152,7 @@ fn follow_kernel() -> io::Result<()> {
 fn compare_clocks() -> io::Result<()> {
     loop {
         std::thread::sleep(until_beat(COMPARE_EVERY));
-        announce(Reading::has_jumped_since);
+        announce(ClockReading::has_jumped_since);
     }
 }
 
@@ -172,10 +172,10 @@ mod tests {
 
     #[test]
     fn a_clock_that_goes_on_is_no_jump() {
-        let before = Reading { monotonic: Instant::now(), wall: Duration::from_secs(1000) };
+        let before = ClockReading { monotonic: Instant::now(), wall: Duration::from_secs(1000) };
         for (wall, expected) in [(1060, false), (1061, false), (1063, true), (1000, true), (0, true)] {
             let now =
-                Reading { monotonic: before.monotonic + Duration::from_secs(60), wall: Duration::from_secs(wall) };
+                ClockReading { monotonic: before.monotonic + Duration::from_secs(60), wall: Duration::from_secs(wall) };
             assert_eq!(now.has_jumped_since(before), expected, "{wall}");
         }
     }

@@ -16,7 +16,7 @@ use prometheus_client::registry::{Metric, Registry};
 
 static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(|| {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(process::Process));
+    registry.register_collector(Box::new(process::ProcessCollector));
     Mutex::new(registry)
 });
 

@@ -15,16 +15,16 @@ use tower::{BoxError, ServiceExt as _};
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
 
-static OF_PROCESS: OnceLock<Proxies> = OnceLock::new();
+static OF_PROCESS: OnceLock<ProxySettings> = OnceLock::new();
 
 #[derive(Clone, Debug, Default)]
-pub struct Proxies {
+pub struct ProxySettings {
     http: String,
     https: String,
     direct: String,
 }
 
-impl Proxies {
+impl ProxySettings {
     /// Reads the variables. The names and ranges of `cluster` never go through a proxy.
     pub fn read(variable: impl Fn(&str) -> Option<String>, cluster: &[String]) -> Self {
         let get = |name: &str| {
@@ -105,7 +105,7 @@ mod tests {
             "NO_PROXY" => Some("intranet.test".to_owned()),
             _ => None,
         };
-        let proxies = Proxies::read(variable, &["10.42.0.0/16".to_owned(), ".svc".to_owned()]);
+        let proxies = ProxySettings::read(variable, &["10.42.0.0/16".to_owned(), ".svc".to_owned()]);
         for host in ["wiki.intranet.test", "10.42.1.5", "hook.default.svc", "localhost", "::1"] {
             assert!(proxies.tunnel(host, 443).await.is_none(), "{host}");
         }

@@ -8,7 +8,7 @@ pub const KUBERNETES: &str = "v1.37.0";
 /// The response of `/version`, as in `k8s.io/apimachinery/pkg/version` `Info`.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Info {
+pub struct VersionInfo {
     pub major: &'static str,
     pub minor: &'static str,
     pub git_version: String,
@@ -25,8 +25,8 @@ pub fn git_version() -> String {
     format!("{KUBERNETES}+coracle{}", env!("CARGO_PKG_VERSION"))
 }
 
-pub fn info() -> Info {
-    Info {
+pub fn info() -> VersionInfo {
+    VersionInfo {
         major: "1",
         minor: "37",
         git_version: git_version(),

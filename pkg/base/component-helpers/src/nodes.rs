@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use client::Change;
+use client::ObjectChange;
 use ipnet::IpNet;
 use serde::Deserialize;
 
@@ -46,7 +46,7 @@ impl Node {
     }
 
     /// Whether a change concerns these fields. Most changes are heartbeats.
-    pub fn differs(change: &Change<Self>) -> bool {
+    pub fn differs(change: &ObjectChange<Self>) -> bool {
         let both = change.old.as_ref().zip(change.new.as_ref());
         both.is_none_or(|(old, new)| old.spec != new.spec || old.status != new.status)
     }

@@ -12,7 +12,7 @@ pub const ANNOUNCED_LOCALLY: &str = "coracle.io/AnnouncedLocally";
 /// The annotations that matter here. Others can be large.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
-pub struct Annotations {
+pub struct ServiceAnnotations {
     #[serde(rename = "service.beta.kubernetes.io/load-balancer-source-ranges")]
     pub source_ranges: String,
 }
@@ -20,7 +20,7 @@ pub struct Annotations {
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
 pub struct Service {
-    pub metadata: ObjectMeta<StringMap, Annotations>,
+    pub metadata: ObjectMeta<StringMap, ServiceAnnotations>,
     pub spec: ServiceSpec,
     pub status: ServiceStatus,
 }
@@ -143,10 +143,10 @@ impl EndpointSlice {
 #[serde(rename_all = "camelCase", default)]
 pub struct Endpoint {
     pub addresses: Vec<String>,
-    pub conditions: Conditions,
+    pub conditions: EndpointConditions,
     pub hostname: String,
     pub node_name: String,
-    pub hints: Hints,
+    pub hints: EndpointHints,
 }
 
 impl Endpoint {
@@ -168,7 +168,7 @@ impl Endpoint {
 /// The nodes and zones whose traffic an endpoint is meant for.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Hints {
+pub struct EndpointHints {
     pub for_nodes: Vec<HintedFor>,
     pub for_zones: Vec<HintedFor>,
 }
@@ -181,7 +181,7 @@ pub struct HintedFor {
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
-pub struct Conditions {
+pub struct EndpointConditions {
     pub ready: Option<bool>,
     pub serving: Option<bool>,
     pub terminating: Option<bool>,

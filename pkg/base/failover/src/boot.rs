@@ -5,17 +5,17 @@ use std::borrow::Borrow;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 
 use crate::permit;
-use crate::storage::{Reach, reaches};
+use crate::storage::{StorageScope, reaches};
 
 /// Whether the pod may have moved while the machine was off, and must not run beside its successor. `bound` finds the
 /// PersistentVolume of a claim by the claim's name.
 pub fn needs_server<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> bool {
-    let reaches: Vec<Reach> = reaches(pod, bound).into_iter().map(|(_, reach)| reach).collect();
+    let reaches: Vec<StorageScope> = reaches(pod, bound).into_iter().map(|(_, reach)| reach).collect();
     let mut owners = pod.metadata.owner_references.iter().flatten();
     let must_be_alone = permit::is_asked(pod)
         || owners.any(|owner| owner.kind == "StatefulSet")
-        || reaches.iter().any(|reach| matches!(reach, Reach::Shared | Reach::Unknown));
-    must_be_alone && !reaches.contains(&Reach::Local)
+        || reaches.iter().any(|reach| matches!(reach, StorageScope::Shared | StorageScope::Unknown));
+    must_be_alone && !reaches.contains(&StorageScope::Local)
 }
 
 #[cfg(test)]

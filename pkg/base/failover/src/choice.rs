@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub const ANNOTATION: &str = "coracle.io/failover";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Choice {
+pub enum FailoverMode {
     /// A spare pod, if the workload accepts overlap.
     #[default]
     Spare,
@@ -20,7 +20,7 @@ pub enum Choice {
 #[error("the annotation {ANNOTATION} is {0:?}, but must be \"spare\", \"permit\" or \"none\"")]
 pub struct UnknownChoice(pub String);
 
-impl Choice {
+impl FailoverMode {
     /// The choice of the first object that has the annotation, or the default.
     pub fn first_of<'a>(objects: impl IntoIterator<Item = &'a ObjectMeta>) -> Result<Self, UnknownChoice> {
         let value = objects.into_iter().find_map(|meta| meta.annotations.as_ref()?.get(ANNOTATION));
@@ -49,10 +49,10 @@ mod tests {
     #[test]
     fn the_nearest_annotation_counts() {
         let plain = ObjectMeta::default();
-        assert_eq!(Choice::first_of([&plain]), Ok(Choice::Spare));
-        assert_eq!(Choice::first_of([&plain, &annotated("none")]), Ok(Choice::None));
-        assert_eq!(Choice::first_of([&plain, &annotated("permit")]), Ok(Choice::Permit));
-        assert_eq!(Choice::first_of([&annotated("spare"), &annotated("none")]), Ok(Choice::Spare));
-        assert_eq!(Choice::first_of([&annotated("yes"), &annotated("none")]), Err(UnknownChoice("yes".into())));
+        assert_eq!(FailoverMode::first_of([&plain]), Ok(FailoverMode::Spare));
+        assert_eq!(FailoverMode::first_of([&plain, &annotated("none")]), Ok(FailoverMode::None));
+        assert_eq!(FailoverMode::first_of([&plain, &annotated("permit")]), Ok(FailoverMode::Permit));
+        assert_eq!(FailoverMode::first_of([&annotated("spare"), &annotated("none")]), Ok(FailoverMode::Spare));
+        assert_eq!(FailoverMode::first_of([&annotated("yes"), &annotated("none")]), Err(UnknownChoice("yes".into())));
     }
 }

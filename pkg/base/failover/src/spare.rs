@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::choice::{ANNOTATION, Choice, UnknownChoice};
+use crate::choice::{ANNOTATION, FailoverMode, UnknownChoice};
 use crate::storage::{is_writable, outlives_the_pod};
 
 /// An annotation on a spare: the name of the pod that it stands in for.
@@ -15,7 +15,7 @@ const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// The reason why a Deployment's pods get no spare.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum SpareRefusal {
     #[error("the annotation {ANNOTATION} is \"none\"")]
     OptedOut,
     #[error("it asks for a permit")]
@@ -35,7 +35,7 @@ pub enum Refusal {
 }
 
 /// `default_toleration` is the number of seconds for which admission lets pods stay on an unreachable node.
-pub fn refusal(deployment: &Deployment, namespace: &ObjectMeta, default_toleration: i64) -> Option<Refusal> {
+pub fn refusal(deployment: &Deployment, namespace: &ObjectMeta, default_toleration: i64) -> Option<SpareRefusal> {
     refusal_of_template(deployment, &deployment.spec.template, namespace, default_toleration)
 }
 
@@ -45,41 +45,41 @@ pub fn refusal_of_template(
     template: &PodTemplateSpec,
     namespace: &ObjectMeta,
     default_toleration: i64,
-) -> Option<Refusal> {
-    match Choice::first_of(template.metadata.iter().chain([&deployment.metadata, namespace])) {
-        Ok(Choice::Spare) => {}
-        Ok(Choice::Permit) => return Some(Refusal::Permit),
-        Ok(Choice::None) => return Some(Refusal::OptedOut),
+) -> Option<SpareRefusal> {
+    match FailoverMode::first_of(template.metadata.iter().chain([&deployment.metadata, namespace])) {
+        Ok(FailoverMode::Spare) => {}
+        Ok(FailoverMode::Permit) => return Some(SpareRefusal::Permit),
+        Ok(FailoverMode::None) => return Some(SpareRefusal::OptedOut),
         Err(unknown) => return Some(unknown.into()),
     }
     let by_strategy = deployment.spec.strategy.as_ref().and_then(refusal_by_strategy);
     by_strategy.or_else(|| refusal_by_pod(template.spec.as_ref()?, default_toleration))
 }
 
-fn refusal_by_strategy(strategy: &DeploymentStrategy) -> Option<Refusal> {
+fn refusal_by_strategy(strategy: &DeploymentStrategy) -> Option<SpareRefusal> {
     if strategy.type_.as_deref() == Some("Recreate") {
-        return Some(Refusal::Recreate);
+        return Some(SpareRefusal::Recreate);
     }
     let is_zero = match strategy.rolling_update.as_ref()?.max_surge.as_ref()? {
         IntOrString::Int(pods) => *pods == 0,
         IntOrString::String(percent) => percent.trim_end_matches('%').parse() == Ok(0),
     };
-    is_zero.then_some(Refusal::NoSurge)
+    is_zero.then_some(SpareRefusal::NoSurge)
 }
 
-fn refusal_by_pod(pod: &PodSpec, default_toleration: i64) -> Option<Refusal> {
+fn refusal_by_pod(pod: &PodSpec, default_toleration: i64) -> Option<SpareRefusal> {
     if let Some(volume) = pod.volumes.iter().flatten().find(|it| outlives_the_pod(it) && is_writable(pod, it)) {
-        return Some(Refusal::WritableVolume(volume.name.clone()));
+        return Some(SpareRefusal::WritableVolume(volume.name.clone()));
     }
     if pod.node_name.as_ref().is_some_and(|name| !name.is_empty()) {
-        return Some(Refusal::NodeName);
+        return Some(SpareRefusal::NodeName);
     }
     let stays_longer = pod.tolerations.iter().flatten().any(|toleration| {
         ["", UNREACHABLE].contains(&toleration.key.as_deref().unwrap_or_default())
             && ["", "NoExecute"].contains(&toleration.effect.as_deref().unwrap_or_default())
             && toleration.toleration_seconds.is_none_or(|seconds| seconds > default_toleration)
     });
-    stays_longer.then_some(Refusal::LongToleration)
+    stays_longer.then_some(SpareRefusal::LongToleration)
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    fn judge(spec: Value) -> Option<Refusal> {
+    fn judge(spec: Value) -> Option<SpareRefusal> {
         refusal(&from_value(json!({"spec": spec})).unwrap(), &ObjectMeta::default(), 300)
     }
 
@@ -96,11 +96,11 @@ mod tests {
     fn only_a_deployment_that_accepts_overlap_gets_a_spare() {
         let surge = |surge: Value| judge(json!({"strategy": {"rollingUpdate": {"maxSurge": surge}}}));
         assert_eq!(surge(json!("25%")), None);
-        assert_eq!(surge(json!("0%")), Some(Refusal::NoSurge));
-        assert_eq!(surge(json!(0)), Some(Refusal::NoSurge));
-        assert_eq!(judge(json!({"strategy": {"type": "Recreate"}})), Some(Refusal::Recreate));
+        assert_eq!(surge(json!("0%")), Some(SpareRefusal::NoSurge));
+        assert_eq!(surge(json!(0)), Some(SpareRefusal::NoSurge));
+        assert_eq!(judge(json!({"strategy": {"type": "Recreate"}})), Some(SpareRefusal::Recreate));
         let opted_out = json!({"template": {"metadata": {"annotations": {ANNOTATION: "none"}}}});
-        assert_eq!(judge(opted_out), Some(Refusal::OptedOut));
+        assert_eq!(judge(opted_out), Some(SpareRefusal::OptedOut));
     }
 
     #[test]
@@ -113,10 +113,10 @@ mod tests {
             }))
         };
         assert_eq!(mounted(true), None);
-        assert_eq!(mounted(false), Some(Refusal::WritableVolume("data".into())));
+        assert_eq!(mounted(false), Some(SpareRefusal::WritableVolume("data".into())));
         let tolerating = |seconds| pod(json!({"tolerations": [{"key": UNREACHABLE, "tolerationSeconds": seconds}]}));
         assert_eq!(tolerating(Some(300)), None);
-        assert_eq!(tolerating(Some(301)), Some(Refusal::LongToleration));
-        assert_eq!(tolerating(None), Some(Refusal::LongToleration));
+        assert_eq!(tolerating(Some(301)), Some(SpareRefusal::LongToleration));
+        assert_eq!(tolerating(None), Some(SpareRefusal::LongToleration));
     }
 }

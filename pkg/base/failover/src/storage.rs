@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec, Volume};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum StorageScope {
     /// The data comes from the API or an image, or ends with the pod.
     Pod,
     /// A directory of whichever machine runs the pod.
@@ -18,7 +18,7 @@ pub enum Reach {
     Unknown,
 }
 
-impl Reach {
+impl StorageScope {
     /// `bound` finds the PersistentVolume of a claim by the claim's name.
     pub fn of<V: Borrow<PersistentVolume>>(volume: &Volume, bound: impl Fn(&str) -> Option<V>) -> Self {
         match &volume.persistent_volume_claim {
@@ -40,10 +40,13 @@ impl Reach {
     }
 }
 
-/// The pod's volumes with their reach. `bound` is as for [`Reach::of`].
-pub fn reaches<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> Vec<(&Volume, Reach)> {
+/// The pod's volumes with their reach. `bound` is as for [`StorageScope::of`].
+pub fn reaches<V: Borrow<PersistentVolume>>(
+    pod: &Pod,
+    bound: impl Fn(&str) -> Option<V>,
+) -> Vec<(&Volume, StorageScope)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.map(|volume| (volume, Reach::of(volume, &bound))).collect()
+    volumes.map(|volume| (volume, StorageScope::of(volume, &bound))).collect()
 }
 
 pub fn outlives_the_pod(volume: &Volume) -> bool {
@@ -84,16 +87,16 @@ mod tests {
     fn volumes_have_the_reach_of_their_source() {
         let reach = |volume: Value, bound: Option<Value>| {
             let bound = bound.map(|spec| from_value::<PersistentVolume>(json!({"spec": spec})).unwrap());
-            Reach::of(&from_value(volume).unwrap(), |_| bound.as_ref())
+            StorageScope::of(&from_value(volume).unwrap(), |_| bound.as_ref())
         };
-        assert_eq!(reach(json!({"emptyDir": {}}), None), Reach::Pod);
-        assert_eq!(reach(json!({"hostPath": {"path": "/a"}}), None), Reach::HostPath);
-        assert_eq!(reach(json!({"nfs": {"server": "nas", "path": "/a"}}), None), Reach::Shared);
+        assert_eq!(reach(json!({"emptyDir": {}}), None), StorageScope::Pod);
+        assert_eq!(reach(json!({"hostPath": {"path": "/a"}}), None), StorageScope::HostPath);
+        assert_eq!(reach(json!({"nfs": {"server": "nas", "path": "/a"}}), None), StorageScope::Shared);
         let claim = |bound| reach(json!({"persistentVolumeClaim": {"claimName": "data"}}), bound);
         let pinned = json!({"required": {"nodeSelectorTerms": []}});
-        assert_eq!(claim(None), Reach::Unknown);
-        assert_eq!(claim(Some(json!({"local": {"path": "/a"}, "nodeAffinity": pinned}))), Reach::Local);
-        assert_eq!(claim(Some(json!({"hostPath": {"path": "/a"}}))), Reach::HostPath);
-        assert_eq!(claim(Some(json!({"csi": {"driver": "d"}, "nodeAffinity": pinned}))), Reach::Shared);
+        assert_eq!(claim(None), StorageScope::Unknown);
+        assert_eq!(claim(Some(json!({"local": {"path": "/a"}, "nodeAffinity": pinned}))), StorageScope::Local);
+        assert_eq!(claim(Some(json!({"hostPath": {"path": "/a"}}))), StorageScope::HostPath);
+        assert_eq!(claim(Some(json!({"csi": {"driver": "d"}, "nodeAffinity": pinned}))), StorageScope::Shared);
     }
 }

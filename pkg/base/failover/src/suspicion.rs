@@ -52,7 +52,7 @@ pub fn reported_by(server: &Node) -> impl Iterator<Item = &str> {
 
 /// What the servers say about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum NodeVerdict {
     /// Most of them report it.
     Silent,
     NotSilent,
@@ -60,7 +60,7 @@ pub enum Verdict {
     Unchecked,
 }
 
-impl Verdict {
+impl NodeVerdict {
     /// A server has no say about itself. One that checks nobody, as those of earlier versions, speaks for the node.
     pub fn on(node: &str, servers: &[impl Borrow<Node>]) -> Self {
         let others = || servers.iter().map(Borrow::borrow).filter(|it| it.metadata.name.as_deref() != Some(node));
@@ -78,7 +78,7 @@ pub fn is_mass_failure(nodes: &[impl Borrow<Node>]) -> bool {
     let all = || nodes.iter().map(Borrow::borrow);
     let servers: Vec<&Node> = all().filter(|node| is_server(node)).collect();
     let reported: BTreeSet<&str> = servers.iter().flat_map(|server| reported_by(server)).collect();
-    let is_silent = |name: &str| reported.contains(name) && Verdict::on(name, &servers) == Verdict::Silent;
+    let is_silent = |name: &str| reported.contains(name) && NodeVerdict::on(name, &servers) == NodeVerdict::Silent;
     all().filter(|node| is_lost(node) || node.metadata.name.as_deref().is_some_and(is_silent)).count() * 2 > nodes.len()
 }
 
@@ -101,17 +101,17 @@ mod tests {
     fn a_quorum_of_the_other_servers_decides() {
         let three = [server("s1", "a,b,s3"), server("s2", "ab,b,s3"), server("s3", "s1,s2")];
         for (node, wanted) in [
-            ("a", Verdict::NotSilent),
-            ("b", Verdict::Silent),
-            ("s1", Verdict::NotSilent),
-            ("s3", Verdict::Silent),
-            ("c", Verdict::NotSilent),
+            ("a", NodeVerdict::NotSilent),
+            ("b", NodeVerdict::Silent),
+            ("s1", NodeVerdict::NotSilent),
+            ("s3", NodeVerdict::Silent),
+            ("c", NodeVerdict::NotSilent),
         ] {
-            assert_eq!(Verdict::on(node, &three), wanted, "{node}");
+            assert_eq!(NodeVerdict::on(node, &three), wanted, "{node}");
         }
-        assert_eq!(Verdict::on("a", &three[..1]), Verdict::Silent);
-        assert_eq!(Verdict::on("a", &three[..2]), Verdict::NotSilent);
-        assert_eq!(Verdict::on("s1", &three[..1]), Verdict::Unchecked);
+        assert_eq!(NodeVerdict::on("a", &three[..1]), NodeVerdict::Silent);
+        assert_eq!(NodeVerdict::on("a", &three[..2]), NodeVerdict::NotSilent);
+        assert_eq!(NodeVerdict::on("s1", &three[..1]), NodeVerdict::Unchecked);
     }
 
     #[test]

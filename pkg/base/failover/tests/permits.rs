@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use failover::permit::protocol::{
-    self, ControllerStep, Countdown, FEED_EVERY, Permit, READ_EVERY, Standing, TIMER, WatchdogStep,
+    self, ControllerStep, FEED_EVERY, FencingCountdown, Permit, READ_EVERY, TIMER, WatchdogState, WatchdogStep,
 };
-use failover::permit::{Means, Record, State};
+use failover::permit::{FencingMethod, PermitRecord, PermitState};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -22,12 +22,12 @@ const SEEDS: u64 = 500;
 #[derive(Clone, Default)]
 struct Store {
     version: u64,
-    record: Option<Record>,
+    record: Option<PermitRecord>,
     is_deleted: bool,
 }
 
 impl Store {
-    fn write(&mut self, read: &Self, record: Option<Record>) -> bool {
+    fn write(&mut self, read: &Self, record: Option<PermitRecord>) -> bool {
         let is_current = self.version == read.version;
         if is_current {
             self.version += 1;
@@ -81,13 +81,13 @@ struct Machine {
 
 #[derive(Clone, Default)]
 struct Controller {
-    countdown: Countdown,
+    countdown: FencingCountdown,
     planned: Option<(ControllerStep, Store)>,
 }
 
 struct World {
     random: StdRng,
-    means: Means,
+    means: FencingMethod,
     wait: Duration,
     now: Duration,
     store: Store,
@@ -160,8 +160,10 @@ impl World {
                 next
             }
             Kubelet::Lists(read) => {
-                let listed =
-                    read.record.clone().map(|record| Record { pods: [(POD.into(), self.means)].into(), ..record });
+                let listed = read
+                    .record
+                    .clone()
+                    .map(|record| PermitRecord { pods: [(POD.into(), self.means)].into(), ..record });
                 self.store.write(&read, listed);
                 Kubelet::AsksToStart
             }
@@ -175,7 +177,7 @@ impl World {
             }
             Kubelet::Starts => {
                 self.machine.runs = true;
-                self.machine.has_dirty_pages = self.means == Means::Watchdog;
+                self.machine.has_dirty_pages = self.means == FencingMethod::Watchdog;
                 Kubelet::Settles
             }
             Kubelet::Settles => {
@@ -189,10 +191,10 @@ impl World {
     fn read_node(&mut self) -> Kubelet {
         let read = self.store.clone();
         match &read.record {
-            Some(record) if record.state == State::Granted => Kubelet::ReadsPod(read),
+            Some(record) if record.state == PermitState::Granted => Kubelet::ReadsPod(read),
             Some(_) => Kubelet::AsksToStart,
             None => {
-                let record = Record::new(self.name(), String::new(), 15);
+                let record = PermitRecord::new(self.name(), String::new(), 15);
                 self.store.write(&read, Some(record));
                 Kubelet::ReadsNode
             }
@@ -210,9 +212,9 @@ impl World {
         machine.guard = match machine.guard {
             Guard::Looks => {
                 let standing = match is_permitted {
-                    true => Standing::Permitted,
-                    false if machine.runs || machine.has_dirty_pages || machine.is_starting => Standing::Overdue,
-                    false => Standing::Gone,
+                    true => WatchdogState::Permitted,
+                    false if machine.runs || machine.has_dirty_pages || machine.is_starting => WatchdogState::Overdue,
+                    false => WatchdogState::Gone,
                 };
                 match protocol::watchdog_step(&[standing]) {
                     WatchdogStep::Feed => Guard::Feeds,
@@ -220,7 +222,7 @@ impl World {
                     WatchdogStep::Stop => Guard::StopsWatchdog,
                 }
             }
-            Guard::Feeds if self.means == Means::Watchdog => {
+            Guard::Feeds if self.means == FencingMethod::Watchdog => {
                 machine.reset_at = Some(self.now + TIMER);
                 Guard::Answers
             }
@@ -278,9 +280,9 @@ impl World {
         };
         let state = match step {
             ControllerStep::Rest | ControllerStep::Wait(_) => return TICK,
-            ControllerStep::Revoke => State::Revoked(self.name()),
-            ControllerStep::Cancel => State::Granted,
-            ControllerStep::Fence => State::Fenced,
+            ControllerStep::Revoke => PermitState::Revoked(self.name()),
+            ControllerStep::Cancel => PermitState::Granted,
+            ControllerStep::Fence => PermitState::Fenced,
             ControllerStep::Delete if self.store.is_deleted => {
                 self.store.write(&read, None);
                 return TICK;
@@ -290,14 +292,14 @@ impl World {
                 return TICK;
             }
         };
-        self.store.write(&read, read.record.clone().map(|record| Record { state, ..record }));
+        self.store.write(&read, read.record.clone().map(|record| PermitRecord { state, ..record }));
         TICK
     }
 
     fn pod_acts(&self) -> bool {
         match self.means {
-            Means::Network => self.machine.runs && self.now < self.machine.open_until,
-            Means::Watchdog => self.machine.runs || self.machine.has_dirty_pages,
+            FencingMethod::Network => self.machine.runs && self.now < self.machine.open_until,
+            FencingMethod::Watchdog => self.machine.runs || self.machine.has_dirty_pages,
         }
     }
 }
@@ -309,7 +311,7 @@ enum Outcome {
     RanTwice,
 }
 
-fn simulate(seed: u64, means: Means, wait: Duration) -> Outcome {
+fn simulate(seed: u64, means: FencingMethod, wait: Duration) -> Outcome {
     let mut world = World {
         random: StdRng::seed_from_u64(seed),
         means,
@@ -348,7 +350,7 @@ fn simulate(seed: u64, means: Means, wait: Duration) -> Outcome {
 
 #[test]
 fn a_pod_never_acts_after_its_deletion() {
-    for means in [Means::Network, Means::Watchdog] {
+    for means in [FencingMethod::Network, FencingMethod::Watchdog] {
         // Without the margin, which is for what the simulation lacks.
         let wait = protocol::wait(protocol::DURATION) - protocol::MARGIN;
         let outcomes: Vec<Outcome> = (0..SEEDS).map(|seed| simulate(seed, means, wait)).collect();
@@ -360,7 +362,7 @@ fn a_pod_never_acts_after_its_deletion() {
 
 #[test]
 fn the_judge_notices_a_wait_that_ignores_the_timers() {
-    for means in [Means::Network, Means::Watchdog] {
+    for means in [FencingMethod::Network, FencingMethod::Watchdog] {
         let seed = (0..SEEDS).find(|seed| simulate(*seed, means, protocol::DURATION) == Outcome::RanTwice);
         assert!(seed.is_some(), "with {means:?}");
     }

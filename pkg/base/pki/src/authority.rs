@@ -21,7 +21,7 @@ use x509_cert::time::{Time, Validity};
 use crate::error::Error;
 use crate::file::to_pem;
 use crate::key::{Algorithm, KeyPair};
-use crate::usage::{self, CA_LIFETIME, LEAF_LIFETIME, Profile, Times, Usage};
+use crate::usage::{self, CA_LIFETIME, CertificateProfile, CertificateUsage, LEAF_LIFETIME, ValidityPeriod};
 
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 const UNIT: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.11");
@@ -80,14 +80,14 @@ impl Leaf {
 
 /// A certificate authority that can issue.
 #[derive(Clone, Debug)]
-pub struct Authority {
+pub struct CertificateAuthority {
     cert: CertificateDer<'static>,
     /// The subject exactly as in the certificate. Issued certificates name it as their issuer, byte for byte.
     subject: Name,
     key: KeyPair,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates a self-signed CA.
     pub fn generate(common_name: &str) -> Result<Self, Error> {
         Self::with_key(common_name, KeyPair::generate()?)
@@ -95,8 +95,8 @@ impl Authority {
 
     pub(crate) fn with_key(common_name: &str, key: KeyPair) -> Result<Self, Error> {
         let subject = name(common_name, &[])?;
-        let profile = Profile { issuer: None, subject: subject.clone(), usage: None, sans: Vec::new() };
-        let cert = build(profile, key.spki(), Times::of_own(usage::now(), CA_LIFETIME), &key)?;
+        let profile = CertificateProfile { issuer: None, subject: subject.clone(), usage: None, sans: Vec::new() };
+        let cert = build(profile, key.spki(), ValidityPeriod::of_own(usage::now(), CA_LIFETIME), &key)?;
         Ok(Self { cert, subject, key })
     }
 
@@ -127,18 +127,18 @@ impl Authority {
 
     /// Issues a server certificate for `sans`, valid for a year.
     pub fn issue_server(&self, common_name: &str, orgs: &[&str], sans: &Sans) -> Result<Leaf, Error> {
-        self.issue(Usage::Server, common_name, orgs, sans, KeyPair::generate()?)
+        self.issue(CertificateUsage::Server, common_name, orgs, sans, KeyPair::generate()?)
     }
 
     /// Issues a client certificate for the user `common_name` in the groups `orgs`, valid for a year.
     pub fn issue_client(&self, common_name: &str, orgs: &[&str]) -> Result<Leaf, Error> {
-        self.issue(Usage::Client, common_name, orgs, &Sans::default(), KeyPair::generate()?)
+        self.issue(CertificateUsage::Client, common_name, orgs, &Sans::default(), KeyPair::generate()?)
     }
 
     /// Issues a certificate for an existing key.
     pub fn issue(
         &self,
-        side: Usage,
+        side: CertificateUsage,
         common_name: &str,
         orgs: &[&str],
         sans: &Sans,
@@ -147,8 +147,14 @@ impl Authority {
         self.issue_to(side, name(common_name, orgs)?, sans, key)
     }
 
-    pub(crate) fn issue_to(&self, side: Usage, subject: Name, sans: &Sans, key: KeyPair) -> Result<Leaf, Error> {
-        let times = Times::of_own(usage::now(), LEAF_LIFETIME);
+    pub(crate) fn issue_to(
+        &self,
+        side: CertificateUsage,
+        subject: Name,
+        sans: &Sans,
+        key: KeyPair,
+    ) -> Result<Leaf, Error> {
+        let times = ValidityPeriod::of_own(usage::now(), LEAF_LIFETIME);
         let cert = self.sign(side, subject, sans.to_general_names()?, key.spki(), times)?;
         Ok(Leaf { cert, key })
     }
@@ -156,13 +162,13 @@ impl Authority {
     /// Certifies the CA that replaces this one. With that certificate in its chain, a server of the new CA
     /// is trusted by programs that read the old one at their start.
     pub(crate) fn cross_sign(&self, successor: &Self) -> Result<CertificateDer<'static>, Error> {
-        let profile = Profile {
+        let profile = CertificateProfile {
             issuer: Some(self.subject.clone()),
             subject: successor.subject.clone(),
             usage: None,
             sans: Vec::new(),
         };
-        build(profile, successor.key.spki(), Times::of_own(usage::now(), CA_LIFETIME), &self.key)
+        build(profile, successor.key.spki(), ValidityPeriod::of_own(usage::now(), CA_LIFETIME), &self.key)
     }
 
     /// Issues a certificate for a workload, valid from now on, for both sides of a connection. `key` is a
@@ -180,21 +186,21 @@ impl Authority {
         }
         // Certificates have whole seconds.
         let begin = Duration::from_secs(usage::now().as_secs());
-        self.sign(Usage::Both, Name::default(), names, key, Times { begin, end: begin + lifetime })
+        self.sign(CertificateUsage::Both, Name::default(), names, key, ValidityPeriod { begin, end: begin + lifetime })
     }
 
     /// Signs a public key. The certificate never outlives the CA.
     pub(crate) fn sign(
         &self,
-        side: Usage,
+        side: CertificateUsage,
         subject: Name,
         sans: Vec<GeneralName>,
         spki: &[u8],
-        times: Times,
+        times: ValidityPeriod,
     ) -> Result<CertificateDer<'static>, Error> {
         let own_end = not_after(&self.cert)?.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let profile = Profile { issuer: Some(self.subject.clone()), subject, usage: Some(side), sans };
-        build(profile, spki, Times { end: times.end.min(own_end), ..times }, &self.key)
+        let profile = CertificateProfile { issuer: Some(self.subject.clone()), subject, usage: Some(side), sans };
+        build(profile, spki, ValidityPeriod { end: times.end.min(own_end), ..times }, &self.key)
     }
 }
 
@@ -226,7 +232,12 @@ pub(crate) fn not_after(cert: &CertificateDer<'_>) -> Result<SystemTime, Error> 
     Ok(parsed.tbs_certificate().validity().not_after.to_system_time())
 }
 
-fn build(profile: Profile, spki: &[u8], times: Times, signer: &KeyPair) -> Result<CertificateDer<'static>, Error> {
+fn build(
+    profile: CertificateProfile,
+    spki: &[u8],
+    times: ValidityPeriod,
+    signer: &KeyPair,
+) -> Result<CertificateDer<'static>, Error> {
     let validity = Validity::new(Time::try_from(UNIX_EPOCH + times.begin)?, Time::try_from(UNIX_EPOCH + times.end)?);
     let spki = SubjectPublicKeyInfoOwned::from_der(spki)?;
     let builder = CertificateBuilder::new(profile, serial()?, validity, spki)?;
@@ -300,7 +311,7 @@ mod tests {
 
     #[test]
     fn a_client_keeps_all_its_groups() {
-        let ca = Authority::generate("coracle-client-ca").unwrap();
+        let ca = CertificateAuthority::generate("coracle-client-ca").unwrap();
         let leaf = ca.issue_client("alice", &["dev", "system:masters", "a,b=c/d"]).unwrap();
         let (_, cert) = X509Certificate::from_der(&leaf.cert).unwrap();
         let orgs: Vec<_> = cert.subject().iter_organization().map(|o| o.as_str().unwrap()).collect();
@@ -316,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_server_has_its_names() {
-        let ca = Authority::generate("coracle-server-ca").unwrap();
+        let ca = CertificateAuthority::generate("coracle-server-ca").unwrap();
         let sans = Sans { hostnames: vec!["kubernetes.default".into()], ips: vec!["10.43.0.1".parse().unwrap()] };
         let leaf = ca.issue_server("kube-apiserver", &[], &sans).unwrap();
         assert_eq!(crate::csr::sans_of(&leaf.cert).unwrap(), sans);
@@ -326,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_workload_certificate_has_its_uris_and_lifetime() {
-        let ca = Authority::generate("ca").unwrap();
+        let ca = CertificateAuthority::generate("ca").unwrap();
         let key = KeyPair::generate().unwrap();
         let sans = Sans { hostnames: vec!["web.default.svc".into()], ips: Vec::new() };
         let uris = ["spiffe://cluster.local/web"];
@@ -338,10 +349,10 @@ mod tests {
 
     #[test]
     fn another_key_is_no_authority() {
-        let ca = Authority::generate("a").unwrap();
+        let ca = CertificateAuthority::generate("a").unwrap();
         let pem = ca.cert_pem();
-        assert!(Authority::from_pem(pem.as_bytes(), KeyPair::generate().unwrap()).unwrap().is_none());
-        let again = Authority::from_pem(pem.as_bytes(), ca.key().clone()).unwrap().unwrap();
+        assert!(CertificateAuthority::from_pem(pem.as_bytes(), KeyPair::generate().unwrap()).unwrap().is_none());
+        let again = CertificateAuthority::from_pem(pem.as_bytes(), ca.key().clone()).unwrap().unwrap();
         assert_eq!(again.cert(), ca.cert());
     }
 }

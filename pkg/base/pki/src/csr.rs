@@ -13,11 +13,11 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::extensions::{GeneralName as ParsedName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::authority::{Authority, RawSignature, RingSigner, Sans, name};
+use crate::authority::{CertificateAuthority, RawSignature, RingSigner, Sans, name};
 use crate::error::Error;
 use crate::file::to_pem;
 use crate::key::KeyPair;
-use crate::usage::{BACKDATE, LEAF_LIFETIME, Times, Usage, now};
+use crate::usage::{BACKDATE, CertificateUsage, LEAF_LIFETIME, ValidityPeriod, now};
 
 /// The shortest lifetime that a request can ask for.
 const MIN_LIFETIME: Duration = Duration::from_secs(600);
@@ -188,7 +188,7 @@ fn check_kubelet_usages(purpose: &str, usages: &[&str]) -> Result<(), CsrError> 
     Err(CsrError::Usage(format!("usages did not match [{}]", allowed.join(" "))))
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Checks the rules of a built-in signer and signs `request` with the requested `usages`. Returns the certificate
     /// as PEM. For the kubelet-serving signer, `self` must be the server CA, for the others the client CA.
     pub fn sign_csr(
@@ -199,12 +199,13 @@ impl Authority {
         lifetime: Option<Duration>,
     ) -> Result<String, CsrError> {
         request.check(signer, usages)?;
-        let usage = if signer == SignerName::KubeletServing { Usage::Server } else { Usage::Client };
+        let usage =
+            if signer == SignerName::KubeletServing { CertificateUsage::Server } else { CertificateUsage::Client };
         let lifetime = lifetime.map_or(LEAF_LIFETIME, |l| l.clamp(MIN_LIFETIME, LEAF_LIFETIME));
         let lifetime = if lifetime < SHORT { lifetime } else { lifetime - BACKDATE };
         let subject = Name::from_der(&request.subject_der).map_err(Error::from)?;
         let names = request.sans.to_general_names()?;
-        let cert = self.sign(usage, subject, names, &request.spki, Times::of_others(now(), lifetime))?;
+        let cert = self.sign(usage, subject, names, &request.spki, ValidityPeriod::of_others(now(), lifetime))?;
         Ok(to_pem("CERTIFICATE", &cert))
     }
 }
@@ -288,7 +289,7 @@ mod tests {
             ),
             (KubeApiserverClientKubelet, request(node, nodes, &[]), &["client auth"], Err("usages did not match")),
         ];
-        let ca = Authority::generate("ca").unwrap();
+        let ca = CertificateAuthority::generate("ca").unwrap();
         for (signer, request, usages, want) in cases {
             let got = ca.sign_csr(signer, &request, usages, None);
             match want {
@@ -311,7 +312,7 @@ mod tests {
         );
         assert_eq!(node.sans.hostnames, ["n1.example"]);
         assert_eq!(node.sans.ips, ["10.0.0.1".parse::<IpAddr>().unwrap(), "fd00::1".parse().unwrap()]);
-        let ca = Authority::generate("ca").unwrap();
+        let ca = CertificateAuthority::generate("ca").unwrap();
         let usages = ["key encipherment", "digital signature", "server auth"];
         let pem = ca.sign_csr(SignerName::KubeletServing, &node, &usages, Some(Duration::from_secs(60))).unwrap();
         let certs = crate::tls::certs_from_pem(pem.as_bytes()).unwrap();

@@ -8,13 +8,13 @@ use component_base::durable::write_private;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::authority::{Authority, Leaf, Sans, name_in_unit, not_after};
+use crate::authority::{CertificateAuthority, Leaf, Sans, name_in_unit, not_after};
 use crate::csr::sans_of;
 use crate::error::Error;
 use crate::file::{read_private, remove};
 use crate::key::KeyPair;
-use crate::key_set::{Ca, KeySet, SERVICE};
-use crate::usage::{self, RENEW_BEFORE, Usage};
+use crate::key_set::{CaRole, KeySet, SERVICE};
+use crate::usage::{self, CertificateUsage, RENEW_BEFORE};
 
 /// A whole set as JSON, while its files are written. After a crash, the next start writes them again.
 const PENDING: &str = "keys.pending";
@@ -29,7 +29,7 @@ pub(crate) fn load_or_create(dir: &Path) -> Result<KeySet, Error> {
         let keys = serde_json::from_slice(&pending).map_err(|_| Error::Key("keys.pending is damaged"))?;
         write_files(dir, &keys)?;
     }
-    for name in Ca::ALL.map(Ca::name) {
+    for name in CaRole::ALL.map(CaRole::name) {
         load_or_create_ca(dir, name, &format!("coracle-{name}"))?;
     }
     load_or_create_key(&dir.join(SERVICE), None, REMEDY_SERVICE)?;
@@ -60,26 +60,26 @@ fn write_files(dir: &Path, keys: &KeySet) -> Result<(), Error> {
 }
 
 /// A certificate that is kept in `<file>.crt` and `<file>.key`.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct WantedCertificate<'a> {
     pub file: &'a str,
-    pub usage: Usage,
+    pub usage: CertificateUsage,
     pub common_name: &'a str,
     pub orgs: &'a [&'a str],
     pub unit: &'a str,
     pub sans: &'a Sans,
 }
 
-fn load_or_create_ca(dir: &Path, file: &str, common_name: &str) -> Result<Authority, Error> {
+fn load_or_create_ca(dir: &Path, file: &str, common_name: &str) -> Result<CertificateAuthority, Error> {
     let cert_path = dir.join(format!("{file}.crt"));
     let key_path = dir.join(format!("{file}.key"));
     let cert = read_private(&cert_path)?;
     let key = load_or_create_key(&key_path, cert.is_some().then_some(&cert_path), REMEDY_CA)?;
     let Some(cert) = cert else {
-        let authority = Authority::with_key(common_name, key)?;
+        let authority = CertificateAuthority::with_key(common_name, key)?;
         write_private(&cert_path, authority.cert_pem().as_bytes())?;
         return Ok(authority);
     };
-    let authority = Authority::from_pem(&cert, key)
+    let authority = CertificateAuthority::from_pem(&cert, key)
         .map_err(|error| Error::Unreadable {
             path: cert_path.clone(),
             what: "usable certificate",
@@ -115,8 +115,8 @@ fn load_or_create_key(path: &Path, cert: Option<&PathBuf>, remedy: &'static str)
 
 /// Writes the key before the certificate and keeps it when the certificate is renewed, so that a crash in between does
 /// no harm.
-pub(crate) fn kept_leaf(dir: &Path, ca: &Authority, wanted: &Wanted<'_>) -> Result<Leaf, Error> {
-    let Wanted { file, usage, common_name, orgs, unit, sans } = *wanted;
+pub(crate) fn kept_leaf(dir: &Path, ca: &CertificateAuthority, wanted: &WantedCertificate<'_>) -> Result<Leaf, Error> {
+    let WantedCertificate { file, usage, common_name, orgs, unit, sans } = *wanted;
     let cert_path = dir.join(format!("{file}.crt"));
     let key_path = dir.join(format!("{file}.key"));
     let existing = read_private(&cert_path)?;
@@ -148,9 +148,9 @@ fn matches_key(cert: &CertificateDer<'_>, key: &KeyPair) -> Option<bool> {
 
 /// Returns false if a new certificate is needed: the CA, the subject or the names differ, it expires soon, or it
 /// is not valid yet because the clock was wrong.
-fn is_fresh(cert: &CertificateDer<'_>, ca: &Authority, wanted: &Wanted<'_>) -> bool {
+fn is_fresh(cert: &CertificateDer<'_>, ca: &CertificateAuthority, wanted: &WantedCertificate<'_>) -> bool {
     use x509_parser::prelude::{FromDer, X509Certificate};
-    let Wanted { common_name, orgs, unit, sans, .. } = *wanted;
+    let WantedCertificate { common_name, orgs, unit, sans, .. } = *wanted;
     let Ok((_, parsed)) = X509Certificate::from_der(cert) else { return false };
     let Ok((_, ca_cert)) = X509Certificate::from_der(ca.cert()) else { return false };
     let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().unwrap_or("").to_owned();

@@ -8,7 +8,7 @@ use x509_parser::public_key::PublicKey;
 
 /// One block of a PEM text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Block {
+pub struct PemBlock {
     /// Such as `CERTIFICATE`.
     pub label: String,
     /// Whether headers such as `Proc-Type: 4,ENCRYPTED` precede the contents.
@@ -17,7 +17,7 @@ pub struct Block {
 }
 
 /// Returns the blocks of a PEM text in order. Text between them, and blocks that cannot be decoded, are skipped.
-pub fn pem_blocks(text: &str) -> Vec<Block> {
+pub fn pem_blocks(text: &str) -> Vec<PemBlock> {
     let mut blocks = Vec::new();
     let mut rest = text;
     while let Some((_, after)) = rest.split_once("-----BEGIN ") {
@@ -29,7 +29,7 @@ pub fn pem_blocks(text: &str) -> Vec<Block> {
         let contents: String = body.lines().filter(|line| !is_header(line)).map(str::trim).collect();
         if let Ok(der) = base64::engine::general_purpose::STANDARD.decode(contents) {
             let has_headers = body.lines().any(|line| is_header(&line));
-            blocks.push(Block { label: label.to_owned(), has_headers, der });
+            blocks.push(PemBlock { label: label.to_owned(), has_headers, der });
         }
     }
     blocks
@@ -138,7 +138,7 @@ pub fn request_facts(der: &[u8]) -> Result<RequestFacts, RequestFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Authority, Sans};
+    use crate::{CertificateAuthority, Sans};
 
     #[test]
     fn blocks_are_found_between_other_text() {
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn authorities_and_leaves_are_distinguished() {
-        let authority = Authority::generate("test").unwrap();
+        let authority = CertificateAuthority::generate("test").unwrap();
         let facts = certificate_facts(authority.cert()).unwrap();
         assert!(facts.is_ca && facts.not_before < facts.not_after);
         let sans = Sans { hostnames: vec!["a.example".to_owned()], ips: Vec::new() };

@@ -41,7 +41,7 @@ struct EcdsaForms {
     fixed: EcdsaKeyPair,
 }
 
-struct Inner {
+struct KeyPairData {
     pkcs8: Vec<u8>,
     public: Vec<u8>,
     spki: Vec<u8>,
@@ -51,7 +51,7 @@ struct Inner {
 
 /// A private key with its public half. Cheap to clone.
 #[derive(Clone)]
-pub struct KeyPair(Arc<Inner>);
+pub struct KeyPair(Arc<KeyPairData>);
 
 impl std::fmt::Debug for KeyPair {
     /// Never shows the key.
@@ -117,7 +117,7 @@ impl KeyPair {
                 }
             };
         let spki = spki_der(algorithm, &public);
-        Ok(Self(Arc::new(Inner { pkcs8: pkcs8.to_vec(), public, spki, signer, random })))
+        Ok(Self(Arc::new(KeyPairData { pkcs8: pkcs8.to_vec(), public, spki, signer, random })))
     }
 
     /// Loads the first private key of a PEM text.

@@ -5,7 +5,7 @@
 //!
 //! | File | Contents |
 //! |---|---|
-//! | `CA.crt`, `CA.key` | The CA that signs, for each [`Ca`] |
+//! | `CA.crt`, `CA.key` | The CA that signs, for each [`CaRole`] |
 //! | `next-CA.crt`, `next-CA.key`, `previous-CA.crt` | CAs that are only trusted |
 //! | `CA-chain.crt` | The CA as its predecessor has signed it, and so on |
 //! | `service.key`, `next-service.key`, `previous-service.key` | The same for ServiceAccount tokens |
@@ -19,7 +19,7 @@ use std::path::Path;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
-use crate::authority::Authority;
+use crate::authority::CertificateAuthority;
 use crate::error::Error;
 use crate::file::{certificates_pem, to_pem};
 use crate::inspect::pem_blocks;
@@ -30,7 +30,7 @@ use crate::tls::certs_from_pem;
 
 /// The CAs of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ca {
+pub enum CaRole {
     /// Signs serving certificates of API servers and kubelets.
     Server,
     /// Signs client certificates: users, nodes, control-plane components.
@@ -41,7 +41,7 @@ pub enum Ca {
     Peer,
 }
 
-impl Ca {
+impl CaRole {
     pub const ALL: [Self; 4] = [Self::Server, Self::Client, Self::RequestHeader, Self::Peer];
 
     pub fn name(self) -> &'static str {
@@ -80,7 +80,7 @@ impl KeySet {
     }
 
     pub(crate) fn required_names() -> impl Iterator<Item = String> {
-        Ca::ALL
+        CaRole::ALL
             .into_iter()
             .flat_map(|ca| [format!("{}.crt", ca.name()), format!("{}.key", ca.name())])
             .chain([SERVICE.to_owned()])
@@ -97,7 +97,7 @@ impl KeySet {
         };
         let others = [NEXT_SERVICE, PREVIOUS_SERVICE, SECRETS, NEXT_SECRETS, GENERATION, LEAF_EPOCH, ADMIN_EPOCH];
         Self::required_names()
-            .chain(Ca::ALL.into_iter().flat_map(move |ca| of(ca.name())))
+            .chain(CaRole::ALL.into_iter().flat_map(move |ca| of(ca.name())))
             .chain(others.map(str::to_owned))
     }
 
@@ -126,23 +126,23 @@ impl KeySet {
         certs_from_pem(self.text(name).as_bytes()).unwrap_or_default()
     }
 
-    fn authority_in(&self, name: &str) -> Result<Authority, Error> {
+    fn authority_in(&self, name: &str) -> Result<CertificateAuthority, Error> {
         let key = KeyPair::from_pem(self.text(&format!("{name}.key")).as_bytes())?;
-        Authority::from_pem(self.text(&format!("{name}.crt")).as_bytes(), key)?
+        CertificateAuthority::from_pem(self.text(&format!("{name}.crt")).as_bytes(), key)?
             .ok_or(Error::Key("it is not that of its certificate"))
     }
 
-    pub(crate) fn authority(&self, ca: Ca) -> Result<Authority, Error> {
+    pub(crate) fn authority(&self, ca: CaRole) -> Result<CertificateAuthority, Error> {
         self.authority_in(ca.name())
     }
 
     /// The CA that signs, and those that are trusted beside it.
-    pub(crate) fn trusted(&self, ca: Ca) -> Vec<CertificateDer<'static>> {
+    pub(crate) fn trusted(&self, ca: CaRole) -> Vec<CertificateDer<'static>> {
         let of = |stage: &str| self.certs(&format!("{stage}{}.crt", ca.name()));
         of("").into_iter().take(1).chain(of("next-")).chain(of("previous-")).collect()
     }
 
-    pub(crate) fn chain(&self, ca: Ca) -> Vec<CertificateDer<'static>> {
+    pub(crate) fn chain(&self, ca: CaRole) -> Vec<CertificateDer<'static>> {
         self.certs(&format!("{}-chain.crt", ca.name()))
     }
 
@@ -229,9 +229,9 @@ impl KeySet {
     }
 
     pub fn prepare_authorities(&mut self) -> Result<(), Error> {
-        for name in Ca::ALL.map(Ca::name) {
+        for name in CaRole::ALL.map(CaRole::name) {
             // Some clients find an issuer by its name alone.
-            let next = Authority::generate(&format!("coracle-{name}-{}", self.generation()))?;
+            let next = CertificateAuthority::generate(&format!("coracle-{name}-{}", self.generation()))?;
             self.put(format!("next-{name}.crt"), next.cert_pem());
             self.put(format!("next-{name}.key"), next.key().to_pem());
         }
@@ -239,7 +239,7 @@ impl KeySet {
     }
 
     pub fn switch_authorities(&mut self) -> Result<(), Error> {
-        for (ca, name) in Ca::ALL.map(|ca| (ca, ca.name())) {
+        for (ca, name) in CaRole::ALL.map(|ca| (ca, ca.name())) {
             let old = self.authority(ca)?;
             let new = self.authority_in(&format!("next-{name}"))?;
             let chain: Vec<_> = [old.cross_sign(&new)?].into_iter().chain(self.chain(ca)).take(CHAIN_MAX).collect();

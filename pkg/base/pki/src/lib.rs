@@ -2,7 +2,7 @@
 //! replaced while they are in use, kubeconfig files and join tokens.
 //!
 //! It must not know Kubernetes objects or HTTP. Start reading at [`Pki`], the set of files in one directory.
-//! [`CA`] issues certificates, [`tls`] uses them, [`renewal`] replaces them before they expire, and
+//! [`CertificateAuthority`] issues certificates, [`tls`] uses them, [`renewal`] replaces them before they expire, and
 //! [`KeySet`] has the steps that replace the keys which all servers share.
 //!
 //! Certificates are built by `x509-cert` and signed by `ring`. The better known `rcgen` keeps only the last `O=` of a
@@ -11,9 +11,9 @@
 pub mod any_certificate;
 mod authority;
 mod csr;
+mod directory;
 mod error;
 mod file;
-mod directory;
 pub mod inspect;
 mod key;
 mod key_set;
@@ -28,18 +28,18 @@ mod token;
 mod usage;
 mod verify;
 
-pub use authority::{Authority, Leaf, Sans, fingerprint};
+pub use authority::{CertificateAuthority, Leaf, Sans, fingerprint};
 pub use csr::{CsrError, CsrSubject, SignerName, parse_csr, sans_of};
 pub use error::Error;
 pub use file::to_pem;
 pub use key::{Algorithm, KeyPair, ServiceKeys};
-pub use key_set::{Ca, KeySet};
+pub use key_set::{CaRole, KeySet};
 pub use kubeconfig::{Kubeconfig, UserAuth};
 pub use roots::Roots;
 pub use rustls::pki_types::CertificateDer;
 pub use secrets::{SecretKey, SecretKeys};
-pub use store::{Options, Pki};
-pub use tls::Identity;
+pub use store::{Pki, PkiOptions};
+pub use tls::TlsIdentity;
 pub use token::{JoinToken, join_token, random_bootstrap, random_secret, split_bootstrap};
-pub use usage::{Profile, Usage};
+pub use usage::{CertificateProfile, CertificateUsage};
 pub use verify::{ClientSubject, ClientVerifier};

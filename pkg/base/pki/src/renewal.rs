@@ -8,19 +8,19 @@ use component_base::{Shutdown, clock};
 use rustls::pki_types::CertificateDer;
 
 use crate::authority::{Leaf, Sans};
+use crate::directory::WantedCertificate;
 use crate::error::Error;
-use crate::directory::Wanted;
-use crate::key_set::Ca;
-use crate::store::{Options, Pki};
-use crate::tls::Identity;
-use crate::usage::Usage;
+use crate::key_set::CaRole;
+use crate::store::{Pki, PkiOptions};
+use crate::tls::TlsIdentity;
+use crate::usage::CertificateUsage;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// A certificate by its purpose, with what it is issued for.
 #[derive(Clone, Debug)]
-enum Purpose {
+enum CertificatePurpose {
     /// Servers present it to each other, under this name.
     Peer { name: &'static str },
     /// The API server presents it to kubelets.
@@ -33,12 +33,12 @@ enum Purpose {
     NodeClient { node: String },
 }
 
-impl Purpose {
+impl CertificatePurpose {
     /// Loads the certificate from disk, or issues a new one if that expires soon. Returns it with its chain.
     fn leaf(&self, pki: &Pki) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
-        let client = Wanted {
+        let client = WantedCertificate {
             file: self.file(),
-            usage: Usage::Client,
+            usage: CertificateUsage::Client,
             common_name: "",
             orgs: &[],
             unit: "",
@@ -47,25 +47,34 @@ impl Purpose {
         match self {
             Self::Peer { name } => {
                 let sans = &Sans { hostnames: vec![(*name).to_owned()], ips: Vec::new() };
-                pki.leaf(Ca::Peer, &Wanted { usage: Usage::Both, common_name: name, sans, ..client })
+                pki.leaf(
+                    CaRole::Peer,
+                    &WantedCertificate { usage: CertificateUsage::Both, common_name: name, sans, ..client },
+                )
             }
             Self::KubeletClient => pki.leaf(
-                Ca::Client,
-                &Wanted { common_name: "system:kube-apiserver", orgs: &["system:masters"], ..client },
+                CaRole::Client,
+                &WantedCertificate { common_name: "system:kube-apiserver", orgs: &["system:masters"], ..client },
             ),
             Self::RequestHeaderClient => {
-                pki.leaf(Ca::RequestHeader, &Wanted { common_name: "system:auth-proxy", ..client })
+                pki.leaf(CaRole::RequestHeader, &WantedCertificate { common_name: "system:auth-proxy", ..client })
             }
             Self::KubeletServing { node, sans } => {
                 let common_name = &format!("system:node:{node}");
                 pki.leaf(
-                    Ca::Server,
-                    &Wanted { usage: Usage::Server, common_name, orgs: &["system:nodes"], sans, ..client },
+                    CaRole::Server,
+                    &WantedCertificate {
+                        usage: CertificateUsage::Server,
+                        common_name,
+                        orgs: &["system:nodes"],
+                        sans,
+                        ..client
+                    },
                 )
             }
             Self::NodeClient { node } => pki.leaf(
-                Ca::Client,
-                &Wanted { common_name: &format!("system:node:{node}"), orgs: &["system:nodes"], ..client },
+                CaRole::Client,
+                &WantedCertificate { common_name: &format!("system:node:{node}"), orgs: &["system:nodes"], ..client },
             ),
         }
     }
@@ -85,7 +94,7 @@ impl Purpose {
 #[derive(Clone, Debug)]
 pub struct ServerNames {
     /// Names and addresses of the API server.
-    pub api_server: Options,
+    pub api_server: PkiOptions,
     /// The name that all servers present to each other.
     pub peer: &'static str,
     /// The node beside the server.
@@ -94,57 +103,57 @@ pub struct ServerNames {
     pub kubelet: Sans,
 }
 
-/// The certificates of one server. Every clone of an [`Identity`] presents the newest certificate.
+/// The certificates of one server. Every clone of an [`TlsIdentity`] presents the newest certificate.
 #[derive(Clone)]
-pub struct ServerCertificates(Arc<Inner>);
+pub struct ServerCertificates(Arc<RenewalState>);
 
-struct Inner {
+struct RenewalState {
     pki: Pki,
-    api_server: Options,
-    peer: (Purpose, Identity),
-    kubelet_client: (Purpose, Identity),
-    request_header_client: (Purpose, Identity),
-    kubelet_serving: (Purpose, Identity),
-    node_client: (Purpose, Identity),
+    api_server: PkiOptions,
+    peer: (CertificatePurpose, TlsIdentity),
+    kubelet_client: (CertificatePurpose, TlsIdentity),
+    request_header_client: (CertificatePurpose, TlsIdentity),
+    kubelet_serving: (CertificatePurpose, TlsIdentity),
+    node_client: (CertificatePurpose, TlsIdentity),
 }
 
 impl ServerCertificates {
     /// Loads the certificates from disk and issues those that are missing or expire soon.
     pub fn load_or_issue(pki: &Pki, names: ServerNames) -> Result<Self, Error> {
-        let identity = |purpose: Purpose| -> Result<(Purpose, Identity), Error> {
+        let identity = |purpose: CertificatePurpose| -> Result<(CertificatePurpose, TlsIdentity), Error> {
             let (leaf, chain) = purpose.leaf(pki)?;
-            let identity = Identity::new(&leaf)?;
+            let identity = TlsIdentity::new(&leaf)?;
             identity.replace_with_chain(&leaf, &chain)?;
             Ok((purpose, identity))
         };
-        Ok(Self(Arc::new(Inner {
+        Ok(Self(Arc::new(RenewalState {
             pki: pki.clone(),
             api_server: names.api_server,
-            peer: identity(Purpose::Peer { name: names.peer })?,
-            kubelet_client: identity(Purpose::KubeletClient)?,
-            request_header_client: identity(Purpose::RequestHeaderClient)?,
-            node_client: identity(Purpose::NodeClient { node: names.node.clone() })?,
-            kubelet_serving: identity(Purpose::KubeletServing { node: names.node, sans: names.kubelet })?,
+            peer: identity(CertificatePurpose::Peer { name: names.peer })?,
+            kubelet_client: identity(CertificatePurpose::KubeletClient)?,
+            request_header_client: identity(CertificatePurpose::RequestHeaderClient)?,
+            node_client: identity(CertificatePurpose::NodeClient { node: names.node.clone() })?,
+            kubelet_serving: identity(CertificatePurpose::KubeletServing { node: names.node, sans: names.kubelet })?,
         })))
     }
 
     /// For connections between servers.
-    pub fn peer(&self) -> &Identity {
+    pub fn peer(&self) -> &TlsIdentity {
         &self.0.peer.1
     }
 
     /// For requests of the API server to kubelets.
-    pub fn kubelet_client(&self) -> &Identity {
+    pub fn kubelet_client(&self) -> &TlsIdentity {
         &self.0.kubelet_client.1
     }
 
     /// For requests of the API server to aggregated API servers.
-    pub fn request_header_client(&self) -> &Identity {
+    pub fn request_header_client(&self) -> &TlsIdentity {
         &self.0.request_header_client.1
     }
 
     /// For the kubelet of this machine.
-    pub fn kubelet_serving(&self) -> &Identity {
+    pub fn kubelet_serving(&self) -> &TlsIdentity {
         &self.0.kubelet_serving.1
     }
 
@@ -156,7 +165,8 @@ impl ServerCertificates {
 
     /// The certificates in use, by the names of their files.
     pub fn in_use(&self) -> Vec<(&'static str, CertificateDer<'static>)> {
-        let Inner { pki, peer, kubelet_client, request_header_client, kubelet_serving, node_client, .. } = &*self.0;
+        let RenewalState { pki, peer, kubelet_client, request_header_client, kubelet_serving, node_client, .. } =
+            &*self.0;
         let own = [peer, kubelet_client, request_header_client, kubelet_serving, node_client]
             .map(|(purpose, identity)| (purpose.file(), identity));
         let all = [("serving-kube-apiserver", pki.serving())].into_iter().chain(own);
@@ -165,7 +175,7 @@ impl ServerCertificates {
 
     /// Replaces the certificates that expire soon, or that the keys of the cluster have outdated.
     pub fn renew(&self) -> Result<(), Error> {
-        let Inner { pki, api_server, peer, kubelet_client, request_header_client, kubelet_serving, node_client } =
+        let RenewalState { pki, api_server, peer, kubelet_client, request_header_client, kubelet_serving, node_client } =
             &*self.0;
         pki.refresh_serving(api_server)?;
         [peer, kubelet_client, request_header_client, kubelet_serving, node_client].into_iter().try_for_each(
@@ -201,7 +211,7 @@ mod tests {
     #[test]
     fn a_certificate_replaced_on_disk_is_presented_without_a_restart() {
         let dir = tempfile::tempdir().unwrap();
-        let api_server = Options { hostnames: vec!["a".to_owned()], ips: Vec::new() };
+        let api_server = PkiOptions { hostnames: vec!["a".to_owned()], ips: Vec::new() };
         let kubelet = Sans { hostnames: vec!["a".to_owned()], ips: Vec::new() };
         let pki = Pki::load_or_create(dir.path(), &api_server).unwrap();
         let names = ServerNames { api_server, peer: "peer", node: "a".to_owned(), kubelet };

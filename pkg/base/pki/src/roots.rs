@@ -19,11 +19,11 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
 
 /// A set of CAs. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Roots(watch::Sender<Arc<Trusted>>);
+pub struct Roots(watch::Sender<Arc<TrustedCas>>);
 
 /// The CAs at one moment.
 #[derive(Debug)]
-pub struct Trusted {
+pub struct TrustedCas {
     certs: Vec<CertificateDer<'static>>,
     /// See [`crate::KeySet::revoke_admin`]; empty before the first revocation.
     pub(crate) admin_epoch: String,
@@ -33,7 +33,7 @@ pub struct Trusted {
     servers: Arc<WebPkiServerVerifier>,
 }
 
-impl Trusted {
+impl TrustedCas {
     fn new(certs: Vec<CertificateDer<'static>>, admin_epoch: &str, version: u64) -> Result<Arc<Self>, Error> {
         let mut store = RootCertStore::empty();
         certs.iter().try_for_each(|cert| store.add(cert.clone()))?;
@@ -49,24 +49,24 @@ impl Trusted {
 
 impl Roots {
     pub fn new(certs: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
-        Ok(Self(watch::Sender::new(Trusted::new(certs, "", 0)?)))
+        Ok(Self(watch::Sender::new(TrustedCas::new(certs, "", 0)?)))
     }
 
     /// Trusts `certs` from now on. `admin_epoch` matters only to a [`crate::ClientVerifier`].
     pub fn replace(&self, certs: Vec<CertificateDer<'static>>, admin_epoch: &str) -> Result<(), Error> {
         let old = self.current();
         if old.certs != certs || old.admin_epoch != admin_epoch {
-            self.0.send_replace(Trusted::new(certs, admin_epoch, old.version + 1)?);
+            self.0.send_replace(TrustedCas::new(certs, admin_epoch, old.version + 1)?);
         }
         Ok(())
     }
 
-    pub(crate) fn current(&self) -> Arc<Trusted> {
+    pub(crate) fn current(&self) -> Arc<TrustedCas> {
         self.0.borrow().clone()
     }
 
     /// Signals each replacement.
-    pub fn changes(&self) -> watch::Receiver<Arc<Trusted>> {
+    pub fn changes(&self) -> watch::Receiver<Arc<TrustedCas>> {
         self.0.subscribe()
     }
 
@@ -78,14 +78,14 @@ impl Roots {
 
 /// The client certificates that a TLS server takes.
 #[derive(Debug)]
-pub(crate) enum Clients {
+pub(crate) enum ClientCertPolicy {
     Required(Roots),
     Optional(Roots),
     /// Any or none.
     Unverified,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientCertPolicy {
     fn client_auth_mandatory(&self) -> bool {
         matches!(self, Self::Required(_))
     }
@@ -134,9 +134,9 @@ impl ClientCertVerifier for Clients {
 
 /// The servers that a TLS client trusts. Without CAs, it only checks that the server has the key of its certificate.
 #[derive(Debug)]
-pub(crate) struct Servers(pub Option<Roots>);
+pub(crate) struct ServerCertPolicy(pub Option<Roots>);
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerCertPolicy {
     fn verify_server_cert(
         &self,
         cert: &CertificateDer<'_>,

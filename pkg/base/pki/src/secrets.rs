@@ -74,14 +74,14 @@ impl SecretKey {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct EncryptionKeyRing {
     active: Option<SecretKey>,
     all: Vec<SecretKey>,
 }
 
 /// The keys of a process. Clones share them. By default there are none, and nothing is encrypted.
 #[derive(Clone, Debug, Default)]
-pub struct SecretKeys(Arc<ArcSwap<Known>>);
+pub struct SecretKeys(Arc<ArcSwap<EncryptionKeyRing>>);
 
 impl SecretKeys {
     /// Encrypts with `active` from now on. Earlier keys stay until the process ends, for the history in memory.
@@ -90,7 +90,7 @@ impl SecretKeys {
             active.iter().cloned().chain(others).chain(self.0.load().all.iter().cloned()).collect();
         all.sort_by(|a, b| a.id.cmp(&b.id));
         all.dedup_by(|a, b| a.id == b.id);
-        self.0.store(Arc::new(Known { active, all }));
+        self.0.store(Arc::new(EncryptionKeyRing { active, all }));
     }
 
     /// The ID of the key that encrypts.

@@ -8,58 +8,58 @@ use component_base::durable::write_private;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::authority::{Authority, Leaf, Sans};
+use crate::authority::{CertificateAuthority, Leaf, Sans};
+use crate::directory::{self, WantedCertificate};
 use crate::error::Error;
 use crate::file::{private_dir, read_private, remove};
-use crate::directory::{self, Wanted};
 use crate::key::{KeyPair, ServiceKeys};
-use crate::key_set::{Ca, KeySet};
+use crate::key_set::{CaRole, KeySet};
 use crate::roots::Roots;
 use crate::secrets::{SecretKey, SecretKeys};
-use crate::tls::{self, Identity};
-use crate::usage::Usage;
+use crate::tls::{self, TlsIdentity};
+use crate::usage::CertificateUsage;
 use crate::verify::{ADMIN, ClientVerifier};
 
 /// The names and addresses of the API server.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct PkiOptions {
     pub hostnames: Vec<String>,
     pub ips: Vec<std::net::IpAddr>,
 }
 
 /// All keys of a server, loaded from one directory. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Pki(Arc<Inner>);
+pub struct Pki(Arc<PkiState>);
 
 #[derive(Debug)]
-struct Inner {
+struct PkiState {
     dir: PathBuf,
     /// The administrator's file with keys for Secrets.
     key_file: Option<PathBuf>,
-    current: ArcSwap<Loaded>,
-    /// By [`Ca`].
+    current: ArcSwap<LoadedKeys>,
+    /// By [`CaRole`].
     roots: [Roots; 4],
     service_keys: ServiceKeys,
     secret_keys: SecretKeys,
-    serving: Identity,
+    serving: TlsIdentity,
     /// Held while files are written.
     writing: Mutex<()>,
 }
 
 /// A set whose keys are all usable.
 #[derive(Debug)]
-struct Loaded {
+struct LoadedKeys {
     keys: KeySet,
-    /// By [`Ca`].
-    authorities: [Authority; 4],
+    /// By [`CaRole`].
+    authorities: [CertificateAuthority; 4],
     service: (KeyPair, Vec<KeyPair>),
     secrets: (Option<SecretKey>, Vec<SecretKey>),
 }
 
-impl Loaded {
+impl LoadedKeys {
     fn of(keys: KeySet, key_file: Option<&Path>) -> Result<Self, Error> {
         keys.check_names()?;
-        let [server, client, request_header, peer] = Ca::ALL.map(|ca| keys.authority(ca));
+        let [server, client, request_header, peer] = CaRole::ALL.map(|ca| keys.authority(ca));
         let secrets = keys.secret_keys(&key_file.map(SecretKey::read_file).transpose()?.unwrap_or_default())?;
         Ok(Self {
             authorities: [server?, client?, request_header?, peer?],
@@ -70,7 +70,7 @@ impl Loaded {
     }
 
     /// Loads a certificate, or issues one. In a new epoch it gets a new key.
-    fn leaf(&self, dir: &Path, ca: Ca, wanted: &Wanted<'_>) -> Result<Leaf, Error> {
+    fn leaf(&self, dir: &Path, ca: CaRole, wanted: &WantedCertificate<'_>) -> Result<Leaf, Error> {
         let epoch = self.keys.leaf_epoch();
         let path = |end: &str| dir.join(format!("{}.{end}", wanted.file));
         if read_private(&path("epoch"))?.unwrap_or_default() != epoch.as_bytes() {
@@ -81,39 +81,39 @@ impl Loaded {
         directory::kept_leaf(dir, &self.authorities[ca as usize], wanted)
     }
 
-    fn serving_leaf(&self, dir: &Path, options: &Options) -> Result<Leaf, Error> {
+    fn serving_leaf(&self, dir: &Path, options: &PkiOptions) -> Result<Leaf, Error> {
         let sans = &Sans { hostnames: options.hostnames.clone(), ips: options.ips.clone() };
-        let wanted = Wanted {
+        let wanted = WantedCertificate {
             file: "serving-kube-apiserver",
-            usage: Usage::Server,
+            usage: CertificateUsage::Server,
             common_name: "kube-apiserver",
             orgs: &[],
             unit: "",
             sans,
         };
-        self.leaf(dir, Ca::Server, &wanted)
+        self.leaf(dir, CaRole::Server, &wanted)
     }
 }
 
 impl Pki {
     /// Loads the files in `dir` and creates those that are missing. The serving certificate is replaced if its names
     /// differ from `options` or if it expires soon.
-    pub fn load_or_create(dir: &Path, options: &Options) -> Result<Self, Error> {
+    pub fn load_or_create(dir: &Path, options: &PkiOptions) -> Result<Self, Error> {
         Self::load_with_key_file(dir, options, None)
     }
 
     /// The same with the administrator's file of keys for Secrets.
-    pub fn load_with_key_file(dir: &Path, options: &Options, key_file: Option<&Path>) -> Result<Self, Error> {
+    pub fn load_with_key_file(dir: &Path, options: &PkiOptions, key_file: Option<&Path>) -> Result<Self, Error> {
         private_dir(dir)?;
-        let loaded = Loaded::of(directory::load_or_create(dir)?, key_file)?;
-        let [server, client, request_header, peer] = Ca::ALL.map(|ca| Roots::new(loaded.keys.trusted(ca)));
-        let pki = Self(Arc::new(Inner {
+        let loaded = LoadedKeys::of(directory::load_or_create(dir)?, key_file)?;
+        let [server, client, request_header, peer] = CaRole::ALL.map(|ca| Roots::new(loaded.keys.trusted(ca)));
+        let pki = Self(Arc::new(PkiState {
             dir: dir.to_owned(),
             key_file: key_file.map(Path::to_owned),
             roots: [server?, client?, request_header?, peer?],
             service_keys: loaded.service.0.clone().into(),
             secret_keys: SecretKeys::default(),
-            serving: Identity::new(&loaded.serving_leaf(dir, options)?)?,
+            serving: TlsIdentity::new(&loaded.serving_leaf(dir, options)?)?,
             current: ArcSwap::from_pointee(loaded),
             writing: Mutex::default(),
         }));
@@ -124,11 +124,11 @@ impl Pki {
 
     /// Passes the current keys to everything that follows them.
     fn publish(&self) -> Result<(), Error> {
-        let Loaded { keys, service, secrets, .. } = &**self.0.current.load();
+        let LoadedKeys { keys, service, secrets, .. } = &**self.0.current.load();
         self.0.service_keys.replace(service.0.clone(), service.1.clone());
         self.0.secret_keys.set(secrets.0.clone(), secrets.1.clone());
-        let epoch = |ca| if ca == Ca::Client { keys.admin_epoch() } else { "" };
-        Ca::ALL.into_iter().try_for_each(|ca| self.roots(ca).replace(keys.trusted(ca), epoch(ca)))
+        let epoch = |ca| if ca == CaRole::Client { keys.admin_epoch() } else { "" };
+        CaRole::ALL.into_iter().try_for_each(|ca| self.roots(ca).replace(keys.trusted(ca), epoch(ca)))
     }
 
     pub fn dir(&self) -> &Path {
@@ -150,12 +150,12 @@ impl Pki {
         self.successor(keys).map(drop)
     }
 
-    fn successor(&self, keys: &KeySet) -> Result<Loaded, Error> {
+    fn successor(&self, keys: &KeySet) -> Result<LoadedKeys, Error> {
         let own = self.keys();
         if keys.generation() <= own.generation() && *keys != own {
             return Err(Error::Outdated);
         }
-        Loaded::of(keys.clone(), self.0.key_file.as_deref())
+        LoadedKeys::of(keys.clone(), self.0.key_file.as_deref())
     }
 
     /// Saves a later set and uses it. The caller renews the certificates afterwards.
@@ -168,25 +168,25 @@ impl Pki {
     }
 
     /// The CA that signs now.
-    pub fn authority(&self, ca: Ca) -> Authority {
+    pub fn authority(&self, ca: CaRole) -> CertificateAuthority {
         self.0.current.load().authorities[ca as usize].clone()
     }
 
-    pub fn server_ca(&self) -> Authority {
-        self.authority(Ca::Server)
+    pub fn server_ca(&self) -> CertificateAuthority {
+        self.authority(CaRole::Server)
     }
 
-    pub fn client_ca(&self) -> Authority {
-        self.authority(Ca::Client)
+    pub fn client_ca(&self) -> CertificateAuthority {
+        self.authority(CaRole::Client)
     }
 
     /// The trusted CAs of one kind, now and after replacements.
-    pub fn roots(&self, ca: Ca) -> Roots {
+    pub fn roots(&self, ca: CaRole) -> Roots {
         self.0.roots[ca as usize].clone()
     }
 
     pub fn client_verifier(&self) -> ClientVerifier {
-        ClientVerifier::new(self.roots(Ca::Client))
+        ClientVerifier::new(self.roots(CaRole::Client))
     }
 
     pub fn service_keys(&self) -> ServiceKeys {
@@ -204,7 +204,7 @@ impl Pki {
 
     /// The servers' CAs that the server with the directory `dir` trusts, PEM.
     pub fn server_authorities_in(dir: &Path) -> Result<String, Error> {
-        Ok(crate::file::certificates_pem(&directory::load_or_create(dir)?.trusted(Ca::Server)))
+        Ok(crate::file::certificates_pem(&directory::load_or_create(dir)?.trusted(CaRole::Server)))
     }
 
     /// Writes another server's [`Self::shared_files`] to `dir`. Other file names are refused.
@@ -216,20 +216,22 @@ impl Pki {
     }
 
     /// TLS configurations for both sides of connections between servers.
-    pub fn peer_configs(&self, own: &Identity) -> Result<(ServerConfig, ClientConfig), Error> {
-        tls::peer_configs(own, self.roots(Ca::Peer))
+    pub fn peer_configs(&self, own: &TlsIdentity) -> Result<(ServerConfig, ClientConfig), Error> {
+        tls::peer_configs(own, self.roots(CaRole::Peer))
     }
 
     /// The identity that the API server presents.
-    pub fn serving(&self) -> &Identity {
+    pub fn serving(&self) -> &TlsIdentity {
         &self.0.serving
     }
 
     /// Replaces the serving certificate if its names have changed or it expires soon. Running servers use the new one.
-    pub fn refresh_serving(&self, options: &Options) -> Result<(), Error> {
+    pub fn refresh_serving(&self, options: &PkiOptions) -> Result<(), Error> {
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let loaded = self.0.current.load();
-        self.0.serving.replace_with_chain(&loaded.serving_leaf(&self.0.dir, options)?, &loaded.keys.chain(Ca::Server))
+        self.0
+            .serving
+            .replace_with_chain(&loaded.serving_leaf(&self.0.dir, options)?, &loaded.keys.chain(CaRole::Server))
     }
 
     /// The API server's TLS configuration. It leaves client certificates to [`Self::client_verifier`].
@@ -239,12 +241,16 @@ impl Pki {
 
     /// TLS for a client of the API server or of a kubelet that presents `leaf`.
     pub fn client_config(&self, leaf: &Leaf) -> Result<ClientConfig, Error> {
-        tls::client_config(self.roots(Ca::Server), Some(&Identity::new(leaf)?))
+        tls::client_config(self.roots(CaRole::Server), Some(&TlsIdentity::new(leaf)?))
     }
 
     /// A certificate that is kept on disk, with the chain of its CA. It is replaced if its subject or CA
     /// differs or it expires soon.
-    pub(crate) fn leaf(&self, ca: Ca, wanted: &Wanted<'_>) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
+    pub(crate) fn leaf(
+        &self,
+        ca: CaRole,
+        wanted: &WantedCertificate<'_>,
+    ) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let loaded = self.0.current.load();
         Ok((loaded.leaf(&self.0.dir, ca, wanted)?, loaded.keys.chain(ca)))
@@ -252,23 +258,30 @@ impl Pki {
 
     /// A client certificate, kept in `<file>.crt` and `<file>.key`.
     pub fn client_leaf(&self, file: &str, common_name: &str, orgs: &[&str]) -> Result<Leaf, Error> {
-        let wanted = Wanted { file, usage: Usage::Client, common_name, orgs, unit: "", sans: &Sans::default() };
-        Ok(self.leaf(Ca::Client, &wanted)?.0)
+        let wanted = WantedCertificate {
+            file,
+            usage: CertificateUsage::Client,
+            common_name,
+            orgs,
+            unit: "",
+            sans: &Sans::default(),
+        };
+        Ok(self.leaf(CaRole::Client, &wanted)?.0)
     }
 
     /// The certificate for the administrator's kubeconfig.
     pub fn admin_leaf(&self) -> Result<Leaf, Error> {
         let keys = self.keys();
         let sans = &Sans::default();
-        let wanted = Wanted {
+        let wanted = WantedCertificate {
             file: "client-admin",
-            usage: Usage::Client,
+            usage: CertificateUsage::Client,
             common_name: ADMIN.0,
             orgs: &[ADMIN.1],
             unit: keys.admin_epoch(),
             sans,
         };
-        Ok(self.leaf(Ca::Client, &wanted)?.0)
+        Ok(self.leaf(CaRole::Client, &wanted)?.0)
     }
 }
 
@@ -279,8 +292,8 @@ mod tests {
 
     use super::*;
 
-    fn options(host: &str) -> Options {
-        Options { hostnames: vec!["localhost".into(), host.into()], ips: vec!["127.0.0.1".parse().unwrap()] }
+    fn options(host: &str) -> PkiOptions {
+        PkiOptions { hostnames: vec!["localhost".into(), host.into()], ips: vec!["127.0.0.1".parse().unwrap()] }
     }
 
     fn serving(dir: &Path) -> Vec<u8> {
@@ -363,8 +376,10 @@ mod tests {
         assert_eq!(one.server_ca().cert(), other.server_ca().cert());
         assert_eq!(one.service_keys().current().0.spki(), other.service_keys().current().0.spki());
         assert_eq!(fs::metadata(second.join("client-ca.key")).unwrap().permissions().mode() & 0o777, 0o600);
-        one.peer_configs(&Identity::new(&one.authority(Ca::Peer).issue_client("coracle-peer", &[]).unwrap()).unwrap())
-            .unwrap();
+        one.peer_configs(
+            &TlsIdentity::new(&one.authority(CaRole::Peer).issue_client("coracle-peer", &[]).unwrap()).unwrap(),
+        )
+        .unwrap();
         files.push(("../evil".to_owned(), String::new()));
         assert!(Pki::write_shared(&root.path().join("c"), &files).is_err());
         files.truncate(3);

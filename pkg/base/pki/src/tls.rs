@@ -14,18 +14,18 @@ use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SignatureScheme};
 
 use crate::authority::Leaf;
 use crate::error::Error;
-use crate::roots::{Clients, Roots, Servers};
+use crate::roots::{ClientCertPolicy, Roots, ServerCertPolicy};
 
 /// ring, chosen explicitly, so that nothing depends on a process-wide default.
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// A certificate with its key, for a TLS server or client. [`Identity::replace`] changes it for all clones.
+/// A certificate with its key, for a TLS server or client. [`TlsIdentity::replace`] changes it for all clones.
 #[derive(Clone, Debug)]
-pub struct Identity(Arc<ArcSwap<CertifiedKey>>);
+pub struct TlsIdentity(Arc<ArcSwap<CertifiedKey>>);
 
-impl Identity {
+impl TlsIdentity {
     pub fn new(leaf: &Leaf) -> Result<Self, Error> {
         Ok(Self(Arc::new(ArcSwap::from_pointee(certified(leaf, &[])?))))
     }
@@ -51,13 +51,13 @@ fn certified(leaf: &Leaf, chain: &[CertificateDer<'static>]) -> Result<Certified
     Ok(CertifiedKey::new([std::slice::from_ref(&leaf.cert), chain].concat(), key))
 }
 
-impl ResolvesServerCert for Identity {
+impl ResolvesServerCert for TlsIdentity {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.load_full())
     }
 }
 
-impl ResolvesClientCert for Identity {
+impl ResolvesClientCert for TlsIdentity {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.load_full())
     }
@@ -82,17 +82,17 @@ pub fn certs_from_pem(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error>
 }
 
 /// For a kubelet: TLS 1.2 or later, HTTP/2 preferred, optional client certificates of `client_cas`.
-pub fn server_config(identity: &Identity, client_cas: Roots) -> Result<ServerConfig, Error> {
-    config_of_server(identity, Clients::Optional(client_cas))
+pub fn server_config(identity: &TlsIdentity, client_cas: Roots) -> Result<ServerConfig, Error> {
+    config_of_server(identity, ClientCertPolicy::Optional(client_cas))
 }
 
 /// The same for an API server. It takes any client certificate whose key the client has, and must verify it for each
 /// request: then a client with a revoked certificate gets 401, not a failed handshake.
-pub fn api_server_config(identity: &Identity) -> Result<ServerConfig, Error> {
-    config_of_server(identity, Clients::Unverified)
+pub fn api_server_config(identity: &TlsIdentity) -> Result<ServerConfig, Error> {
+    config_of_server(identity, ClientCertPolicy::Unverified)
 }
 
-fn config_of_server(identity: &Identity, clients: Clients) -> Result<ServerConfig, Error> {
+fn config_of_server(identity: &TlsIdentity, clients: ClientCertPolicy) -> Result<ServerConfig, Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?
         .with_client_cert_verifier(Arc::new(clients))
@@ -102,8 +102,8 @@ fn config_of_server(identity: &Identity, clients: Clients) -> Result<ServerConfi
 }
 
 /// For a client that trusts `server_cas` and presents `identity`, if given. The HTTP client sets ALPN.
-pub fn client_config(server_cas: Roots, identity: Option<&Identity>) -> Result<ClientConfig, Error> {
-    let builder = client_builder(Servers(Some(server_cas)))?;
+pub fn client_config(server_cas: Roots, identity: Option<&TlsIdentity>) -> Result<ClientConfig, Error> {
+    let builder = client_builder(ServerCertPolicy(Some(server_cas)))?;
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
         None => builder.with_no_client_auth(),
@@ -113,7 +113,7 @@ pub fn client_config(server_cas: Roots, identity: Option<&Identity>) -> Result<C
     Ok(config)
 }
 
-fn client_builder(servers: Servers) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+fn client_builder(servers: ServerCertPolicy) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(servers)))
@@ -122,14 +122,14 @@ fn client_builder(servers: Servers) -> Result<ConfigBuilder<ClientConfig, WantsC
 /// For a client that trusts any server. Use it only for data that is verified otherwise, such as the CA certificate
 /// with the hash in a join token, and for benchmarks.
 pub fn unverified_client() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
-    client_builder(Servers(None))
+    client_builder(ServerCertPolicy(None))
 }
 
 /// For servers that connect to each other. Each side requires a certificate of `cas` from the other.
-pub fn peer_configs(identity: &Identity, cas: Roots) -> Result<(ServerConfig, ClientConfig), Error> {
+pub fn peer_configs(identity: &TlsIdentity, cas: Roots) -> Result<(ServerConfig, ClientConfig), Error> {
     let mut server = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::new(Clients::Required(cas.clone())))
+        .with_client_cert_verifier(Arc::new(ClientCertPolicy::Required(cas.clone())))
         .with_cert_resolver(Arc::new(identity.clone()));
     server.send_tls13_tickets = 0;
     Ok((server, client_config(cas, Some(identity))?))

@@ -27,12 +27,12 @@ const FIRST_RELEASE: Duration = Duration::from_secs(1_793_491_200);
 
 /// The validity period of a certificate, in time since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Times {
+pub(crate) struct ValidityPeriod {
     pub(crate) begin: Duration,
     pub(crate) end: Duration,
 }
 
-impl Times {
+impl ValidityPeriod {
     /// For this server's own certificates: valid now and after a wrong clock is corrected.
     pub(crate) fn of_own(now: Duration, lifetime: Duration) -> Self {
         Self { begin: now.saturating_sub(BACKDATE).min(FIRST_RELEASE), end: now.max(FIRST_RELEASE) + lifetime }
@@ -54,7 +54,7 @@ const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.
 
 /// The sides of a TLS connection that a certificate is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Usage {
+pub enum CertificateUsage {
     Server,
     Client,
     /// Servers use one certificate for both sides when they connect to each other.
@@ -62,15 +62,15 @@ pub enum Usage {
 }
 
 /// The contents of a certificate, for `x509-cert`.
-pub struct Profile {
+pub struct CertificateProfile {
     pub(crate) issuer: Option<Name>,
     pub(crate) subject: Name,
     /// `None` for a certificate authority.
-    pub(crate) usage: Option<Usage>,
+    pub(crate) usage: Option<CertificateUsage>,
     pub(crate) sans: Vec<GeneralName>,
 }
 
-impl BuilderProfile for Profile {
+impl BuilderProfile for CertificateProfile {
     fn get_issuer(&self, subject: &Name) -> Name {
         self.issuer.clone().unwrap_or_else(|| subject.clone())
     }
@@ -97,9 +97,9 @@ impl BuilderProfile for Profile {
         add(KeyUsage(key_usage).to_extension(subject, &[])?);
         if let Some(usage) = self.usage {
             let oids = match usage {
-                Usage::Server => vec![SERVER_AUTH],
-                Usage::Client => vec![CLIENT_AUTH],
-                Usage::Both => vec![SERVER_AUTH, CLIENT_AUTH],
+                CertificateUsage::Server => vec![SERVER_AUTH],
+                CertificateUsage::Client => vec![CLIENT_AUTH],
+                CertificateUsage::Both => vec![SERVER_AUTH, CLIENT_AUTH],
             };
             add(ExtendedKeyUsage(oids).to_extension(subject, &[])?);
         }
@@ -126,7 +126,7 @@ mod tests {
         let year = Duration::from_secs(365 * 86400);
         let right = FIRST_RELEASE + hour * 1000;
         for clock in [Duration::ZERO, hour, right - 20 * year, right, right + 12 * hour] {
-            let times = Times::of_own(clock, year);
+            let times = ValidityPeriod::of_own(clock, year);
             for now in [clock, right] {
                 assert!(times.begin <= now && now < times.end, "made at {clock:?}, looked at {now:?}: {times:?}");
             }

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 
-use pki::{Authority, Leaf, Options, Pki};
+use pki::{CertificateAuthority, Leaf, Pki, PkiOptions};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, Stream};
 
@@ -32,7 +32,7 @@ fn connect(server: ServerConfig, client: ClientConfig) -> Result<Vec<Certificate
 #[test]
 fn trust_is_mutual_and_optional_for_clients() {
     let root = tempfile::tempdir().unwrap();
-    let options = Options { hostnames: vec!["localhost".into()], ips: Vec::new() };
+    let options = PkiOptions { hostnames: vec!["localhost".into()], ips: Vec::new() };
     let pki = Pki::load_or_create(root.path(), &options).unwrap();
     let server = || pki.server_config().unwrap();
 
@@ -43,14 +43,15 @@ fn trust_is_mutual_and_optional_for_clients() {
     let roots = || pki::tls::roots([pki.server_ca().cert()]).unwrap();
     assert!(connect(server(), pki::tls::client_config(roots(), None).unwrap()).unwrap().is_empty());
 
-    let stranger: Leaf = Authority::generate("elsewhere").unwrap().issue_client("admin", &["system:masters"]).unwrap();
+    let stranger: Leaf =
+        CertificateAuthority::generate("elsewhere").unwrap().issue_client("admin", &["system:masters"]).unwrap();
     // The API completes the handshake, so that it can answer with 401. Other servers refuse it.
     let seen = connect(server(), pki.client_config(&stranger).unwrap()).unwrap();
     assert_eq!(seen, std::slice::from_ref(&stranger.cert));
-    let strict = pki::tls::server_config(pki.serving(), pki.roots(pki::Ca::Client)).unwrap();
+    let strict = pki::tls::server_config(pki.serving(), pki.roots(pki::CaRole::Client)).unwrap();
     assert!(connect(strict, pki.client_config(&stranger).unwrap()).is_err());
 
-    let elsewhere = Authority::generate("elsewhere").unwrap();
+    let elsewhere = CertificateAuthority::generate("elsewhere").unwrap();
     let suspicious = pki::tls::client_config(pki::tls::roots([elsewhere.cert()]).unwrap(), None).unwrap();
     assert!(connect(server(), suspicious).is_err());
 }
@@ -58,11 +59,11 @@ fn trust_is_mutual_and_optional_for_clients() {
 #[test]
 fn a_replaced_certificate_serves_the_next_handshake() {
     let root = tempfile::tempdir().unwrap();
-    let options = Options { hostnames: vec!["elsewhere".into()], ips: Vec::new() };
+    let options = PkiOptions { hostnames: vec!["elsewhere".into()], ips: Vec::new() };
     let pki = Pki::load_or_create(root.path(), &options).unwrap();
     let server = pki.server_config().unwrap();
     let client = || pki::tls::client_config(pki::tls::roots([pki.server_ca().cert()]).unwrap(), None).unwrap();
     assert!(connect(server.clone(), client()).is_err(), "the name does not fit yet");
-    pki.refresh_serving(&Options { hostnames: vec!["localhost".into()], ips: Vec::new() }).unwrap();
+    pki.refresh_serving(&PkiOptions { hostnames: vec!["localhost".into()], ips: Vec::new() }).unwrap();
     connect(server, client()).unwrap();
 }

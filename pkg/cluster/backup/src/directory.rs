@@ -10,9 +10,9 @@ use std::path::Path;
 use component_base::durable;
 use serde::{Deserialize, Serialize};
 
-use crate::archive::{self, ArchiveError, Contents, Header};
+use crate::archive::{self, ArchiveError, SnapshotContents, SnapshotHeader};
 use crate::error::Error;
-use crate::saving::Saving;
+use crate::saving::SaveHandle;
 
 /// The suffix of a snapshot that is being written. A crash may leave one.
 const PARTIAL: &str = ".partial";
@@ -20,18 +20,18 @@ const NAME_MAX: usize = 200;
 
 /// A snapshot in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed {
+pub struct ListedSnapshot {
     pub name: String,
     /// In bytes.
     pub size: u64,
     #[serde(flatten)]
-    pub header: Header,
+    pub header: SnapshotHeader,
     /// Why it cannot be used, as far as its header shows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
 
-impl Listed {
+impl ListedSnapshot {
     /// The time in its name, if this node saved it as `name`.
     fn time_as(&self, name: &str, node: &str) -> Option<u64> {
         self.name.strip_prefix(&format!("{name}-{node}-"))?.parse().ok()
@@ -52,7 +52,12 @@ pub fn check_name(name: &str) -> Result<(), Error> {
 
 /// Saves a snapshot as `<name>-<node>-<time>`, with node and time from its header. Creates the directory if it is missing,
 /// and leaves nothing behind on an error. `saving` shows the progress and can cancel it.
-pub fn save(directory: &Path, name: &str, contents: &Contents, saving: &Saving) -> Result<Listed, Error> {
+pub fn save(
+    directory: &Path,
+    name: &str,
+    contents: &SnapshotContents,
+    saving: &SaveHandle,
+) -> Result<ListedSnapshot, Error> {
     check_name(name)?;
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(Error::io(directory))?;
     remove_partial(directory)?;
@@ -66,7 +71,7 @@ pub fn save(directory: &Path, name: &str, contents: &Contents, saving: &Saving) 
     let partial = directory.join(format!(".{name}{PARTIAL}"));
     let result = write_checked(&partial, contents, saving).and_then(|(header, size)| {
         durable::rename(&partial, &path).map_err(Error::io(&path))?;
-        Ok(Listed { name, size, header, problem: None })
+        Ok(ListedSnapshot { name, size, header, problem: None })
     });
     if result.is_err() {
         // The file is useless and holds keys.
@@ -76,7 +81,11 @@ pub fn save(directory: &Path, name: &str, contents: &Contents, saving: &Saving) 
 }
 
 /// Writes a file, syncs it and reads it back.
-fn write_checked(path: &Path, contents: &Contents, saving: &Saving) -> Result<(Header, u64), Error> {
+fn write_checked(
+    path: &Path,
+    contents: &SnapshotContents,
+    saving: &SaveHandle,
+) -> Result<(SnapshotHeader, u64), Error> {
     let io = || Error::io(path);
     saving.begin(contents.state.len() as u64).map_err(io())?;
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(io())?;
@@ -123,7 +132,7 @@ pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Error> {
 }
 
 /// Lists the snapshots of a directory, oldest first. Reads only their headers.
-pub fn list(directory: &Path) -> Result<Vec<Listed>, Error> {
+pub fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
     let mut all = Vec::new();
     for name in names(directory)? {
         if !name.starts_with('.') && directory.join(&name).is_file() {
@@ -134,17 +143,17 @@ pub fn list(directory: &Path) -> Result<Vec<Listed>, Error> {
     Ok(all)
 }
 
-fn look(directory: &Path, name: String) -> Result<Option<Listed>, Error> {
+fn look(directory: &Path, name: String) -> Result<Option<ListedSnapshot>, Error> {
     let path = directory.join(&name);
     let file = File::open(&path).map_err(Error::io(&path))?;
     let size = file.metadata().map_err(Error::io(&path))?.len();
     match archive::read_header(BufReader::new(file)) {
-        Ok(header) => Ok(Some(Listed { name, size, header, problem: None })),
+        Ok(header) => Ok(Some(ListedSnapshot { name, size, header, problem: None })),
         Err(ArchiveError::Foreign) => Ok(None),
         Err(ArchiveError::Io(error)) => Err(Error::io(&path)(error)),
         Err(error) => {
-            let header = Header { created: time_of(&name).unwrap_or(0), ..Header::default() };
-            Ok(Some(Listed { name, size, header, problem: Some(error.to_string()) }))
+            let header = SnapshotHeader { created: time_of(&name).unwrap_or(0), ..SnapshotHeader::default() };
+            Ok(Some(ListedSnapshot { name, size, header, problem: Some(error.to_string()) }))
         }
     }
 }
@@ -185,15 +194,15 @@ mod tests {
 
     use super::*;
     use crate::archive::tests::state;
-    use crate::saving::Progress;
+    use crate::saving::SaveProgress;
 
-    fn save(directory: &Path, name: &str, contents: &Contents) -> Result<Listed, Error> {
-        super::save(directory, name, contents, &Saving::default())
+    fn save(directory: &Path, name: &str, contents: &SnapshotContents) -> Result<ListedSnapshot, Error> {
+        super::save(directory, name, contents, &SaveHandle::default())
     }
 
-    fn contents(node: &str, created: u64) -> Contents {
-        let header = Header { node: node.to_owned(), created, ..Header::default() };
-        Contents { header, files: Vec::new(), state: state(5, 10) }
+    fn contents(node: &str, created: u64) -> SnapshotContents {
+        let header = SnapshotHeader { node: node.to_owned(), created, ..SnapshotHeader::default() };
+        SnapshotContents { header, files: Vec::new(), state: state(5, 10) }
     }
 
     fn names_of(directory: &Path) -> Vec<String> {
@@ -267,9 +276,9 @@ mod tests {
     #[test]
     fn a_save_reports_progress_and_can_be_cancelled() {
         let root = tempfile::tempdir().unwrap();
-        let saving = Saving::default();
+        let saving = SaveHandle::default();
         super::save(root.path(), "x", &contents("n", 5), &saving).unwrap();
-        assert_eq!(saving.progress(), Progress { objects: 5, written: 5, checked: 5 });
+        assert_eq!(saving.progress(), SaveProgress { objects: 5, written: 5, checked: 5 });
         saving.cancel();
         let error = super::save(root.path(), "y", &contents("n", 5), &saving).unwrap_err();
         assert_eq!(error.to_string(), "cancelled: no snapshot was saved");

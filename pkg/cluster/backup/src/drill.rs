@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::lineage::Replaced;
+use crate::lineage::ReplacedCluster;
 use crate::{Archive, Error, restore};
 
 /// Fails unless `directory` is missing or empty, so that a drill never replaces a server's data.
@@ -20,7 +20,7 @@ pub fn check_unused(directory: &Path) -> Result<(), Error> {
 /// Restores into an unused `data_dir`, and returns the state that a server finds there at its start.
 pub fn restore_and_open(
     source: (&Path, Archive),
-    replaces: Option<Vec<Replaced>>,
+    replaces: Option<Vec<ReplacedCluster>>,
     data_dir: &Path,
     now: u64,
 ) -> Result<mvcc::Snapshot, Error> {

@@ -15,9 +15,9 @@ static FAILING: LazyLock<Family<Labels<1>, Gauge>> =
 pub type Problems = BTreeMap<&'static str, String>;
 
 #[derive(Clone, Default)]
-pub struct Health(Arc<watch::Sender<Problems>>);
+pub struct BackupHealth(Arc<watch::Sender<Problems>>);
 
-impl Health {
+impl BackupHealth {
     /// Sets or clears the problem of a part. Returns true if the part has begun to fail.
     pub fn set(&self, part: &'static str, problem: Option<String>) -> bool {
         FAILING.get_or_create(&[("part", part)]).set(problem.is_some().into());

@@ -11,15 +11,15 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use storage::{Integrity, Storage};
+use storage::{IntegrityReport, Storage};
 use tokio::sync::watch;
 
-use crate::archive::{Contents, Files, Header};
+use crate::archive::{Files, SnapshotContents, SnapshotHeader};
+use crate::directory::{self, ListedSnapshot};
 use crate::error::Error;
-use crate::directory::{self, Listed};
-use crate::health::Health;
+use crate::health::BackupHealth;
 use crate::lineage::Lineage;
-use crate::saving::Saving;
+use crate::saving::SaveHandle;
 use crate::{outbox, restore};
 
 /// Why this server's state is not worth saving.
@@ -32,11 +32,11 @@ pub enum WrongState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
+struct OutcomeLabel {
     outcome: &'static str,
 }
 
-static SAVES: LazyLock<Family<Outcome, Counter>> =
+static SAVES: LazyLock<Family<OutcomeLabel, Counter>> =
     LazyLock::new(|| register("coracle_snapshot_saves", "Snapshots by outcome", Family::default()));
 static SAVED_AT: LazyLock<Gauge> = LazyLock::new(|| {
     register(
@@ -52,7 +52,7 @@ pub fn snapshot_directory(data_dir: &Path, configured: Option<&Path>) -> PathBuf
 }
 
 /// The server whose snapshots are kept.
-pub struct Source {
+pub struct SnapshotSource {
     pub storage: Storage,
     pub pki: Pki,
     /// The file with the server token.
@@ -69,28 +69,28 @@ pub struct Source {
 
 /// Saves, lists and deletes the snapshots of this server.
 #[derive(Clone)]
-pub struct SnapshotKeeper(Arc<Inner>);
+pub struct SnapshotKeeper(Arc<KeeperState>);
 
-struct Inner {
-    source: Source,
+struct KeeperState {
+    source: SnapshotSource,
     /// Only one snapshot is saved at a time.
     saving: tokio::sync::Mutex<()>,
     saved: watch::Sender<()>,
-    health: Health,
+    health: BackupHealth,
 }
 
 impl SnapshotKeeper {
-    pub fn new(source: Source) -> Self {
+    pub fn new(source: SnapshotSource) -> Self {
         // Makes the metrics appear, as zero, before the first snapshot.
         for outcome in ["saved", "failed", "cancelled"] {
-            drop(SAVES.get_or_create(&Outcome { outcome }));
+            drop(SAVES.get_or_create(&OutcomeLabel { outcome }));
         }
         LazyLock::force(&SAVED_AT);
-        Self(Arc::new(Inner {
+        Self(Arc::new(KeeperState {
             source,
             saving: Default::default(),
             saved: Default::default(),
-            health: Health::default(),
+            health: BackupHealth::default(),
         }))
     }
 
@@ -108,7 +108,7 @@ impl SnapshotKeeper {
         &self.0.source.storage
     }
 
-    pub fn health(&self) -> &Health {
+    pub fn health(&self) -> &BackupHealth {
         &self.0.health
     }
 
@@ -133,25 +133,30 @@ impl SnapshotKeeper {
     }
 
     /// Saves a snapshot whose name begins with `name`. With a bucket, it is among [`Self::awaiting_upload`] from then on.
-    pub async fn save(&self, name: &str, saving: Arc<Saving>) -> Result<Listed, Error> {
+    pub async fn save(&self, name: &str, saving: Arc<SaveHandle>) -> Result<ListedSnapshot, Error> {
         self.save_counted(name, saving, self.0.source.uploads).await
     }
 
     /// Saves a snapshot that the caller uploads and deletes.
-    pub async fn save_temporary(&self, name: &str) -> Result<Listed, Error> {
+    pub async fn save_temporary(&self, name: &str) -> Result<ListedSnapshot, Error> {
         self.save_counted(name, Arc::default(), false).await
     }
 
-    async fn save_counted(&self, name: &str, saving: Arc<Saving>, awaits_upload: bool) -> Result<Listed, Error> {
+    async fn save_counted(
+        &self,
+        name: &str,
+        saving: Arc<SaveHandle>,
+        awaits_upload: bool,
+    ) -> Result<ListedSnapshot, Error> {
         let saved = self.save_now(name, saving.clone(), awaits_upload).await;
         let outcome = match &saved {
             Ok(_) => "saved",
             Err(_) if saving.is_cancelled() => "cancelled",
             Err(_) => "failed",
         };
-        SAVES.get_or_create(&Outcome { outcome }).inc();
+        SAVES.get_or_create(&OutcomeLabel { outcome }).inc();
         match &saved {
-            Ok(Listed { name, size, header, .. }) => {
+            Ok(ListedSnapshot { name, size, header, .. }) => {
                 self.0.saved.send_replace(());
                 SAVED_AT.set(i64::try_from(header.created).unwrap_or(i64::MAX));
                 tracing::info!(name, bytes = size, revision = header.revision, "saved a snapshot");
@@ -162,7 +167,12 @@ impl SnapshotKeeper {
         saved
     }
 
-    async fn save_now(&self, name: &str, saving: Arc<Saving>, awaits_upload: bool) -> Result<Listed, Error> {
+    async fn save_now(
+        &self,
+        name: &str,
+        saving: Arc<SaveHandle>,
+        awaits_upload: bool,
+    ) -> Result<ListedSnapshot, Error> {
         let _only = self.0.saving.lock().await;
         if let Err(error) = self.0.source.storage.read_barrier().await {
             // An old snapshot is better than none.
@@ -180,7 +190,7 @@ impl SnapshotKeeper {
     }
 
     /// The snapshots that are not in the bucket yet, oldest first.
-    pub async fn awaiting_upload(&self) -> Result<Vec<Listed>, Error> {
+    pub async fn awaiting_upload(&self) -> Result<Vec<ListedSnapshot>, Error> {
         let _only = self.0.saving.lock().await;
         self.blocking(|source| outbox::list(&source.directory)).await
     }
@@ -192,7 +202,7 @@ impl SnapshotKeeper {
     }
 
     /// Lists the snapshots, oldest first.
-    pub async fn list(&self) -> Result<Vec<Listed>, Error> {
+    pub async fn list(&self) -> Result<Vec<ListedSnapshot>, Error> {
         self.blocking(|source| directory::list(&source.directory)).await
     }
 
@@ -205,7 +215,8 @@ impl SnapshotKeeper {
     /// Deletes the oldest snapshots whose name begins with `name` until `keep` are left. Returns the deleted ones.
     pub async fn prune(&self, name: &str, keep: usize) -> Result<Vec<String>, Error> {
         let name = name.to_owned();
-        let deleted = self.blocking(move |source| directory::prune(&source.directory, &name, &source.node, keep)).await?;
+        let deleted =
+            self.blocking(move |source| directory::prune(&source.directory, &name, &source.node, keep)).await?;
         if !deleted.is_empty() {
             tracing::info!(snapshots = deleted.join(","), "deleted old snapshots");
         }
@@ -214,19 +225,19 @@ impl SnapshotKeeper {
 
     /// Counts a snapshot that was not even attempted.
     pub(crate) fn count_failure() {
-        SAVES.get_or_create(&Outcome { outcome: "failed" }).inc();
+        SAVES.get_or_create(&OutcomeLabel { outcome: "failed" }).inc();
     }
 
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Source) -> Result<T, Error> + Send + 'static,
+        work: impl FnOnce(&SnapshotSource) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let inner = self.0.clone();
         tokio::task::spawn_blocking(move || work(&inner.source)).await?
     }
 }
 
-impl Source {
+impl SnapshotSource {
     fn files(&self) -> Result<Files, Error> {
         let mut files = self.pki.shared_files();
         let token = std::fs::read_to_string(&self.token).map_err(Error::io(&self.token))?;
@@ -235,12 +246,12 @@ impl Source {
     }
 
     /// The whole cluster at this moment. The state is shared with the running store, not copied.
-    fn contents(&self) -> Result<Contents, Error> {
+    fn contents(&self) -> Result<SnapshotContents, Error> {
         // The time comes last, so that the state has no later change.
         let state = self.storage.state();
         let files = self.files()?;
         let Lineage { earlier, start, .. } = Lineage::of(&self.storage);
-        let header = Header {
+        let header = SnapshotHeader {
             version: component_base::version::KUBERNETES.to_owned(),
             node: self.node.clone(),
             created: SystemClock.wall().as_secs(),
@@ -248,13 +259,13 @@ impl Source {
             earlier,
             start,
             settings: self.settings.clone(),
-            ..Header::default()
+            ..SnapshotHeader::default()
         };
-        Ok(Contents { header, files, state })
+        Ok(SnapshotContents { header, files, state })
     }
 }
 
-fn check_integrity(known: &Integrity) -> Result<Option<String>, WrongState> {
+fn check_integrity(known: &IntegrityReport) -> Result<Option<String>, WrongState> {
     let Some(problem) = known.problem() else { return Ok(None) };
     if known.damaged.is_none() && known.unclear {
         return Ok(Some(problem));
@@ -268,12 +279,13 @@ mod tests {
 
     #[test]
     fn a_state_known_to_be_wrong_is_not_saved() {
-        let wrong = Integrity { revision: 7, own: true, differing: vec!["a".to_owned()], ..Integrity::default() };
-        let unclear = Integrity { unclear: true, ..wrong.clone() };
-        let damaged = Integrity { damaged: Some("the record x".to_owned()), ..unclear.clone() };
-        let another = Integrity { own: false, ..wrong.clone() };
+        let wrong =
+            IntegrityReport { revision: 7, own: true, differing: vec!["a".to_owned()], ..IntegrityReport::default() };
+        let unclear = IntegrityReport { unclear: true, ..wrong.clone() };
+        let damaged = IntegrityReport { damaged: Some("the record x".to_owned()), ..unclear.clone() };
+        let another = IntegrityReport { own: false, ..wrong.clone() };
         for (known, refused, problem, remedy) in [
-            (Integrity::default(), false, false, false),
+            (IntegrityReport::default(), false, false, false),
             (another, false, false, false),
             (unclear, false, true, false),
             (wrong, true, true, true),

@@ -12,9 +12,9 @@
 //! [`restore`]; [`keeper`] saves the snapshots of a running server, and [`replay`] moves one on to a later moment.
 
 pub mod archive;
+pub mod directory;
 pub mod drill;
 mod error;
-pub mod directory;
 pub mod health;
 pub mod keeper;
 pub mod lineage;
@@ -27,9 +27,9 @@ mod saving;
 pub mod schedule;
 mod start;
 
-pub use archive::{Archive, ArchiveError, Contents, Header};
+pub use archive::{Archive, ArchiveError, SnapshotContents, SnapshotHeader};
 pub use error::Error;
-pub use health::Health;
+pub use health::BackupHealth;
 pub use keeper::SnapshotKeeper;
 pub use lineage::Lineage;
-pub use saving::{Progress, Saving};
+pub use saving::{SaveHandle, SaveProgress};

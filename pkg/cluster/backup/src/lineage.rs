@@ -11,10 +11,10 @@ use futures::{FutureExt as _, StreamExt as _};
 use mvcc::{Operation, SnapshotBuilder, Transaction};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use storage::{Attributes, Change, NewObject, Storage, UpdateError};
+use storage::{NewObject, SelectorAttributes, Storage, UpdateChange, UpdateError};
 
 use crate::Error;
-pub use crate::start::{Replaced, Start};
+pub use crate::start::{LineageStart, ReplacedCluster};
 
 const KEY: &str = "/coracle/lineage";
 const RETRY: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ pub struct Lineage {
     /// The IDs that the cluster had before, newest first.
     pub earlier: Vec<u64>,
     /// `None` for a new cluster, and for one that version 0.2.0 restored.
-    pub start: Option<Start>,
+    pub start: Option<LineageStart>,
 }
 
 impl Lineage {
@@ -75,13 +75,13 @@ impl Lineage {
     fn object(&self) -> NewObject {
         let mut object = json!(self);
         object["metadata"] = json!({});
-        NewObject::encode(&object, Attributes::default())
+        NewObject::encode(&object, SelectorAttributes::default())
     }
 
     /// The state with this lineage in it.
     pub(crate) fn added_to(&self, state: mvcc::Snapshot) -> mvcc::Snapshot {
         // Only a store makes records.
-        let store = mvcc::Store::new(mvcc::Limits::default());
+        let store = mvcc::Store::new(mvcc::HistoryLimits::default());
         let NewObject { body, stamp_at, attributes } = self.object();
         let put = Operation::Put { key: KEY.into(), body, stamp_at, attributes: attributes.encode() };
         store.apply(&Transaction { preconditions: Vec::new(), operations: vec![put] }, Instant::now());
@@ -98,7 +98,8 @@ impl Lineage {
             let mut lineage =
                 Self::merged(cluster, storage.earlier_clusters(), stored.as_ref().map(|one| &one.body()[..]));
             change(&mut lineage);
-            let change = if lineage.earlier.is_empty() { Change::Keep } else { Change::Put(lineage.object()) };
+            let change =
+                if lineage.earlier.is_empty() { UpdateChange::Keep } else { UpdateChange::Put(lineage.object()) };
             std::future::ready(Ok::<_, Infallible>(change)).boxed()
         });
         match updating.await {
@@ -145,15 +146,22 @@ mod tests {
 
     #[test]
     fn a_server_that_joined_knows_the_lineage_from_the_state() {
-        let start = Start { revision: 9, time: 5, replaces: Some(vec![Replaced { cluster: u64::MAX, revision: 12 }]) };
+        let start = LineageStart {
+            revision: 9,
+            time: 5,
+            replaces: Some(vec![ReplacedCluster { cluster: u64::MAX, revision: 12 }]),
+        };
         let lineage = Lineage { cluster: 3, earlier: vec![u64::MAX, 1], start: Some(start) };
         assert_eq!(Lineage::in_state(3, Vec::new(), &state_with(&lineage)), lineage);
     }
 
     #[test]
     fn a_restore_by_the_previous_version_keeps_the_ids_but_not_the_start() {
-        let lineage =
-            Lineage { cluster: 2, earlier: vec![1], start: Some(Start { revision: 9, time: 5, replaces: None }) };
+        let lineage = Lineage {
+            cluster: 2,
+            earlier: vec![1],
+            start: Some(LineageStart { revision: 9, time: 5, replaces: None }),
+        };
         let restored = Lineage::in_state(3, vec![2], &state_with(&lineage));
         assert_eq!(restored, Lineage { cluster: 3, earlier: vec![2, 1], start: None });
     }

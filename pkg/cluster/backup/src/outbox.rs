@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use component_base::durable;
 
 use crate::Error;
-use crate::directory::{self, Listed};
+use crate::directory::{self, ListedSnapshot};
 
 const SUFFIX: &str = ".upload";
 
@@ -30,7 +30,7 @@ pub(crate) fn remove(directory: &Path, name: &str) -> Result<(), Error> {
 }
 
 /// The marked snapshots, oldest first. Removes the marks of those that were deleted.
-pub(crate) fn list(directory: &Path) -> Result<Vec<Listed>, Error> {
+pub(crate) fn list(directory: &Path) -> Result<Vec<ListedSnapshot>, Error> {
     let names = directory::names(directory)?;
     let mut all = directory::list(directory)?;
     let marked: Vec<&str> = names.iter().filter_map(|name| name.strip_prefix('.')?.strip_suffix(SUFFIX)).collect();

@@ -14,7 +14,7 @@ use crate::Error;
 
 /// An old directory that was moved aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Aside {
+pub struct ReplacedDataDir {
     /// Its new location.
     pub path: PathBuf,
     /// Older directories that were removed, as only the newest is kept.
@@ -41,7 +41,7 @@ pub(crate) fn refuse_mount(directory: &Path) -> Result<(), Error> {
 ///
 /// On file systems that cannot exchange two directories, `current` may be missing after a power failure while `new` is
 /// complete.
-pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> Result<Option<Aside>, Error> {
+pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> Result<Option<ReplacedDataDir>, Error> {
     let parent = current.parent().unwrap_or(Path::new("/"));
     sync_tree(new).map_err(Error::io(new))?;
     if !current.exists() {
@@ -73,7 +73,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
 }
 
 /// Moves a directory to a free name beside it, and removes older ones that were kept.
-pub(crate) fn move_aside(current: &Path, now: u64) -> Result<Aside, Error> {
+pub(crate) fn move_aside(current: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
     let aside = free_name(current, now);
     fs::rename(current, &aside).map_err(Error::io(current))?;
     let parent = current.parent().unwrap_or(Path::new("/"));
@@ -91,13 +91,13 @@ pub(crate) fn kept(current: &Path) -> Vec<PathBuf> {
     kept
 }
 
-fn keep_alone(current: &Path, path: PathBuf) -> Result<Aside, Error> {
+fn keep_alone(current: &Path, path: PathBuf) -> Result<ReplacedDataDir, Error> {
     fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).map_err(Error::io(&path))?;
     let mut removed = kept(current);
     removed.retain(|other| *other != path);
     // The replacement is done, so a failure here is no error. Directories that remain are logged at the next start.
     removed.retain(|other| fs::remove_dir_all(other).is_ok());
-    Ok(Aside { path, removed })
+    Ok(ReplacedDataDir { path, removed })
 }
 
 fn name(path: &Path) -> String {
@@ -150,7 +150,7 @@ mod tests {
         };
         put("1");
         assert_eq!(take_place(&new, &current, 7, false).unwrap(), None);
-        let aside = |path: &str, removed: &[&str]| Aside {
+        let aside = |path: &str, removed: &[&str]| ReplacedDataDir {
             path: root.path().join(path),
             removed: removed.iter().map(|removed| root.path().join(removed)).collect(),
         };

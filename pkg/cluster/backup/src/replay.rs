@@ -1,4 +1,4 @@
-//! Moves a snapshot on to a later moment, by the [`Step`]s of the log archive.
+//! Moves a snapshot on to a later moment, by the [`SegmentStep`]s of the log archive.
 //!
 //! Steps may overlap, as two leaders may have archived the same changes. Each has the last value of every key that it
 //! changed, so it applies to any state within its revisions.
@@ -7,14 +7,14 @@ use jiff::Timestamp;
 use mvcc::SnapshotBuilder;
 
 use crate::archive::Archive;
-use crate::archive::segment::{Change, Step};
+use crate::archive::segment::{KeyChange, SegmentStep};
 
 /// A restore may lack the changes of this many milliseconds before its moment.
 const PRECISION: i64 = 1000;
 
 /// Why the archive does not have the state of a moment.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Missing {
+pub enum MissingHistory {
     #[error("the log archive has a gap from {from:.0} to {to:.0}; choose a time outside of it")]
     Gap { from: Timestamp, to: Timestamp },
     #[error(
@@ -27,7 +27,7 @@ pub enum Missing {
     Differs(Timestamp),
 }
 
-pub struct Replay {
+pub struct LogReplay {
     archive: Archive,
     /// In Unix milliseconds, like the next; `None` for the end of the archive.
     wanted: Option<i64>,
@@ -41,7 +41,7 @@ fn time(millis: i64) -> Timestamp {
     Timestamp::from_second(millis.saturating_add(999) / 1000).unwrap_or_default()
 }
 
-impl Replay {
+impl LogReplay {
     pub fn new(archive: Archive, wanted: Option<Timestamp>) -> Self {
         let reached = i64::try_from(archive.header.created).unwrap_or(0).saturating_add(1).saturating_mul(1000);
         Self { archive, wanted: wanted.map(Timestamp::as_millisecond), reached, next: None }
@@ -62,7 +62,7 @@ impl Replay {
     }
 
     /// Applies the steps of a segment. Segments must come in the order of their first revisions.
-    pub fn apply(&mut self, steps: Vec<Step>) -> Result<(), Missing> {
+    pub fn apply(&mut self, steps: Vec<SegmentStep>) -> Result<(), MissingHistory> {
         for step in steps {
             if step.to <= self.revision() {
                 continue;
@@ -73,7 +73,7 @@ impl Replay {
                     self.next = Some((self.reached, step.ended));
                     break;
                 }
-                return Err(Missing::Gap { from: time(self.reached), to: time(step.ended) });
+                return Err(MissingHistory::Gap { from: time(self.reached), to: time(step.ended) });
             }
             if self.wanted.is_some_and(|wanted| step.ended > wanted) {
                 self.next = self.next.max(Some((step.begun, step.ended)));
@@ -84,17 +84,17 @@ impl Replay {
         Ok(())
     }
 
-    fn take(&mut self, step: Step) -> Result<(), Missing> {
+    fn take(&mut self, step: SegmentStep) -> Result<(), MissingHistory> {
         let mut builder = SnapshotBuilder::from(self.archive.state.clone());
         for change in step.changes {
             match change {
-                Change::Put(record) => builder.share(record),
-                Change::Delete(key) => builder.remove(&key),
+                KeyChange::Put(record) => builder.share(record),
+                KeyChange::Delete(key) => builder.remove(&key),
             }
         }
         let state = builder.finish(step.to);
         if state.digest().to_string() != step.digest {
-            return Err(Missing::Differs(time(step.ended)));
+            return Err(MissingHistory::Differs(time(step.ended)));
         }
         (self.archive.header.revision, self.archive.header.objects) = (step.to, state.len() as u64);
         (self.archive.state, self.reached, self.next) = (state, step.ended.max(self.reached), None);
@@ -105,13 +105,13 @@ impl Replay {
     }
 
     /// The state of the wanted moment. Its header has the time of its last change.
-    pub fn finish(mut self) -> Result<Archive, Missing> {
+    pub fn finish(mut self) -> Result<Archive, MissingHistory> {
         match (self.wanted, self.next) {
             (Some(wanted), None) if wanted > self.reached + PRECISION => {
-                return Err(Missing::Ended(time(self.reached)));
+                return Err(MissingHistory::Ended(time(self.reached)));
             }
             (Some(wanted), Some((begun, ended))) if wanted > begun.max(self.reached) + PRECISION => {
-                return Err(Missing::Undated { from: time(begun.max(self.reached)), to: time(ended) });
+                return Err(MissingHistory::Undated { from: time(begun.max(self.reached)), to: time(ended) });
             }
             _ => {}
         }
@@ -125,14 +125,14 @@ impl Replay {
 mod tests {
     use std::time::Instant;
 
-    use mvcc::{EventKind, Limits, Operation, Outcome, Snapshot, Store, Transaction};
+    use mvcc::{EventKind, HistoryLimits, Operation, Snapshot, Store, Transaction, TransactionOutcome};
 
     use super::*;
-    use crate::archive::{Header, segment};
+    use crate::archive::{SnapshotHeader, segment};
 
     /// Step n ends at second 10 n: it writes the key `n` and deletes the key before. Also returns all states.
-    fn history() -> (Vec<Step>, Vec<Snapshot>) {
-        let store = Store::new(Limits::default());
+    fn history() -> (Vec<SegmentStep>, Vec<Snapshot>) {
+        let store = Store::new(HistoryLimits::default());
         let mut steps = Vec::new();
         let mut states = vec![store.snapshot()];
         for n in 1..=4_i64 {
@@ -141,25 +141,27 @@ mod tests {
             let operations = vec![put, Operation::Delete { key: format!("/{}", n - 1).into() }];
             let from = store.revision().get();
             let transaction = Transaction { preconditions: Vec::new(), operations };
-            let Outcome::Committed(events) = store.apply(&transaction, Instant::now()) else { panic!("a conflict") };
+            let TransactionOutcome::Committed(events) = store.apply(&transaction, Instant::now()) else {
+                panic!("a conflict")
+            };
             let changes = events.iter().map(|event| match event.kind {
-                EventKind::Deleted => Change::Delete(event.record.key_bytes()),
-                _ => Change::Put(event.record.clone()),
+                EventKind::Deleted => KeyChange::Delete(event.record.key_bytes()),
+                _ => KeyChange::Put(event.record.clone()),
             });
             let state = store.snapshot();
             let ended = n * 10_000;
             let to = state.revision().get();
             let digest = state.digest().to_string();
             let files = None;
-            steps.push(Step { from, to, begun: ended - 200, ended, digest, files, changes: changes.collect() });
+            steps.push(SegmentStep { from, to, begun: ended - 200, ended, digest, files, changes: changes.collect() });
             states.push(state);
         }
         (steps, states)
     }
 
-    fn replay(base: &Snapshot, segments: &[&[Step]], second: Option<i64>) -> Result<Archive, Missing> {
-        let archive = Archive { header: Header::default(), files: Vec::new(), state: base.clone() };
-        let mut replay = Replay::new(archive, second.map(|second| time(second * 1000)));
+    fn replay(base: &Snapshot, segments: &[&[SegmentStep]], second: Option<i64>) -> Result<Archive, MissingHistory> {
+        let archive = Archive { header: SnapshotHeader::default(), files: Vec::new(), state: base.clone() };
+        let mut replay = LogReplay::new(archive, second.map(|second| time(second * 1000)));
         for steps in segments.iter().filter(|steps| !steps.is_empty()) {
             if replay.needs(steps[0].from) {
                 let mut bytes = Vec::new();
@@ -185,17 +187,20 @@ mod tests {
     #[test]
     fn a_moment_that_the_archive_lacks_is_refused() {
         let (mut steps, states) = history();
-        let missing = |segments: &[&[Step]], second| replay(&states[0], segments, second).err();
+        let missing = |segments: &[&[SegmentStep]], second| replay(&states[0], segments, second).err();
         let with_gap = [&steps[..1], &steps[2..]];
-        let gap = Missing::Gap { from: time(10_000), to: time(30_000) };
+        let gap = MissingHistory::Gap { from: time(10_000), to: time(30_000) };
         assert_eq!(missing(&with_gap, None), Some(gap));
-        assert!(matches!(missing(&with_gap, Some(25)), Some(Missing::Gap { .. })));
+        assert!(matches!(missing(&with_gap, Some(25)), Some(MissingHistory::Gap { .. })));
         assert_eq!((missing(&with_gap, Some(5)), missing(&with_gap, Some(10))), (None, None));
-        assert_eq!(missing(&[&steps], Some(50)), Some(Missing::Ended(time(40_000))));
+        assert_eq!(missing(&[&steps], Some(50)), Some(MissingHistory::Ended(time(40_000))));
         steps[1].begun = 0;
-        assert_eq!(missing(&[&steps], Some(15)), Some(Missing::Undated { from: time(10_000), to: time(20_000) }));
+        assert_eq!(
+            missing(&[&steps], Some(15)),
+            Some(MissingHistory::Undated { from: time(10_000), to: time(20_000) })
+        );
         steps[2].changes.pop();
-        assert_eq!(missing(&[&steps], None), Some(Missing::Differs(time(30_000))));
+        assert_eq!(missing(&[&steps], None), Some(MissingHistory::Differs(time(30_000))));
     }
 
     #[test]

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use component_base::durable;
-use raft::offline::{self, Other};
+use raft::offline::{self, PeerMember};
 
 use crate::archive::{self, Archive, ArchiveError};
 use crate::error::Error;
-use crate::lineage::{self, Lineage, Replaced, Start};
-pub use crate::place::Aside;
+use crate::lineage::{self, Lineage, LineageStart, ReplacedCluster};
+pub use crate::place::ReplacedDataDir;
 use crate::place::{kept, move_aside, refuse_mount, take_place};
 use crate::revision;
 
@@ -35,17 +35,17 @@ const STALE_PREFIX: &str = "apiserver-";
 
 /// The result of a restore or reset.
 #[derive(Clone, Debug)]
-pub struct Restored {
+pub struct RestoreOutcome {
     /// The first revision of the new cluster.
     pub revision: u64,
     /// The number of objects.
     pub objects: usize,
     /// The digest of the new cluster's state.
-    pub digest: mvcc::Digest,
+    pub digest: mvcc::StateDigest,
     /// The new cluster.
-    pub owner: offline::Owner,
+    pub owner: offline::StoreOwner,
     /// The old data, if there was any.
-    pub aside: Option<Aside>,
+    pub aside: Option<ReplacedDataDir>,
     /// After a reset, the names of the other servers.
     pub others: Vec<String>,
     /// After a reset, whether the server had not caught up with the others.
@@ -60,14 +60,14 @@ pub fn open(path: &Path) -> Result<Archive, Error> {
 
 /// Replaces the data directory's cluster by the one in the snapshot `archive`, read from `path`. No server may run on the
 /// directory. `now` is in Unix seconds; `done` gets a description of each finished step. `replaces` is for
-/// [`Start::replaces`].
+/// [`LineageStart::replaces`].
 pub fn restore(
     (path, archive): (&Path, Archive),
-    replaces: Option<Vec<Replaced>>,
+    replaces: Option<Vec<ReplacedCluster>>,
     data_dir: &Path,
     now: u64,
     done: &mut dyn FnMut(String),
-) -> Result<Restored, Error> {
+) -> Result<RestoreOutcome, Error> {
     let server = data_dir.join("server");
     // Locks the old store until the end.
     let held = lock_for_move(&server)?;
@@ -77,7 +77,7 @@ pub fn restore(
         // If an earlier restore was never started, its directory is removed, and the data from before it remains the one
         // that is kept.
         let aside = take_place(&new, &server, now, server.join(SETTINGS).exists())?;
-        Ok(Restored { aside, ..restored })
+        Ok(RestoreOutcome { aside, ..restored })
     });
     if built.is_err() {
         remove_directory(&new)?;
@@ -97,11 +97,11 @@ fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
 /// Builds a server's directory from a snapshot.
 fn build(
     (path, archive): (&Path, Archive),
-    replaces: Option<Vec<Replaced>>,
+    replaces: Option<Vec<ReplacedCluster>>,
     new: &Path,
     now: u64,
     done: &mut dyn FnMut(String),
-) -> Result<Restored, Error> {
+) -> Result<RestoreOutcome, Error> {
     let Archive { header, mut files, state } = archive;
     let Some(token) = files.iter().position(|(name, _)| name == TOKEN) else {
         let detail = "it has no server token".to_owned();
@@ -125,17 +125,25 @@ fn begin_anew(
     db: &Path,
     state: &mvcc::Snapshot,
     earlier: Vec<u64>,
-    replaces: Option<Vec<Replaced>>,
+    replaces: Option<Vec<ReplacedCluster>>,
     now: u64,
-) -> Result<Restored, Error> {
-    let start = Start { revision: state.revision().get(), time: now, replaces };
+) -> Result<RestoreOutcome, Error> {
+    let start = LineageStart { revision: state.revision().get(), time: now, replaces };
     let state = state.moved_on(revision::after(start.revision, now), &stale(state));
     let revision = state.revision().get();
     let objects = lineage::count_objects(&state);
     let lineage = Lineage { cluster: offline::new_cluster_id(), earlier, start: Some(start) };
     let state = lineage.added_to(state);
     let owner = offline::create_as(db, &state, lineage.cluster, lineage.earlier)?;
-    Ok(Restored { revision, objects, digest: state.digest(), owner, aside: None, others: Vec::new(), learner: false })
+    Ok(RestoreOutcome {
+        revision,
+        objects,
+        digest: state.digest(),
+        owner,
+        aside: None,
+        others: Vec::new(),
+        learner: false,
+    })
 }
 
 fn stale(state: &mvcc::Snapshot) -> Vec<Vec<u8>> {
@@ -151,8 +159,8 @@ fn stale(state: &mvcc::Snapshot) -> Vec<Vec<u8>> {
 const DIAL_LIMIT: Duration = Duration::from_millis(500);
 
 /// Fails if other servers of the cluster run. They would stop, and what they acknowledge from now on would be lost.
-fn refuse_others(others: &[Other]) -> Result<(), Error> {
-    let answers = |other: &&Other| {
+fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
+    let answers = |other: &&PeerMember| {
         let addresses = other.address.to_socket_addrs().into_iter().flatten();
         addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, DIAL_LIMIT).is_ok())
     };
@@ -165,7 +173,7 @@ fn refuse_others(others: &[Other]) -> Result<(), Error> {
 ///
 /// The whole log counts, including entries that were never acknowledged here: the cluster may have committed them, and
 /// clients that got no answer must expect either outcome.
-pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<Restored, Error> {
+pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<RestoreOutcome, Error> {
     let server = data_dir.join("server");
     let db = server.join("db");
     if offline::owner(&db)?.is_none_or(|owner| owner.cluster.is_none()) {
@@ -181,7 +189,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
     let built = begin_anew(&new, &found.state, before, None, now).and_then(|restored| {
         let aside = take_place(&new, &db, now, false)?;
         let others = found.others.into_iter().map(|other| other.name).collect();
-        Ok(Restored { aside, others, learner: found.learner, ..restored })
+        Ok(RestoreOutcome { aside, others, learner: found.learner, ..restored })
     });
     let restored = match built {
         Ok(restored) => restored,
@@ -196,7 +204,7 @@ pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<
 }
 
 /// Moves a server's directory aside, so that the server can join its cluster again. The server must be stopped.
-pub fn set_aside(data_dir: &Path, now: u64) -> Result<Aside, Error> {
+pub fn set_aside(data_dir: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
     let server = data_dir.join("server");
     let held = lock_for_move(&server)?;
     let aside = move_aside(&server, now);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Shared by the task that saves and the one that waits.
 #[derive(Debug, Default)]
-pub struct Saving {
+pub struct SaveHandle {
     objects: AtomicU64,
     written: AtomicU64,
     checked: AtomicU64,
@@ -13,7 +13,7 @@ pub struct Saving {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct SaveProgress {
     /// The number of objects; zero before it has started.
     pub objects: u64,
     /// Objects written to the file.
@@ -22,7 +22,7 @@ pub struct Progress {
     pub checked: u64,
 }
 
-impl Saving {
+impl SaveHandle {
     /// Stops the save and removes the file. A snapshot that is already complete is kept.
     pub fn cancel(&self) {
         self.cancelled.store(true, Ordering::Release);
@@ -33,9 +33,9 @@ impl Saving {
         self.cancelled.load(Ordering::Acquire)
     }
 
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> SaveProgress {
         let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Progress { objects: of(&self.objects), written: of(&self.written), checked: of(&self.checked) }
+        SaveProgress { objects: of(&self.objects), written: of(&self.written), checked: of(&self.checked) }
     }
 
     pub(crate) fn begin(&self, objects: u64) -> io::Result<()> {

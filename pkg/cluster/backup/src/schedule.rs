@@ -9,7 +9,7 @@ use crate::keeper::SnapshotKeeper;
 
 /// When snapshots are saved, and how many are kept.
 #[derive(Clone)]
-pub struct Schedule<N> {
+pub struct SnapshotSchedule<N> {
     /// Returns the next time after the given one.
     pub next_time: N,
     /// Snapshot names begin with it.
@@ -21,7 +21,7 @@ pub struct Schedule<N> {
 /// Saves snapshots forever. `report` gets the reason and message of each failure, for an Event.
 pub async fn follow(
     keeper: &SnapshotKeeper,
-    schedule: Schedule<impl Fn(Timestamp) -> Option<Timestamp>>,
+    schedule: SnapshotSchedule<impl Fn(Timestamp) -> Option<Timestamp>>,
     report: impl Fn(&str, &str),
 ) {
     let mut jumps = clock::jumps();
@@ -47,7 +47,11 @@ pub async fn follow(
 }
 
 /// Saves a snapshot of the schedule at once. Returns true if that worked.
-pub async fn save_now<N>(keeper: &SnapshotKeeper, schedule: &Schedule<N>, report: &impl Fn(&str, &str)) -> bool {
+pub async fn save_now<N>(
+    keeper: &SnapshotKeeper,
+    schedule: &SnapshotSchedule<N>,
+    report: &impl Fn(&str, &str),
+) -> bool {
     let failure = save_and_prune(keeper, &schedule.name, schedule.retention).await.err();
     failure.iter().for_each(|(reason, message)| report(reason, message));
     keeper.health().set("snapshot", failure.as_ref().map(|(_, message)| message.clone()));

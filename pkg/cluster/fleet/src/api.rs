@@ -13,9 +13,9 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use crate::file::Machine;
-use crate::places::Places;
-use crate::ssh::Login;
-use crate::{Error, Program};
+use crate::places::ServiceSettings;
+use crate::ssh::SshLogin;
+use crate::{BinaryInfo, Error};
 
 const REQUEST_LIMIT: Duration = Duration::from_secs(20);
 
@@ -27,15 +27,15 @@ pub(crate) fn readdressed(kubeconfig: &str, address: &str) -> Option<(String, St
 }
 
 /// A client of one server. Dropping it ends its tunnels.
-struct Tunnelled {
+struct TunnelClient {
     client: Client,
     _accepting: JoinSet<()>,
 }
 
-impl Tunnelled {
-    async fn open(server: &Machine, program: Program) -> Result<Self, Error> {
+impl TunnelClient {
+    async fn open(server: &Machine, program: BinaryInfo) -> Result<Self, Error> {
         let login = &server.login;
-        let places = Places::of(server, program).await?;
+        let places = ServiceSettings::of(server, program).await?;
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(|error| login.error(error))?;
         let here = listener.local_addr().map_err(|error| login.error(error))?.to_string();
         let kubeconfig = readdressed(&login.call("cat", &[&places.kubeconfig]).await?, &here);
@@ -54,7 +54,7 @@ impl Tunnelled {
     }
 }
 
-async fn client_of(login: &Login, kubeconfig: &str) -> Result<Client, Error> {
+async fn client_of(login: &SshLogin, kubeconfig: &str) -> Result<Client, Error> {
     check_kubeconfig(kubeconfig).map_err(|why| login.error(why))?;
     let mut file = tempfile::NamedTempFile::new().map_err(|error| login.error(error))?;
     file.write_all(kubeconfig.as_bytes()).map_err(|error| login.error(error))?;
@@ -80,16 +80,16 @@ async fn status_of(client: &Client) -> Option<ClusterStatus> {
 }
 
 /// The API of whichever server answers.
-pub(crate) struct Api<'a> {
+pub(crate) struct ClusterApi<'a> {
     servers: Vec<&'a Machine>,
-    program: Program,
-    tunnels: Mutex<BTreeMap<usize, Tunnelled>>,
+    program: BinaryInfo,
+    tunnels: Mutex<BTreeMap<usize, TunnelClient>>,
     /// The last server that answered.
     current: Mutex<Option<(&'a Machine, Client)>>,
 }
 
-impl<'a> Api<'a> {
-    pub fn new(servers: impl Iterator<Item = &'a Machine>, program: Program) -> Self {
+impl<'a> ClusterApi<'a> {
+    pub fn new(servers: impl Iterator<Item = &'a Machine>, program: BinaryInfo) -> Self {
         Self { servers: servers.collect(), program, tunnels: Mutex::default(), current: Mutex::default() }
     }
 
@@ -100,7 +100,7 @@ impl<'a> Api<'a> {
         for (at, server) in self.servers.iter().enumerate() {
             let opened = match tunnels.remove(&at) {
                 Some(tunnel) => Ok(tunnel),
-                None => Tunnelled::open(server, self.program).await,
+                None => TunnelClient::open(server, self.program).await,
             };
             let Ok(tunnel) = opened.map_err(|error| last = error) else { continue };
             let client = tunnel.client.clone();

@@ -8,13 +8,13 @@ use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use serde_json::{Map, Value, json};
 
-use crate::api::Api;
+use crate::api::ClusterApi;
 use crate::facts::{CHANGING, JOINING};
 use crate::file::config_text;
-use crate::fleet::{Survey, api_address};
+use crate::fleet::{ClusterSurvey, api_address};
 use crate::health::CHECKS_AT_ONCE;
-use crate::places::Places;
-use crate::plan::{Action, Health, Step};
+use crate::places::ServiceSettings;
+use crate::plan::{MachineAction, MachineHealth, PlanStep};
 use crate::{Error, Fleet};
 
 /// How long an agent may take to find servers that have just started.
@@ -25,8 +25,8 @@ impl Fleet<'_> {
     /// if the cluster sees every server and node working.
     pub async fn apply(&self) -> Result<(), Error> {
         let work = async {
-            let Survey { steps, api, status } = self.survey().await?;
-            let run = Run { fleet: self, api, steps: &steps };
+            let ClusterSurvey { steps, api, status } = self.survey().await?;
+            let run = ApplyRun { fleet: self, api, steps: &steps };
             run.check(status.as_ref()).await?;
             let outcome = run.change_all(matches!(status, Some(Ok(_)))).await;
             outcome.map_err(|error| Error::Stopped(Box::new(error)))?;
@@ -36,10 +36,10 @@ impl Fleet<'_> {
     }
 }
 
-struct Run<'a> {
+struct ApplyRun<'a> {
     fleet: &'a Fleet<'a>,
-    api: Api<'a>,
-    steps: &'a [Step<'a>],
+    api: ClusterApi<'a>,
+    steps: &'a [PlanStep<'a>],
 }
 
 /// Waits for all, so that no machine is left in the middle of a step, and returns the first error.
@@ -47,15 +47,15 @@ async fn all(work: impl Iterator<Item = impl Future<Output = Result<(), Error>>>
     join_all(work).await.into_iter().collect()
 }
 
-impl<'a> Run<'a> {
-    fn with(&self, action: Action, is_server: bool) -> impl Iterator<Item = &'a Step<'a>> + use<'a> {
+impl<'a> ApplyRun<'a> {
+    fn with(&self, action: MachineAction, is_server: bool) -> impl Iterator<Item = &'a PlanStep<'a>> + use<'a> {
         self.steps.iter().filter(move |step| step.is(action, is_server))
     }
 
     /// Lets each machine check the archive and its settings, and the user confirm the loss of outdated data.
     async fn check(&self, status: Option<&Result<ClusterStatus, Error>>) -> Result<(), Error> {
         let is_running =
-            |step: &&Step<'_>| step.machine.is_server && step.facts.is_member() && step.facts.running.is_some();
+            |step: &&PlanStep<'_>| step.machine.is_server && step.facts.is_member() && step.facts.running.is_some();
         let mut problems = Vec::new();
         match status {
             Some(Ok(status)) => {
@@ -66,10 +66,12 @@ impl<'a> Run<'a> {
                 );
             }
             // Stopped servers may bring the quorum back.
-            Some(Err(error)) if self.with(Action::Start, true).next().is_none() => problems.push(error.to_string()),
+            Some(Err(error)) if self.with(MachineAction::Start, true).next().is_none() => {
+                problems.push(error.to_string())
+            }
             _ => {}
         }
-        let changing = || self.steps.iter().filter(|step| step.action != Action::Nothing);
+        let changing = || self.steps.iter().filter(|step| step.action != MachineAction::Nothing);
         let checked = join_all(changing().map(|step| self.fleet.in_time(step.machine, self.check_one(step)))).await;
         problems.extend(checked.into_iter().filter_map(Result::err).map(|error| error.to_string()));
         if problems.is_empty() {
@@ -85,7 +87,7 @@ impl<'a> Run<'a> {
     async fn confirm_rejoins(&self) -> Option<String> {
         let servers = |is_outdated: bool| {
             let with_data = self.steps.iter().filter(|step| step.facts.store.is_some());
-            let chosen = with_data.filter(|step| (step.action == Action::Rejoin) == is_outdated);
+            let chosen = with_data.filter(|step| (step.action == MachineAction::Rejoin) == is_outdated);
             chosen.map(|step| step.machine.address()).collect::<Vec<_>>().join(", ")
         };
         let outdated = Some(servers(true)).filter(|outdated| !outdated.is_empty())?;
@@ -98,7 +100,7 @@ impl<'a> Run<'a> {
         (!is_confirmed).then(|| format!("{outdated} must join anew; confirm that, or give --yes"))
     }
 
-    async fn check_one(&self, Step { machine, facts, installs, .. }: &Step<'_>) -> Result<(), Error> {
+    async fn check_one(&self, PlanStep { machine, facts, installs, .. }: &PlanStep<'_>) -> Result<(), Error> {
         match installs {
             true => machine.login.stage(&self.fleet.file.archive).await?,
             // An interrupted run may have left another archive.
@@ -111,29 +113,37 @@ impl<'a> Run<'a> {
     }
 
     async fn change_all(&self, is_reachable: bool) -> Result<(), Error> {
-        if is_reachable && self.steps.iter().any(|step| matches!(step.action, Action::Start | Action::Restart)) {
+        if is_reachable
+            && self.steps.iter().any(|step| matches!(step.action, MachineAction::Start | MachineAction::Restart))
+        {
             let server = self.api.server().await?;
-            let Places { kubeconfig, data_dir, .. } = Places::of(server, self.fleet.program).await?;
+            let ServiceSettings { kubeconfig, data_dir, .. } = ServiceSettings::of(server, self.fleet.program).await?;
             let name = self.fleet.in_time(server, server.login.call("snapshot", &[&kubeconfig, &data_dir])).await?;
             self.fleet.tell(server, format!("saved the snapshot {}", name.trim()));
         }
         // systemd starts them again and again, and together they could revive the old cluster.
-        for Step { machine, .. } in self.with(Action::Rejoin, true) {
+        for PlanStep { machine, .. } in self.with(MachineAction::Rejoin, true) {
             self.fleet.in_time(machine, machine.login.call("stop", &[])).await?;
         }
         // These serve nobody, and may need each other for a quorum.
-        all(self.with(Action::Found, true).chain(self.with(Action::Start, true)).map(|step| self.change(step))).await?;
+        all(self
+            .with(MachineAction::Found, true)
+            .chain(self.with(MachineAction::Start, true))
+            .map(|step| self.change(step)))
+        .await?;
         self.restart_servers().await?;
-        for step in self.with(Action::Rejoin, true).chain(self.with(Action::Join, true)) {
+        for step in self.with(MachineAction::Rejoin, true).chain(self.with(MachineAction::Join, true)) {
             self.change(step).await?;
         }
         let failing = self.failing_agents().await;
-        for step in self.with(Action::Start, false).chain(failing).chain(self.with(Action::Restart, false)) {
+        for step in
+            self.with(MachineAction::Start, false).chain(failing).chain(self.with(MachineAction::Restart, false))
+        {
             self.change(step).await?;
         }
-        all(self.with(Action::Join, false).map(|step| self.change(step))).await?;
+        all(self.with(MachineAction::Join, false).map(|step| self.change(step))).await?;
         let status = self.fleet.until(async || self.api.status().await).await?;
-        for Step { machine, facts, .. } in self.steps.iter().filter(|step| step.machine.runs_node()) {
+        for PlanStep { machine, facts, .. } in self.steps.iter().filter(|step| step.machine.runs_node()) {
             if self.fleet.until(async || self.api.mark(&facts.name, machine, true).await).await? {
                 self.fleet.tell(machine, "set its labels and taints");
             }
@@ -145,16 +155,16 @@ impl<'a> Run<'a> {
     }
 
     /// The agents that need no change, but do not work.
-    async fn failing_agents(&self) -> Vec<&'a Step<'a>> {
-        let is_failing = async |step: &Step<'_>| match step.health {
-            Health::Working => false,
-            Health::Failing(_) => self.check_working(step).await.is_err(),
-            Health::Unchecked => {
+    async fn failing_agents(&self) -> Vec<&'a PlanStep<'a>> {
+        let is_failing = async |step: &PlanStep<'_>| match step.health {
+            MachineHealth::Working => false,
+            MachineHealth::Failing(_) => self.check_working(step).await.is_err(),
+            MachineHealth::Unchecked => {
                 self.fleet.within(RECONNECT_LIMIT, async || self.check_working(step).await).await.is_err()
             }
         };
-        let checks =
-            stream::iter(self.with(Action::Nothing, false)).map(async |step| is_failing(step).await.then_some(step));
+        let checks = stream::iter(self.with(MachineAction::Nothing, false))
+            .map(async |step| is_failing(step).await.then_some(step));
         checks.buffered(CHECKS_AT_ONCE).filter_map(std::future::ready).collect().await
     }
 
@@ -162,7 +172,7 @@ impl<'a> Run<'a> {
     async fn check_ready(&self) -> Result<(), Error> {
         let ready = self.fleet.until(async || {
             let status = self.api.status().await?;
-            let check = async |step: &Step<'_>| {
+            let check = async |step: &PlanStep<'_>| {
                 let error = self.api.check_machine(step, &status).await.err()?;
                 Some(step.machine.login.error(error).to_string())
             };
@@ -185,7 +195,7 @@ impl<'a> Run<'a> {
 
     /// One at a time: an interrupted one first, and the leader last.
     async fn restart_servers(&self) -> Result<(), Error> {
-        let mut left: Vec<&Step<'_>> = self.with(Action::Restart, true).collect();
+        let mut left: Vec<&PlanStep<'_>> = self.with(MachineAction::Restart, true).collect();
         while !left.is_empty() {
             let next = self.fleet.until(async || {
                 let status = self.api.status().await?;
@@ -203,23 +213,23 @@ impl<'a> Run<'a> {
     }
 
     /// Installs or restarts one machine, and waits until it works.
-    async fn change(&self, step: &Step<'_>) -> Result<(), Error> {
-        let Step { machine, facts, action, installs, .. } = step;
+    async fn change(&self, step: &PlanStep<'_>) -> Result<(), Error> {
+        let PlanStep { machine, facts, action, installs, .. } = step;
         let begun = std::time::Instant::now();
         let login = &machine.login;
-        let joins = matches!(action, Action::Join | Action::Rejoin);
+        let joins = matches!(action, MachineAction::Join | MachineAction::Rejoin);
         let mut first = Map::new();
         if joins || self.may_be_locked_out(step).await? {
             first = self.fleet.until(async || self.join_settings(step).await).await?;
         }
-        if *action == Action::Rejoin {
+        if *action == MachineAction::Rejoin {
             let aside = self.fleet.in_time(machine, login.call("set_aside", &[&facts.data_dir])).await?;
             self.fleet.tell(machine, format!("moved its data to {}", aside.trim()));
         }
         let doing = if first.is_empty() || joins { "restarting" } else { "restarting with a new token" };
         self.fleet.tell(machine, if facts.role.is_empty() { "installing" } else { doing });
         // No pod must arrive before the taints do.
-        if (joins || *action == Action::Found) && !machine.taints.is_empty() {
+        if (joins || *action == MachineAction::Found) && !machine.taints.is_empty() {
             first.insert("node-taint".to_owned(), machine.taints.iter().map(|(text, _)| json!(text)).collect());
         }
         let mark = if joins { JOINING } else { CHANGING };
@@ -238,28 +248,28 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn check_working(&self, step: &Step<'_>) -> Result<(), Error> {
+    async fn check_working(&self, step: &PlanStep<'_>) -> Result<(), Error> {
         self.api.check_machine(step, &self.api.status().await?).await
     }
 
     /// An agent that does not work may lack a valid certificate; one that has it ignores a token. An agent without a Node may
     /// belong to another cluster, and a token of this one would keep it from starting.
-    async fn may_be_locked_out(&self, step: &Step<'_>) -> Result<bool, Error> {
-        if step.machine.is_server || step.health == Health::Working {
+    async fn may_be_locked_out(&self, step: &PlanStep<'_>) -> Result<bool, Error> {
+        if step.machine.is_server || step.health == MachineHealth::Working {
             return Ok(false);
         }
         self.fleet.until(async || self.api.status().await.and(self.api.has_node(&step.facts.name).await)).await
     }
 
     /// An agent gets a token that expires, and that lets in no server.
-    async fn join_settings(&self, step: &Step<'_>) -> Result<Map<String, Value>, Error> {
+    async fn join_settings(&self, step: &PlanStep<'_>) -> Result<Map<String, Value>, Error> {
         let status = self.api.status().await?;
-        let is_door = |other: &&Step<'_>| {
+        let is_door = |other: &&PlanStep<'_>| {
             let is_ready = status.server(&other.facts.name).is_some_and(|server| server.ready);
             other.machine.serves_api() && is_ready && other.facts.name != step.facts.name
         };
         let door = self.steps.iter().find(is_door).ok_or(Error::NoServer)?.machine;
-        let places = Places::of(door, self.fleet.program).await?;
+        let places = ServiceSettings::of(door, self.fleet.program).await?;
         let function = if step.machine.is_server { "server_token" } else { "agent_token" };
         let token = door.login.call(function, &[&places.kubeconfig, &places.data_dir]).await?;
         let url = format!("https://{}", api_address(door, &places, &status)?);

@@ -49,14 +49,14 @@ fn socket_directory(parents: impl IntoIterator<Item = PathBuf>) -> io::Result<Te
 
 /// The process that holds a connection. Dropping it closes the connection.
 #[derive(Debug)]
-struct Master {
+struct SshMaster {
     keeper: Child,
     messages: File,
     socket: PathBuf,
     _directory: TempDir,
 }
 
-impl Master {
+impl SshMaster {
     /// `ssh` returns the command of a master with this socket.
     fn start(ssh: impl FnOnce(&Path) -> Command) -> io::Result<Self> {
         let parents = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).into_iter().chain([std::env::temp_dir()]);
@@ -94,7 +94,7 @@ impl Master {
     }
 }
 
-impl Drop for Master {
+impl Drop for SshMaster {
     fn drop(&mut self) {
         // This closes the keeper's input first, so it ends at once.
         let _ = self.keeper.wait();
@@ -102,8 +102,8 @@ impl Drop for Master {
 }
 
 #[derive(Debug, Default)]
-struct State {
-    master: Option<Master>,
+struct ConnectionState {
+    master: Option<SshMaster>,
     /// The attempts since the last connection that lasted, and the time of the last one.
     attempts: u32,
     attempted: Option<Instant>,
@@ -111,16 +111,16 @@ struct State {
     failure: Option<String>,
 }
 
-impl State {
+impl ConnectionState {
     fn next_attempt(&self) -> Instant {
         self.attempted.map_or_else(Instant::now, |attempted| attempted + pause_after(self.attempts))
     }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Connection(Mutex<State>);
+pub(crate) struct SshConnection(Mutex<ConnectionState>);
 
-impl Connection {
+impl SshConnection {
     /// Returns the socket of the connection, and connects if there is none. After a failed attempt, it repeats that attempt's
     /// messages until the next one is due.
     pub async fn socket(&self, ssh: impl FnOnce(&Path) -> Command) -> Result<PathBuf, String> {
@@ -139,7 +139,7 @@ impl Connection {
         sleep_until(state.next_attempt()).await;
         state.attempts += 1;
         state.attempted = Some(Instant::now());
-        let master = Master::start(ssh).map_err(|error| format!("cannot start ssh: {error}"))?.connected().await;
+        let master = SshMaster::start(ssh).map_err(|error| format!("cannot start ssh: {error}"))?.connected().await;
         state.failure = master.as_ref().err().cloned();
         Ok(state.master.insert(master?).socket.clone())
     }
@@ -195,7 +195,7 @@ mod tests {
 
     #[tokio::test]
     async fn commands_share_a_connection_until_it_is_lost() {
-        let connection = Connection::default();
+        let connection = SshConnection::default();
         let socket = async || connection.socket(|socket| master(CONNECTS, socket)).await.unwrap();
         let (first, second) = tokio::join!(socket(), socket());
         assert_eq!(first, second);
@@ -209,7 +209,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_failure_is_not_repeated_at_once() {
-        let connection = Connection::default();
+        let connection = SshConnection::default();
         let attempts = Cell::new(0);
         let refused = |socket: &Path| {
             attempts.set(attempts.get() + 1);
@@ -225,7 +225,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_keeper_cleans_up_when_this_process_ends() {
-        let mut master = Master::start(|socket| master(CONNECTS, socket)).unwrap().connected().await.unwrap();
+        let mut master = SshMaster::start(|socket| master(CONNECTS, socket)).unwrap().connected().await.unwrap();
         let pid = std::fs::read_to_string(master.socket.with_extension("pid")).unwrap();
         drop(master.keeper.stdin.take());
         master.keeper.wait().unwrap();

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use component_base::clock::{Clock as _, SystemClock};
 
 use crate::file::Machine;
-use crate::places::Places;
-use crate::{Error, Program};
+use crate::places::ServiceSettings;
+use crate::{BinaryInfo, Error};
 
 /// The contents of the file that marks a change in progress.
 pub(crate) const JOINING: &str = "joining";
@@ -22,7 +22,7 @@ pub struct StoreIds {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Store {
+pub(crate) struct StoreFacts {
     /// `None` if they cannot be read; the server's start then says why.
     pub ids: Option<StoreIds>,
     /// The cluster of the data that this machine has set aside.
@@ -34,7 +34,7 @@ pub(crate) struct Store {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Facts {
+pub(crate) struct MachineFacts {
     /// The role of its service; empty without one.
     pub role: String,
     /// The name of its node.
@@ -42,14 +42,14 @@ pub(crate) struct Facts {
     pub is_package: bool,
     /// The flags of its service, which override settings.
     pub flags: Vec<String>,
-    pub places: Places,
+    pub places: ServiceSettings,
     /// The digests of the program on disk, and of the one that is ready.
     pub installed: String,
     pub running: Option<String>,
     /// The directory that has its data, or will get it.
     pub data_dir: String,
     /// The store of a server, unless its join is unfinished.
-    pub store: Option<Store>,
+    pub store: Option<StoreFacts>,
     /// It has joined a cluster as an agent.
     pub has_joined: bool,
     /// The mark of an unfinished change.
@@ -60,16 +60,16 @@ pub(crate) struct Facts {
     pub clock: i64,
 }
 
-impl Facts {
-    pub async fn of(machine: &Machine, program: Program) -> Result<Self, Error> {
-        let places = Places::of(machine, program).await?;
+impl MachineFacts {
+    pub async fn of(machine: &Machine, program: BinaryInfo) -> Result<Self, Error> {
+        let places = ServiceSettings::of(machine, program).await?;
         let wanted = machine.setting("data-dir").unwrap_or(&places.data_dir);
         let text = machine.login.call("facts", &[&places.data_dir, wanted]).await?;
         let (lines, settings) = text.split_once("settings:\n").unwrap_or((&text, ""));
         let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect();
         let find = |key: &str| values.get(key).map(|value| (*value).to_owned());
         let get = |key: &str| find(key).unwrap_or_default();
-        let store = find("store").map(|marker| Store {
+        let store = find("store").map(|marker| StoreFacts {
             ids: (program.store_ids)(&marker),
             replaced: (program.store_ids)(&get("replaced")).map(|ids| ids.cluster),
             authority: get("authority"),

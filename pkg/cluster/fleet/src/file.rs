@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::{Map, Value};
 
-use crate::ssh::Login;
-use crate::{Error, Program};
+use crate::ssh::SshLogin;
+use crate::{BinaryInfo, Error};
 
 pub const TEMPLATE: &str = include_str!("template.yaml");
 
@@ -24,7 +24,7 @@ pub struct ClusterFile {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Machine {
-    pub login: Login,
+    pub login: SshLogin,
     pub is_server: bool,
     pub labels: BTreeMap<String, String>,
     /// As written, and as a Node has them.
@@ -77,16 +77,17 @@ pub(crate) fn config_text(settings: &Map<String, Value>) -> String {
 }
 
 impl ClusterFile {
-    pub fn read(path: &Path, program: Program) -> Result<Self, Error> {
+    pub fn read(path: &Path, program: BinaryInfo) -> Result<Self, Error> {
         let file = std::fs::File::open(path).map_err(Error::file(path))?;
         let text = apimachinery::text::read_settings(file).map_err(Error::file(path))?;
         Self::parse(&text, path, program)
     }
 
-    fn parse(text: &str, path: &Path, program: Program) -> Result<Self, Error> {
+    fn parse(text: &str, path: &Path, program: BinaryInfo) -> Result<Self, Error> {
         let top = apimachinery::text::yaml_as_text(text)
             .map_err(|error| Error::file(path)(apimachinery::text::yaml_fault(&error)))?;
-        let mut reader = Reader { directory: path.parent().unwrap_or(Path::new("")), program, problems: Vec::new() };
+        let mut reader =
+            ClusterFileReader { directory: path.parent().unwrap_or(Path::new("")), program, problems: Vec::new() };
         let file = reader.file(&top);
         Error::unless_empty(reader.problems.iter().map(|problem| format!("{}: {problem}", path.display())).collect())?;
         Ok(file)
@@ -94,13 +95,13 @@ impl ClusterFile {
 }
 
 /// Collects all problems. `at` is the place of a value, for messages.
-struct Reader<'a> {
+struct ClusterFileReader<'a> {
     directory: &'a Path,
-    program: Program,
+    program: BinaryInfo,
     problems: Vec<String>,
 }
 
-impl Reader<'_> {
+impl ClusterFileReader<'_> {
     fn refuse(&mut self, at: &str, problem: impl std::fmt::Display) {
         self.problems.push(if at.is_empty() { problem.to_string() } else { format!("{at}: {problem}") });
     }
@@ -142,7 +143,7 @@ impl Reader<'_> {
         if api_address.as_ref().is_some_and(|address| !is_word(address, "-._:[]")) {
             self.refuse("api-address", "expected HOST or HOST:PORT");
         }
-        let login = self.login("ssh", &top["ssh"], Login::default());
+        let login = self.login("ssh", &top["ssh"], SshLogin::default());
         let shared = Machine { login, settings: self.settings("settings", &top["settings"]), ..Machine::default() };
         let mut machines: Vec<Machine> = Vec::new();
         for (index, value) in self.list("machines", &top["machines"]).iter().enumerate() {
@@ -205,7 +206,7 @@ impl Reader<'_> {
         machine
     }
 
-    fn login(&mut self, at: &str, value: &Value, shared: Login) -> Login {
+    fn login(&mut self, at: &str, value: &Value, shared: SshLogin) -> SshLogin {
         self.only(at, value, &["user", "port", "config"]);
         let user = self.text(at, &value["user"]);
         let port = self.text(at, &value["port"]).map(|port| port.parse());
@@ -215,11 +216,11 @@ impl Reader<'_> {
         if matches!(port, Some(Err(_))) {
             self.refuse(at, "port is no number of a port");
         }
-        Login {
+        SshLogin {
             user: user.or(shared.user),
             port: port.and_then(Result::ok).or(shared.port),
             config: self.text(at, &value["config"]).map(|file| self.directory.join(file)).or(shared.config),
-            ..Login::default()
+            ..SshLogin::default()
         }
     }
 
@@ -267,7 +268,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<ClusterFile, Error> {
-        let program = Program {
+        let program = BinaryInfo {
             check_key: |key| (key == "tls-sam").then(|| "unknown key".to_owned()),
             role_reads: |role, key| role == "server" || !key.starts_with("etcd-"),
             settings: |_, _| Err(String::new()),

@@ -6,13 +6,13 @@ use admin_api::status::ClusterStatus;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::{Api, check_kubeconfig, readdressed};
-use crate::facts::Facts;
+use crate::api::{ClusterApi, check_kubeconfig, readdressed};
+use crate::facts::MachineFacts;
 use crate::file::{Machine, host_and_port};
-use crate::lock::Locks;
-use crate::places::Places;
-use crate::plan::{self, Action, Health, Step};
-use crate::{ClusterFile, Error, Program, release};
+use crate::lock::MachineLocks;
+use crate::places::ServiceSettings;
+use crate::plan::{self, MachineAction, MachineHealth, PlanStep};
+use crate::{BinaryInfo, ClusterFile, Error, release};
 
 /// The pause between two looks at a machine that is returning. It grows by half each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
@@ -20,7 +20,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 pub struct Fleet<'a> {
     pub file: ClusterFile,
-    pub program: Program,
+    pub program: BinaryInfo,
     /// How long one machine may take for one step.
     pub patience: Duration,
     /// Gets each line of progress.
@@ -30,9 +30,9 @@ pub struct Fleet<'a> {
 }
 
 /// The machines, and the cluster's view of them.
-pub(crate) struct Survey<'a> {
-    pub steps: Vec<Step<'a>>,
-    pub api: Api<'a>,
+pub(crate) struct ClusterSurvey<'a> {
+    pub steps: Vec<PlanStep<'a>>,
+    pub api: ClusterApi<'a>,
     /// `None` if no server runs.
     pub status: Option<Result<ClusterStatus, Error>>,
 }
@@ -94,10 +94,11 @@ impl Fleet<'_> {
     }
 
     /// Returns the facts of the machines that answer, and the problems of the others.
-    async fn inspect(&self) -> (Vec<(&Machine, Facts)>, Vec<String>) {
-        let all =
-            join_all(self.file.machines.iter().map(|machine| self.in_time(machine, Facts::of(machine, self.program))))
-                .await;
+    async fn inspect(&self) -> (Vec<(&Machine, MachineFacts)>, Vec<String>) {
+        let all = join_all(
+            self.file.machines.iter().map(|machine| self.in_time(machine, MachineFacts::of(machine, self.program))),
+        )
+        .await;
         let mut found = Vec::new();
         let mut problems = Vec::new();
         for (machine, outcome) in self.file.machines.iter().zip(all) {
@@ -110,7 +111,7 @@ impl Fleet<'_> {
     }
 
     /// Checks every machine, and returns a step for each.
-    async fn steps(&self) -> Result<Vec<Step<'_>>, Error> {
+    async fn steps(&self) -> Result<Vec<PlanStep<'_>>, Error> {
         let archive = self.file.archive.clone();
         let (digest, (found, mut problems)) =
             tokio::join!(tokio::task::spawn_blocking(move || release::program_digest(&archive)), self.inspect());
@@ -122,11 +123,12 @@ impl Fleet<'_> {
     }
 
     /// Finds the steps, asks the cluster about the machines, and prints the result.
-    pub(crate) async fn survey(&self) -> Result<Survey<'_>, Error> {
+    pub(crate) async fn survey(&self) -> Result<ClusterSurvey<'_>, Error> {
         let mut steps = self.steps().await?;
         let api = self.api(&steps);
-        let is_serving =
-            |step: &Step<'_>| step.machine.is_server && matches!(step.action, Action::Nothing | Action::Restart);
+        let is_serving = |step: &PlanStep<'_>| {
+            step.machine.is_server && matches!(step.action, MachineAction::Nothing | MachineAction::Restart)
+        };
         let status = if steps.iter().any(is_serving) { Some(api.status().await) } else { None };
         if let Some(Ok(status)) = &status {
             api.review(&mut steps, status).await?;
@@ -137,14 +139,14 @@ impl Fleet<'_> {
                 self.tell(step.machine, format!("does not get {key}: the {} has no such flag", step.machine.role()));
             }
         }
-        Ok(Survey { steps, api, status })
+        Ok(ClusterSurvey { steps, api, status })
     }
 
     /// Locks all servers, in the same order in every run. The first lock decides between two runs.
-    pub(crate) async fn lock(&self) -> Result<Locks, Error> {
+    pub(crate) async fn lock(&self) -> Result<MachineLocks, Error> {
         let mut servers: Vec<&Machine> = self.file.machines.iter().filter(|machine| machine.is_server).collect();
         servers.sort_by_key(|server| server.login.place());
-        let mut locks = Locks::default();
+        let mut locks = MachineLocks::default();
         for server in servers {
             match self.in_time(server, locks.take(&server.login)).await {
                 Ok(()) => {}
@@ -157,21 +159,21 @@ impl Fleet<'_> {
     }
 
     /// Members come first, because only they can answer at the start. An outdated server must never speak for the cluster.
-    fn api<'s>(&self, steps: &[Step<'s>]) -> Api<'s> {
-        let mut servers: Vec<&Step<'s>> =
-            steps.iter().filter(|step| step.machine.is_server && step.action != Action::Rejoin).collect();
+    fn api<'s>(&self, steps: &[PlanStep<'s>]) -> ClusterApi<'s> {
+        let mut servers: Vec<&PlanStep<'s>> =
+            steps.iter().filter(|step| step.machine.is_server && step.action != MachineAction::Rejoin).collect();
         servers.sort_by_key(|step| {
-            (step.action == Action::Join, step.facts.running.is_none(), !step.machine.serves_api())
+            (step.action == MachineAction::Join, step.facts.running.is_none(), !step.machine.serves_api())
         });
-        Api::new(servers.into_iter().map(|step| step.machine), self.program)
+        ClusterApi::new(servers.into_iter().map(|step| step.machine), self.program)
     }
 
     /// The nodes and servers that are not in the file.
     pub(crate) async fn strangers(
         &self,
-        api: &Api<'_>,
+        api: &ClusterApi<'_>,
         status: &ClusterStatus,
-        steps: &[Step<'_>],
+        steps: &[PlanStep<'_>],
     ) -> Result<Vec<String>, Error> {
         let mut names = api.node_names().await?;
         names.extend(status.servers.iter().map(|server| server.name.clone()));
@@ -183,7 +185,7 @@ impl Fleet<'_> {
 
     /// Says what `apply` would do. Fails if a server does not work, and no step would change that.
     pub async fn plan(&self) -> Result<(), Error> {
-        let Survey { steps, api, status } = self.survey().await?;
+        let ClusterSurvey { steps, api, status } = self.survey().await?;
         let Some(status) = status.transpose()? else { return Ok(()) };
         for step in steps.iter().filter(|step| step.facts.is_member() && step.machine.runs_node()) {
             if api.mark(&step.facts.name, step.machine, false).await? {
@@ -194,8 +196,8 @@ impl Fleet<'_> {
             (self.say)(&format!("{name} is not in the file: drain and remove it, after a confirmation"));
         }
         let failing =
-            steps.iter().filter(|step| step.is(Action::Nothing, true)).filter_map(|step| match &step.health {
-                Health::Failing(why) => Some(step.machine.login.error(why).to_string()),
+            steps.iter().filter(|step| step.is(MachineAction::Nothing, true)).filter_map(|step| match &step.health {
+                MachineHealth::Failing(why) => Some(step.machine.login.error(why).to_string()),
                 _ => None,
             });
         Error::unless_ready(failing.collect())
@@ -203,10 +205,10 @@ impl Fleet<'_> {
 
     /// The administrator's kubeconfig, with an address for other machines.
     pub async fn kubeconfig(&self) -> Result<String, Error> {
-        let api = Api::new(self.file.machines.iter().filter(|machine| machine.serves_api()), self.program);
+        let api = ClusterApi::new(self.file.machines.iter().filter(|machine| machine.serves_api()), self.program);
         let status = api.status().await?;
         let server = api.server().await?;
-        let places = Places::of(server, self.program).await?;
+        let places = ServiceSettings::of(server, self.program).await?;
         let own = api_address(server, &places, &status)?;
         let shared = self.file.api_address.as_deref().or(server.setting("vip")).map(host_and_port);
         let (host, port) = shared.unwrap_or((host_and_port(&own).0, None));
@@ -225,7 +227,7 @@ impl Fleet<'_> {
         let all: Vec<&str> = self.file.machines.iter().map(Machine::address).collect();
         let question =
             format!("Delete the cluster with all its objects, volumes and local snapshots from {}?", all.join(", "));
-        let uninstall = async |(machine, facts): &(&Machine, Facts)| {
+        let uninstall = async |(machine, facts): &(&Machine, MachineFacts)| {
             let directories = [facts.data_dir.as_str(), &facts.places.run_dir];
             self.in_time(machine, machine.login.call("uninstall", &directories))
                 .await
@@ -242,7 +244,7 @@ impl Fleet<'_> {
 }
 
 /// `HOST:PORT` at which other machines reach a server's API. It may differ from its address for SSH.
-pub(crate) fn api_address(server: &Machine, places: &Places, status: &ClusterStatus) -> Result<String, Error> {
+pub(crate) fn api_address(server: &Machine, places: &ServiceSettings, status: &ClusterStatus) -> Result<String, Error> {
     let member =
         status.server(&places.node_name).ok_or_else(|| server.login.error("it is no member of the cluster"))?;
     Ok(joined(host_and_port(&member.address).0, &places.api_port))

@@ -6,17 +6,17 @@ use admin_api::status::ClusterStatus;
 use futures::{StreamExt as _, stream};
 
 use crate::Error;
-use crate::api::Api;
-use crate::plan::{Action, Health, Step};
+use crate::api::ClusterApi;
+use crate::plan::{MachineAction, MachineHealth, PlanStep};
 
 /// How many nodes are checked at once.
 pub(crate) const CHECKS_AT_ONCE: usize = 8;
 
-impl Api<'_> {
+impl ClusterApi<'_> {
     /// Fails unless the machine works as a server and as a node, as far as it is one.
     pub async fn check_machine(
         &self,
-        Step { machine, facts, .. }: &Step<'_>,
+        PlanStep { machine, facts, .. }: &PlanStep<'_>,
         status: &ClusterStatus,
     ) -> Result<(), Error> {
         let own = status.server(&facts.name);
@@ -28,17 +28,19 @@ impl Api<'_> {
     }
 
     /// Adds the cluster's view to the steps.
-    pub async fn review(&self, steps: &mut [Step<'_>], status: &ClusterStatus) -> Result<(), Error> {
+    pub async fn review(&self, steps: &mut [PlanStep<'_>], status: &ClusterStatus) -> Result<(), Error> {
         let members = self.member_ids().await?;
-        for step in steps.iter_mut().filter(|step| step.is(Action::Start, true) && !members.is_empty()) {
+        for step in steps.iter_mut().filter(|step| step.is(MachineAction::Start, true) && !members.is_empty()) {
             if step.store_ids().is_some_and(|ids| !members.contains(&ids.member)) {
-                step.action = Action::Rejoin;
+                step.action = MachineAction::Rejoin;
             }
         }
-        let running = steps.iter_mut().filter(|step| matches!(step.action, Action::Nothing | Action::Restart));
-        let check = async |step: &mut Step<'_>| {
+        let running =
+            steps.iter_mut().filter(|step| matches!(step.action, MachineAction::Nothing | MachineAction::Restart));
+        let check = async |step: &mut PlanStep<'_>| {
             let checked = self.check_machine(step, status).await;
-            step.health = checked.map_or_else(|error| Health::Failing(error.to_string()), |()| Health::Working);
+            step.health =
+                checked.map_or_else(|error| MachineHealth::Failing(error.to_string()), |()| MachineHealth::Working);
         };
         stream::iter(running).for_each_concurrent(CHECKS_AT_ONCE, check).await;
         Ok(())

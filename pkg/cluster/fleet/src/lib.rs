@@ -33,7 +33,7 @@ pub type Settings = std::collections::BTreeMap<String, String>;
 
 /// What this crate needs to know of the program.
 #[derive(Clone, Copy)]
-pub struct Program {
+pub struct BinaryInfo {
     /// Says what is wrong with the key of a setting.
     pub check_key: fn(&str) -> Option<String>,
     /// Whether a role, `server` or `agent`, has a use for a key.

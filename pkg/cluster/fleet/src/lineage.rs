@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::facts::{Facts, Store};
+use crate::facts::{MachineFacts, StoreFacts};
 use crate::file::Machine;
 
 /// A machine of the file with its facts.
-type Found<'a> = (&'a Machine, &'a Facts);
+type Found<'a> = (&'a Machine, &'a MachineFacts);
 
 /// The servers with one cluster ID.
 #[derive(Default)]
-struct Side<'a> {
+struct ServersOfCluster<'a> {
     servers: Vec<Found<'a>>,
     earlier: BTreeSet<u64>,
     replaced: BTreeSet<u64>,
@@ -21,7 +21,7 @@ struct Side<'a> {
     is_new_restore: bool,
 }
 
-impl Side<'_> {
+impl ServersOfCluster<'_> {
     /// Whether this side came directly after the one with that ID. Two restores of one snapshot have the same earlier IDs, so only
     /// the data that was set aside orders them. That data proves nothing if the machine has merely moved to another cluster.
     fn follows(&self, id: u64, other: &Self) -> bool {
@@ -35,10 +35,10 @@ fn addresses<'a>(servers: impl IntoIterator<Item = &'a Found<'a>>) -> String {
     servers.into_iter().map(|(machine, _)| machine.address()).collect::<Vec<_>>().join(", ")
 }
 
-fn sides<'a>(found: &[Found<'a>]) -> BTreeMap<u64, Side<'a>> {
-    let mut sides: BTreeMap<u64, Side<'a>> = BTreeMap::new();
+fn sides<'a>(found: &[Found<'a>]) -> BTreeMap<u64, ServersOfCluster<'a>> {
+    let mut sides: BTreeMap<u64, ServersOfCluster<'a>> = BTreeMap::new();
     for &(machine, facts) in found {
-        let Some(store @ Store { ids: Some(ids), .. }) = &facts.store else { continue };
+        let Some(store @ StoreFacts { ids: Some(ids), .. }) = &facts.store else { continue };
         let side = sides.entry(ids.cluster).or_default();
         side.servers.push((machine, facts));
         side.earlier.extend(&ids.earlier);
@@ -50,7 +50,7 @@ fn sides<'a>(found: &[Found<'a>]) -> BTreeMap<u64, Side<'a>> {
 }
 
 /// The IDs of the other sides that came before one.
-fn predecessors(sides: &BTreeMap<u64, Side<'_>>, of: u64) -> BTreeSet<u64> {
+fn predecessors(sides: &BTreeMap<u64, ServersOfCluster<'_>>, of: u64) -> BTreeSet<u64> {
     let mut found = BTreeSet::from([of]);
     let mut left = vec![of];
     while let Some(side) = left.pop().and_then(|id| sides.get(&id)) {
@@ -64,7 +64,8 @@ fn predecessors(sides: &BTreeMap<u64, Side<'_>>, of: u64) -> BTreeSet<u64> {
 
 /// The ID of the cluster that counts, if any server has one. Servers with another ID are outdated. Any doubt is an error.
 pub(crate) fn current_cluster(found: &[Found<'_>]) -> Result<Option<u64>, String> {
-    const WAY_OUT: &str = "stop Coracle on each server whose data shall go, and move `server` out of its data directory";
+    const WAY_OUT: &str =
+        "stop Coracle on each server whose data shall go, and move `server` out of its data directory";
     let sides = sides(found);
     if sides.len() < 2 {
         return Ok(sides.into_keys().next());
@@ -100,23 +101,26 @@ pub(crate) fn current_cluster(found: &[Found<'_>]) -> Result<Option<u64>, String
 mod tests {
     use super::*;
     use crate::facts::StoreIds;
-    use crate::ssh::Login;
+    use crate::ssh::SshLogin;
 
     /// A stopped server with its cluster's ID, the earlier IDs, and the ID of the data that it has set aside.
-    fn server(cluster: u64, earlier: &[u64], replaced: Option<u64>) -> Facts {
+    fn server(cluster: u64, earlier: &[u64], replaced: Option<u64>) -> MachineFacts {
         let ids = Some(StoreIds { member: 1, cluster, earlier: earlier.to_vec() });
-        Facts { store: Some(Store { ids, replaced, ..Store::default() }), ..Facts::default() }
+        MachineFacts { store: Some(StoreFacts { ids, replaced, ..StoreFacts::default() }), ..MachineFacts::default() }
     }
 
-    fn with(mut facts: Facts, change: fn(&mut Store)) -> Facts {
+    fn with(mut facts: MachineFacts, change: fn(&mut StoreFacts)) -> MachineFacts {
         facts.store.iter_mut().for_each(change);
         facts
     }
 
     /// The verdict, which must be the same for every order of the servers.
-    fn current(servers: &[Facts]) -> Result<Option<u64>, String> {
-        let machine =
-            Machine { is_server: true, login: Login { address: "a".into(), ..Login::default() }, ..Machine::default() };
+    fn current(servers: &[MachineFacts]) -> Result<Option<u64>, String> {
+        let machine = Machine {
+            is_server: true,
+            login: SshLogin { address: "a".into(), ..SshLogin::default() },
+            ..Machine::default()
+        };
         let mut found: Vec<Found<'_>> = servers.iter().map(|facts| (&machine, facts)).collect();
         let verdict = current_cluster(&found);
         for _ in 1..servers.len() {
@@ -149,7 +153,7 @@ mod tests {
         for (name, servers, expected) in cases {
             assert_eq!(current(&servers), Ok(Some(expected)), "{name}");
         }
-        assert_eq!(current(&[Facts::default()]), Ok(None));
+        assert_eq!(current(&[MachineFacts::default()]), Ok(None));
     }
 
     #[test]
@@ -166,7 +170,7 @@ mod tests {
         for (name, servers) in cases {
             assert!(current(&servers).is_err_and(|why| why.contains("nothing proves")), "{name}");
         }
-        let running = Facts { running: Some(String::new()), ..first() };
+        let running = MachineFacts { running: Some(String::new()), ..first() };
         assert!(current(&[server(2, &[1], Some(1)), running]).is_err_and(|why| why.contains("still runs")));
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::Error;
-use crate::ssh::{Login, OUTPUT_BYTES_MAX, quote};
+use crate::ssh::{OUTPUT_BYTES_MAX, SshLogin, quote};
 
 const FILE: &str = "/run/coracle-cluster.lock";
 /// The holder ends after this time without a heartbeat.
@@ -35,18 +35,18 @@ type Answers = Lines<BufReader<Take<ChildStdout>>>;
 
 /// The locks of a run. Dropping this releases them.
 #[derive(Default)]
-pub(crate) struct Locks {
+pub(crate) struct MachineLocks {
     /// Each task returns the address of its machine when the lock is lost.
     heartbeats: JoinSet<String>,
 }
 
-impl Locks {
-    pub async fn take(&mut self, login: &Login) -> Result<(), Error> {
+impl MachineLocks {
+    pub async fn take(&mut self, login: &SshLogin) -> Result<(), Error> {
         let line = format!("sh -c {}", quote(&holder(FILE, SILENCE_MAX)));
         self.hold(login, login.start_as_root(&line, Stdio::piped()).await?).await
     }
 
-    async fn hold(&mut self, login: &Login, mut holder: Child) -> Result<(), Error> {
+    async fn hold(&mut self, login: &SshLogin, mut holder: Child) -> Result<(), Error> {
         if let Some(output) = holder.stdout.take() {
             let mut answers = BufReader::new(output.take(OUTPUT_BYTES_MAX)).lines();
             // A login script may print something first, in any encoding.
@@ -104,9 +104,9 @@ mod tests {
         command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
     }
 
-    async fn take(file: &Path) -> Result<Locks, Error> {
-        let mut locks = Locks::default();
-        locks.hold(&Login::default(), start(file, SILENCE_MAX)).await.map(|()| locks)
+    async fn take(file: &Path) -> Result<MachineLocks, Error> {
+        let mut locks = MachineLocks::default();
+        locks.hold(&SshLogin::default(), start(file, SILENCE_MAX)).await.map(|()| locks)
     }
 
     #[tokio::test]

@@ -4,17 +4,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Error;
-use crate::api::Api;
+use crate::api::ClusterApi;
 use crate::file::Machine;
 
 const NODES: &str = "/api/v1/nodes";
 const RECORDS: &str = "/api/v1/namespaces/kube-system/configmaps";
-/// The ConfigMap with a [`Record`] for each node. A node could change an annotation of its own.
+/// The ConfigMap with a [`ManagedNodeFields`] for each node. A node could change an annotation of its own.
 const RECORDS_NAME: &str = "coracle-cluster-file";
 
 /// The labels and taints that the file gave a node, so that they go when they leave the file.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Record {
+struct ManagedNodeFields {
     labels: Vec<String>,
     taints: Vec<Value>,
 }
@@ -28,7 +28,7 @@ fn is_ready(node: &Value) -> bool {
 }
 
 /// The node with the labels and taints of the file.
-fn marked(mut node: Value, machine: &Machine, before: &Record) -> Value {
+fn marked(mut node: Value, machine: &Machine, before: &ManagedNodeFields) -> Value {
     if let Some(labels) = node["metadata"]["labels"].as_object_mut() {
         labels.retain(|key, _| machine.labels.contains_key(key) || !before.labels.contains(key));
     }
@@ -50,7 +50,7 @@ fn marked(mut node: Value, machine: &Machine, before: &Record) -> Value {
     node
 }
 
-impl Api<'_> {
+impl ClusterApi<'_> {
     pub async fn node_names(&self) -> Result<Vec<String>, Error> {
         let nodes = self.get(NODES).await?;
         Ok(items(&nodes["items"]).filter_map(|node| node["metadata"]["name"].as_str()).map(str::to_owned).collect())
@@ -77,10 +77,10 @@ impl Api<'_> {
         let records_path = format!("{RECORDS}/{RECORDS_NAME}");
         let node = self.get(&path).await?;
         let mut records = self.get(&records_path).await?;
-        let before: Record =
+        let before: ManagedNodeFields =
             records["data"][name].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         let taints = machine.taints.iter().map(|(_, taint)| taint.clone()).collect();
-        let record = Record { labels: machine.labels.keys().cloned().collect(), taints };
+        let record = ManagedNodeFields { labels: machine.labels.keys().cloned().collect(), taints };
         let wanted = marked(node.clone(), machine, &before);
         if writes && wanted != node {
             self.send("PUT", &path, &wanted, &[]).await.map(drop)?;
@@ -140,7 +140,7 @@ mod tests {
         let node = |labels, taints: &[Value]| json!({"metadata": {"labels": labels}, "spec": {"taints": taints}});
         let labels = [("new".to_owned(), "1".to_owned())].into();
         let machine = Machine { labels, taints: vec![(String::new(), taint("a", "2"))], ..Machine::default() };
-        let before = Record { labels: vec!["old".to_owned()], taints: vec![taint("gone", "")] };
+        let before = ManagedNodeFields { labels: vec!["old".to_owned()], taints: vec![taint("gone", "")] };
         let found = node(json!({"old": "1", "own": "1"}), &[taint("a", "1"), taint("own", ""), taint("gone", "")]);
         let expected = node(json!({"own": "1", "new": "1"}), &[taint("own", ""), taint("a", "2")]);
         assert_eq!(marked(found, &machine, &before), expected);

@@ -8,8 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::file::Machine;
-use crate::ssh::Login;
-use crate::{Error, Program};
+use crate::ssh::SshLogin;
+use crate::{BinaryInfo, Error};
 
 const KEYS: [&str; 5] = ["config", "data-dir", "run-dir", "node-name", "token-file"];
 const SERVER_KEYS: [&str; 2] = ["write-kubeconfig", "https-listen-port"];
@@ -19,7 +19,7 @@ pub type ReadFiles<'a> = &'a dyn Fn(&[PathBuf]) -> io::Result<Vec<(PathBuf, Vec<
 
 /// The effective settings of a machine's service.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct ServiceSettings {
     pub config: String,
     pub data_dir: String,
     pub run_dir: String,
@@ -30,9 +30,9 @@ pub(crate) struct Places {
     pub api_port: String,
 }
 
-impl Places {
+impl ServiceSettings {
     /// Asks the machine's program. If it has none, or one without `coracle settings`, our own program reads the machine's files.
-    pub async fn of(machine: &Machine, program: Program) -> Result<Self, Error> {
+    pub async fn of(machine: &Machine, program: BinaryInfo) -> Result<Self, Error> {
         let login = machine.login.clone();
         let answer = login.call("places", &[&KEYS.join(" "), &SERVER_KEYS.join(" ")]).await?;
         let pair = |line: &str| line.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
@@ -59,7 +59,7 @@ impl Places {
     }
 }
 
-async fn read_files(login: &Login, paths: &[PathBuf]) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+async fn read_files(login: &SshLogin, paths: &[PathBuf]) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     let paths: Vec<&str> = paths.iter().filter_map(|path| path.to_str()).collect();
     let answer = login.call("read_files", &paths).await.map_err(io::Error::other)?;
     let file = |line: &str| {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use crate::facts::{Facts, StoreIds};
+use crate::facts::{MachineFacts, StoreIds};
 use crate::file::Machine;
 use crate::lineage;
 
@@ -16,7 +16,7 @@ const CONFIG: &str = "/etc/coracle/config.yaml";
 const CLOCKS_APART_MAX: i64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum MachineAction {
     Nothing,
     /// It begins a new cluster.
     Found,
@@ -30,27 +30,27 @@ pub(crate) enum Action {
 
 /// The cluster's view of a machine that runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum MachineHealth {
     Unchecked,
     Working,
     Failing(String),
 }
 
-pub(crate) struct Step<'a> {
+pub(crate) struct PlanStep<'a> {
     pub machine: &'a Machine,
-    pub facts: Facts,
-    pub action: Action,
+    pub facts: MachineFacts,
+    pub action: MachineAction,
     /// It needs the archive.
     pub installs: bool,
-    pub health: Health,
+    pub health: MachineHealth,
 }
 
-impl Step<'_> {
+impl PlanStep<'_> {
     pub fn store_ids(&self) -> Option<&StoreIds> {
         self.facts.store.as_ref()?.ids.as_ref()
     }
 
-    pub fn is(&self, action: Action, is_server: bool) -> bool {
+    pub fn is(&self, action: MachineAction, is_server: bool) -> bool {
         (self.action, self.machine.is_server) == (action, is_server)
     }
 
@@ -84,7 +84,7 @@ impl Step<'_> {
             problems
                 .push(format!("its service reads {}, and would ignore settings beside {CONFIG}", facts.places.config));
         }
-        if self.action == Action::Rejoin && facts.flags.iter().any(|flag| flag == "cluster-init") {
+        if self.action == MachineAction::Rejoin && facts.flags.iter().any(|flag| flag == "cluster-init") {
             problems
                 .push("it has to join anew, but its service has the flag --cluster-init; remove the flag".to_owned());
         }
@@ -116,7 +116,7 @@ impl Step<'_> {
     }
 }
 
-impl fmt::Display for Step<'_> {
+impl fmt::Display for PlanStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (changed, removed): (Vec<_>, Vec<_>) =
             self.changed_keys().into_iter().partition(|key| self.machine.settings.contains_key(key));
@@ -128,20 +128,22 @@ impl fmt::Display for Step<'_> {
         ];
         let changes: String = changes.into_iter().flatten().map(|change| format!("{change}, ")).collect();
         match (self.action, &self.health) {
-            (Action::Nothing, Health::Working) => f.write_str("up to date"),
-            (Action::Nothing, Health::Unchecked) => {
+            (MachineAction::Nothing, MachineHealth::Working) => f.write_str("up to date"),
+            (MachineAction::Nothing, MachineHealth::Unchecked) => {
                 f.write_str("no change; no server answers, so its state is unknown")
             }
-            (Action::Nothing | Action::Restart, Health::Failing(why)) if !self.machine.is_server => {
+            (MachineAction::Nothing | MachineAction::Restart, MachineHealth::Failing(why))
+                if !self.machine.is_server =>
+            {
                 write!(f, "{why}: {changes}restart, with a new token in case it is locked out")
             }
-            (Action::Nothing, Health::Failing(why)) => f.write_str(why),
-            (Action::Restart, Health::Failing(why)) => write!(f, "{why}: {changes}restart"),
-            (Action::Restart, _) => write!(f, "{changes}restart"),
-            (Action::Found, _) => f.write_str("install as the first server"),
-            (Action::Join, _) => write!(f, "install and join as {}", self.machine.role()),
-            (Action::Start, _) => write!(f, "{changes}start"),
-            (Action::Rejoin, _) => {
+            (MachineAction::Nothing, MachineHealth::Failing(why)) => f.write_str(why),
+            (MachineAction::Restart, MachineHealth::Failing(why)) => write!(f, "{why}: {changes}restart"),
+            (MachineAction::Restart, _) => write!(f, "{changes}restart"),
+            (MachineAction::Found, _) => f.write_str("install as the first server"),
+            (MachineAction::Join, _) => write!(f, "install and join as {}", self.machine.role()),
+            (MachineAction::Start, _) => write!(f, "{changes}start"),
+            (MachineAction::Rejoin, _) => {
                 write!(f, "its data is outdated: {changes}set the data aside and join anew, after a confirmation")
             }
         }
@@ -149,8 +151,11 @@ impl fmt::Display for Step<'_> {
 }
 
 /// One step for each machine, or all problems. `digest` is that of the archive's program.
-pub(crate) fn steps<'a>(found: Vec<(&'a Machine, Facts)>, digest: &str) -> Result<Vec<Step<'a>>, Vec<String>> {
-    let mut steps: Vec<Step<'_>> = found.into_iter().map(|(machine, facts)| step(machine, facts, digest)).collect();
+pub(crate) fn steps<'a>(
+    found: Vec<(&'a Machine, MachineFacts)>,
+    digest: &str,
+) -> Result<Vec<PlanStep<'a>>, Vec<String>> {
+    let mut steps: Vec<PlanStep<'_>> = found.into_iter().map(|(machine, facts)| step(machine, facts, digest)).collect();
     let mut problems = Vec::new();
     if !steps.iter().any(|step| step.machine.is_server && step.facts.is_member()) {
         if let Some(old) = steps.iter().find(|step| step.facts.is_member() || step.facts.is_joining()) {
@@ -158,13 +163,18 @@ pub(crate) fn steps<'a>(found: Vec<(&'a Machine, Facts)>, digest: &str) -> Resul
                 "no server of the file has its cluster; add one that does, restore a snapshot on one, or uninstall";
             problems.push(format!("{}: Coracle is installed, but {why}", old.machine.address()));
         }
-        steps.iter_mut().filter(|step| step.machine.can_found()).take(1).for_each(|step| step.action = Action::Found);
+        steps
+            .iter_mut()
+            .filter(|step| step.machine.can_found())
+            .take(1)
+            .for_each(|step| step.action = MachineAction::Found);
     }
     let found: Vec<_> = steps.iter().map(|step| (step.machine, &step.facts)).collect();
     match lineage::current_cluster(&found) {
         Ok(current) => {
-            let is_outdated = |step: &&mut Step<'_>| step.store_ids().is_some_and(|ids| Some(ids.cluster) != current);
-            steps.iter_mut().filter(is_outdated).for_each(|step| step.action = Action::Rejoin);
+            let is_outdated =
+                |step: &&mut PlanStep<'_>| step.store_ids().is_some_and(|ids| Some(ids.cluster) != current);
+            steps.iter_mut().filter(is_outdated).for_each(|step| step.action = MachineAction::Rejoin);
         }
         Err(doubt) => problems.push(doubt),
     }
@@ -184,55 +194,59 @@ pub(crate) fn steps<'a>(found: Vec<(&'a Machine, Facts)>, digest: &str) -> Resul
     if problems.is_empty() { Ok(steps) } else { Err(problems) }
 }
 
-fn step<'a>(machine: &'a Machine, facts: Facts, digest: &str) -> Step<'a> {
+fn step<'a>(machine: &'a Machine, facts: MachineFacts, digest: &str) -> PlanStep<'a> {
     // An interrupted installation may lack any file.
     let installs = !facts.is_package && (facts.installed != digest || facts.role.is_empty() || facts.pending.is_some());
     let is_current = facts.running.as_deref() == Some(digest) && facts.settings == machine.settings_text();
     let action = match () {
-        () if !facts.is_member() => Action::Join,
-        () if facts.running.is_none() => Action::Start,
-        () if installs || !is_current || facts.pending.is_some() => Action::Restart,
-        () => Action::Nothing,
+        () if !facts.is_member() => MachineAction::Join,
+        () if facts.running.is_none() => MachineAction::Start,
+        () if installs || !is_current || facts.pending.is_some() => MachineAction::Restart,
+        () => MachineAction::Nothing,
     };
-    Step { machine, facts, action, installs, health: Health::Unchecked }
+    PlanStep { machine, facts, action, installs, health: MachineHealth::Unchecked }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 mod tests {
     use super::*;
-    use crate::facts::{CHANGING, JOINING, Store};
-    use crate::places::Places;
+    use crate::facts::{CHANGING, JOINING, StoreFacts};
+    use crate::places::ServiceSettings;
 
-    fn store(cluster: u64, earlier: &[u64]) -> Option<Store> {
-        Some(Store { ids: Some(StoreIds { member: 1, cluster, earlier: earlier.to_vec() }), ..Store::default() })
+    fn store(cluster: u64, earlier: &[u64]) -> Option<StoreFacts> {
+        Some(StoreFacts {
+            ids: Some(StoreIds { member: 1, cluster, earlier: earlier.to_vec() }),
+            ..StoreFacts::default()
+        })
     }
 
-    fn running(role: &str) -> Facts {
-        Facts {
+    fn running(role: &str) -> MachineFacts {
+        MachineFacts {
             role: role.to_owned(),
             installed: "new".into(),
             running: Some("new".into()),
             store: store(1, &[]).filter(|_| role == "server"),
             has_joined: role == "agent",
-            ..Facts::default()
+            ..MachineFacts::default()
         }
     }
 
     /// The plan for a server and an agent with the setting `vip`, or its problems.
-    fn plan(facts: [Facts; 2], vip: Option<&str>) -> Vec<String> {
+    fn plan(facts: [MachineFacts; 2], vip: Option<&str>) -> Vec<String> {
         let settings: serde_json::Map<_, _> = vip.map(|vip| ("vip".to_owned(), vip.into())).into_iter().collect();
         let machines =
             [true, false].map(|is_server| Machine { is_server, settings: settings.clone(), ..Machine::default() });
-        plan_of(&machines, facts, &Health::Working)
+        plan_of(&machines, facts, &MachineHealth::Working)
     }
 
-    fn plan_of(machines: &[Machine; 2], facts: [Facts; 2], health: &Health) -> Vec<String> {
-        let places = Places { config: CONFIG.to_owned(), ..Places::default() };
+    fn plan_of(machines: &[Machine; 2], facts: [MachineFacts; 2], health: &MachineHealth) -> Vec<String> {
+        let places = ServiceSettings { config: CONFIG.to_owned(), ..ServiceSettings::default() };
         let named = machines.iter().zip(facts).zip(["a", "b"]);
-        let named = named
-            .map(|((machine, facts), name)| (machine, Facts { name: name.into(), places: places.clone(), ..facts }));
-        let line = |step| Step { health: health.clone(), ..step }.to_string();
+        let named = named.map(|((machine, facts), name)| {
+            (machine, MachineFacts { name: name.into(), places: places.clone(), ..facts })
+        });
+        let line = |step| PlanStep { health: health.clone(), ..step }.to_string();
         steps(named.collect(), "new").map_or_else(|problems| problems, |steps| steps.into_iter().map(line).collect())
     }
 
@@ -241,15 +255,15 @@ mod tests {
         let machines = [true, false].map(|is_server| Machine { is_server, ..Machine::default() });
         let lines = |health| plan_of(&machines, [running("server"), running("agent")], &health);
         let expected = ["NotReady", "NotReady: restart, with a new token in case it is locked out"];
-        assert_eq!(lines(Health::Failing("NotReady".into())), expected);
-        assert!(lines(Health::Unchecked).iter().all(|line| line.contains("its state is unknown")));
+        assert_eq!(lines(MachineHealth::Failing("NotReady".into())), expected);
+        assert!(lines(MachineHealth::Unchecked).iter().all(|line| line.contains("its state is unknown")));
     }
 
     #[test]
     fn a_server_with_outdated_data_or_none_joins() {
         let machines = [true; 2].map(|is_server| Machine { is_server, ..Machine::default() });
-        let stopped = |store| Facts { running: None, store, ..running("server") };
-        let lines = |first, second| plan_of(&machines, [stopped(first), stopped(second)], &Health::Unchecked);
+        let stopped = |store| MachineFacts { running: None, store, ..running("server") };
+        let lines = |first, second| plan_of(&machines, [stopped(first), stopped(second)], &MachineHealth::Unchecked);
         let expected = ["its data is outdated: set the data aside and join anew, after a confirmation", "start"];
         assert_eq!(lines(store(1, &[]), store(2, &[1])), expected);
         assert_eq!(lines(None, store(2, &[1])), ["install and join as server", "start"]);
@@ -259,7 +273,7 @@ mod tests {
     #[test]
     fn an_agent_loses_the_settings_of_servers() {
         let settings = "cluster-cidr: \"10.0.0.0/16\"\netcd-s3-secret-key: \"SECRET\"\n".to_owned();
-        let lines = plan([running("server"), Facts { settings, ..running("agent") }], None);
+        let lines = plan([running("server"), MachineFacts { settings, ..running("agent") }], None);
         assert_eq!(lines[1], "remove cluster-cidr, etcd-s3-secret-key, restart");
     }
 
@@ -267,16 +281,16 @@ mod tests {
     fn only_differences_cause_steps() {
         let server = || running("server");
         let agent = || running("agent");
-        let none = Facts::default;
+        let none = MachineFacts::default;
         assert_eq!(plan([none(), none()], None), ["install as the first server", "install and join as agent"]);
         assert_eq!(plan([server(), agent()], None), ["up to date", "up to date"]);
         assert_eq!(plan([server(), agent()], Some("secret")), ["change vip, restart", "change vip, restart"]);
-        let old = Facts { running: Some("old".into()), ..server() };
-        let stopped = Facts { running: None, ..agent() };
+        let old = MachineFacts { running: Some("old".into()), ..server() };
+        let stopped = MachineFacts { running: None, ..agent() };
         assert_eq!(plan([old, stopped], None), ["restart", "start"]);
-        let restored = Facts { store: store(2, &[1]), ..none() };
+        let restored = MachineFacts { store: store(2, &[1]), ..none() };
         assert_eq!(plan([restored, agent()], None), ["install the archive, start", "up to date"]);
-        let pending = |mark: &str, facts| Facts { pending: Some(mark.to_owned()), ..facts };
+        let pending = |mark: &str, facts| MachineFacts { pending: Some(mark.to_owned()), ..facts };
         let expected = ["install the archive, finish an interrupted change, restart", "install and join as agent"];
         assert_eq!(plan([pending(CHANGING, server()), pending(JOINING, agent())], None), expected);
     }
@@ -289,12 +303,16 @@ mod tests {
         };
         let server = || running("server");
         let agent = || running("agent");
-        refused([Facts::default(), agent()], None, "no server of the file has its cluster");
+        refused([MachineFacts::default(), agent()], None, "no server of the file has its cluster");
         refused([server(), server()], None, "it is installed as server");
-        refused([Facts { flags: vec!["vip".into()], ..server() }, agent()], Some("x"), "the flag --vip");
-        refused([Facts { settings: "data-dir: \"/a\"\n".into(), ..server() }, agent()], None, "data-dir cannot change");
-        let stopped = Facts { settings: "data-dir: \"/a\"\n".into(), running: None, ..server() };
+        refused([MachineFacts { flags: vec!["vip".into()], ..server() }, agent()], Some("x"), "the flag --vip");
+        refused(
+            [MachineFacts { settings: "data-dir: \"/a\"\n".into(), ..server() }, agent()],
+            None,
+            "data-dir cannot change",
+        );
+        let stopped = MachineFacts { settings: "data-dir: \"/a\"\n".into(), running: None, ..server() };
         refused([stopped, agent()], None, "data-dir cannot change");
-        refused([server(), Facts { clock: 100, ..agent() }], None, "by 100 s");
+        refused([server(), MachineFacts { clock: 100, ..agent() }], None, "by 100 s");
     }
 }

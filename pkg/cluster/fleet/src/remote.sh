@@ -167,7 +167,7 @@ set_aside() {
         # The lock of the store, which a server that was started by hand would hold.
         flock -n "$1/server/db/LOCK" true || fail "a process still uses $1/server"
         [ "$(stat -c %d "$1")" = "$(stat -c %d "$1/server/db")" ] ||
-            fail "$1/server/db is on another file system; mount that at the data folder"
+            fail "$1/server/db is on another file system; mount that at the data directory"
         # With this mark, no later run lets the machine begin a cluster of its own.
         put "$pending" joining
         chmod 700 "$1/server"

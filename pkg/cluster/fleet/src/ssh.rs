@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::Error;
-use crate::connection::Connection;
+use crate::connection::SshConnection;
 
 const FUNCTIONS: &str = include_str!("remote.sh");
 /// The same directory and lock as in `remote.sh`. The transfer holds no lock, because a lost connection can stall it for hours.
@@ -53,17 +53,17 @@ static NEWER_OPTIONS: LazyLock<Vec<&str>> = LazyLock::new(|| {
 });
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Login {
+pub(crate) struct SshLogin {
     pub address: String,
     pub user: Option<String>,
     pub port: Option<u16>,
     pub config: Option<PathBuf>,
-    pub connection: Arc<Connection>,
+    pub connection: Arc<SshConnection>,
 }
 
 /// What a process of ssh is for.
 #[derive(Clone, Copy)]
-enum Purpose<'a> {
+enum SshPurpose<'a> {
     Master,
     Command(&'a str),
     /// To `HOST:PORT`.
@@ -75,7 +75,7 @@ pub(crate) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-impl Login {
+impl SshLogin {
     /// Equal for two logins on the same machine.
     pub fn place(&self) -> (String, u16) {
         (self.address.to_lowercase(), self.port.unwrap_or(22))
@@ -85,27 +85,27 @@ impl Login {
         Error::Machine { address: self.address.clone(), why: why.to_string() }
     }
 
-    fn ssh(&self, socket: &Path, purpose: Purpose<'_>) -> std::process::Command {
+    fn ssh(&self, socket: &Path, purpose: SshPurpose<'_>) -> std::process::Command {
         let mut command = std::process::Command::new("ssh");
         let newer =
-            NEWER_OPTIONS.iter().filter(|option| **option != WITH_COMMAND || matches!(purpose, Purpose::Command(_)));
+            NEWER_OPTIONS.iter().filter(|option| **option != WITH_COMMAND || matches!(purpose, SshPurpose::Command(_)));
         command.args(OPTIONS).args(newer).arg("-S").arg(socket);
         self.config.iter().for_each(|file| _ = command.arg("-F").arg(file));
         command.args(self.user.iter().flat_map(|user| ["-l", user])).args(self.port.map(|port| format!("-p{port}")));
         match purpose {
-            Purpose::Master => command.args(["-oControlMaster=yes", "-N", "--", &self.address]),
-            Purpose::Command(line) => command.args(["-oControlMaster=no", "--", &self.address, line]),
-            Purpose::Tunnel(to) => command.args(["-oControlMaster=no", "-W", to, "--", &self.address]),
+            SshPurpose::Master => command.args(["-oControlMaster=yes", "-N", "--", &self.address]),
+            SshPurpose::Command(line) => command.args(["-oControlMaster=no", "--", &self.address, line]),
+            SshPurpose::Tunnel(to) => command.args(["-oControlMaster=no", "-W", to, "--", &self.address]),
         };
         command
     }
 
     async fn socket(&self) -> Result<PathBuf, Error> {
-        let socket = self.connection.socket(|socket| self.ssh(socket, Purpose::Master)).await;
+        let socket = self.connection.socket(|socket| self.ssh(socket, SshPurpose::Master)).await;
         socket.map_err(|messages| self.error(explain(&messages).unwrap_or_else(|| "ssh cannot log in".to_owned())))
     }
 
-    fn start(&self, socket: &Path, purpose: Purpose<'_>, input: Stdio) -> Result<Child, Error> {
+    fn start(&self, socket: &Path, purpose: SshPurpose<'_>, input: Stdio) -> Result<Child, Error> {
         let mut command = Command::from(self.ssh(socket, purpose));
         command.kill_on_drop(true).stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.spawn().map_err(|error| self.error(format!("cannot start ssh: {error}")))
@@ -114,7 +114,7 @@ impl Login {
     /// Starts a command line as root, whatever the user's shell is.
     pub async fn start_as_root(&self, line: &str, input: Stdio) -> Result<Child, Error> {
         let line = format!("echo {} >&2; [ $(id -u) = 0 ] || exec sudo -n {line}; exec {line}", BEGIN.trim());
-        self.start(&self.socket().await?, Purpose::Command(&format!("sh -c {}", quote(&line))), input)
+        self.start(&self.socket().await?, SshPurpose::Command(&format!("sh -c {}", quote(&line))), input)
     }
 
     /// Runs a command again on a new connection if the old one breaks, so the command must be safe to repeat.
@@ -165,7 +165,7 @@ impl Login {
 
     /// Connects a stream to `HOST:PORT` as the machine sees it.
     pub async fn forward(&self, mut stream: TcpStream, to: &str) -> Result<(), Error> {
-        let mut child = self.start(&self.socket().await?, Purpose::Tunnel(to), Stdio::piped())?;
+        let mut child = self.start(&self.socket().await?, SshPurpose::Tunnel(to), Stdio::piped())?;
         if let (Some(mut output), Some(mut input)) = (child.stdout.take(), child.stdin.take()) {
             let (mut from_client, mut to_client) = stream.split();
             tokio::select! {

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use component_base::clock::{Clock as _, SystemClock};
-use pki::{Identity, JoinToken, Leaf};
+use pki::{JoinToken, Leaf, TlsIdentity};
 
 use crate::cluster_client::ClusterClient;
 use crate::cluster_directory::ClusterDirectory;
-use crate::error::{Error, Lockout, ServerProblem, TokenProblem};
+use crate::error::{Error, LockoutReason, ServerProblem, TokenProblem};
 use crate::node_certificate::{NodeCertificate, unix_now};
 use crate::protocol::{ClusterInfo, ClusterInfoResponse};
 
 /// Returns the agent's token, if it has one. The token may change while the agent runs.
 pub type ReadToken = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
-pub(crate) enum Answer {
+pub(crate) enum CredentialVerdict {
     Accepted(Box<ClusterInfoResponse>),
-    Refused(Lockout),
+    Refused(LockoutReason),
 }
 
-pub(crate) struct Admission {
+pub(crate) struct NodeAdmission {
     pub cluster: ClusterClient,
     pub directory: ClusterDirectory,
     /// The certificate by which the servers know this node.
@@ -27,23 +27,23 @@ pub(crate) struct Admission {
     pub read_token: ReadToken,
 }
 
-impl Admission {
+impl NodeAdmission {
     /// Presents `own` on a new connection. An error says nothing about the certificate.
-    pub async fn ask(&self, own: &Identity) -> Result<Answer, Error> {
+    pub async fn ask(&self, own: &TlsIdentity) -> Result<CredentialVerdict, Error> {
         // One server may be a removed one that still has the old CA. Each attempt goes to the next.
         for _ in self.cluster.servers().all() {
             match self.cluster.cluster_info_as(Some(own)).await {
                 Err(Error::Server { problem: ServerProblem::Certificate, .. }) => {}
                 Err(Error::Token(TokenProblem::Unknown(_))) => {
-                    return Ok(Answer::Refused(self.why_refused(own).await?));
+                    return Ok(CredentialVerdict::Refused(self.why_refused(own).await?));
                 }
-                answer => return answer.map(Answer::Accepted),
+                answer => return answer.map(CredentialVerdict::Accepted),
             }
         }
-        Ok(Answer::Refused(Lockout::UnknownAuthority))
+        Ok(CredentialVerdict::Refused(LockoutReason::UnknownAuthority))
     }
 
-    async fn why_refused(&self, own: &Identity) -> Result<Lockout, Error> {
+    async fn why_refused(&self, own: &TlsIdentity) -> Result<LockoutReason, Error> {
         let first = |pem: &str| pki::tls::certs_from_pem(pem.as_bytes()).ok()?.into_iter().next();
         let current = first(&self.cluster.current_authority().await?);
         let known = first(&self.cluster.roots().to_pem());
@@ -51,22 +51,22 @@ impl Admission {
         let cert = own.certificate().ok_or(Error::IssuedCertificate)?;
         // The node may have learned of the new CAs, but not got their certificate any more.
         if current != known || signer.is_some_and(|signer| !pki::inspect::is_signed_by(&cert, &signer)) {
-            return Ok(Lockout::AuthoritiesReplaced);
+            return Ok(LockoutReason::AuthoritiesReplaced);
         }
         let has_expired = pki::inspect::certificate_facts(&cert).is_some_and(|facts| facts.not_after < unix_now());
-        Ok(if has_expired { Lockout::Expired } else { Lockout::Refused })
+        Ok(if has_expired { LockoutReason::Expired } else { LockoutReason::Refused })
     }
 
     /// Gets a new certificate with the token, and saves it with the servers' present CAs.
     ///
     /// `held` is the token that the agent had when the servers last accepted it. It cannot introduce a CA, or
     /// a leaked and replaced one could win the node back.
-    pub async fn rejoin(&self, cause: Lockout, held: Option<&str>) -> Result<(ClusterInfo, Leaf), Error> {
+    pub async fn rejoin(&self, cause: LockoutReason, held: Option<&str>) -> Result<(ClusterInfo, Leaf), Error> {
         let text = (self.read_token)().ok_or(Error::LockedOut(cause))?;
         let joining = async {
             let token = parse(&text)?;
             let cluster = match cause {
-                Lockout::UnknownAuthority => self.introduced_by(token, held == Some(text.as_str())).await?,
+                LockoutReason::UnknownAuthority => self.introduced_by(token, held == Some(text.as_str())).await?,
                 _ => self.trusted_with(token).await?,
             };
             self.join(&cluster).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH, server_path};
 use client::balanced::server_address;
-use client::{Balanced, Client, Servers, raw};
+use client::{Client, ServerBalancer, ServerList, raw};
 use pki::JoinToken;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -26,7 +26,7 @@ const AUTHORITY_BYTES_MAX: usize = 64 << 10;
 /// A cluster that this machine joins.
 #[derive(Clone)]
 pub struct ClusterClient {
-    servers: Servers,
+    servers: ServerList,
     /// That CA at first, and later those of the cluster info.
     roots: pki::Roots,
     /// The certificate of the servers' CA, PEM.
@@ -42,9 +42,9 @@ impl ClusterClient {
     pub async fn find(url: &str, token: &str, servers_file: Option<PathBuf>) -> Result<Self, Error> {
         let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
         let token = JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))?;
-        let servers = Servers::new(&address, servers_file);
+        let servers = ServerList::new(&address, servers_file);
         let tls = pki::tls::unverified_client()?.with_no_client_auth();
-        let unverified = Balanced::new(servers.clone(), tls).client(USER_AGENT);
+        let unverified = ServerBalancer::new(servers.clone(), tls).client(USER_AGENT);
         let answer = retry_while_starting(url, || raw::get(&unverified, AUTHORITY_PATH)).await;
         let ca_pem = answer.map_err(|error| explain_missing_authority(url, &error))?;
         if ca_pem.len() > AUTHORITY_BYTES_MAX || pki::tls::certs_from_pem(ca_pem.as_bytes()).is_err() {
@@ -69,7 +69,7 @@ impl ClusterClient {
     pub fn known(url: &str, servers_file: Option<PathBuf>, ca_pem: String) -> Result<Self, Error> {
         let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
         Ok(Self {
-            servers: Servers::new(&address, servers_file),
+            servers: ServerList::new(&address, servers_file),
             roots: roots_of(&ca_pem)?,
             ca_pem,
             url: url.to_owned(),
@@ -112,7 +112,7 @@ impl ClusterClient {
     }
 
     /// The cluster's servers.
-    pub fn servers(&self) -> &Servers {
+    pub fn servers(&self) -> &ServerList {
         &self.servers
     }
 
@@ -122,8 +122,8 @@ impl ClusterClient {
     }
 
     /// Connections to the cluster's servers that present `identity`, if there is one.
-    pub fn connect(&self, identity: Option<&pki::Identity>) -> Result<Balanced, Error> {
-        Ok(Balanced::new(self.servers.clone(), pki::tls::client_config(self.roots(), identity)?))
+    pub fn connect(&self, identity: Option<&pki::TlsIdentity>) -> Result<ServerBalancer, Error> {
+        Ok(ServerBalancer::new(self.servers.clone(), pki::tls::client_config(self.roots(), identity)?))
     }
 
     /// The CAs of servers and kubelets.
@@ -144,7 +144,10 @@ impl ClusterClient {
     }
 
     /// The same with a node's certificate, if there is one, instead of the token.
-    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(&self, node: Option<&pki::Identity>) -> Result<T, Error> {
+    pub(crate) async fn cluster_info_as<T: DeserializeOwned>(
+        &self,
+        node: Option<&pki::TlsIdentity>,
+    ) -> Result<T, Error> {
         let client = match node {
             Some(identity) => self.connect(Some(identity))?.client(USER_AGENT),
             None => self.with_token()?,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::node_certificate::NodeCertificate;
-use crate::protocol::{ClusterInfo, ClusterInfoResponse, Lineage};
+use crate::protocol::{ClusterInfo, ClusterInfoResponse, ClusterLineage};
 
 const HISTORY: &str = "history.json";
 
@@ -83,9 +83,9 @@ impl ClusterDirectory {
     }
 
     /// Version 0.2.0 has no file for it, so the saved CAs count too.
-    pub fn history(&self) -> History {
+    pub fn history(&self) -> ClusterHistory {
         let bytes = std::fs::read(self.0.join(HISTORY)).unwrap_or_default();
-        let mut history: History = serde_json::from_slice(&bytes).unwrap_or_default();
+        let mut history: ClusterHistory = serde_json::from_slice(&bytes).unwrap_or_default();
         if let Some((ca_pem, info)) = self.load() {
             history.authorities.insert(pki::fingerprint(ca_pem.as_bytes()));
             history.add_authorities(&info.server_ca);
@@ -113,14 +113,14 @@ impl ClusterDirectory {
 /// Tells this node's cluster from others, also after its CAs were replaced or it was restored.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct History {
+pub(crate) struct ClusterHistory {
     /// The hashes of all CAs that the servers have had, as in tokens. They are not trusted for that.
     authorities: BTreeSet<String>,
     /// All ids that the cluster has had.
     clusters: BTreeSet<u64>,
 }
 
-impl History {
+impl ClusterHistory {
     fn add(&mut self, response: &ClusterInfoResponse) {
         self.add_authorities(&response.cluster.server_ca);
         self.clusters.extend(response.lineage.cluster.iter().chain(&response.lineage.earlier));
@@ -136,7 +136,7 @@ impl History {
         token.ca_hash.as_ref().is_none_or(|hash| self.authorities.contains(hash))
     }
 
-    pub fn is_related_to(&self, lineage: &Lineage) -> bool {
+    pub fn is_related_to(&self, lineage: &ClusterLineage) -> bool {
         lineage.cluster.iter().chain(&lineage.earlier).any(|id| self.clusters.contains(id))
     }
 }
@@ -171,13 +171,14 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let directory = ClusterDirectory::create(dir.path()).expect("created");
         let pems = ["first", "second", "third", "foreign"]
-            .map(|name| pki::Authority::generate(name).expect("made").cert_pem());
+            .map(|name| pki::CertificateAuthority::generate(name).expect("made").cert_pem());
         directory.save_authority(&pems[0]).expect("written");
         pems[..3].iter().for_each(|pem| directory.save(&response(pem, 7)).expect("saved"));
         let history = directory.history();
         let token = |pem: &String| JoinToken::parse(&format!("K10{}::server:x", pki::fingerprint(pem.as_bytes())));
         assert_eq!(pems.each_ref().map(|pem| history.fits(&token(pem).expect("a token"))), [true, true, true, false]);
-        let lineage = |earlier: &[u64]| Lineage { cluster: Some(8), earlier: earlier.to_vec(), members: Vec::new() };
+        let lineage =
+            |earlier: &[u64]| ClusterLineage { cluster: Some(8), earlier: earlier.to_vec(), members: Vec::new() };
         assert!(history.is_related_to(&lineage(&[7])) && !history.is_related_to(&lineage(&[6])));
     }
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use client::Client;
 use component_base::clock;
-use pki::{Identity, Roots};
+use pki::{Roots, TlsIdentity};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::admission::{Admission, Answer};
-use crate::error::{Error, Lockout, ServerProblem};
+use crate::admission::{CredentialVerdict, NodeAdmission};
+use crate::error::{Error, LockoutReason, ServerProblem};
 use crate::node_certificate::{unix_now, until_renewal};
 use crate::protocol::{CLOCK_SKEW_MAX, ClusterInfo};
 
@@ -41,10 +41,10 @@ impl ServerTime {
     }
 }
 
-pub(crate) struct Credentials {
-    pub admission: Admission,
+pub(crate) struct NodeCredentials {
+    pub admission: NodeAdmission,
     /// Presents the client certificate.
-    pub own: Identity,
+    pub own: TlsIdentity,
     /// The CAs of the kubelet's clients.
     pub clients: Roots,
     /// `None` until a server has accepted this node. Changes with each check that finds it accepted.
@@ -53,7 +53,7 @@ pub(crate) struct Credentials {
     pub updating: Mutex<()>,
 }
 
-impl Credentials {
+impl NodeCredentials {
     pub fn trust(&self, info: &ClusterInfo) -> Result<(), Error> {
         self.clients.replace(pki::tls::certs_from_pem(info.client_ca.as_bytes())?, &info.admin_epoch)?;
         self.admission.cluster.follow(info)
@@ -91,7 +91,7 @@ impl Credentials {
     }
 
     pub fn log_joined(&self) {
-        let Admission { certificate, cluster, .. } = &self.admission;
+        let NodeAdmission { certificate, cluster, .. } = &self.admission;
         tracing::info!(node = certificate.node, servers = ?cluster.servers().all(), "joined the cluster");
     }
 
@@ -103,8 +103,8 @@ impl Credentials {
     async fn check(&self, client: &Client, held_token: Option<&str>) -> Result<ServerTime, Error> {
         let _updating = self.updating.lock().await;
         let response = match self.admission.ask(&self.own).await? {
-            Answer::Accepted(response) => response,
-            Answer::Refused(cause) => return self.rejoin(cause, held_token).await,
+            CredentialVerdict::Accepted(response) => response,
+            CredentialVerdict::Refused(cause) => return self.rejoin(cause, held_token).await,
         };
         let time = ServerTime::of(&response.cluster);
         self.trust(&response.cluster)?;
@@ -119,7 +119,7 @@ impl Credentials {
         Ok(time)
     }
 
-    async fn rejoin(&self, cause: Lockout, held_token: Option<&str>) -> Result<ServerTime, Error> {
+    async fn rejoin(&self, cause: LockoutReason, held_token: Option<&str>) -> Result<ServerTime, Error> {
         let rejoined = self.admission.rejoin(cause, held_token).await;
         let (info, leaf) = rejoined.inspect_err(|_| self.admission.certificate.count_failure())?;
         self.trust(&info)?;

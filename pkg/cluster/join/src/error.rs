@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use client::balanced::AddressError;
 
-use crate::protocol::Mismatch;
+use crate::protocol::ClusterMismatch;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -20,13 +20,13 @@ pub enum Error {
     #[error(
         "{0}, so this node needs a new token: create one on a server with `coracle token create`, and start the agent with it"
     )]
-    LockedOut(Lockout),
+    LockedOut(LockoutReason),
     #[error("{}. The token that it has does not help ({problem})", Self::LockedOut(*.cause))]
-    OldToken { cause: Lockout, problem: TokenProblem },
+    OldToken { cause: LockoutReason, problem: TokenProblem },
     #[error("{cause}, and joining again with the token failed: {error}")]
-    Rejoin { cause: Lockout, error: Box<Self> },
+    Rejoin { cause: LockoutReason, error: Box<Self> },
     #[error(transparent)]
-    Mismatch(#[from] Mismatch),
+    Mismatch(#[from] ClusterMismatch),
     #[error("response of {path}: {cause}")]
     Response { path: &'static str, cause: serde_json::Error },
     #[error("cannot create --data-dir {}: {cause}", .path.display())]
@@ -62,7 +62,7 @@ pub enum Error {
 
 /// Why a node that has joined cannot work with its servers any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Lockout {
+pub enum LockoutReason {
     #[error("the cluster's certificate authorities were replaced while this node was away")]
     AuthoritiesReplaced,
     #[error(
@@ -114,9 +114,7 @@ pub enum TokenProblem {
     Unknown(String),
     #[error("it has no CA hash, so it cannot vouch for another CA; use a full token (K10…)")]
     NoHash,
-    #[error(
-        "a running agent does not return to an earlier CA; if the cluster was restored, a restart is enough"
-    )]
+    #[error("a running agent does not return to an earlier CA; if the cluster was restored, a restart is enough")]
     Unchanged,
     #[error("it is for agents, not servers; the server token is in server/token in the data directory of a server")]
     ForAgents,

@@ -17,4 +17,4 @@ pub mod protocol;
 mod serving_certificate;
 
 pub use cluster_client::ClusterClient;
-pub use error::{Error, Lockout, ServerProblem, TokenProblem};
+pub use error::{Error, LockoutReason, ServerProblem, TokenProblem};

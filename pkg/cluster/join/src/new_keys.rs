@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::paths::CONFIG_PATH;
-use client::{Client, Informers, Scope, raw};
+use client::{Client, Informers, WatchScope, raw};
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
-use pki::Identity;
+use pki::TlsIdentity;
 use serde_json::json;
 
-use crate::admission::Admission;
-use crate::credentials::Credentials;
+use crate::admission::NodeAdmission;
+use crate::credentials::NodeCredentials;
 use crate::error::Error;
 use crate::node_certificate::NodeCertificate;
 use crate::protocol::{ClusterInfoResponse, KEYS_KNOWN, KEYS_WANTED};
@@ -22,15 +22,15 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct NewKeys {
     pub client: Client,
-    pub credentials: Arc<Credentials>,
+    pub credentials: Arc<NodeCredentials>,
     /// The kubelet's certificate, with the identity that presents it.
-    pub serving: (NodeCertificate, Identity),
+    pub serving: (NodeCertificate, TlsIdentity),
 }
 
 impl NewKeys {
     pub async fn follow(self, shutdown: Shutdown) -> Result<(), Error> {
         let name = &self.serving.0.node;
-        let nodes = Informers::new(self.client.clone(), shutdown).get::<Node>(Scope::object("", name));
+        let nodes = Informers::new(self.client.clone(), shutdown).get::<Node>(WatchScope::object("", name));
         let mut changes = nodes.subscribe();
         // The informer shows the own annotation only a moment after it was written.
         let mut followed = None;
@@ -56,7 +56,7 @@ impl NewKeys {
     }
 
     async fn renew(&self, generation: &str) -> Result<(), Error> {
-        let Credentials { admission: Admission { cluster, directory, certificate, .. }, own, updating, .. } =
+        let NodeCredentials { admission: NodeAdmission { cluster, directory, certificate, .. }, own, updating, .. } =
             &*self.credentials;
         let _updating = updating.lock().await;
         let text = raw::get(&self.client, CONFIG_PATH).await?;

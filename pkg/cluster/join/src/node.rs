@@ -7,19 +7,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Balanced, Informers};
+use client::{Informers, ServerBalancer};
 use component_base::Shutdown;
 use component_base::task::supervise;
-use pki::{ClientVerifier, Identity, JoinToken, Leaf};
+use pki::{ClientVerifier, JoinToken, Leaf, TlsIdentity};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub use crate::admission::ReadToken;
-use crate::admission::{Admission, Answer, checked, parse};
+use crate::admission::{CredentialVerdict, NodeAdmission, checked, parse};
 use crate::cluster_client::ClusterClient;
 use crate::cluster_directory::ClusterDirectory;
-use crate::credentials::{Credentials, ServerTime};
-use crate::error::{Error, Lockout, TokenProblem};
+use crate::credentials::{NodeCredentials, ServerTime};
+use crate::error::{Error, LockoutReason, TokenProblem};
 use crate::new_keys::NewKeys;
 use crate::node_certificate::NodeCertificate;
 use crate::protocol::{ClusterInfo, ClusterInfoResponse};
@@ -39,7 +39,7 @@ pub fn saved_info(data_dir: &Path) -> Option<ClusterInfo> {
 }
 
 /// What an agent was started with.
-pub struct Agent<'a> {
+pub struct AgentConfig<'a> {
     pub data_dir: &'a Path,
     /// URL of a server.
     pub server: &'a str,
@@ -50,22 +50,22 @@ pub struct Agent<'a> {
     pub flannel_backend: Option<&'a str>,
 }
 
-impl Agent<'_> {
-    fn admission(&self, cluster: ClusterClient, directory: &ClusterDirectory) -> Admission {
+impl AgentConfig<'_> {
+    fn admission(&self, cluster: ClusterClient, directory: &ClusterDirectory) -> NodeAdmission {
         let certificate = directory.client_certificate(self.node_name);
-        Admission { cluster, directory: directory.clone(), certificate, read_token: self.read_token.clone() }
+        NodeAdmission { cluster, directory: directory.clone(), certificate, read_token: self.read_token.clone() }
     }
 }
 
 /// A node that has joined a cluster, now or earlier.
 pub struct JoinedNode {
     pub info: ClusterInfo,
-    credentials: Arc<Credentials>,
+    credentials: Arc<NodeCredentials>,
 }
 
 impl JoinedNode {
     /// Joins the cluster, or resumes with what an earlier start saved. A failed join leaves nothing behind.
-    pub async fn join(agent: &Agent<'_>) -> Result<Self, Error> {
+    pub async fn join(agent: &AgentConfig<'_>) -> Result<Self, Error> {
         let directory = ClusterDirectory::create(agent.data_dir)?;
         let Some((ca_pem, saved)) = directory.load() else {
             return Self::join_first(agent, &directory).await.inspect_err(|_| directory.remove());
@@ -77,7 +77,7 @@ impl JoinedNode {
         Ok(joined)
     }
 
-    async fn join_first(agent: &Agent<'_>, directory: &ClusterDirectory) -> Result<Self, Error> {
+    async fn join_first(agent: &AgentConfig<'_>, directory: &ClusterDirectory) -> Result<Self, Error> {
         let token = (agent.read_token)().ok_or(Error::TokenNeeded)?;
         let cluster = ClusterClient::find(agent.server, &token, Some(directory.servers())).await?;
         let response = checked(cluster.cluster_info().await?)?;
@@ -91,7 +91,7 @@ impl JoinedNode {
         Self::new(admission, response.cluster, &leaf, true)
     }
 
-    async fn resume(agent: &Agent<'_>, admission: Admission, saved: ClusterInfo) -> Result<Self, Error> {
+    async fn resume(agent: &AgentConfig<'_>, admission: NodeAdmission, saved: ClusterInfo) -> Result<Self, Error> {
         let token = (agent.read_token)().as_deref().map(parse).transpose()?;
         let Some(leaf) = admission.certificate.load()? else {
             // The first join was interrupted, or the node has another name now.
@@ -103,18 +103,18 @@ impl JoinedNode {
             let (info, leaf) = admission.join(&admission.cluster.using(token)).await?;
             return Self::new(admission, info, &leaf, true);
         };
-        let problem = match timeout(SERVERS_TIMEOUT, admission.ask(&Identity::new(&leaf)?)).await {
-            Ok(Ok(Answer::Accepted(response))) => match checked(*response) {
+        let problem = match timeout(SERVERS_TIMEOUT, admission.ask(&TlsIdentity::new(&leaf)?)).await {
+            Ok(Ok(CredentialVerdict::Accepted(response))) => match checked(*response) {
                 Ok(response) => return Self::accepted(agent, admission, response, token, &leaf).await,
                 Err(error) => error.to_string(),
             },
-            Ok(Ok(Answer::Refused(cause))) => match admission.rejoin(cause, None).await {
+            Ok(Ok(CredentialVerdict::Refused(cause))) => match admission.rejoin(cause, None).await {
                 Ok((info, leaf)) => {
                     tracing::info!(%cause, "joined again with the token");
                     return Self::new(admission, info, &leaf, true);
                 }
                 // It ends by itself when the servers' clock is corrected.
-                Err(error) if cause == Lockout::Refused => error.to_string(),
+                Err(error) if cause == LockoutReason::Refused => error.to_string(),
                 Err(error) => return Err(error),
             },
             Ok(Err(error)) => error.to_string(),
@@ -125,8 +125,8 @@ impl JoinedNode {
     }
 
     async fn accepted(
-        agent: &Agent<'_>,
-        admission: Admission,
+        agent: &AgentConfig<'_>,
+        admission: NodeAdmission,
         response: ClusterInfoResponse,
         token: Option<JoinToken>,
         leaf: &Leaf,
@@ -141,10 +141,10 @@ impl JoinedNode {
         Self::new(admission, response.cluster, leaf, true)
     }
 
-    fn new(admission: Admission, info: ClusterInfo, leaf: &Leaf, is_accepted: bool) -> Result<Self, Error> {
-        let credentials = Credentials {
+    fn new(admission: NodeAdmission, info: ClusterInfo, leaf: &Leaf, is_accepted: bool) -> Result<Self, Error> {
+        let credentials = NodeCredentials {
             admission,
-            own: Identity::new(leaf)?,
+            own: TlsIdentity::new(leaf)?,
             clients: pki::Roots::new(pki::tls::certs_from_pem(info.client_ca.as_bytes())?)?,
             accepted: watch::Sender::new(is_accepted.then(|| ServerTime::of(&info))),
             updating: tokio::sync::Mutex::default(),
@@ -155,7 +155,7 @@ impl JoinedNode {
 
     /// Connects to the servers as this node. All of its components share these connections. Until shutdown, its
     /// certificate is renewed and the list of servers updated.
-    pub fn connect(&self, shutdown: &Shutdown) -> Result<Balanced, Error> {
+    pub fn connect(&self, shutdown: &Shutdown) -> Result<ServerBalancer, Error> {
         let cluster = &self.credentials.admission.cluster;
         let servers = cluster.connect(Some(&self.credentials.own))?;
         if self.credentials.accepted.borrow().is_some() {
@@ -172,7 +172,7 @@ impl JoinedNode {
     }
 
     /// The CAs of other kubelets, and the identity that this node shows them. Both stay up to date.
-    pub fn peer_tls(&self) -> (pki::Roots, Identity) {
+    pub fn peer_tls(&self) -> (pki::Roots, TlsIdentity) {
         (self.credentials.admission.cluster.roots(), self.credentials.own.clone())
     }
 
@@ -186,9 +186,9 @@ impl JoinedNode {
     pub fn kubelet_tls(
         &self,
         ips: Vec<IpAddr>,
-        servers: &Balanced,
+        servers: &ServerBalancer,
         shutdown: &Shutdown,
-    ) -> Result<(Identity, ClientVerifier), Error> {
+    ) -> Result<(TlsIdentity, ClientVerifier), Error> {
         let credentials = self.credentials.clone();
         let client = servers.client("kubelet");
         let certificate =
@@ -202,7 +202,7 @@ impl JoinedNode {
 }
 
 /// Fails if `--server` and the token are for another cluster than the one that has accepted this node.
-async fn check_token(server: &str, admission: &Admission, token: &JoinToken) -> Result<(), Error> {
+async fn check_token(server: &str, admission: &NodeAdmission, token: &JoinToken) -> Result<(), Error> {
     if admission.directory.history().fits(token) {
         return Ok(());
     }

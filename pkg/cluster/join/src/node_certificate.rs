@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use client::{Client, Informers, Scope};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::durable;
@@ -14,7 +14,7 @@ use component_base::metrics::register;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kube::api::{Api, ObjectMeta, PostParams};
-use pki::{Identity, KeyPair, Leaf, Roots, Sans, SignerName};
+use pki::{KeyPair, Leaf, Roots, Sans, SignerName, TlsIdentity};
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::error::Error;
@@ -95,7 +95,7 @@ impl NodeCertificate {
     }
 
     /// Requests a certificate as `client`, and has `identity` present it.
-    pub async fn renew(&self, client: &Client, identity: &Identity) -> Result<(), Error> {
+    pub async fn renew(&self, client: &Client, identity: &TlsIdentity) -> Result<(), Error> {
         identity.replace(&self.request(client).await.inspect_err(|_| self.count_failure())?)?;
         tracing::info!(certificate = self.file, "renewed a certificate");
         Ok(())
@@ -128,7 +128,7 @@ pub(crate) fn unix_now() -> i64 {
 
 /// The time from `now` until four fifths of the certificate's life have passed. Zero if it is not valid yet, because the
 /// clock was set back, or if none of the `authorities` has signed it.
-pub(crate) fn until_renewal(identity: &Identity, authorities: &Roots, now: i64) -> Duration {
+pub(crate) fn until_renewal(identity: &TlsIdentity, authorities: &Roots, now: i64) -> Duration {
     let trusted = pki::tls::certs_from_pem(authorities.to_pem().as_bytes()).unwrap_or_default();
     let cert = identity.certificate().filter(|cert| trusted.iter().any(|ca| pki::inspect::is_signed_by(cert, ca)));
     let facts = cert.and_then(|cert| pki::inspect::certificate_facts(&cert)).filter(|facts| facts.not_before <= now);
@@ -154,7 +154,7 @@ async fn issue(client: &Client, signer: SignerName, request: &str) -> Result<Vec
     let name = made.metadata.name.unwrap_or_default();
     let stop = Shutdown::new();
     let informers = Informers::new(client.clone(), stop.clone());
-    let mut changes = informers.get::<CertificateSigningRequest>(Scope::object("", &name)).subscribe();
+    let mut changes = informers.get::<CertificateSigningRequest>(WatchScope::object("", &name)).subscribe();
     let decided = async {
         while let Some(change) = changes.next().await {
             if let Some(outcome) = change.new.and_then(|request| outcome(&request)) {
@@ -181,7 +181,7 @@ fn outcome(request: &CertificateSigningRequest) -> Option<Result<Vec<u8>, String
 
 #[cfg(test)]
 mod tests {
-    use pki::Authority;
+    use pki::CertificateAuthority;
     use serde_json::json;
 
     use super::*;
@@ -199,19 +199,19 @@ mod tests {
         let one = kept("n1", "n1");
         assert!(one.load().expect("nothing is no error").is_none());
         let key = one.key().expect("a key");
-        let ca = Authority::generate("ca").expect("a CA");
+        let ca = CertificateAuthority::generate("ca").expect("a CA");
         let subject = pki::parse_csr(key.request("system:node:n1", NODES, &one.sans).expect("made").as_bytes());
         let pem = ca.sign_csr(one.signer, &subject.expect("read"), &["digital signature", "server auth"], None);
         durable::write_private(&one.path("crt"), pem.expect("signed").as_bytes()).expect("written");
         let leaf = one.load().expect("good").expect("there");
         assert_eq!(leaf.key.spki(), key.spki());
-        let identity = Identity::new(&leaf).expect("usable");
-        let days_left = |authority: &Authority, days: i64| {
+        let identity = TlsIdentity::new(&leaf).expect("usable");
+        let days_left = |authority: &CertificateAuthority, days: i64| {
             let roots = pki::tls::roots([authority.cert()]).expect("usable");
             until_renewal(&identity, &roots, unix_now() + days * 86400).as_secs() / 86400
         };
         assert_eq!([0, 200, 300, 400, -1].map(|days| days_left(&ca, days)), [291, 91, 0, 0, 0]);
-        assert_eq!(days_left(&Authority::generate("ca").expect("another"), 0), 0);
+        assert_eq!(days_left(&CertificateAuthority::generate("ca").expect("another"), 0), 0);
         assert!(kept("n2", "n1").load().expect("no error").is_none(), "another node");
         assert!(kept("n1", "other").load().expect("no error").is_none(), "other names");
     }

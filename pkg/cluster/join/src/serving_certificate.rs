@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use client::{Client, Informers, Scope};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
-use pki::{Identity, Roots};
+use pki::{Roots, TlsIdentity};
 use tokio::sync::watch;
 
-use crate::credentials::{Credentials, ServerTime};
+use crate::credentials::{NodeCredentials, ServerTime};
 use crate::error::Error;
 use crate::node_certificate::{NodeCertificate, until_renewal};
 
@@ -21,20 +21,20 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// it is a certificate that nobody trusts.
 pub fn keep(
     certificate: NodeCertificate,
-    credentials: &Credentials,
+    credentials: &NodeCredentials,
     client: Client,
     shutdown: &Shutdown,
-) -> Result<Identity, Error> {
+) -> Result<TlsIdentity, Error> {
     let first = match certificate.load()? {
         Some(leaf) => leaf,
-        None => pki::Authority::generate("coracle-not-signed-yet")?.issue_server(
+        None => pki::CertificateAuthority::generate("coracle-not-signed-yet")?.issue_server(
             &certificate.node,
             &[],
             &certificate.sans,
         )?,
     };
-    let identity = Identity::new(&first)?;
-    let renewal = Renewal {
+    let identity = TlsIdentity::new(&first)?;
+    let renewal = ServingCertRenewal {
         certificate,
         identity: identity.clone(),
         authorities: credentials.admission.cluster.roots(),
@@ -46,16 +46,16 @@ pub fn keep(
 }
 
 #[derive(Clone)]
-struct Renewal {
+struct ServingCertRenewal {
     certificate: NodeCertificate,
-    identity: Identity,
+    identity: TlsIdentity,
     authorities: Roots,
     /// Changes after each jump of the clock, among other times.
     accepted: watch::Receiver<Option<ServerTime>>,
     client: Client,
 }
 
-impl Renewal {
+impl ServingCertRenewal {
     async fn run(mut self) -> Result<(), Error> {
         loop {
             let accepted = *self.accepted.borrow_and_update();
@@ -83,7 +83,7 @@ async fn wait_for_addresses(certificate: &NodeCertificate, client: &Client) -> R
     let stop = Shutdown::new();
     let _stop = stop.token().drop_guard();
     let informers = Informers::new(client.clone(), stop);
-    let mut changes = informers.get::<Node>(Scope::object("", &certificate.node)).subscribe();
+    let mut changes = informers.get::<Node>(WatchScope::object("", &certificate.node)).subscribe();
     let own: Vec<String> = certificate.sans.ips.iter().map(ToString::to_string).collect();
     while let Some(change) = changes.next().await {
         let addresses = change.new.as_ref().and_then(|node| node.status.as_ref()?.addresses.as_ref());

@@ -23,7 +23,7 @@ const REPEAT_TIMEOUT: Duration = Duration::from_secs(5);
 pub type RequestMembership = Box<dyn Fn(MemberRequest) -> BoxFuture<'static, Result<(), join::Error>> + Send + Sync>;
 
 /// What the cluster gives a server that it admits.
-pub struct Admitted {
+pub struct ServerAdmission {
     /// The certificate of the servers' CA, PEM.
     pub ca_pem: String,
     pub keys: SharedKeys,
@@ -44,12 +44,12 @@ impl JoiningServer {
     pub async fn begin(
         directory: ServerDirectory,
         token: &str,
-        request_keys: impl Future<Output = Result<Admitted, join::Error>>,
+        request_keys: impl Future<Output = Result<ServerAdmission, join::Error>>,
     ) -> Result<Self, StartError> {
         if directory.path().exists() && !directory.is_joining() {
             return Err(StartError::ForeignKeys(directory.path().to_owned()));
         }
-        let Admitted { ca_pem, keys, request_membership } = request_keys.await?;
+        let ServerAdmission { ca_pem, keys, request_membership } = request_keys.await?;
         let server = Self { resumed: directory.is_known_to(&ca_pem)?, directory, request_membership };
         if server.resumed {
             tracing::info!("resuming an interrupted join");
@@ -129,9 +129,9 @@ mod tests {
     #[tokio::test]
     async fn only_complete_keys_are_written_and_never_over_others() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let others = Pki::load_or_create(&dir.path().join("others"), &pki::Options::default()).expect("authorities");
+        let others = Pki::load_or_create(&dir.path().join("others"), &pki::PkiOptions::default()).expect("authorities");
         let begin = async |files: Vec<(String, String)>| {
-            let admitted = Admitted {
+            let admitted = ServerAdmission {
                 ca_pem: others.server_ca().cert_pem(),
                 keys: SharedKeys { files },
                 request_membership: Box::new(|_| Box::pin(async { Ok(()) })),

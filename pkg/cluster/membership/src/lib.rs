@@ -12,7 +12,7 @@ pub mod reset;
 mod server_directory;
 mod start_error;
 
-pub use joining_server::{Admitted, JoiningServer, RequestMembership};
+pub use joining_server::{JoiningServer, RequestMembership, ServerAdmission};
 pub use members::{Error, Members};
 pub use quorum::{removal, wait_for_others, wait_until_removed, warn_if_even};
 pub use raft::offline::owner as store_owner;

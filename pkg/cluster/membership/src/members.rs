@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use component_base::clock::{Clock as _, SystemClock};
 use join::protocol::{
-    CLOCK_SKEW_MAX, KeysRequest, Lineage, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
+    CLOCK_SKEW_MAX, ClusterLineage, KeysRequest, MemberRequest, SharedKeys, SharedSettings, settings, version_skew,
 };
 use pki::Pki;
 use storage::{Member, Storage, StorageError};
@@ -41,7 +41,7 @@ pub struct Members {
 }
 
 /// What the cluster's objects say about a server that wants to join.
-pub struct Known {
+pub struct JoiningServerInfo {
     /// The hash of the agents' token, if they have one of their own.
     pub agent_token: Option<String>,
     /// Whether an agent has the server's name.
@@ -50,7 +50,7 @@ pub struct Known {
 
 impl Members {
     /// Returns the keys that all servers share, if the joining server fits the cluster.
-    pub fn admit(&self, request: &KeysRequest, known: &Known) -> Result<SharedKeys, Error> {
+    pub fn admit(&self, request: &KeysRequest, known: &JoiningServerInfo) -> Result<SharedKeys, Error> {
         if !self.listens {
             return Err(Error::Refused(format!(
                 "this server does not accept others: its --peer-port {} was in use when it started",
@@ -102,8 +102,8 @@ impl Members {
     }
 
     /// Identifies this cluster to servers that may belong to another one.
-    pub fn lineage(&self) -> Lineage {
-        Lineage {
+    pub fn lineage(&self) -> ClusterLineage {
+        ClusterLineage {
             cluster: self.storage.cluster_id(),
             earlier: self.storage.earlier_clusters(),
             members: self.storage.leader().map(|_| self.storage.member_ids()).unwrap_or_default(),
@@ -125,7 +125,7 @@ pub async fn remove_with_node(storage: &Storage, name: &str) -> Result<(), Stora
 }
 
 /// Checks that a joining server fits a cluster with these settings.
-fn check(request: &KeysRequest, own: &SharedSettings, known: &Known, now: u64) -> Result<(), String> {
+fn check(request: &KeysRequest, own: &SharedSettings, known: &JoiningServerInfo, now: u64) -> Result<(), String> {
     version_skew::check_server(&request.version, component_base::version::KUBERNETES)
         .map_err(|error| error.to_string())?;
     let skew = now.abs_diff(request.time);
@@ -166,7 +166,7 @@ mod tests {
             agent_token: None,
         };
         let own = component_base::version::KUBERNETES;
-        let known = |is_agent| Known { agent_token: None, is_agent };
+        let known = |is_agent| JoiningServerInfo { agent_token: None, is_agent };
         assert_eq!(check(&request(0, own, &settings), &settings, &known(false), CLOCK_SKEW_MAX), Ok(()));
         for (request, is_agent, expected) in [
             (request(0, "v1.2.0", &settings), false, "this server runs Kubernetes v1.2.0"),

@@ -6,10 +6,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use backup::restore::{self, Aside, RESET_FLAG, SETTINGS};
+use backup::restore::{self, RESET_FLAG, ReplacedDataDir, SETTINGS};
 use component_base::clock::{Clock as _, SystemClock};
-use join::protocol::{Lineage, SharedSettings, settings};
-use raft::offline::{self, Owner};
+use join::protocol::{ClusterLineage, SharedSettings, settings};
+use raft::offline::{self, StoreOwner};
 
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
@@ -61,7 +61,7 @@ fn remove_file(file: &Path) -> Result<(), StartError> {
 }
 
 /// Describes where the earlier data is, to be appended to a message.
-pub fn describe_aside(aside: Option<&Aside>) -> String {
+pub fn describe_aside(aside: Option<&ReplacedDataDir>) -> String {
     let Some(aside) = aside else { return String::new() };
     let removed: Vec<_> = aside.removed.iter().map(|removed| removed.display().to_string()).collect();
     let removed = if removed.is_empty() { String::new() } else { format!(" (removed {})", removed.join(", ")) };
@@ -74,7 +74,7 @@ pub fn describe_aside(aside: Option<&Aside>) -> String {
 pub async fn check_lineage(
     data_dir: &Path,
     resync: bool,
-    lineage: impl Future<Output = Result<Lineage, join::Error>>,
+    lineage: impl Future<Output = Result<ClusterLineage, join::Error>>,
     missed_rotation: impl Future<Output = bool>,
 ) -> Result<(), StartError> {
     if !ServerDirectory::of(data_dir).has_joined() {
@@ -107,7 +107,7 @@ pub async fn check_lineage(
 }
 
 /// Why a server with this data is no member of the cluster.
-fn why_not_a_member(own: &Owner, cluster: &Lineage) -> Option<&'static str> {
+fn why_not_a_member(own: &StoreOwner, cluster: &ClusterLineage) -> Option<&'static str> {
     let ours = own.cluster?;
     let theirs = cluster.cluster?;
     if cluster.earlier.contains(&ours) {
@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn a_server_that_is_no_member_is_told_why() {
-        let own = Owner { member: 1, cluster: Some(7), earlier: Vec::new() };
-        let lineage = |cluster, earlier: &[u64], members: &[u64]| Lineage {
+        let own = StoreOwner { member: 1, cluster: Some(7), earlier: Vec::new() };
+        let lineage = |cluster, earlier: &[u64], members: &[u64]| ClusterLineage {
             cluster,
             earlier: earlier.to_vec(),
             members: members.to_vec(),
@@ -145,13 +145,13 @@ mod tests {
             assert!(reason.is_some() == expected.is_some(), "{cluster:?}: {reason:?}");
             assert!(reason.unwrap_or_default().contains(expected.unwrap_or_default()), "{cluster:?}: {reason:?}");
         }
-        let joining = Owner { cluster: None, ..own };
+        let joining = StoreOwner { cluster: None, ..own };
         assert_eq!(why_not_a_member(&joining, &lineage(Some(9), &[], &[2])), None);
     }
 
     #[test]
     fn kept_and_removed_data_is_named() {
-        let aside = |removed: &[&str]| Aside {
+        let aside = |removed: &[&str]| ReplacedDataDir {
             path: "/d/server-old-9".into(),
             removed: removed.iter().map(Into::into).collect(),
         };

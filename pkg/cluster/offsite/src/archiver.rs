@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use backup::SnapshotKeeper;
-use backup::archive::segment::{self, Change, Step};
+use backup::archive::segment::{self, KeyChange, SegmentStep};
 use component_base::Shutdown;
 use component_base::metrics::register;
 use futures::FutureExt as _;
@@ -18,9 +18,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::collector::Collector;
-use crate::segments::{self, Segment};
-use crate::{Error, Offsite, keys};
+use crate::collector::ChangeCollector;
+use crate::segments::{self, LogSegment};
+use crate::{Error, OffsiteTarget, keys};
 
 /// A segment is complete when its objects have this size.
 const SEGMENT_BYTES: usize = 16 << 20;
@@ -37,10 +37,10 @@ static ARCHIVED_AT: LazyLock<Gauge> = LazyLock::new(|| {
 static GAPS: LazyLock<Counter> =
     LazyLock::new(|| register("coracle_log_archive_gaps", "Gaps in the log archive", Counter::default()));
 
-type Queued = (Segment, Vec<u8>, OwnedSemaphorePermit);
+type Queued = (LogSegment, Vec<u8>, OwnedSemaphorePermit);
 
-pub struct Archiver<R> {
-    pub offsite: Offsite,
+pub struct LogArchiver<R> {
+    pub offsite: OffsiteTarget,
     pub keeper: SnapshotKeeper,
     /// The longest time that a change waits for its upload.
     pub interval: Duration,
@@ -48,7 +48,7 @@ pub struct Archiver<R> {
     pub report: R,
 }
 
-impl<R: Fn(&str, &str)> Archiver<R> {
+impl<R: Fn(&str, &str)> LogArchiver<R> {
     /// Runs until `stop`, and then uploads the remaining changes.
     pub async fn run(&self, stop: &Shutdown) {
         LazyLock::force(&GAPS);
@@ -95,7 +95,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
     async fn archive(&self, stop: &Shutdown) -> Result<(), Error> {
         self.keeper.check_state()?;
         let run = segments::last_run(&segments::list(&self.offsite.bucket, self.cluster()).await?);
-        let resumed = run.and_then(|run| Some((0, Collector::new(&self.keeper, run.to, run.ended)?)));
+        let resumed = run.and_then(|run| Some((0, ChangeCollector::new(&self.keeper, run.to, run.ended)?)));
         if let Some(run) = run.filter(|_| resumed.is_none()) {
             let since = Timestamp::from_millisecond(run.ended).unwrap_or_default();
             let message =
@@ -106,7 +106,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
         }
         let anew = || {
             let revision = self.keeper.storage().revision().get();
-            Some((revision, Collector::new(&self.keeper, revision, Timestamp::now().as_millisecond())?))
+            Some((revision, ChangeCollector::new(&self.keeper, revision, Timestamp::now().as_millisecond())?))
         };
         let (needed_base, collector) = resumed.or_else(anew).ok_or(Error::Behind)?;
         // The permits limit it.
@@ -125,7 +125,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
 
     async fn collect(
         &self,
-        mut collector: Collector<'_>,
+        mut collector: ChangeCollector<'_>,
         queue: mpsc::UnboundedSender<Queued>,
         stop: &Shutdown,
     ) -> Result<(), Error> {
@@ -151,7 +151,7 @@ impl<R: Fn(&str, &str)> Archiver<R> {
                 changed.transpose()?;
             }
             let (Some(first), Some(last)) = (steps.first(), steps.last()) else { continue };
-            let segment = Segment { from: first.from, to: last.to, ended: last.ended };
+            let segment = LogSegment { from: first.from, to: last.to, ended: last.ended };
             let recipients = self.offsite.recipients.clone();
             let encrypt = move || keys::encrypt(&recipients, Vec::new(), |output| segment::write(output, &steps));
             let bytes = tokio::task::spawn_blocking(encrypt).await??;
@@ -177,10 +177,10 @@ impl<R: Fn(&str, &str)> Archiver<R> {
     }
 }
 
-fn weight(step: &Step) -> usize {
-    let of = |change: &Change| match change {
-        Change::Put(record) => record.weight(),
-        Change::Delete(key) => key.len(),
+fn weight(step: &SegmentStep) -> usize {
+    let of = |change: &KeyChange| match change {
+        KeyChange::Put(record) => record.weight(),
+        KeyChange::Delete(key) => key.len(),
     };
     step.changes.iter().map(of).sum()
 }

@@ -12,9 +12,9 @@ use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::checksum::Checksum;
-use crate::objects::{Memory, Object};
-use crate::transport::Transport;
-use crate::{Error, Settings};
+use crate::objects::{BucketObject, DownloadCache};
+use crate::transport::S3Transport;
+use crate::{Error, S3Settings};
 
 /// Larger objects are uploaded in parts of this size.
 const PART_BYTES: usize = 8 << 20;
@@ -28,15 +28,15 @@ pub struct Bucket {
     name: String,
     directory: Path,
     timeout: Duration,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) memory: Arc<DownloadCache>,
 }
 
 impl Bucket {
     /// Sends no request yet.
-    pub fn open(settings: &Settings) -> Result<Self, Error> {
+    pub fn open(settings: &S3Settings) -> Result<Self, Error> {
         let wrong = |why: &dyn std::fmt::Display| Error::Settings(why.to_string());
         settings.check()?;
-        let transport = Transport::new(settings.authority.as_deref(), settings.verifies).map_err(|e| wrong(&e))?;
+        let transport = S3Transport::new(settings.authority.as_deref(), settings.verifies).map_err(|e| wrong(&e))?;
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&settings.bucket)
             .with_region(&settings.region)
@@ -82,25 +82,25 @@ impl Bucket {
         }
     }
 
-    fn objects(&self, found: Vec<ObjectMeta>) -> Vec<Object> {
+    fn objects(&self, found: Vec<ObjectMeta>) -> Vec<BucketObject> {
         let object = |meta: ObjectMeta| {
             let parts: Vec<_> =
                 meta.location.prefix_match(&self.directory)?.map(|part| part.as_ref().to_owned()).collect();
             let modified = meta.last_modified.timestamp_millis();
-            Some(Object { name: parts.join("/"), size: meta.size, etag: meta.e_tag, modified })
+            Some(BucketObject { name: parts.join("/"), size: meta.size, etag: meta.e_tag, modified })
         };
-        let mut objects: Vec<Object> = found.into_iter().filter_map(object).collect();
+        let mut objects: Vec<BucketObject> = found.into_iter().filter_map(object).collect();
         objects.sort_by(|a, b| a.name.cmp(&b.name));
         objects
     }
 
     /// The objects in the bucket's folder itself, in order.
-    pub(crate) async fn list(&self) -> Result<Vec<Object>, Error> {
+    pub(crate) async fn list(&self) -> Result<Vec<BucketObject>, Error> {
         Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.directory))).await?.objects))
     }
 
     /// All objects below a subfolder, in order.
-    pub(crate) async fn list_below(&self, directory: &str) -> Result<Vec<Object>, Error> {
+    pub(crate) async fn list_below(&self, directory: &str) -> Result<Vec<BucketObject>, Error> {
         Ok(self.objects(self.limited(directory, self.store.list(Some(&self.path(directory))).try_collect()).await?))
     }
 
@@ -159,7 +159,7 @@ impl Bucket {
     /// Uploads an object and reads it back.
     pub(crate) async fn put_from(&self, name: &str, input: impl AsyncRead + Unpin) -> Result<Checksum, Error> {
         let path = self.path(name);
-        let mut parts = Parts { input, hash: Sha256::new(), size: 0 };
+        let mut parts = UploadParts { input, hash: Sha256::new(), size: 0 };
         let first = parts.next().await?;
         let etag = if first.len() < PART_BYTES {
             self.limited(name, self.store.put(&path, first.into())).await?.e_tag
@@ -182,7 +182,7 @@ impl Bucket {
         name: &str,
         upload: &mut dyn MultipartUpload,
         mut part: Vec<u8>,
-        parts: &mut Parts<impl AsyncRead + Unpin>,
+        parts: &mut UploadParts<impl AsyncRead + Unpin>,
     ) -> Result<Option<String>, Error> {
         while !part.is_empty() {
             self.limited(name, upload.put_part(part.into())).await?;
@@ -192,13 +192,13 @@ impl Bucket {
     }
 }
 
-struct Parts<R> {
+struct UploadParts<R> {
     input: R,
     hash: Sha256,
     size: u64,
 }
 
-impl<R: AsyncRead + Unpin> Parts<R> {
+impl<R: AsyncRead + Unpin> UploadParts<R> {
     /// Empty at the end.
     async fn next(&mut self) -> std::io::Result<Vec<u8>> {
         let mut part = Vec::new();

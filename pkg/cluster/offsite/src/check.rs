@@ -11,10 +11,10 @@ use backup::SnapshotKeeper;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use jiff::Timestamp;
 
-use crate::lines::Id;
-use crate::segments::{self, Segment, Stored};
-use crate::snapshots::{PARALLEL, Remote};
-use crate::{Bucket, Error, Offsite, Survey};
+use crate::lines::LineId;
+use crate::segments::{self, LogSegment, StoredSegment};
+use crate::snapshots::{PARALLEL, RemoteSnapshot};
+use crate::{Bucket, BucketSurvey, Error, OffsiteTarget};
 
 /// A client waits no longer for a check.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ const BASE_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 const BASE_AGE_MIN: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Default)]
-pub(crate) struct Finding {
+pub(crate) struct BucketFinding {
     /// Another line competes with this cluster's.
     pub rivalry: Option<String>,
     /// An object that a restore would use is damaged or missing.
@@ -44,7 +44,7 @@ pub(crate) struct Finding {
     reached: Option<i64>,
 }
 
-impl Finding {
+impl BucketFinding {
     pub fn has_snapshot(&self) -> bool {
         self.reached.is_some() || self.damage.is_some()
     }
@@ -64,7 +64,7 @@ impl Finding {
     }
 }
 
-impl Offsite {
+impl OffsiteTarget {
     /// Checks the bucket as it is now. The uploader then mends what it can.
     pub async fn check(&self, keeper: &SnapshotKeeper) -> BackupCheck {
         let location = self.bucket.location("");
@@ -87,17 +87,17 @@ impl Offsite {
     pub(crate) async fn examine(
         &self,
         keeper: &SnapshotKeeper,
-        survey: &Survey,
+        survey: &BucketSurvey,
         is_thorough: bool,
-    ) -> Result<Finding, Error> {
+    ) -> Result<BucketFinding, Error> {
         let cluster = keeper.storage().cluster_id().unwrap_or(0);
         let revision = keeper.storage().revision().get();
         let own = survey.snapshots_of(cluster);
         let Some(newest) = own.first() else {
-            return Ok(Finding { is_empty: true, needs_base: true, ..Finding::default() });
+            return Ok(BucketFinding { is_empty: true, needs_base: true, ..BucketFinding::default() });
         };
         let mut finding = judge_lines(survey, cluster, revision);
-        let verify = async |remote: &Remote| {
+        let verify = async |remote: &RemoteSnapshot| {
             let rereads = is_thorough && remote.listed.size <= REREAD_BYTES;
             Error::of_object(self.bucket.verify_snapshot(remote, rereads).await)
         };
@@ -134,7 +134,7 @@ impl Offsite {
     async fn faults(
         &self,
         cluster: u64,
-        log: &[(&Segment, &Stored)],
+        log: &[(&LogSegment, &StoredSegment)],
         is_thorough: bool,
     ) -> Result<Vec<Option<Error>>, Error> {
         let mut bytes = 0;
@@ -156,11 +156,11 @@ pub(crate) fn age(time: i64) -> Duration {
 }
 
 /// `revision` is the cluster's present one.
-fn judge_lines(survey: &Survey, cluster: u64, revision: u64) -> Finding {
+fn judge_lines(survey: &BucketSurvey, cluster: u64, revision: u64) -> BucketFinding {
     let current = survey.lines.current();
     let own = survey.lines.get(cluster);
     let others: Vec<String> = current.iter().filter(|line| line.id.0 != cluster).map(|line| line.to_string()).collect();
-    let id = Id(cluster);
+    let id = LineId(cluster);
     let is_dropped = own.is_some_and(|own| own.is_dropped);
     let remedy = format!("If this cluster is the one to keep, stop the other and run `coracle snapshot choose {id}`");
     let rivalry = match others.join(" and ") {
@@ -170,11 +170,15 @@ fn judge_lines(survey: &Survey, cluster: u64, revision: u64) -> Finding {
     };
     let has_more = own.is_some_and(|own| own.revision < revision);
     let seems_ended = !is_dropped && has_more && current.iter().all(|line| line.id != id);
-    Finding { rivalry, seems_ended, ..Finding::default() }
+    BucketFinding { rivalry, seems_ended, ..BucketFinding::default() }
 }
 
 /// The Unix time that the log reaches from a snapshot, or why it does not reach its end.
-fn follow(snapshot: &Remote, log: &[(&Segment, &Stored)], faults: &[Option<Error>]) -> Result<i64, String> {
+fn follow(
+    snapshot: &RemoteSnapshot,
+    log: &[(&LogSegment, &StoredSegment)],
+    faults: &[Option<Error>],
+) -> Result<i64, String> {
     let mut revision = snapshot.header().revision;
     let mut time = snapshot.header().created.cast_signed();
     for ((segment, _), fault) in log.iter().zip(faults) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use backup::SnapshotKeeper;
 use backup::archive::Files;
-use backup::archive::segment::{Change, Step};
+use backup::archive::segment::{KeyChange, SegmentStep};
 use jiff::Timestamp;
 use mvcc::{Event, EventKind, Watcher};
 
@@ -17,7 +17,7 @@ use crate::Error;
 const STEP: Duration = Duration::from_millis(200);
 const EVENTS_A_POLL: usize = 4096;
 
-pub(crate) struct Collector<'a> {
+pub(crate) struct ChangeCollector<'a> {
     keeper: &'a SnapshotKeeper,
     watcher: Watcher,
     events: VecDeque<Arc<Event>>,
@@ -27,7 +27,7 @@ pub(crate) struct Collector<'a> {
     files: Files,
 }
 
-impl<'a> Collector<'a> {
+impl<'a> ChangeCollector<'a> {
     /// Begins after a revision that the store had at a time. `None` if the store has forgotten the changes since.
     pub fn new(keeper: &'a SnapshotKeeper, revision: u64, time: i64) -> Option<Self> {
         let watcher = keeper.storage().changes(revision).ok()?;
@@ -50,7 +50,7 @@ impl<'a> Collector<'a> {
     }
 
     /// Call this after [`Self::changed`], or if [`Self::is_behind`].
-    pub async fn step(&mut self) -> Result<Step, Error> {
+    pub async fn step(&mut self) -> Result<SegmentStep, Error> {
         let begun = self.since.take().unwrap_or_else(|| Timestamp::now().as_millisecond());
         tokio::time::sleep(STEP).await;
         self.keeper.check_state()?;
@@ -66,8 +66,8 @@ impl<'a> Collector<'a> {
             self.revision = event.revision().get();
             // Only the last change of a key counts.
             match (event.kind, state.get(event.key())) {
-                (EventKind::Deleted, None) => changes.push(Change::Delete(event.record.key_bytes())),
-                (_, Some(last)) if last.mod_revision() == event.revision() => changes.push(Change::Put(last)),
+                (EventKind::Deleted, None) => changes.push(KeyChange::Delete(event.record.key_bytes())),
+                (_, Some(last)) if last.mod_revision() == event.revision() => changes.push(KeyChange::Put(last)),
                 _ => {}
             }
         }
@@ -75,6 +75,6 @@ impl<'a> Collector<'a> {
             self.files.clone_from(&files);
             files
         });
-        Ok(Step { from, to, begun, ended, digest: state.digest().to_string(), files, changes })
+        Ok(SegmentStep { from, to, begun, ended, digest: state.digest().to_string(), files, changes })
     }
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 use backup::ArchiveError;
 use jiff::Timestamp;
 
-use crate::line_id::Id;
+use crate::line_id::LineId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -30,7 +30,7 @@ pub enum Error {
     #[error("{0} has no snapshot from before that time")]
     NoSnapshot(String),
     #[error("no snapshot of the line {line} can be used: {why}. `coracle snapshot lines` shows other lines for --line")]
-    NoIntactSnapshot { line: Id, why: String },
+    NoIntactSnapshot { line: LineId, why: String },
     #[error(
         "{location} has the backups of several lines, as after a restore while the cluster went on:\n  {}\n\
          Give --line ID to use one of them, or run `coracle snapshot choose ID` to settle it for good",
@@ -38,13 +38,13 @@ pub enum Error {
     )]
     SeveralLines { location: String, lines: Vec<String> },
     #[error("{location} has no line {line}; `coracle snapshot lines` lists them")]
-    NoLine { location: String, line: Id },
+    NoLine { location: String, line: LineId },
     #[error("{why}; the last time that can be restored is {last:.0}: give --to {last:.0}")]
     Incomplete { why: String, last: Timestamp },
     #[error("{0} is taken by another snapshot, and so are the next names")]
     NameTaken(String),
     #[error(transparent)]
-    Missing(#[from] backup::replay::Missing),
+    Missing(#[from] backup::replay::MissingHistory),
     #[error("the bucket does not keep up with the changes")]
     Behind,
     #[error(transparent)]

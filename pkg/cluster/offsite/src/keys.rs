@@ -12,9 +12,9 @@ use crate::Error;
 
 /// The public part of a recovery key: `age1…`.
 #[derive(Clone, Debug)]
-pub struct Recipient(x25519::Recipient);
+pub struct AgeRecipient(x25519::Recipient);
 
-impl FromStr for Recipient {
+impl FromStr for AgeRecipient {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -23,7 +23,7 @@ impl FromStr for Recipient {
     }
 }
 
-impl std::fmt::Display for Recipient {
+impl std::fmt::Display for AgeRecipient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
     }
@@ -31,7 +31,7 @@ impl std::fmt::Display for Recipient {
 
 /// Encrypts everything that `fill` writes.
 pub(crate) fn encrypt<W: Write>(
-    recipients: &[Recipient],
+    recipients: &[AgeRecipient],
     output: W,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<W> {
@@ -59,11 +59,11 @@ pub struct RecoveryKey(Vec<x25519::Identity>);
 
 impl RecoveryKey {
     /// Returns the text of a new key's file, and its public part.
-    pub fn generate() -> (String, Recipient) {
+    pub fn generate() -> (String, AgeRecipient) {
         let key = x25519::Identity::generate();
         (
             format!("# public key: {}\n{}\n", key.to_public(), key.to_string().expose_secret()),
-            Recipient(key.to_public()),
+            AgeRecipient(key.to_public()),
         )
     }
 

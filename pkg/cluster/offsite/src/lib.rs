@@ -10,7 +10,7 @@
 //!
 //! Servers have only public keys, so they cannot read the bucket's snapshots. They [`check`] sizes and checksums.
 //!
-//! It must not know flags, or what an object means. Start reading at [`Survey`]; [`uploader`] and [`archiver`] are the
+//! It must not know flags, or what an object means. Start reading at [`BucketSurvey`]; [`uploader`] and [`archiver`] are the
 //! loops of a server, and [`moment`] reads the archive.
 
 pub mod archiver;
@@ -37,11 +37,11 @@ mod verification;
 
 pub use bucket::Bucket;
 pub use error::Error;
-pub use keys::{Recipient, RecoveryKey};
-pub use settings::{Lookup, Settings};
+pub use keys::{AgeRecipient, RecoveryKey};
+pub use settings::{BucketLookup, S3Settings};
 pub use snapshots::without_ending;
-pub use survey::Survey;
-pub use upload::Offsite;
+pub use survey::BucketSurvey;
+pub use upload::OffsiteTarget;
 
 #[cfg(test)]
 mod tests;

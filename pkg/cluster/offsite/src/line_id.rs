@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 /// The ID of a line's cluster, as in the name of its folder below `log`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct Id(pub u64);
+pub struct LineId(pub u64);
 
 #[derive(Debug, thiserror::Error)]
 #[error("not an ID from `coracle snapshot lines`")]
 pub struct NotAnId;
 
-impl fmt::Display for Id {
+impl fmt::Display for LineId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
 }
 
-impl FromStr for Id {
+impl FromStr for LineId {
     type Err = NotAnId;
 
     fn from_str(text: &str) -> Result<Self, NotAnId> {
@@ -29,13 +29,13 @@ impl FromStr for Id {
     }
 }
 
-impl From<Id> for String {
-    fn from(id: Id) -> Self {
+impl From<LineId> for String {
+    fn from(id: LineId) -> Self {
         id.to_string()
     }
 }
 
-impl TryFrom<String> for Id {
+impl TryFrom<String> for LineId {
     type Error = NotAnId;
 
     fn try_from(text: String) -> Result<Self, NotAnId> {

@@ -7,50 +7,50 @@ use std::pin::pin;
 
 use backup::Archive;
 use backup::archive::segment;
-use backup::lineage::Replaced;
-use backup::replay::{Missing, Replay};
+use backup::lineage::ReplacedCluster;
+use backup::replay::{LogReplay, MissingHistory};
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 
-use crate::lines::Id;
-use crate::segments::Segment;
-use crate::snapshots::{PARALLEL, Remote};
-use crate::{Bucket, Error, RecoveryKey, Survey};
+use crate::lines::LineId;
+use crate::segments::LogSegment;
+use crate::snapshots::{PARALLEL, RemoteSnapshot};
+use crate::{Bucket, BucketSurvey, Error, RecoveryKey};
 
 #[derive(Clone, Copy, Default)]
-pub struct Wanted {
+pub struct RestoreTarget {
     /// `None` for the end of the archive.
     pub time: Option<Timestamp>,
     /// `None` for the line that was the cluster at that time.
-    pub line: Option<Id>,
+    pub line: Option<LineId>,
 }
 
 /// The damage that a reader has met.
 #[derive(Default)]
-pub struct Findings {
+pub struct DamageReport {
     /// Objects that it would have used.
     pub problems: Vec<String>,
     /// Objects that make no difference to the result.
     pub notes: Vec<String>,
 }
 
-pub struct Fetched {
+pub struct FetchedArchive {
     pub archive: Archive,
     /// The lines from which a restore of it takes over.
-    pub replaces: Vec<Replaced>,
+    pub replaces: Vec<ReplacedCluster>,
 }
 
 /// Returns the state of a moment. `progress` gets the number of segments read, and of all.
 pub async fn fetch(
     bucket: &Bucket,
     key: &RecoveryKey,
-    wanted: Wanted,
-    findings: &mut Findings,
+    wanted: RestoreTarget,
+    findings: &mut DamageReport,
     progress: impl Fn(usize, usize),
-) -> Result<Fetched, Error> {
+) -> Result<FetchedArchive, Error> {
     let survey = bucket.survey_with(Some(key)).await?;
     findings.problems.extend(survey.choice_problem.clone());
-    let reader = Reader { bucket, key, survey: &survey, time: wanted.time };
+    let reader = PointInTimeReader { bucket, key, survey: &survey, time: wanted.time };
     let base = reader.base(wanted.line, findings).await;
     reader.note_undescribed(base.as_ref().map_or(0, |(_, base)| base.header.created), findings);
     let (line, base) = base?;
@@ -60,23 +60,23 @@ pub async fn fetch(
     };
     let mut archive = reader.replay(line, base, findings, progress).await?;
     archive.header.earlier.clone_from(&survey.lines.named(line)?.earlier);
-    Ok(Fetched { archive, replaces })
+    Ok(FetchedArchive { archive, replaces })
 }
 
-struct Reader<'a> {
+struct PointInTimeReader<'a> {
     bucket: &'a Bucket,
     key: &'a RecoveryKey,
-    survey: &'a Survey,
+    survey: &'a BucketSurvey,
     time: Option<Timestamp>,
 }
 
-impl Reader<'_> {
-    fn is_early_enough(&self, remote: &Remote) -> bool {
+impl PointInTimeReader<'_> {
+    fn is_early_enough(&self, remote: &RemoteSnapshot) -> bool {
         self.time.is_none_or(|time| remote.header().created.cast_signed() < time.as_second())
     }
 
     /// The newest intact snapshot of the line from before the moment.
-    async fn base(&self, line: Option<Id>, findings: &mut Findings) -> Result<(Id, Archive), Error> {
+    async fn base(&self, line: Option<LineId>, findings: &mut DamageReport) -> Result<(LineId, Archive), Error> {
         let lines = &self.survey.lines;
         let line = line.map_or_else(|| lines.at(self.time), |id| lines.named(id))?.id;
         let mut failures = Vec::new();
@@ -99,7 +99,7 @@ impl Reader<'_> {
         Err(Error::NoIntactSnapshot { line, why: why.join("; ") })
     }
 
-    async fn snapshot(&self, remote: &Remote) -> Result<Archive, Error> {
+    async fn snapshot(&self, remote: &RemoteSnapshot) -> Result<Archive, Error> {
         let archive = self.bucket.fetch(&remote.listed.name, self.key).await?;
         if (archive.header.cluster, archive.header.revision) != (remote.header().cluster, remote.header().revision) {
             let location = self.bucket.location(&remote.listed.name);
@@ -111,12 +111,12 @@ impl Reader<'_> {
         Ok(archive)
     }
 
-    async fn is_as_uploaded(&self, remote: &Remote) -> bool {
+    async fn is_as_uploaded(&self, remote: &RemoteSnapshot) -> bool {
         remote.checksum.is_some() && self.bucket.verify_snapshot(remote, true).await.is_ok()
     }
 
     /// A snapshot without a description may have had newer data than the base, which was saved at `base_time`.
-    fn note_undescribed(&self, base_time: u64, findings: &mut Findings) {
+    fn note_undescribed(&self, base_time: u64, findings: &mut DamageReport) {
         for remote in &self.survey.snapshots {
             let Some(problem) = &remote.listed.problem else { continue };
             let may_matter = remote.header().created >= base_time && self.is_early_enough(remote);
@@ -127,18 +127,18 @@ impl Reader<'_> {
 
     async fn replay(
         &self,
-        line: Id,
+        line: LineId,
         base: Archive,
-        findings: &mut Findings,
+        findings: &mut DamageReport,
         progress: impl Fn(usize, usize),
     ) -> Result<Archive, Error> {
-        let mut replay = Replay::new(base, self.time);
+        let mut replay = LogReplay::new(base, self.time);
         let log = self.survey.logs.get(&line.0).into_iter().flat_map(|log| log.keys().copied());
-        let later: Vec<Segment> = log.filter(|segment| segment.to > replay.revision()).collect();
+        let later: Vec<LogSegment> = log.filter(|segment| segment.to > replay.revision()).collect();
         let count = later.len();
         let mut unread = Vec::new();
         let mut applied = Ok(());
-        let download = |segment: Segment| async move { (segment, self.bucket.get(&segment.name(line.0)).await) };
+        let download = |segment: LogSegment| async move { (segment, self.bucket.get(&segment.name(line.0)).await) };
         let mut downloads = pin!(stream::iter(later).map(download).buffered(PARALLEL).enumerate());
         while applied.is_ok()
             && let Some((at, (segment, encrypted))) = downloads.next().await
@@ -159,10 +159,10 @@ impl Reader<'_> {
         let blocking = unread.iter().position(|(segment, _)| segment.to > revision);
         match (applied.and_then(|()| replay.finish()), blocking) {
             (Ok(_), Some(at)) if self.time.is_none() => Err(Error::Incomplete { why: unread[at].1.to_string(), last }),
-            (Err(Missing::Gap { .. } | Missing::Ended(_)), Some(at)) => {
+            (Err(MissingHistory::Gap { .. } | MissingHistory::Ended(_)), Some(at)) => {
                 Err(Error::Incomplete { why: unread[at].1.to_string(), last })
             }
-            (Err(Missing::Gap { from, to }), None) if self.time.is_none() => {
+            (Err(MissingHistory::Gap { from, to }), None) if self.time.is_none() => {
                 Err(Error::Incomplete { why: format!("the log archive has a gap from {from:.0} to {to:.0}"), last })
             }
             (outcome, _) => {

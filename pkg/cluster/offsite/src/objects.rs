@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use backup::directory::Listed;
+use backup::directory::ListedSnapshot;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ const REMEMBERED_MAX: usize = 20_000;
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Object {
+pub(crate) struct BucketObject {
     /// The path below the bucket's folder.
     pub name: String,
     pub size: u64,
@@ -24,9 +24,9 @@ pub(crate) struct Object {
 
 /// The contents of `NAME.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Description {
+pub(crate) struct SnapshotDescription {
     #[serde(flatten)]
-    pub listed: Listed,
+    pub listed: ListedSnapshot,
     /// Version 0.2.0 wrote none.
     #[serde(default)]
     pub checksum: Option<Checksum>,
@@ -37,25 +37,25 @@ pub(crate) struct Description {
 
 /// Results of downloads. Each holds only while the listing shows the object unchanged.
 #[derive(Default)]
-pub(crate) struct Memory {
-    pub descriptions: Remembered<Description>,
-    pub is_intact: Remembered<bool>,
+pub(crate) struct DownloadCache {
+    pub descriptions: CachedDownloads<SnapshotDescription>,
+    pub is_intact: CachedDownloads<bool>,
 }
 
-pub(crate) struct Remembered<T>(Mutex<HashMap<String, (Object, T)>>);
+pub(crate) struct CachedDownloads<T>(Mutex<HashMap<String, (BucketObject, T)>>);
 
-impl<T> Default for Remembered<T> {
+impl<T> Default for CachedDownloads<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T: Clone> Remembered<T> {
-    pub fn get(&self, object: &Object) -> Option<T> {
+impl<T: Clone> CachedDownloads<T> {
+    pub fn get(&self, object: &BucketObject) -> Option<T> {
         self.0.lock().get(&object.name).filter(|(seen, _)| seen == object).map(|(_, value)| value.clone())
     }
 
-    pub fn set(&self, object: &Object, value: T) {
+    pub fn set(&self, object: &BucketObject, value: T) {
         let mut all = self.0.lock();
         if all.len() >= REMEMBERED_MAX {
             all.clear();

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::check::age;
-use crate::snapshots::{PARALLEL, Remote};
-use crate::{Bucket, Error, Survey};
+use crate::snapshots::{PARALLEL, RemoteSnapshot};
+use crate::{Bucket, BucketSurvey, Error};
 
 const PROBATION: Duration = Duration::from_secs(24 * 60 * 60);
 
-impl Survey {
+impl BucketSurvey {
     /// The clusters whose backups `cluster` may delete.
     fn prunable_by(&self, cluster: u64) -> Vec<u64> {
         let ancestors = match self.lines.current()[..] {
@@ -25,7 +25,7 @@ impl Survey {
     }
 
     /// The snapshots that `cluster` may delete, newest first.
-    fn prunable_snapshots(&self, cluster: u64) -> Vec<&Remote> {
+    fn prunable_snapshots(&self, cluster: u64) -> Vec<&RemoteSnapshot> {
         self.prunable_by(cluster).into_iter().flat_map(|id| self.snapshots_of(id)).collect()
     }
 }
@@ -45,13 +45,13 @@ impl Bucket {
 
     pub(crate) async fn prune_snapshots(
         &self,
-        survey: &Survey,
+        survey: &BucketSurvey,
         cluster: u64,
         (name, node): (&str, &str),
         keep: usize,
     ) -> Result<Vec<String>, Error> {
         // The retention of the log decides about its bases.
-        let has_log = |one: &Remote| one.header().cluster.is_some_and(|id| survey.logs.contains_key(&id));
+        let has_log = |one: &RemoteSnapshot| one.header().cluster.is_some_and(|id| survey.logs.contains_key(&id));
         let mut kept = 0;
         let mut old = Vec::new();
         for remote in survey.prunable_snapshots(cluster) {
@@ -68,7 +68,12 @@ impl Bucket {
     }
 
     /// Deletes the segments and bases that no moment within the `retention` needs.
-    pub(crate) async fn prune_log(&self, survey: &Survey, cluster: u64, retention: Duration) -> Result<(), Error> {
+    pub(crate) async fn prune_log(
+        &self,
+        survey: &BucketSurvey,
+        cluster: u64,
+        retention: Duration,
+    ) -> Result<(), Error> {
         let mut bases = survey.prunable_snapshots(cluster);
         bases.retain(|one| one.is_base());
         // The oldest moment that can be restored needs the last intact base before it.
@@ -83,7 +88,7 @@ impl Bucket {
         Ok(())
     }
 
-    async fn delete_segments(&self, survey: &Survey, cluster: u64, up_to: u64) -> Result<(), Error> {
+    async fn delete_segments(&self, survey: &BucketSurvey, cluster: u64, up_to: u64) -> Result<(), Error> {
         let mut deletions = Vec::new();
         for (id, log) in survey.prunable_by(cluster).into_iter().filter_map(|id| Some((id, survey.logs.get(&id)?))) {
             for (segment, stored) in log.iter().filter(|(segment, _)| segment.to <= up_to) {
@@ -99,7 +104,7 @@ impl Bucket {
     }
 
     /// Deletes from the last to the first. One that is locked does not keep the others.
-    async fn delete_snapshots(&self, old: &[&Remote]) -> Result<Vec<String>, Error> {
+    async fn delete_snapshots(&self, old: &[&RemoteSnapshot]) -> Result<Vec<String>, Error> {
         let mut deleted = Vec::new();
         let mut refusal = None;
         for name in old.iter().rev().map(|remote| &remote.listed.name) {

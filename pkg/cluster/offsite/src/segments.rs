@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::checksum::Checksum;
-use crate::objects::Object;
+use crate::objects::BucketObject;
 use crate::{Bucket, Error};
 
 const LOG: &str = "log";
@@ -16,7 +16,7 @@ const BYTES_MIN: u64 = 200;
 
 /// Sorts by the first revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Segment {
+pub(crate) struct LogSegment {
     /// It has the changes after `from`, up to `to`.
     pub from: u64,
     pub to: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Segment {
     pub ended: i64,
 }
 
-impl Segment {
+impl LogSegment {
     fn name_in(&self, directory: &str, cluster: u64, ending: &str) -> String {
         format!("{directory}/{cluster:016x}/{:020}-{:020}-{}.{ending}", self.from, self.to, self.ended)
     }
@@ -50,13 +50,13 @@ impl Segment {
 
 /// The traces of one segment in the bucket.
 #[derive(Default)]
-pub(crate) struct Stored {
-    pub object: Option<Object>,
+pub(crate) struct StoredSegment {
+    pub object: Option<BucketObject>,
     pub checksum: Option<Checksum>,
 }
 
 /// The segments of one cluster, in order.
-pub(crate) type Log = BTreeMap<Segment, Stored>;
+pub(crate) type Log = BTreeMap<LogSegment, StoredSegment>;
 
 /// The logs of all clusters.
 pub(crate) async fn list_all(bucket: &Bucket) -> Result<BTreeMap<u64, Log>, Error> {
@@ -64,11 +64,11 @@ pub(crate) async fn list_all(bucket: &Bucket) -> Result<BTreeMap<u64, Log>, Erro
     let checksums = bucket.list_below(CHECKSUMS).await?;
     let mut logs = BTreeMap::<u64, Log>::new();
     for object in bucket.list_below(LOG).await? {
-        if let Some((cluster, segment, "age")) = Segment::parse(LOG, &object.name) {
+        if let Some((cluster, segment, "age")) = LogSegment::parse(LOG, &object.name) {
             logs.entry(cluster).or_default().entry(segment).or_default().object = Some(object);
         }
     }
-    for (cluster, segment, ending) in checksums.iter().filter_map(|object| Segment::parse(CHECKSUMS, &object.name)) {
+    for (cluster, segment, ending) in checksums.iter().filter_map(|object| LogSegment::parse(CHECKSUMS, &object.name)) {
         if let Some(checksum) = Checksum::parse(ending) {
             logs.entry(cluster).or_default().entry(segment).or_default().checksum = Some(checksum);
         }
@@ -77,13 +77,13 @@ pub(crate) async fn list_all(bucket: &Bucket) -> Result<BTreeMap<u64, Log>, Erro
 }
 
 /// The segments of a cluster that exist, in order.
-pub(crate) async fn list(bucket: &Bucket, cluster: u64) -> Result<Vec<Segment>, Error> {
+pub(crate) async fn list(bucket: &Bucket, cluster: u64) -> Result<Vec<LogSegment>, Error> {
     let objects = bucket.list_below(&format!("{LOG}/{cluster:016x}")).await?;
-    let parsed = objects.iter().filter_map(|object| Segment::parse(LOG, &object.name));
+    let parsed = objects.iter().filter_map(|object| LogSegment::parse(LOG, &object.name));
     Ok(parsed.filter(|(of, _, ending)| *of == cluster && *ending == "age").map(|(_, segment, _)| segment).collect())
 }
 
-pub(crate) async fn upload(bucket: &Bucket, cluster: u64, segment: Segment, bytes: &[u8]) -> Result<(), Error> {
+pub(crate) async fn upload(bucket: &Bucket, cluster: u64, segment: LogSegment, bytes: &[u8]) -> Result<(), Error> {
     let checksum = bucket.put(&segment.name(cluster), bytes).await?;
     // A restore does not need the checksum, so the next segments do not wait for it.
     if let Err(error) = bucket.put_empty(&segment.checksum_name(cluster, &checksum)).await {
@@ -93,7 +93,7 @@ pub(crate) async fn upload(bucket: &Bucket, cluster: u64, segment: Segment, byte
 }
 
 /// Checks a segment as far as that is possible without the recovery key.
-pub(crate) async fn verify(bucket: &Bucket, name: String, stored: &Stored, rereads: bool) -> Result<(), Error> {
+pub(crate) async fn verify(bucket: &Bucket, name: String, stored: &StoredSegment, rereads: bool) -> Result<(), Error> {
     match (&stored.object, &stored.checksum) {
         (None, _) => Err(Error::NotFound(bucket.location(&name))),
         (Some(object), Some(checksum)) => bucket.verify(object, checksum, rereads).await,
@@ -103,10 +103,10 @@ pub(crate) async fn verify(bucket: &Bucket, name: String, stored: &Stored, rerea
 }
 
 /// The segments after the last gap, as one.
-pub(crate) fn last_run(segments: &[Segment]) -> Option<Segment> {
+pub(crate) fn last_run(segments: &[LogSegment]) -> Option<LogSegment> {
     segments.iter().copied().reduce(|run, next| match next {
         next if next.from > run.to => next,
-        next if next.to > run.to => Segment { from: run.from, ..next },
+        next if next.to > run.to => LogSegment { from: run.from, ..next },
         _ => run,
     })
 }

@@ -12,7 +12,7 @@ const ALIBABA: &str = ".aliyuncs.com";
 
 /// Where a request names the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lookup {
+pub enum BucketLookup {
     /// In the path, unless the provider is known to refuse that.
     Auto,
     /// `https://BUCKET.HOST/`
@@ -21,7 +21,7 @@ pub enum Lookup {
     Path,
 }
 
-impl FromStr for Lookup {
+impl FromStr for BucketLookup {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
@@ -34,11 +34,11 @@ impl FromStr for Lookup {
     }
 }
 
-pub struct Settings {
+pub struct S3Settings {
     /// `HOST[:PORT]`, or a URL.
     pub endpoint: String,
     pub bucket: String,
-    pub lookup: Lookup,
+    pub lookup: BucketLookup,
     pub directory: String,
     pub region: String,
     pub access_key: String,
@@ -51,10 +51,10 @@ pub struct Settings {
     pub timeout: Duration,
 }
 
-impl Settings {
+impl S3Settings {
     pub(crate) fn is_virtual_hosted(&self) -> bool {
-        self.lookup == Lookup::Dns
-            || (self.lookup == Lookup::Auto && self.endpoint.trim_end_matches('/').ends_with(ALIBABA))
+        self.lookup == BucketLookup::Dns
+            || (self.lookup == BucketLookup::Auto && self.endpoint.trim_end_matches('/').ends_with(ALIBABA))
     }
 
     /// `None` for Amazon's own, which depends on the region.
@@ -102,8 +102,8 @@ mod tests {
     use super::*;
     use crate::Bucket;
 
-    fn settings(endpoint: &str, lookup: Lookup) -> Settings {
-        Settings {
+    fn settings(endpoint: &str, lookup: BucketLookup) -> S3Settings {
+        S3Settings {
             endpoint: endpoint.to_owned(),
             bucket: "b".to_owned(),
             lookup,
@@ -122,10 +122,10 @@ mod tests {
     #[test]
     fn wrong_settings_are_refused_before_any_request() {
         let open = |endpoint: &str, bucket: &str, access_key: &str| {
-            let settings = Settings {
+            let settings = S3Settings {
                 bucket: bucket.to_owned(),
                 access_key: access_key.to_owned(),
-                ..settings(endpoint, Lookup::Auto)
+                ..settings(endpoint, BucketLookup::Auto)
             };
             Bucket::open(&settings).map(|bucket| bucket.location("x")).map_err(|error| error.to_string())
         };
@@ -150,6 +150,6 @@ mod tests {
             assert_eq!(url(endpoint, lookup), Ok(Some(expected.to_owned())));
         }
         assert!(url("192.0.2.1:9000", "dns").unwrap_err().contains("needs a host name"));
-        assert!("virtual".parse::<Lookup>().is_err());
+        assert!("virtual".parse::<BucketLookup>().is_err());
     }
 }

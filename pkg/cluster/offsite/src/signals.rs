@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, watch};
 
 #[derive(Default)]
-pub(crate) struct Signals {
+pub(crate) struct UploadSignals {
     /// Wakes the uploader.
     pub wake: Notify,
     /// A check on request has found a problem.
@@ -14,7 +14,7 @@ pub(crate) struct Signals {
     newest_base: watch::Sender<Option<u64>>,
 }
 
-impl Signals {
+impl UploadSignals {
     /// The archiver needs a base of at least this revision. `None` if it does not run.
     pub fn log_continues_from(&self, revision: Option<u64>) {
         self.needed_base.send_replace(revision);

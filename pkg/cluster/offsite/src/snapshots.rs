@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use backup::directory::{Listed, check_name, time_of};
-use backup::{Archive, Header};
+use backup::directory::{ListedSnapshot, check_name, time_of};
+use backup::{Archive, SnapshotHeader};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::checksum::Checksum;
 use crate::keys::{self, RecoveryKey};
-use crate::objects::{Description, Object};
+use crate::objects::{BucketObject, SnapshotDescription};
 use crate::{Bucket, Error};
 
 /// How many requests run at once.
@@ -20,18 +20,18 @@ const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 const START_BYTES: usize = 256 << 10;
 
 /// A snapshot of which the bucket has the data, the description, or both.
-pub(crate) struct Remote {
+pub(crate) struct RemoteSnapshot {
     /// Its problem says why the description cannot be used. The header then has only the time from the name.
-    pub listed: Listed,
+    pub listed: ListedSnapshot,
     pub checksum: Option<Checksum>,
     pub is_late: bool,
-    pub data: Option<Object>,
+    pub data: Option<BucketObject>,
     /// When the bucket got the description, in Unix milliseconds.
     pub described: Option<i64>,
 }
 
-impl Remote {
-    pub fn header(&self) -> &Header {
+impl RemoteSnapshot {
+    pub fn header(&self) -> &SnapshotHeader {
         &self.listed.header
     }
 
@@ -52,20 +52,20 @@ pub fn without_ending(name: &str) -> &str {
 
 impl Bucket {
     /// Lists the snapshots, oldest first, each with the damage that shows without the recovery key.
-    pub async fn snapshots(&self) -> Result<Vec<Listed>, Error> {
-        let judge = |remote: Remote| async move {
+    pub async fn snapshots(&self) -> Result<Vec<ListedSnapshot>, Error> {
+        let judge = |remote: RemoteSnapshot| async move {
             let damage = match remote.listed.problem {
                 Some(_) => None,
                 None => Error::of_object(self.verify_snapshot(&remote, false).await)?.err(),
             };
             let problem = damage.map(|error| error.reason()).or(remote.listed.problem);
-            Ok(Listed { problem, ..remote.listed })
+            Ok(ListedSnapshot { problem, ..remote.listed })
         };
         stream::iter(self.remotes(&self.list().await?).await?).map(judge).buffered(PARALLEL).try_collect().await
     }
 
     /// The snapshots among the objects of [`Self::list`], oldest first.
-    pub(crate) async fn remotes(&self, objects: &[Object]) -> Result<Vec<Remote>, Error> {
+    pub(crate) async fn remotes(&self, objects: &[BucketObject]) -> Result<Vec<RemoteSnapshot>, Error> {
         let find =
             |name: String| objects.binary_search_by(|one| one.name.cmp(&name)).ok().map(|at| objects[at].clone());
         let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect();
@@ -79,22 +79,27 @@ impl Bucket {
             }
         }
         let found: Vec<_> = stream::iter(describing).buffered(PARALLEL).try_collect().await?;
-        let mut all: Vec<Remote> = found.into_iter().flatten().collect();
+        let mut all: Vec<RemoteSnapshot> = found.into_iter().flatten().collect();
         all.sort_by(|a, b| (a.header().created, &a.listed.name).cmp(&(b.header().created, &b.listed.name)));
         Ok(all)
     }
 
     /// `None` if another server has just deleted it, or if it is a file of another program.
-    async fn remote(&self, name: String, data: Option<Object>, json: Option<Object>) -> Result<Option<Remote>, Error> {
+    async fn remote(
+        &self,
+        name: String,
+        data: Option<BucketObject>,
+        json: Option<BucketObject>,
+    ) -> Result<Option<RemoteSnapshot>, Error> {
         let described = json.as_ref().map(|object| object.modified);
         let description = match &json {
             Some(object) => Error::of_object(self.remembered_description(object).await)?,
             None => Err(Error::NotFound(name.clone())),
         };
         let why = match description {
-            Ok(Description { listed, checksum, late }) => {
-                let listed = Listed { name, problem: None, ..listed };
-                return Ok(Some(Remote { listed, checksum, is_late: late, data, described }));
+            Ok(SnapshotDescription { listed, checksum, late }) => {
+                let listed = ListedSnapshot { name, problem: None, ..listed };
+                return Ok(Some(RemoteSnapshot { listed, checksum, is_late: late, data, described }));
             }
             Err(_) if data.is_none() => return Ok(None),
             Err(Error::NotFound(_)) if json.is_some() => return Ok(None),
@@ -103,12 +108,13 @@ impl Bucket {
             Err(Error::Bucket { why, .. }) => format!("its description cannot be read: {why}"),
             Err(error) => return Err(error),
         };
-        let header = Header { created: time_of(&name).unwrap_or(0), ..Header::default() };
-        let listed = Listed { name, size: data.as_ref().map_or(0, |data| data.size), header, problem: Some(why) };
-        Ok(Some(Remote { listed, checksum: None, is_late: false, data, described }))
+        let header = SnapshotHeader { created: time_of(&name).unwrap_or(0), ..SnapshotHeader::default() };
+        let listed =
+            ListedSnapshot { name, size: data.as_ref().map_or(0, |data| data.size), header, problem: Some(why) };
+        Ok(Some(RemoteSnapshot { listed, checksum: None, is_late: false, data, described }))
     }
 
-    async fn remembered_description(&self, object: &Object) -> Result<Description, Error> {
+    async fn remembered_description(&self, object: &BucketObject) -> Result<SnapshotDescription, Error> {
         if let Some(description) = self.memory.descriptions.get(object) {
             return Ok(description);
         }
@@ -117,14 +123,14 @@ impl Bucket {
         Ok(description)
     }
 
-    pub(crate) async fn description(&self, object: &str) -> Result<Description, Error> {
+    pub(crate) async fn description(&self, object: &str) -> Result<SnapshotDescription, Error> {
         let text = self.get_start(object, DESCRIPTION_BYTES_MAX).await?;
         serde_json::from_slice(&text)
             .map_err(|why| Error::Damaged { location: self.location(object), why: why.to_string() })
     }
 
     /// Checks the data of a described snapshot as far as that is possible without the recovery key.
-    pub(crate) async fn verify_snapshot(&self, remote: &Remote, rereads: bool) -> Result<(), Error> {
+    pub(crate) async fn verify_snapshot(&self, remote: &RemoteSnapshot, rereads: bool) -> Result<(), Error> {
         let Some(data) = &remote.data else {
             return Err(Error::NotFound(self.location(&format!("{}.age", remote.listed.name))));
         };
@@ -143,7 +149,7 @@ impl Bucket {
     }
 
     /// Decrypts only the header of a snapshot.
-    pub(crate) async fn fetch_header(&self, name: &str, key: &RecoveryKey) -> Result<Header, Error> {
+    pub(crate) async fn fetch_header(&self, name: &str, key: &RecoveryKey) -> Result<SnapshotHeader, Error> {
         let start = self.get_start(&format!("{name}.age"), START_BYTES).await?;
         key.open(self.location(name), &start, |plain| backup::archive::read_header(plain))
     }
@@ -157,7 +163,7 @@ impl Bucket {
     /// Deletes a snapshot, also a damaged one. Fails if there is none.
     pub async fn delete_snapshot(&self, name: &str) -> Result<(), Error> {
         check_name(name)?;
-        let is_part = |object: &Object| object.name != name && without_ending(&object.name) == name;
+        let is_part = |object: &BucketObject| object.name != name && without_ending(&object.name) == name;
         if !self.list().await?.iter().any(is_part) {
             return Err(Error::NotFound(self.location(name)));
         }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup::Header;
-use backup::lineage::Replaced;
+use backup::SnapshotHeader;
+use backup::lineage::ReplacedCluster;
 use serde::{Deserialize, Serialize};
 
-use crate::lines::{Id, Lines, Trace};
+use crate::lines::{BackupEntry, BackupLines, LineId};
 use crate::segments::{self, Log};
-use crate::snapshots::Remote;
+use crate::snapshots::RemoteSnapshot;
 use crate::{Bucket, Error, RecoveryKey};
 
 const CHOICE: &str = "lines.json";
@@ -16,27 +16,27 @@ const CHOICE_BYTES_MAX: usize = 1 << 20;
 
 /// The contents of [`CHOICE`].
 #[derive(Default, Serialize, Deserialize)]
-struct Choice {
+struct LineChoice {
     /// A restore takes these lines only by name, whatever they write later.
-    dropped: BTreeSet<Id>,
+    dropped: BTreeSet<LineId>,
 }
 
-pub struct Survey {
-    pub(crate) snapshots: Vec<Remote>,
+pub struct BucketSurvey {
+    pub(crate) snapshots: Vec<RemoteSnapshot>,
     pub(crate) logs: BTreeMap<u64, Log>,
-    pub lines: Lines,
+    pub lines: BackupLines,
     /// Why the administrator's choice between lines cannot be read.
     pub choice_problem: Option<String>,
 }
 
 impl Bucket {
     /// Needs three listings, and each description once in the life of this process.
-    pub async fn survey(&self) -> Result<Survey, Error> {
+    pub async fn survey(&self) -> Result<BucketSurvey, Error> {
         self.survey_with(None).await
     }
 
     /// With the key, a snapshot whose description is lost is known by its own header.
-    pub async fn survey_with(&self, key: Option<&RecoveryKey>) -> Result<Survey, Error> {
+    pub async fn survey_with(&self, key: Option<&RecoveryKey>) -> Result<BucketSurvey, Error> {
         // A line uploads a snapshot before its first segment, so this order shows no new line as one without snapshots.
         let logs = segments::list_all(self).await?;
         let objects = self.list().await?;
@@ -49,30 +49,30 @@ impl Bucket {
         }
         let choice = match objects.iter().any(|object| object.name == CHOICE) {
             true => Error::of_object(self.choice().await)?,
-            false => Ok(Choice::default()),
+            false => Ok(LineChoice::default()),
         };
         let choice_problem = choice.as_ref().err().map(Error::to_string);
-        let lines = Lines::new(self.location(""), traces(&snapshots, &logs), &choice.unwrap_or_default().dropped);
-        Ok(Survey { snapshots, logs, lines, choice_problem })
+        let lines = BackupLines::new(self.location(""), traces(&snapshots, &logs), &choice.unwrap_or_default().dropped);
+        Ok(BucketSurvey { snapshots, logs, lines, choice_problem })
     }
 
-    async fn choice(&self) -> Result<Choice, Error> {
+    async fn choice(&self) -> Result<LineChoice, Error> {
         let text = self.get_start(CHOICE, CHOICE_BYTES_MAX).await?;
         serde_json::from_slice(&text)
             .map_err(|why| Error::Damaged { location: self.location(CHOICE), why: why.to_string() })
     }
 
     /// Makes `line` the one that restores take. Deletes nothing, and a later choice can undo it. Returns the new lines.
-    pub async fn choose(&self, line: Id) -> Result<Lines, Error> {
+    pub async fn choose(&self, line: LineId) -> Result<BackupLines, Error> {
         let mut lines = self.survey().await?.lines;
-        let choice = Choice { dropped: lines.keep_only(line)? };
+        let choice = LineChoice { dropped: lines.keep_only(line)? };
         self.put(CHOICE, &serde_json::to_vec(&choice).map_err(std::io::Error::from)?).await?;
         Ok(lines)
     }
 }
 
-fn traces<'a>(snapshots: &'a [Remote], logs: &BTreeMap<u64, Log>) -> BTreeMap<u64, Vec<Trace<'a>>> {
-    let mut traces = BTreeMap::<u64, Vec<Trace<'a>>>::new();
+fn traces<'a>(snapshots: &'a [RemoteSnapshot], logs: &BTreeMap<u64, Log>) -> BTreeMap<u64, Vec<BackupEntry<'a>>> {
+    let mut traces = BTreeMap::<u64, Vec<BackupEntry<'a>>>::new();
     for remote in snapshots.iter().filter(|remote| !remote.is_late) {
         let header = remote.header();
         let is_listed = remote.listed.problem.is_none();
@@ -80,14 +80,20 @@ fn traces<'a>(snapshots: &'a [Remote], logs: &BTreeMap<u64, Log>) -> BTreeMap<u6
         let revision = header.revision;
         let time = header.created.cast_signed();
         let stored = remote.described.map(|millis| millis / 1000);
-        traces.entry(cluster).or_default().push(Trace { revision, time, stored, header: Some(header), is_listed });
+        traces.entry(cluster).or_default().push(BackupEntry {
+            revision,
+            time,
+            stored,
+            header: Some(header),
+            is_listed,
+        });
     }
     for (cluster, log) in logs {
         // Checksums alone remain if somebody deletes a line by hand.
         if !traces.contains_key(cluster) && log.values().all(|stored| stored.object.is_none()) {
             continue;
         }
-        traces.entry(*cluster).or_default().extend(log.iter().map(|(segment, stored)| Trace {
+        traces.entry(*cluster).or_default().extend(log.iter().map(|(segment, stored)| BackupEntry {
             revision: segment.to,
             time: segment.ended / 1000,
             stored: stored.object.as_ref().map(|object| object.modified / 1000),
@@ -98,16 +104,16 @@ fn traces<'a>(snapshots: &'a [Remote], logs: &BTreeMap<u64, Log>) -> BTreeMap<u6
     traces
 }
 
-impl Survey {
+impl BucketSurvey {
     /// The snapshots of a cluster, newest first.
-    pub(crate) fn snapshots_of(&self, cluster: u64) -> Vec<&Remote> {
+    pub(crate) fn snapshots_of(&self, cluster: u64) -> Vec<&RemoteSnapshot> {
         let mut own: Vec<_> = self.snapshots.iter().filter(|one| one.header().cluster == Some(cluster)).collect();
         own.sort_by(|a, b| b.order().cmp(&a.order()));
         own
     }
 
     /// The lines from which a cluster takes over if it is restored now from the snapshot with this header.
-    pub fn replaced_by_restore_of(&self, header: &Header) -> Vec<Replaced> {
+    pub fn replaced_by_restore_of(&self, header: &SnapshotHeader) -> Vec<ReplacedCluster> {
         let earlier: Vec<u64> = header.cluster.into_iter().chain(header.earlier.iter().copied()).collect();
         self.lines.replaced_by(&earlier, None)
     }

@@ -26,7 +26,7 @@ type Dialling = BoxFuture<'static, Result<TokioIo<TcpStream>, BoxError>>;
 type Connector = hyper_rustls::HttpsConnector<ServiceFn<fn(http::Uri) -> Dialling>>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Transport(legacy::Client<Connector, HttpRequestBody>);
+pub(crate) struct S3Transport(legacy::Client<Connector, HttpRequestBody>);
 
 fn dial(url: http::Uri) -> Dialling {
     let mut direct = legacy::connect::HttpConnector::new();
@@ -36,7 +36,7 @@ fn dial(url: http::Uri) -> Dialling {
     proxy::connect(direct, url).boxed()
 }
 
-impl Transport {
+impl S3Transport {
     /// Trusts the system's authorities and those in `authority`, or, unless it `verifies`, everybody.
     pub fn new(authority: Option<&[u8]>, verifies: bool) -> Result<Self, BoxError> {
         let tls = if verifies {
@@ -61,7 +61,7 @@ impl Transport {
 }
 
 #[async_trait]
-impl HttpService for Transport {
+impl HttpService for S3Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let response = self.0.request(request).await.map_err(|error| {
             HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)
@@ -71,7 +71,7 @@ impl HttpService for Transport {
     }
 }
 
-impl HttpConnector for Transport {
+impl HttpConnector for S3Transport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }

@@ -5,34 +5,34 @@ use std::io::{self, BufReader, Seek as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use backup::directory::{Listed, time_of};
-use backup::{Header, Lineage, SnapshotKeeper};
+use backup::directory::{ListedSnapshot, time_of};
+use backup::{Lineage, SnapshotHeader, SnapshotKeeper};
 
-use crate::keys::{self, Recipient};
-use crate::objects::Description;
-use crate::signals::Signals;
-use crate::{Bucket, Error, Survey};
+use crate::keys::{self, AgeRecipient};
+use crate::objects::SnapshotDescription;
+use crate::signals::UploadSignals;
+use crate::{Bucket, BucketSurvey, Error};
 
 /// How many names a snapshot tries.
 const NAMES_MAX: u64 = 8;
 
 /// A server's bucket, and the keys for which its new objects are encrypted.
 #[derive(Clone)]
-pub struct Offsite {
+pub struct OffsiteTarget {
     pub bucket: Bucket,
-    pub(crate) recipients: Arc<[Recipient]>,
-    pub(crate) signals: Arc<Signals>,
+    pub(crate) recipients: Arc<[AgeRecipient]>,
+    pub(crate) signals: Arc<UploadSignals>,
     /// A client's request and the uploader may both try to upload the same snapshot.
     uploading: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Offsite {
-    pub fn new(bucket: Bucket, recipients: Arc<[Recipient]>) -> Self {
+impl OffsiteTarget {
+    pub fn new(bucket: Bucket, recipients: Arc<[AgeRecipient]>) -> Self {
         Self { bucket, recipients, signals: Arc::default(), uploading: Arc::default() }
     }
 
     /// Encrypts and uploads a snapshot of this server, unless the bucket has it. Returns its name there.
-    pub async fn upload(&self, keeper: &SnapshotKeeper, snapshot: &Listed) -> Result<String, Error> {
+    pub async fn upload(&self, keeper: &SnapshotKeeper, snapshot: &ListedSnapshot) -> Result<String, Error> {
         let _only = self.uploading.lock().await;
         let mut lineage = Lineage::of(keeper.storage());
         if lineage.start.as_ref().is_some_and(|start| start.replaces.is_none()) {
@@ -48,10 +48,10 @@ impl Offsite {
             let mut header = snapshot.header.clone();
             let late = snapshot.header.cluster != Some(lineage.cluster);
             if !late {
-                header = Header { earlier: lineage.earlier, start: lineage.start, ..header };
+                header = SnapshotHeader { earlier: lineage.earlier, start: lineage.start, ..header };
             }
-            let listed = Listed { name: name.clone(), header, ..snapshot.clone() };
-            let text = serde_json::to_vec(&Description { listed, checksum: Some(checksum), late });
+            let listed = ListedSnapshot { name: name.clone(), header, ..snapshot.clone() };
+            let text = serde_json::to_vec(&SnapshotDescription { listed, checksum: Some(checksum), late });
             self.bucket.put(&format!("{name}.json"), &text.map_err(io::Error::from)?).await?;
             tracing::info!(location = self.bucket.location(&name), "uploaded a snapshot");
         }
@@ -61,11 +61,11 @@ impl Offsite {
 
     /// A name that replaces no other snapshot, and whether the bucket already has this one under it. Another line may
     /// have a node of the same name, and the same schedule.
-    async fn name_for(&self, snapshot: &Listed) -> Result<(String, bool), Error> {
+    async fn name_for(&self, snapshot: &ListedSnapshot) -> Result<(String, bool), Error> {
         let objects = self.bucket.list().await?;
         let time = time_of(&snapshot.name).unwrap_or(0);
         let stem = snapshot.name.rsplit_once('-').map_or(&*snapshot.name, |(stem, _)| stem);
-        let identity = |header: &Header| (header.cluster, header.revision, header.created);
+        let identity = |header: &SnapshotHeader| (header.cluster, header.revision, header.created);
         for name in (time..time + NAMES_MAX).map(|time| format!("{stem}-{time}")) {
             let json = format!("{name}.json");
             if objects.iter().all(|object| object.name != json) {
@@ -85,7 +85,7 @@ impl Offsite {
 }
 
 /// Returns a nameless file. The snapshot may have waited for long, so it is checked again.
-fn encrypt(directory: &Path, name: &str, recipients: &[Recipient]) -> Result<File, Error> {
+fn encrypt(directory: &Path, name: &str, recipients: &[AgeRecipient]) -> Result<File, Error> {
     let path = directory.join(name);
     let mut plain = File::open(&path)?;
     let checked = backup::archive::check(BufReader::new(&plain), |_| Ok(()));
@@ -99,7 +99,7 @@ fn encrypt(directory: &Path, name: &str, recipients: &[Recipient]) -> Result<Fil
 
 /// Completes the cluster's lineage from the bucket: the lines that it replaces, if its restore has not seen the bucket,
 /// and earlier IDs that only its backups remember.
-pub(crate) async fn record_lineage(keeper: &SnapshotKeeper, survey: &Survey) -> Result<Lineage, Error> {
+pub(crate) async fn record_lineage(keeper: &SnapshotKeeper, survey: &BucketSurvey) -> Result<Lineage, Error> {
     let complete = |lineage: &mut Lineage| {
         for id in lineage.ids() {
             lineage.add_earlier(survey.lines.get(id).map_or(&[], |line| &line.earlier));

@@ -1,6 +1,6 @@
 //! Keeps the bucket fit for a restore: uploads this server's snapshots, replaces damaged backups, and deletes old ones.
 //!
-//! Each round starts from a new [`Survey`]. The leader checks the cluster's backups in every round; another server does
+//! Each round starts from a new [`BucketSurvey`]. The leader checks the cluster's backups in every round; another server does
 //! so after a client's check has found a problem.
 
 use std::io::ErrorKind;
@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use admin_api::snapshots::UNSAFE_RESTORE;
 use backup::SnapshotKeeper;
-use backup::schedule::{self, Schedule};
+use backup::schedule::{self, SnapshotSchedule};
 use component_base::backoff::{Backoff, exponential_delay};
 use component_base::metrics::register;
 use jiff::Timestamp;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 
-use crate::check::Finding;
+use crate::check::BucketFinding;
 use crate::snapshots::BASE;
-use crate::{Error, Offsite, Survey, upload};
+use crate::{BucketSurvey, Error, OffsiteTarget, upload};
 
 const RETRY_FIRST: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(15);
@@ -39,9 +39,9 @@ static UPLOADED_AT: LazyLock<Gauge> = LazyLock::new(|| {
 });
 
 pub struct Uploader<N, R> {
-    pub offsite: Offsite,
+    pub offsite: OffsiteTarget,
     pub keeper: SnapshotKeeper,
-    pub schedule: Schedule<N>,
+    pub schedule: SnapshotSchedule<N>,
     /// False if the schedule is turned off. Its name then serves only to replace a damaged snapshot.
     pub is_scheduled: bool,
     /// How many scheduled snapshots the bucket keeps; 0 keeps all.
@@ -56,8 +56,8 @@ pub struct Uploader<N, R> {
 
 /// Timers and reported states. Decisions about the bucket never rest on them.
 #[derive(Default)]
-struct Pacing {
-    last: Finding,
+struct UploadPacing {
+    last: BucketFinding,
     has_seen_a_snapshot: bool,
     next_thorough: Option<Instant>,
     next_prune: Option<Instant>,
@@ -71,7 +71,7 @@ fn is_due(time: Option<Instant>) -> bool {
 }
 
 /// When the next round begins.
-enum Next {
+enum NextRound {
     AtOnce,
     Retry,
     After(Duration),
@@ -82,15 +82,15 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     pub async fn run(&self) {
         let mut saves = self.keeper.saves();
         let mut leads = self.keeper.storage().leadership();
-        let mut pacing = Pacing::default();
+        let mut pacing = UploadPacing::default();
         let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             saves.mark_unchanged();
             let is_leader = *leads.borrow_and_update();
             let (pause, has_failed) = match self.round(is_leader, &mut pacing).await {
-                Next::AtOnce => continue,
-                Next::Retry => (retry.next_delay(), true),
-                Next::After(pause) => (pause, false),
+                NextRound::AtOnce => continue,
+                NextRound::Retry => (retry.next_delay(), true),
+                NextRound::After(pause) => (pause, false),
             };
             if !has_failed {
                 retry.reset();
@@ -105,14 +105,14 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         }
     }
 
-    async fn round(&self, is_leader: bool, pacing: &mut Pacing) -> Next {
+    async fn round(&self, is_leader: bool, pacing: &mut UploadPacing) -> NextRound {
         let checks = self.offsite.signals.take_finding() || is_leader || pacing.last.needs_snapshot();
         let (survey, finding) = match self.look(checks, pacing).await {
             Ok(seen) => seen,
             Err(error) => {
                 self.publish(is_leader, &[format!("{UNSAFE_RESTORE}{error}")]);
                 self.note_upload(Some(&error));
-                return Next::Retry;
+                return NextRound::Retry;
             }
         };
         self.publish(is_leader, &finding.problems(&self.offsite.bucket));
@@ -121,10 +121,10 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         let uploaded = self.upload_awaiting().await;
         let outcome = match (mended, uploaded) {
             (Ok(false), Ok(false)) => self.save_if_overdue(&survey).await,
-            (mended, uploaded) => mended.and(uploaded).map(|_| Some(Next::AtOnce)),
+            (mended, uploaded) => mended.and(uploaded).map(|_| Some(NextRound::AtOnce)),
         };
         self.note_upload(outcome.as_ref().err());
-        if let Some(next) = outcome.unwrap_or(Some(Next::Retry)) {
+        if let Some(next) = outcome.unwrap_or(Some(NextRound::Retry)) {
             pacing.next_prune = None;
             return next;
         }
@@ -135,16 +135,16 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
         let pages = survey.logs.values().map(|log| log.len() as u32).sum::<u32>() / 1000;
         let pause = self.check_interval + PAUSE_PER_PAGE * pages;
         match pacing.last.needs_snapshot() {
-            true => Next::Retry,
-            false => Next::After(if is_leader { pause } else { pause * FOLLOWER_FACTOR }),
+            true => NextRound::Retry,
+            false => NextRound::After(if is_leader { pause } else { pause * FOLLOWER_FACTOR }),
         }
     }
 
-    async fn look(&self, checks: bool, pacing: &mut Pacing) -> Result<(Survey, Finding), Error> {
+    async fn look(&self, checks: bool, pacing: &mut UploadPacing) -> Result<(BucketSurvey, BucketFinding), Error> {
         let survey = self.offsite.bucket.survey().await?;
         upload::record_lineage(&self.keeper, &survey).await?;
         if !checks {
-            return Ok((survey, Finding::default()));
+            return Ok((survey, BucketFinding::default()));
         }
         let is_thorough = is_due(pacing.next_thorough);
         let finding = self.offsite.examine(&self.keeper, &survey, is_thorough).await?;
@@ -162,7 +162,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     }
 
     /// Logs new problems and writes Events for them.
-    fn announce(&self, finding: Finding, pacing: &mut Pacing) {
+    fn announce(&self, finding: BucketFinding, pacing: &mut UploadPacing) {
         let tell = |reason: &str, message: &str| {
             tracing::error!("{UNSAFE_RESTORE}{message}");
             (self.report)(reason, &format!("{UNSAFE_RESTORE}{message}"));
@@ -189,7 +189,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     }
 
     /// Saves a new snapshot if the last check asks for one. Returns true if it did.
-    async fn mend(&self, is_leader: bool, pacing: &mut Pacing) -> Result<bool, Error> {
+    async fn mend(&self, is_leader: bool, pacing: &mut UploadPacing) -> Result<bool, Error> {
         let is_needed = match self.log_retention {
             // A base from before the archiver's start would not lead to its first segment.
             Some(_) if is_leader && self.offsite.signals.needed_base().is_none() => return Ok(false),
@@ -245,7 +245,7 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
     }
 
     /// Saves a scheduled snapshot unless the bucket has this server's newest one intact. `None` if nothing is due.
-    async fn save_if_overdue(&self, survey: &Survey) -> Result<Option<Next>, Error> {
+    async fn save_if_overdue(&self, survey: &BucketSurvey) -> Result<Option<NextRound>, Error> {
         if !self.is_scheduled {
             return Ok(None);
         }
@@ -271,17 +271,17 @@ impl<N: Fn(Timestamp) -> Option<Timestamp>, R: Fn(&str, &str)> Uploader<N, R> {
             return Ok(None);
         }
         if !self.keeper.awaiting_upload().await?.is_empty() {
-            return Ok(Some(Next::Retry));
+            return Ok(Some(NextRound::Retry));
         }
         if schedule::save_now(&self.keeper, &self.schedule, &self.report).await {
             self.upload_awaiting().await?;
         }
         // A pause, in case the bucket does not list the snapshot.
-        Ok(Some(Next::Retry))
+        Ok(Some(NextRound::Retry))
     }
 
     /// A bucket may refuse deletions on purpose, so a failure is no problem of the backups.
-    async fn prune(&self, survey: &Survey, is_leader: bool) {
+    async fn prune(&self, survey: &BucketSurvey, is_leader: bool) {
         let bucket = &self.offsite.bucket;
         let cluster = self.keeper.storage().cluster_id().unwrap_or(0);
         let mut outcome = Ok(());

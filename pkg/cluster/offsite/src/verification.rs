@@ -4,15 +4,15 @@
 //! as in a copy of the bucket, or with another size is downloaded once and compared with its SHA-256.
 
 use crate::checksum::Checksum;
-use crate::objects::Object;
+use crate::objects::BucketObject;
 use crate::{Bucket, Error};
 
 impl Bucket {
-    pub(crate) fn damaged(&self, object: &Object, why: impl ToString) -> Error {
+    pub(crate) fn damaged(&self, object: &BucketObject, why: impl ToString) -> Error {
         Error::Damaged { location: self.location(&object.name), why: why.to_string() }
     }
 
-    pub(crate) fn compare_size(&self, object: &Object, size: u64) -> Result<(), Error> {
+    pub(crate) fn compare_size(&self, object: &BucketObject, size: u64) -> Result<(), Error> {
         match object.size == size {
             true => Ok(()),
             false => Err(self.damaged(object, format!("it has {} bytes instead of {size}", object.size))),
@@ -20,7 +20,7 @@ impl Bucket {
     }
 
     /// With `rereads`, it downloads the object even if the listing shows no change.
-    pub(crate) async fn verify(&self, object: &Object, checksum: &Checksum, rereads: bool) -> Result<(), Error> {
+    pub(crate) async fn verify(&self, object: &BucketObject, checksum: &Checksum, rereads: bool) -> Result<(), Error> {
         let was_intact = self.memory.is_intact.get(object);
         if was_intact == Some(false) {
             self.compare_size(object, checksum.size)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Client, Informers, Scope};
+use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use join::protocol::{KEYS_KNOWN, KEYS_WANTED};
 use k8s_openapi::api::core::v1::Node;
@@ -21,7 +21,7 @@ fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a String> {
 pub(crate) async fn follow(admin: &Client, generation: u64, servers: &[String]) -> Result<Vec<String>, kube::Error> {
     let stop = Shutdown::new();
     let _stop = stop.token().drop_guard();
-    let nodes = Informers::new(admin.clone(), stop).get::<Node>(Scope::all());
+    let nodes = Informers::new(admin.clone(), stop).get::<Node>(WatchScope::all());
     let mut changes = nodes.subscribe();
     let api = Api::<Node>::all(admin.clone());
     let wanted = generation.to_string();

@@ -11,7 +11,7 @@ use storage::Storage;
 /// What one server has found. It looks only if Secrets are encrypted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Inspection {
+pub struct ServerInspection {
     /// The number of Secrets that do not have the current key.
     pub outdated_secrets: usize,
     /// The files have a version of a Secret in plain text.
@@ -27,7 +27,7 @@ pub struct Inspection {
     pub old_directories: Vec<PathBuf>,
 }
 
-impl Inspection {
+impl ServerInspection {
     /// Blocks on the disk.
     pub(crate) fn of(pki: &Pki, storage: &Storage, data_dir: &Path) -> io::Result<Self> {
         let keys = pki.keys();
@@ -70,12 +70,12 @@ fn has_plain_secret(bytes: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use storage::{Attributes, NewObject};
+    use storage::{NewObject, SelectorAttributes};
 
     use super::*;
 
     fn in_file(objects: &[&Value]) -> Vec<u8> {
-        let bodies = objects.iter().map(|object| NewObject::encode(object, Attributes::default()).body);
+        let bodies = objects.iter().map(|object| NewObject::encode(object, SelectorAttributes::default()).body);
         bodies.flat_map(|body| [&(body.len() as u32).to_le_bytes()[..], &body].concat()).collect()
     }
 

@@ -21,11 +21,11 @@ use client::Client;
 use component_base::Shutdown;
 use serde::{Deserialize, Serialize};
 
-pub use inspection::Inspection;
-use server::Message;
-pub use server::{Certificate, Server, ServerReport};
-pub use status::Finding;
-use steps::Run;
+pub use inspection::ServerInspection;
+use server::PeerMessage;
+pub use server::{Certificate, RotationServer, ServerReport};
+pub use status::ClusterFinding;
+use steps::RotationRun;
 
 /// What an administrator asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,12 +121,12 @@ impl Report {
 /// Leads operations, one at a time. Clones share it.
 #[derive(Clone)]
 pub struct Rotations {
-    server: Arc<Server>,
+    server: Arc<RotationServer>,
 }
 
 impl Rotations {
     /// Also answers the other servers from now on.
-    pub fn new(server: Server) -> Self {
+    pub fn new(server: RotationServer) -> Self {
         let server = Arc::new(server);
         server.answer_others();
         Self { server }
@@ -147,8 +147,9 @@ impl Rotations {
                 tracing::info!(?operation, step, "replacing keys");
                 this.server.progress.lock().get_or_insert_default().steps.push(step.to_owned());
             };
-            let outcome =
-                stop.race(async { Run::begin(&this.server, admin, &done).await?.perform(operation).await }).await;
+            let outcome = stop
+                .race(async { RotationRun::begin(&this.server, admin, &done).await?.perform(operation).await })
+                .await;
             let error = outcome.map_or(Some("the server is stopping".to_owned()), |outcome| {
                 outcome.err().map(|error| error.to_string())
             });
@@ -170,7 +171,7 @@ impl Rotations {
             let inspecting = members.iter().zip(&mut report.servers).map(async |(member, (_, server))| {
                 let Ok(server) = server else { return };
                 server.inspection =
-                    Some(self.server.ask(member, &Message::Inspect).await.map_err(|error| error.to_string()));
+                    Some(self.server.ask(member, &PeerMessage::Inspect).await.map_err(|error| error.to_string()));
             });
             futures::future::join_all(inspecting).await;
         }

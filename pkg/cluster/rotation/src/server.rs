@@ -10,13 +10,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pki::renewal::ServerCertificates;
-use pki::{Ca, JoinToken, KeySet, Pki};
+use pki::{CaRole, JoinToken, KeySet, Pki};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use storage::{Member, Storage};
 
-use crate::inspection::Inspection;
+use crate::inspection::ServerInspection;
 use crate::{Error, Progress};
 
 /// For a report, which a server makes from memory.
@@ -29,7 +29,7 @@ const UNKNOWN: &str = "it does not know this message; upgrade all servers";
 
 /// A message between servers, as JSON. The answer is a `Result` with a text as its error.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Message {
+pub(crate) enum PeerMessage {
     /// Answered with a [`ServerReport`].
     Report,
     /// Answered with the [`KeySet`].
@@ -37,7 +37,7 @@ pub(crate) enum Message {
     Check(KeySet),
     Install(KeySet),
     EraseHistory,
-    /// Answered with an [`Inspection`]. Servers that do not know it cannot erase their history reliably either.
+    /// Answered with an [`ServerInspection`]. Servers that do not know it cannot erase their history reliably either.
     Inspect,
     /// Answered with the secret of the server token, if this is its hash.
     Token(String),
@@ -59,7 +59,7 @@ pub struct ServerReport {
     pub secrets: BTreeMap<String, usize>,
     pub progress: Option<Progress>,
     /// The server that collects the reports adds it, unless an operation runs or it is of an earlier version.
-    pub inspection: Option<Result<Inspection, String>>,
+    pub inspection: Option<Result<ServerInspection, String>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub struct Certificate {
 /// Writes the files that depend on the keys, such as the administrator's kubeconfig.
 pub type WriteFiles = Box<dyn Fn() -> Result<(), Box<dyn std::error::Error + Send + Sync>> + Send + Sync>;
 
-pub struct Server {
+pub struct RotationServer {
     pub pki: Pki,
     pub certificates: ServerCertificates,
     pub storage: Storage,
@@ -84,7 +84,7 @@ pub struct Server {
     pub progress: Mutex<Option<Progress>>,
 }
 
-impl Server {
+impl RotationServer {
     pub(crate) fn answer_others(self: &Arc<Self>) {
         let server = self.clone();
         self.storage.answer_with(Arc::new(move |message| {
@@ -95,18 +95,18 @@ impl Server {
 
     async fn answer(self: Arc<Self>, message: &[u8]) -> Result<Value, String> {
         let done = match serde_json::from_slice(message).map_err(|_| UNKNOWN)? {
-            Message::Report => return Ok(json!(self.report())),
-            Message::Keys => return Ok(json!(self.pki.keys())),
-            Message::Check(keys) => self.pki.check(&keys).map_err(|error| error.to_string()),
-            Message::Install(keys) => {
+            PeerMessage::Report => return Ok(json!(self.report())),
+            PeerMessage::Keys => return Ok(json!(self.pki.keys())),
+            PeerMessage::Check(keys) => self.pki.check(&keys).map_err(|error| error.to_string()),
+            PeerMessage::Install(keys) => {
                 let storage = self.storage.clone();
                 let installed = tokio::task::spawn_blocking(move || self.install(&keys)).await;
                 storage.finish_encrypted_writes().await;
                 installed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
             }
-            Message::Token(hash) => return Ok(json!(self.token_with_hash(&hash))),
-            Message::Inspect => return Ok(json!(self.inspect().await?)),
-            Message::EraseHistory => self.storage.erase_history().await.map_err(|error| error.to_string()),
+            PeerMessage::Token(hash) => return Ok(json!(self.token_with_hash(&hash))),
+            PeerMessage::Inspect => return Ok(json!(self.inspect().await?)),
+            PeerMessage::EraseHistory => self.storage.erase_history().await.map_err(|error| error.to_string()),
         };
         done.map(|()| Value::Null)
     }
@@ -122,10 +122,10 @@ impl Server {
         Some(token.secret).filter(|secret| join_token::hash(secret) == hash)
     }
 
-    async fn inspect(self: Arc<Self>) -> Result<Inspection, String> {
+    async fn inspect(self: Arc<Self>) -> Result<ServerInspection, String> {
         self.storage.read_barrier().await.map_err(|error| error.to_string())?;
         let inspected =
-            tokio::task::spawn_blocking(move || Inspection::of(&self.pki, &self.storage, &self.data_dir)).await;
+            tokio::task::spawn_blocking(move || ServerInspection::of(&self.pki, &self.storage, &self.data_dir)).await;
         inspected.map_err(|error| error.to_string())?.map_err(|error| format!("cannot read its store's files: {error}"))
     }
 
@@ -133,7 +133,7 @@ impl Server {
         // First, so that the rest is at least as new.
         let progress = self.progress.lock().clone();
         let keys = self.pki.keys();
-        let authorities = Ca::ALL.map(|ca| (ca.name(), self.pki.authority(ca).cert().clone()));
+        let authorities = CaRole::ALL.map(|ca| (ca.name(), self.pki.authority(ca).cert().clone()));
         let admin = self.pki.admin_leaf().ok().map(|leaf| ("client-admin", leaf.cert));
         let certificate = |(name, cert): (&str, pki::CertificateDer<'_>)| {
             Some(Certificate { name: name.to_owned(), not_after: pki::inspect::certificate_facts(&cert)?.not_after })
@@ -165,14 +165,14 @@ impl Server {
         members
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned>(&self, member: &Member, message: &Message) -> Result<T, Error> {
+    pub(crate) async fn ask<T: DeserializeOwned>(&self, member: &Member, message: &PeerMessage) -> Result<T, Error> {
         let failed = |why: String| Error::Server { name: member.name.clone(), why };
         let asking = self.storage.ask(member.id, json!(message).to_string().into());
         let limit = match message {
-            Message::Report => REPORT_TIMEOUT,
-            Message::Keys | Message::Check(_) | Message::Token(_) => ANSWER_TIMEOUT,
+            PeerMessage::Report => REPORT_TIMEOUT,
+            PeerMessage::Keys | PeerMessage::Check(_) | PeerMessage::Token(_) => ANSWER_TIMEOUT,
             // They wait for a disk. The store has a limit for them.
-            Message::Install(_) | Message::EraseHistory | Message::Inspect => Duration::MAX,
+            PeerMessage::Install(_) | PeerMessage::EraseHistory | PeerMessage::Inspect => Duration::MAX,
         };
         let answer = tokio::time::timeout(limit, asking).await.map_err(|_| failed("it does not answer".to_owned()))?;
         let answer = answer.map_err(|error| failed(error.to_string()))?;
@@ -184,22 +184,23 @@ impl Server {
     /// The report of each of these servers, with its name.
     pub(crate) async fn reports(&self, members: &[Member]) -> Vec<(String, Result<ServerReport, String>)> {
         let asked = members.iter().map(async |member| {
-            (member.name.clone(), self.ask(member, &Message::Report).await.map_err(|error| error.to_string()))
+            (member.name.clone(), self.ask(member, &PeerMessage::Report).await.map_err(|error| error.to_string()))
         });
         join_all(asked).await
     }
 
     /// The inspection of each server, by its name.
-    pub(crate) async fn inspections(&self) -> Result<Vec<(String, Inspection)>, Error> {
+    pub(crate) async fn inspections(&self) -> Result<Vec<(String, ServerInspection)>, Error> {
         let members = self.members().await;
-        let asked =
-            members.iter().map(async |member| Ok((member.name.clone(), self.ask(member, &Message::Inspect).await?)));
+        let asked = members
+            .iter()
+            .map(async |member| Ok((member.name.clone(), self.ask(member, &PeerMessage::Inspect).await?)));
         join_all(asked).await.into_iter().collect()
     }
 
     /// The keys of each server.
     pub(crate) async fn all_keys(&self) -> Vec<Result<KeySet, Error>> {
-        join_all(self.members().await.iter().map(|member| self.ask(member, &Message::Keys))).await
+        join_all(self.members().await.iter().map(|member| self.ask(member, &PeerMessage::Keys))).await
     }
 
     pub(crate) async fn catch_up(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {

@@ -1,20 +1,20 @@
 //! Judges the servers' reports on the encryption of Secrets. It claims only what every server has checked.
 
-use crate::{Inspection, Report, ServerReport};
+use crate::{Report, ServerInspection, ServerReport};
 
 const FINISH: &str = "`coracle secrets-encrypt enable` finishes the work.";
 
 /// The result of a check of all servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Finding {
+pub struct ClusterFinding {
     pub notes: Vec<String>,
     /// If there is one, the check has failed.
     pub problems: Vec<String>,
 }
 
 impl Report {
-    pub fn encryption(&self) -> Finding {
-        let mut finding = Finding::default();
+    pub fn encryption(&self) -> ClusterFinding {
+        let mut finding = ClusterFinding::default();
         let mut answered = Vec::new();
         for (name, server) in &self.servers {
             match server {
@@ -44,7 +44,7 @@ impl Report {
     }
 }
 
-fn inspection(server: &ServerReport) -> Option<&Inspection> {
+fn inspection(server: &ServerReport) -> Option<&ServerInspection> {
     server.inspection.as_ref()?.as_ref().ok()
 }
 
@@ -72,7 +72,8 @@ fn unfinished(servers: &[(&str, &ServerReport)]) -> Vec<String> {
     report("Some Secrets do not have the current key", &|server| {
         server.secrets.keys().any(|id| Some(id) != server.secrets_key.as_ref())
     });
-    let found = |holds: fn(&Inspection) -> bool| move |server: &ServerReport| inspection(server).is_some_and(holds);
+    let found =
+        |holds: fn(&ServerInspection) -> bool| move |server: &ServerReport| inspection(server).is_some_and(holds);
     report("The store's files still have Secrets in plain text", &found(|found| found.has_plain_text));
     report("The store's files still have Secrets with an earlier key", &found(|found| found.has_earlier_versions));
     report("A new key is not in use yet", &found(|found| found.has_next_key));
@@ -108,32 +109,35 @@ mod tests {
         ServerReport {
             secrets_key: Some("new".to_owned()),
             secrets: [("new".to_owned(), 3)].into(),
-            inspection: Some(Ok(Inspection::default())),
+            inspection: Some(Ok(ServerInspection::default())),
             ..ServerReport::default()
         }
     }
 
-    fn inspected(inspection: Inspection) -> ServerReport {
+    fn inspected(inspection: ServerInspection) -> ServerReport {
         ServerReport { inspection: Some(Ok(inspection)), ..clean() }
     }
 
-    fn beside_a_clean_one(other: Result<ServerReport, String>) -> Finding {
+    fn beside_a_clean_one(other: Result<ServerReport, String>) -> ClusterFinding {
         Report { servers: vec![("a".to_owned(), Ok(clean())), ("b".to_owned(), other)], progress: None }.encryption()
     }
 
     #[test]
     fn one_server_that_is_behind_or_unchecked_fails_the_status() {
-        let nothing = Inspection::default;
+        let nothing = ServerInspection::default;
         for (other, expected) in [
             (Err("server b: it does not answer".to_owned()), "Not checked: server b: it does not answer."),
             (Ok(ServerReport { inspection: Some(Err("server b: too old".to_owned())), ..clean() }), "b: too old"),
             (Ok(ServerReport { inspection: None, ..clean() }), "files of b were not checked"),
             (Ok(ServerReport { secrets_key: None, ..clean() }), "different keys"),
             (Ok(ServerReport { secrets: [(String::new(), 1)].into(), ..clean() }), "the current key on b."),
-            (Ok(inspected(Inspection { has_plain_text: true, ..nothing() })), "in plain text on b."),
-            (Ok(inspected(Inspection { has_earlier_versions: true, ..nothing() })), "an earlier key on b."),
-            (Ok(inspected(Inspection { has_next_key: true, ..nothing() })), "not in use yet on b."),
-            (Ok(inspected(Inspection { previous_keys: vec![String::new(); 2], ..nothing() })), "keys remain on b."),
+            (Ok(inspected(ServerInspection { has_plain_text: true, ..nothing() })), "in plain text on b."),
+            (Ok(inspected(ServerInspection { has_earlier_versions: true, ..nothing() })), "an earlier key on b."),
+            (Ok(inspected(ServerInspection { has_next_key: true, ..nothing() })), "not in use yet on b."),
+            (
+                Ok(inspected(ServerInspection { previous_keys: vec![String::new(); 2], ..nothing() })),
+                "keys remain on b.",
+            ),
         ] {
             let finding = beside_a_clean_one(other);
             assert!(finding.problems[0].contains(expected) && finding.notes.is_empty(), "{expected}: {finding:?}");
@@ -145,8 +149,11 @@ mod tests {
         assert_eq!(beside_a_clean_one(Ok(clean())).notes, ["All Secrets are encrypted."]);
         let previous_keys = vec!["old".to_owned()];
         let old_directories = vec!["/data/server-old-1".into()];
-        let Finding { notes, problems } =
-            beside_a_clean_one(Ok(inspected(Inspection { previous_keys, old_directories, ..Inspection::default() })));
+        let ClusterFinding { notes, problems } = beside_a_clean_one(Ok(inspected(ServerInspection {
+            previous_keys,
+            old_directories,
+            ..ServerInspection::default()
+        })));
         assert!(problems.is_empty(), "{problems:?}");
         assert!(notes[1].contains("earlier key old") && notes[2].contains("/data/server-old-1"), "{notes:?}");
     }

@@ -3,8 +3,8 @@
 use client::Client;
 use pki::KeySet;
 
-use crate::inspection::Inspection;
-use crate::server::{Message, Server};
+use crate::inspection::ServerInspection;
+use crate::server::{PeerMessage, RotationServer};
 use crate::{Error, Operation, agents};
 
 const RETRY: &str = "they follow by themselves when they return";
@@ -14,18 +14,18 @@ const RETRY_OR_FORCE: &str =
 const ROUNDS: usize = 3;
 
 /// An operation in progress.
-pub(crate) struct Run<'a> {
-    server: &'a Server,
+pub(crate) struct RotationRun<'a> {
+    server: &'a RotationServer,
     admin: Client,
     /// All servers have them.
     keys: KeySet,
     done: &'a (dyn Fn(&str) + Send + Sync),
 }
 
-impl<'a> Run<'a> {
+impl<'a> RotationRun<'a> {
     /// Checks that all servers answer, and completes a step that only some have taken.
     pub async fn begin(
-        server: &'a Server,
+        server: &'a RotationServer,
         admin: Client,
         done: &'a (dyn Fn(&str) + Send + Sync),
     ) -> Result<Self, Error> {
@@ -33,13 +33,13 @@ impl<'a> Run<'a> {
         let all: Vec<KeySet> = server.all_keys().await.into_iter().collect::<Result<_, _>>()?;
         let keys = all.into_iter().max_by_key(KeySet::generation).unwrap_or_else(|| server.pki.keys());
         let run = Self { server, admin, keys, done };
-        run.tell_all(&Message::Install(run.keys.clone())).await?;
+        run.tell_all(&PeerMessage::Install(run.keys.clone())).await?;
         Ok(run)
     }
 
     /// One server after the other, so that the first one decides between two commands at once. A server that joins
     /// meanwhile is told too.
-    async fn tell_all(&self, message: &Message) -> Result<(), Error> {
+    async fn tell_all(&self, message: &PeerMessage) -> Result<(), Error> {
         let mut told = Vec::new();
         while let Some(member) = self.server.members().await.into_iter().find(|member| !told.contains(&member.id)) {
             self.server.ask::<()>(&member, message).await?;
@@ -54,8 +54,8 @@ impl<'a> Run<'a> {
         step: impl FnOnce(&mut KeySet) -> Result<(), pki::Error>,
     ) -> Result<(), Error> {
         let next = self.keys.after(step)?;
-        self.tell_all(&Message::Check(next.clone())).await?;
-        self.tell_all(&Message::Install(next.clone())).await?;
+        self.tell_all(&PeerMessage::Check(next.clone())).await?;
+        self.tell_all(&PeerMessage::Install(next.clone())).await?;
         self.keys = next;
         (self.done)(text);
         Ok(())
@@ -102,8 +102,7 @@ impl<'a> Run<'a> {
             if !self.keys.has_next_authorities() {
                 self.step("all servers trust the new CAs", KeySet::prepare_authorities).await?;
             }
-            self.step("the new CAs sign, and the servers have new certificates", KeySet::switch_authorities)
-                .await?;
+            self.step("the new CAs sign, and the servers have new certificates", KeySet::switch_authorities).await?;
         }
         self.move_agents("the agents have new certificates", (!force).then_some(RETRY_OR_FORCE)).await?;
         self.step("the servers no longer trust the old CAs", KeySet::retire_authorities).await?;
@@ -116,7 +115,7 @@ impl<'a> Run<'a> {
         if self.keys.secrets_key().is_none() && !self.keys.has_next_secrets_key() {
             self.prepare_secrets_key().await?;
         }
-        self.finish_encryption(Inspection::is_clean).await
+        self.finish_encryption(ServerInspection::is_clean).await
     }
 
     async fn rotate_encryption_keys(&mut self) -> Result<(), Error> {
@@ -134,7 +133,7 @@ impl<'a> Run<'a> {
                 prepared => prepared?,
             }
         }
-        self.finish_encryption(Inspection::needs_only_current_key).await
+        self.finish_encryption(ServerInspection::needs_only_current_key).await
     }
 
     async fn prepare_secrets_key(&mut self) -> Result<(), Error> {
@@ -147,7 +146,7 @@ impl<'a> Run<'a> {
     }
 
     /// The earlier keys go only when every server has looked into its files and `is_erased` holds for it.
-    async fn finish_encryption(&mut self, is_erased: fn(&Inspection) -> bool) -> Result<(), Error> {
+    async fn finish_encryption(&mut self, is_erased: fn(&ServerInspection) -> bool) -> Result<(), Error> {
         if self.keys.has_next_secrets_key() {
             self.step("the new key encrypts", KeySet::switch_secrets_key).await?;
         }
@@ -163,10 +162,10 @@ impl<'a> Run<'a> {
         self.step("the stores have erased their earlier versions", KeySet::retire_secrets_keys).await
     }
 
-    async fn encrypt_and_erase(&self, is_erased: fn(&Inspection) -> bool) -> Result<(), Error> {
+    async fn encrypt_and_erase(&self, is_erased: fn(&ServerInspection) -> bool) -> Result<(), Error> {
         self.server.storage.encrypt_anew().await?;
         (self.done)("all Secrets are encrypted with it");
-        self.tell_all(&Message::EraseHistory).await?;
+        self.tell_all(&PeerMessage::EraseHistory).await?;
         let inspections = self.server.inspections().await?.into_iter();
         let behind: Vec<String> = inspections.filter(|(_, found)| !is_erased(found)).map(|(name, _)| name).collect();
         if behind.is_empty() { Ok(()) } else { Err(Error::NotErased(behind)) }

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::authn::join_token;
-use client::{Informers, Scope};
+use client::{Informers, WatchScope};
 use component_base::backoff::exponential_delay;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::Error;
-use crate::server::{Message, Server};
+use crate::server::{PeerMessage, RotationServer};
 
 const NAMESPACE: &str = "kube-system";
 /// Pauses while no server has the token, doubled each time. The command writes its file just after the Secret.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<(), Error> {
-    let secrets = informers.get::<Secret>(Scope::object(NAMESPACE, join_token::SECRET));
+pub(crate) async fn follow(server: Arc<RotationServer>, informers: Informers) -> Result<(), Error> {
+    let secrets = informers.get::<Secret>(WatchScope::object(NAMESPACE, join_token::SECRET));
     let mut changes = secrets.subscribe();
     let mut failures = 0;
     loop {
@@ -46,9 +46,9 @@ pub(crate) async fn follow(server: Arc<Server>, informers: Informers) -> Result<
 }
 
 /// Returns false if no server has the token.
-async fn fetch(server: &Server, hash: String) -> Result<bool, Error> {
+async fn fetch(server: &RotationServer, hash: String) -> Result<bool, Error> {
     let members = server.members().await;
-    let message = Message::Token(hash.clone());
+    let message = PeerMessage::Token(hash.clone());
     let answers = join_all(members.iter().map(|member| server.ask::<Option<String>>(member, &message))).await;
     let Some(secret) = answers.into_iter().flatten().flatten().find(|secret| join_token::hash(secret) == hash) else {
         return Ok(false);

@@ -11,20 +11,20 @@ const DEPTH_MAX: usize = 8;
 
 /// A directory's content, in the order of the names.
 #[derive(Debug, Default)]
-pub struct Listing {
+pub struct ManifestListing {
     /// With the directory itself.
     pub directories: Vec<PathBuf>,
     pub files: Vec<PathBuf>,
 }
 
 /// Leaves out hidden entries, and a file `NAME` beside which there is a `NAME.skip`.
-pub fn list(directory: &Path) -> Listing {
-    let mut listing = Listing::default();
+pub fn list(directory: &Path) -> ManifestListing {
+    let mut listing = ManifestListing::default();
     add(&mut listing, directory, 0);
     listing
 }
 
-fn add(listing: &mut Listing, directory: &Path, depth: usize) {
+fn add(listing: &mut ManifestListing, directory: &Path, depth: usize) {
     listing.directories.push(directory.to_owned());
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
@@ -62,6 +62,9 @@ mod tests {
         {
             fs::write(directory.path().join(name), "").expect("written");
         }
-        assert_eq!(list(directory.path()).files, ["a.yaml", "b/x.yml", "c.json"].map(|name| directory.path().join(name)));
+        assert_eq!(
+            list(directory.path()).files,
+            ["a.yaml", "b/x.yml", "c.json"].map(|name| directory.path().join(name))
+        );
     }
 }

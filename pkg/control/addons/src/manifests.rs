@@ -26,7 +26,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 const PROBLEMS_SHOWN: usize = 5;
 
 #[derive(Clone)]
-pub struct Config {
+pub struct ManifestsConfig {
     pub directory: PathBuf,
     /// May do everything, as the owner of that directory can.
     pub client: Client,
@@ -49,14 +49,14 @@ enum ObjectError {
 }
 
 /// The last attempt at a file.
-struct Attempt {
+struct ApplyAttempt {
     hash: [u8; 32],
     problem: Option<String>,
 }
 
 /// Runs until it is dropped, or until the directory cannot be watched.
-pub async fn run(config: Config) -> io::Result<()> {
-    let mut attempts = HashMap::<PathBuf, Attempt>::new();
+pub async fn run(config: ManifestsConfig) -> io::Result<()> {
+    let mut attempts = HashMap::<PathBuf, ApplyAttempt>::new();
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
         std::fs::create_dir_all(&config.directory)?;
@@ -79,12 +79,12 @@ pub async fn run(config: Config) -> io::Result<()> {
     }
 }
 
-async fn attempt(config: &Config, file: &Path, last: Option<Attempt>) -> Attempt {
+async fn attempt(config: &ManifestsConfig, file: &Path, last: Option<ApplyAttempt>) -> ApplyAttempt {
     let bytes = files::read(file);
     let hash = Sha256::digest(bytes.as_deref().unwrap_or_default()).into();
     let last = last.filter(|last| last.hash == hash);
     if last.as_ref().is_some_and(|last| last.problem.is_none()) {
-        return Attempt { hash, problem: None };
+        return ApplyAttempt { hash, problem: None };
     }
     let problem = match bytes {
         Ok(bytes) => apply_file(&config.client, &bytes).await.err(),
@@ -104,7 +104,7 @@ async fn attempt(config: &Config, file: &Path, last: Option<Attempt>) -> Attempt
             config.recorder.event(&reference(&name), EventType::Warning, "ApplyManifestFailed", &message);
         }
     }
-    Attempt { hash, problem }
+    ApplyAttempt { hash, problem }
 }
 
 /// Events need an object, and their names begin with its name.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Client, Informers, Scope, raw};
+use client::{Client, Informers, WatchScope, raw};
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use serde_json::{Value, json};
 
@@ -14,13 +14,13 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Keeps a headless Service `name` whose endpoints are `port` on all API servers; without a port, removes it. A user's
 /// Service of that name stays as it is. Runs until it is dropped.
 pub async fn run(informers: Informers, name: &str, port: Option<u16>) {
-    let servers = informers.get::<Endpoints>(Scope::object("default", "kubernetes"));
-    let services = informers.get::<Service>(Scope::object("kube-system", name));
-    let endpoints = informers.get::<Endpoints>(Scope::object("kube-system", name));
+    let servers = informers.get::<Endpoints>(WatchScope::object("default", "kubernetes"));
+    let services = informers.get::<Service>(WatchScope::object("kube-system", name));
+    let endpoints = informers.get::<Endpoints>(WatchScope::object("kube-system", name));
     let mut changes = (servers.subscribe(), services.subscribe(), endpoints.subscribe());
     tokio::join!(servers.synced(), services.synced(), endpoints.synced());
     loop {
-        let observed = Observed {
+        let observed = ObservedObjects {
             servers: json!(servers.store().get("default", "kubernetes")),
             service: json!(services.store().get("kube-system", name)),
             endpoints: json!(endpoints.store().get("kube-system", name)),
@@ -58,13 +58,13 @@ async fn write(client: &Client, writes: Vec<Write>) -> bool {
 }
 
 /// Objects that do not exist are null.
-struct Observed {
+struct ObservedObjects {
     servers: Value,
     service: Value,
     endpoints: Value,
 }
 
-impl Observed {
+impl ObservedObjects {
     fn writes(&self, name: &str, port: Option<u16>) -> Vec<Write> {
         let is_foreign = |object: &Value| !object.is_null() && object["metadata"]["labels"][MANAGED_BY] != "coracle";
         if is_foreign(&self.service) || is_foreign(&self.endpoints) {
@@ -100,10 +100,11 @@ mod tests {
     #[test]
     fn the_endpoints_follow_the_servers_and_a_users_service_stays() {
         let servers = |ip: &str| json!({"subsets": [{"addresses": [{"ip": ip}]}]});
-        let methods = |observed: &Observed, port| -> Vec<_> {
+        let methods = |observed: &ObservedObjects, port| -> Vec<_> {
             observed.writes("kube-scheduler", port).iter().map(|write| write.0).collect()
         };
-        let mut observed = Observed { servers: servers("10.0.0.1"), service: Value::Null, endpoints: Value::Null };
+        let mut observed =
+            ObservedObjects { servers: servers("10.0.0.1"), service: Value::Null, endpoints: Value::Null };
         assert!(methods(&observed, None).is_empty());
         let first = observed.writes("kube-scheduler", Some(10259));
         (observed.service, observed.endpoints) = (first[0].2.clone(), first[1].2.clone());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Informers, Scope, Source, raw};
+use client::{Informers, ListWatchSource, WatchScope, raw};
 use component_helpers::meta::PartialObjectMetadata;
 use component_helpers::nodes::Node;
 use k8s_openapi::api::node::v1::RuntimeClass;
@@ -13,13 +13,14 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped. Nodes with the runtime `name` have the `label`, and the class sends its pods there.
 pub async fn run(informers: Informers, name: &str, label: &str) {
-    let nodes = informers.get_at::<PartialObjectMetadata>(Source::of::<Node>(&Scope::all().labels(label)));
+    let nodes =
+        informers.get_at::<PartialObjectMetadata>(ListWatchSource::of::<Node>(&WatchScope::all().labels(label)));
     let mut arrivals = nodes.subscribe();
     // Most clusters have no such node, and need no second watch.
     if arrivals.next().await.is_none() {
         return;
     }
-    let classes = informers.get::<RuntimeClass>(Scope::object("", name));
+    let classes = informers.get::<RuntimeClass>(WatchScope::object("", name));
     let mut removals = classes.subscribe();
     classes.synced().await;
     let class = json!({

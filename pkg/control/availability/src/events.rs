@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use client::{Client, ObjectReference};
 use controller::QuotaUsage;
-use controller::lost_nodes::{Forecast, WaitingPod};
+use controller::lost_nodes::{LostNodeForecast, WaitingPod};
 use futures::future::BoxFuture;
 
 use crate::loss::predict;
 use crate::read::read;
-use crate::report::{Outcome, Report, Verdict};
-use crate::settings::Settings;
-use crate::snapshot::Focus;
+use crate::report::{FailoverOutcome, Report, WorkloadVerdict};
+use crate::settings::FailoverSettings;
+use crate::snapshot::NodeFocus;
 use crate::table::about;
 
 /// Lends the prediction to the controller that writes the Events.
 #[derive(Clone)]
-pub struct Events {
-    pub settings: Settings,
+pub struct EventForecaster {
+    pub settings: FailoverSettings,
     pub quota_usage: Arc<dyn QuotaUsage>,
 }
 
-impl Forecast for Events {
+impl LostNodeForecast for EventForecaster {
     fn waiting_pods(
         &self,
         client: Client,
@@ -30,7 +30,7 @@ impl Forecast for Events {
     ) -> BoxFuture<'static, Result<Vec<WaitingPod>, controller::Error>> {
         let Self { settings, quota_usage } = self.clone();
         Box::pin(async move {
-            let snapshot = read(&client, Focus::Nodes(nodes)).await.map_err(|error| match error {
+            let snapshot = read(&client, NodeFocus::Nodes(nodes)).await.map_err(|error| match error {
                 crate::read::Error::List { cause, .. } => controller::Error::Client(cause),
                 crate::read::Error::Decode { cause, .. } => controller::Error::Serde(cause),
             })?;
@@ -63,12 +63,12 @@ pub fn waiting_pods(report: &Report) -> Vec<WaitingPod> {
     waiting
 }
 
-fn message(node: &str, verdict: &Verdict) -> Option<String> {
-    let Verdict { reason, message, .. } = verdict;
+fn message(node: &str, verdict: &WorkloadVerdict) -> Option<String> {
+    let WorkloadVerdict { reason, message, .. } = verdict;
     let remedy = verdict.remedy.as_ref()?;
     let fate = match (verdict.outcome, verdict.after_seconds) {
         (_, Some(seconds)) => format!("waits for {}", about(seconds)),
-        (Outcome::StaysDown, None) => "stays down".to_owned(),
+        (FailoverOutcome::StaysDown, None) => "stays down".to_owned(),
         (_, None) => "may stay down".to_owned(),
     };
     Some(format!("The node {node} is lost, and this pod {fate} ({reason}): {message}. Remedy: {remedy}"))

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use failover::choice::ANNOTATION;
 use failover::permit;
-use failover::spare::Refusal;
+use failover::spare::SpareRefusal;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum PodForecast {
     /// Another pod starts elsewhere, about `after` the loss. It may push the pods `preempts` off its node.
     Returns {
         after: Duration,
-        way: Way,
+        way: FailoverMethod,
         preempts: Vec<String>,
     },
-    StaysDown(Obstacle),
+    StaysDown(FailoverObstacle),
     /// The pod of a DaemonSet, or a static pod: no other node needs it.
     EndsWithNode,
     /// A controller of this kind, whose rules are not known, owns the pod.
@@ -24,7 +24,7 @@ pub enum Fate {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum FailoverMethod {
     Spare,
     Permit,
     /// Kubernetes' own way, when the toleration of an unreachable node ends.
@@ -34,7 +34,7 @@ pub enum Way {
 /// Why a pod has to wait for its eviction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoSpare {
-    Refused(Refusal),
+    Refused(SpareRefusal),
     SwitchedOff,
     NoDeployment,
     MassFailure,
@@ -45,11 +45,11 @@ pub enum NoSpare {
     /// It writes to this directory of its node.
     HostPath(String),
     /// It asks for a permit, but has none, for this reason.
-    PermitRefused(permit::Refusal),
+    PermitRefused(permit::PermitRefusal),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum FailoverObstacle {
     NoQuorum,
     /// The pod is on another node, which cannot renew its permit.
     PermitEnds,
@@ -60,7 +60,7 @@ pub enum Obstacle {
     AttachedVolume(String),
     NodeName,
     NoPermit,
-    PermitRefused(permit::Refusal),
+    PermitRefused(permit::PermitRefusal),
     NeverEvicted,
     EvictionsHalted,
     JobWaits,
@@ -96,15 +96,15 @@ fn declare_off(node: &str) -> String {
     format!("once the machine is surely off, run `kubectl taint node {node} {OUT_OF_SERVICE}`")
 }
 
-impl Fate {
+impl PodForecast {
     pub fn explain(&self, node: &str) -> Explanation {
         let plain = |reason, message: &str| Explanation { reason, message: message.to_owned(), remedy: None };
         match self {
             Self::Returns { way, preempts, .. } => {
                 let mut explanation = match way {
-                    Way::Spare => plain("Spare", "a spare starts on another node"),
-                    Way::Permit => plain("Permit", "it starts on another node when its permit has ended"),
-                    Way::Eviction(why) => why.explain(),
+                    FailoverMethod::Spare => plain("Spare", "a spare starts on another node"),
+                    FailoverMethod::Permit => plain("Permit", "it starts on another node when its permit has ended"),
+                    FailoverMethod::Eviction(why) => why.explain(),
                 };
                 if !preempts.is_empty() {
                     explanation.message += &format!("; it takes the room of {}", preempts.join(", "));
@@ -159,26 +159,28 @@ impl NoSpare {
 }
 
 /// The refusal of a permit names its remedy after a semicolon.
-fn split(refusal: &permit::Refusal) -> (String, String) {
+fn split(refusal: &permit::PermitRefusal) -> (String, String) {
     let text = refusal.to_string();
     let (why, remedy) = text.rsplit_once("; ").unwrap_or((&text, "see the pod's Events"));
     (why.to_owned(), remedy.to_owned())
 }
 
-fn remedy_for(refusal: &Refusal) -> String {
+fn remedy_for(refusal: &SpareRefusal) -> String {
     match refusal {
-        Refusal::OptedOut | Refusal::UnknownChoice(_) => format!("set {ANNOTATION} to \"spare\" or \"permit\""),
-        Refusal::Recreate | Refusal::NoSurge => {
+        SpareRefusal::OptedOut | SpareRefusal::UnknownChoice(_) => {
+            format!("set {ANNOTATION} to \"spare\" or \"permit\"")
+        }
+        SpareRefusal::Recreate | SpareRefusal::NoSurge => {
             format!("if two pods may overlap, use RollingUpdate with a surge; if not, {}", ask_for_permit())
         }
-        Refusal::WritableVolume(_) => format!("mount the volume read-only, or {}", ask_for_permit()),
-        Refusal::LongToleration => "shorten or remove its toleration of node.kubernetes.io/unreachable".into(),
-        Refusal::NodeName => "remove nodeName from the template".into(),
-        Refusal::Permit => "wait until the pod has the annotation too, or put it into the template".into(),
+        SpareRefusal::WritableVolume(_) => format!("mount the volume read-only, or {}", ask_for_permit()),
+        SpareRefusal::LongToleration => "shorten or remove its toleration of node.kubernetes.io/unreachable".into(),
+        SpareRefusal::NodeName => "remove nodeName from the template".into(),
+        SpareRefusal::Permit => "wait until the pod has the annotation too, or put it into the template".into(),
     }
 }
 
-impl Obstacle {
+impl FailoverObstacle {
     fn explain(&self, node: &str) -> Explanation {
         const MORE_SERVERS: &str = "run three voting servers, and repair those that are down";
         match self {

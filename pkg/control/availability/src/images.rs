@@ -6,8 +6,8 @@
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
 use kubelet_images::names::stored_name;
 
-use crate::fate::Obstacle;
-use crate::snapshot::Snapshot;
+use crate::fate::FailoverObstacle;
+use crate::snapshot::ClusterSnapshot;
 
 fn names_of_images(node: &Node) -> impl Iterator<Item = &Vec<String>> {
     node.status.iter().flat_map(|status| status.images.iter().flatten()).filter_map(|image| image.names.as_ref())
@@ -17,7 +17,7 @@ fn has(node: &Node, image: &str) -> bool {
     names_of_images(node).flatten().any(|name| name == image)
 }
 
-fn was_imported(snapshot: &Snapshot, pod: &Pod, container: &Container) -> bool {
+fn was_imported(snapshot: &ClusterSnapshot, pod: &Pod, container: &Container) -> bool {
     let lists = pod.status.iter().flat_map(|status| [&status.container_statuses, &status.init_container_statuses]);
     let status = lists.flatten().flatten().find(|status| status.name == container.name);
     let Some(id) = status.map(|status| &status.image_id).filter(|id| !id.is_empty()) else { return false };
@@ -27,7 +27,12 @@ fn was_imported(snapshot: &Snapshot, pod: &Pod, container: &Container) -> bool {
 }
 
 /// The scheduler does not look at images, so each of the `candidates` must be able to get them.
-pub fn obstacle(snapshot: &Snapshot, pod: &Pod, candidates: &[String], are_shared: bool) -> Option<Obstacle> {
+pub fn obstacle(
+    snapshot: &ClusterSnapshot,
+    pod: &Pod,
+    candidates: &[String],
+    are_shared: bool,
+) -> Option<FailoverObstacle> {
     let spec = pod.spec.as_ref()?;
     spec.init_containers.iter().flatten().chain(&spec.containers).find_map(|container| {
         let is_never_pulled = match container.image_pull_policy.as_deref() {
@@ -43,6 +48,6 @@ pub fn obstacle(snapshot: &Snapshot, pod: &Pod, candidates: &[String], are_share
             return None;
         }
         let missing_on: Vec<String> = candidates.iter().filter(|name| !is_on(name)).cloned().collect();
-        (!missing_on.is_empty()).then_some(Obstacle::Image { image, missing_on, is_never_pulled })
+        (!missing_on.is_empty()).then_some(FailoverObstacle::Image { image, missing_on, is_never_pulled })
     })
 }

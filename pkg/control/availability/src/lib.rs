@@ -18,9 +18,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use events::Events;
+pub use events::EventForecaster;
 pub use loss::predict;
 pub use read::{Error, read};
 pub use report::Report;
-pub use settings::{Server, Settings};
-pub use snapshot::{Focus, Snapshot};
+pub use settings::{FailoverSettings, StoreMember};
+pub use snapshot::{ClusterSnapshot, NodeFocus};

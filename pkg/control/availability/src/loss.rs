@@ -6,26 +6,26 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use controller::QuotaUsage;
 
-use crate::placement::Placement;
-use crate::report::{NodeReport, PodReport, Report, Verdict, WorkloadReport};
-use crate::settings::{Server, Settings, ends_majority};
-use crate::snapshot::{ActivePod, Snapshot, Workload};
-use moves::{LostPod, Moves};
+use crate::placement::PlacementSimulator;
+use crate::report::{NodeReport, PodReport, Report, WorkloadReport, WorkloadVerdict};
+use crate::settings::{FailoverSettings, StoreMember, ends_majority};
+use crate::snapshot::{ActivePod, ClusterSnapshot, Workload};
+use moves::{LostPod, PodMoves};
 
 mod detection;
 mod moves;
 
 /// The pods of a snapshot by their node, and by the UID of their controller.
 #[derive(Default)]
-struct Pods<'a> {
+struct PodIndex<'a> {
     by_node: HashMap<&'a str, Vec<&'a ActivePod>>,
     by_controller: HashMap<&'a str, Vec<&'a ActivePod>>,
     /// Those that serve: ready, not being deleted, and on a node that is not lost.
     serving: BTreeMap<Workload, Vec<&'a ActivePod>>,
 }
 
-impl<'a> Pods<'a> {
-    fn of(snapshot: &'a Snapshot) -> Self {
+impl<'a> PodIndex<'a> {
+    fn of(snapshot: &'a ClusterSnapshot) -> Self {
         let mut pods = Self::default();
         for pod in &snapshot.pods {
             pods.by_node.entry(&pod.scheduled.node_name).or_default().push(pod);
@@ -41,9 +41,14 @@ impl<'a> Pods<'a> {
 }
 
 /// Predicts the loss of each node in the snapshot's focus.
-pub fn predict(snapshot: &Snapshot, settings: &Settings, servers: &[Server], usage: &dyn QuotaUsage) -> Report {
-    let pods = Pods::of(snapshot);
-    let mut placement = Placement::new(snapshot);
+pub fn predict(
+    snapshot: &ClusterSnapshot,
+    settings: &FailoverSettings,
+    servers: &[StoreMember],
+    usage: &dyn QuotaUsage,
+) -> Report {
+    let pods = PodIndex::of(snapshot);
+    let mut placement = PlacementSimulator::new(snapshot);
     let mut nodes = Vec::new();
     for node in snapshot.nodes.keys().filter(|node| snapshot.is_in_focus(node)) {
         placement.lose(node);
@@ -52,14 +57,17 @@ pub fn predict(snapshot: &Snapshot, settings: &Settings, servers: &[Server], usa
         let fates = if ends_majority {
             moves::without_quorum(snapshot, &mut lost, node)
         } else {
-            Moves::new(snapshot, settings, usage, node, &mut placement).play(&lost)
+            PodMoves::new(snapshot, settings, usage, node, &mut placement).play(&lost)
         };
         let gone: BTreeSet<&str> = lost.iter().map(|pod| &*pod.active.scheduled.metadata.uid).collect();
         let mut by_workload: BTreeMap<Workload, Vec<PodReport>> = BTreeMap::new();
         for (pod, fate) in lost.iter().zip(fates) {
             let metadata = &pod.active.scheduled.metadata;
-            let report =
-                PodReport { name: metadata.name.clone(), uid: metadata.uid.clone(), verdict: Verdict::of(&fate, node) };
+            let report = PodReport {
+                name: metadata.name.clone(),
+                uid: metadata.uid.clone(),
+                verdict: WorkloadVerdict::of(&fate, node),
+            };
             by_workload.entry(snapshot.workload(pod.active)).or_default().push(report);
         }
         let judge = |(workload, reports)| {
@@ -78,14 +86,19 @@ pub fn predict(snapshot: &Snapshot, settings: &Settings, servers: &[Server], usa
 ///
 /// If the node is lost already, some have a successor. A ready one settles the matter. Any other is taken out of the
 /// `placement`, so that the pod gets the same verdict as before the loss.
-fn lost_pods<'a>(snapshot: &Snapshot, pods: &Pods<'a>, node: &str, placement: &mut Placement<'_>) -> Vec<LostPod<'a>> {
+fn lost_pods<'a>(
+    snapshot: &ClusterSnapshot,
+    pods: &PodIndex<'a>,
+    node: &str,
+    placement: &mut PlacementSimulator<'_>,
+) -> Vec<LostPod<'a>> {
     let mut here = pods.by_node.get(node).cloned().unwrap_or_default();
     here.sort_by_key(|pod| {
         let pod = &pod.scheduled;
         (pod.is_deleting(), Reverse(pod.spec.priority), &pod.metadata.namespace, &pod.metadata.name)
     });
     let is_lost = snapshot.is_lost(node);
-    let mut successors: HashMap<&str, Successors<'_>> = HashMap::new();
+    let mut successors: HashMap<&str, SurvivingReplicas<'_>> = HashMap::new();
     let mut lost = Vec::new();
     for active in here.into_iter().filter(|pod| is_lost || !pod.scheduled.is_deleting()) {
         let Some(whole) = active.whole.as_deref() else { continue };
@@ -95,8 +108,9 @@ fn lost_pods<'a>(snapshot: &Snapshot, pods: &Pods<'a>, node: &str, placement: &m
             && matches!(&*controller.kind, "ReplicaSet" | "ReplicationController")
         {
             let siblings = &pods.by_controller[&*controller.uid];
-            let left =
-                successors.entry(&controller.uid).or_insert_with(|| Successors::of(siblings, owner.replicas, node));
+            let left = successors
+                .entry(&controller.uid)
+                .or_insert_with(|| SurvivingReplicas::of(siblings, owner.replicas, node));
             let Some(missing) = left.missing.checked_sub(1) else { continue };
             left.missing = missing;
             if let Some(successor) = left.unready.pop() {
@@ -110,13 +124,13 @@ fn lost_pods<'a>(snapshot: &Snapshot, pods: &Pods<'a>, node: &str, placement: &m
 }
 
 /// The pods that a ReplicaSet has beside those of a lost node.
-struct Successors<'a> {
+struct SurvivingReplicas<'a> {
     /// The number of ready pods that it lacks.
     missing: usize,
     unready: Vec<&'a ActivePod>,
 }
 
-impl<'a> Successors<'a> {
+impl<'a> SurvivingReplicas<'a> {
     fn of(siblings: &[&'a ActivePod], replicas: usize, node: &str) -> Self {
         let elsewhere = siblings.iter().filter(|pod| pod.scheduled.node_name != node && !pod.scheduled.is_deleting());
         let (ready, unready): (Vec<&ActivePod>, _) = elsewhere.partition(|pod| pod.is_ready);
@@ -124,7 +138,7 @@ impl<'a> Successors<'a> {
     }
 }
 
-fn notes(snapshot: &Snapshot, settings: &Settings) -> Vec<String> {
+fn notes(snapshot: &ClusterSnapshot, settings: &FailoverSettings) -> Vec<String> {
     let specs = || snapshot.pods.iter().map(|pod| &pod.scheduled.spec);
     let is_custom = |name: &str| !["", scheduler::types::DEFAULT_SCHEDULER].contains(&name);
     let notes = [

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, Taint};
-use scheduler::cluster::{Cluster, NodeIndex};
+use scheduler::cluster::{ClusterState, NodeIndex};
 use scheduler::configuration::ProfileSettings;
 use scheduler::cycle::{FitError, Scheduler, tally};
 use scheduler::preemption;
@@ -11,13 +11,13 @@ use scheduler::profile::Profile;
 use scheduler::types::{self, NodeSpec};
 use serde_json::json;
 
-use crate::fate::Obstacle;
-use crate::snapshot::Snapshot;
+use crate::fate::FailoverObstacle;
+use crate::snapshot::ClusterSnapshot;
 
 type ScheduledPod = Arc<types::Pod>;
 
 /// The place that the scheduler finds for a replacement.
-pub struct Place {
+pub struct ReplacementNode {
     pod: ScheduledPod,
     node: String,
     /// All nodes that it may choose.
@@ -25,10 +25,10 @@ pub struct Place {
     pub victims: Vec<ScheduledPod>,
 }
 
-pub struct Placement<'a> {
-    snapshot: &'a Snapshot,
+pub struct PlacementSimulator<'a> {
+    snapshot: &'a ClusterSnapshot,
     scheduler: Scheduler,
-    cluster: Cluster,
+    cluster: ClusterState,
     lost: String,
     /// The UIDs of the pods that were added since the node was lost.
     added: Vec<String>,
@@ -63,9 +63,9 @@ fn closed(node: &types::Node) -> Arc<types::Node> {
     Arc::new(closed)
 }
 
-impl<'a> Placement<'a> {
-    pub fn new(snapshot: &'a Snapshot) -> Self {
-        let mut cluster = Cluster::default();
+impl<'a> PlacementSimulator<'a> {
+    pub fn new(snapshot: &'a ClusterSnapshot) -> Self {
+        let mut cluster = ClusterState::default();
         for (name, node) in &snapshot.scheduled_nodes {
             cluster.set_node(if snapshot.is_lost(name) { closed(node) } else { node.clone() });
         }
@@ -113,22 +113,22 @@ impl<'a> Placement<'a> {
         }
     }
 
-    pub fn take(&mut self, place: Place) {
+    pub fn take(&mut self, place: ReplacementNode) {
         place.victims.iter().for_each(|victim| self.remove(victim));
         self.added.push(place.pod.metadata.uid.clone());
         self.cluster.place(place.pod, &place.node);
     }
 
     /// Looks for a node for the replacement of a pod.
-    pub fn find(&mut self, pod: &Pod) -> Result<Place, Obstacle> {
-        let pod = copy(pod, false).map_err(|error| Obstacle::NoMatchingNode(error.to_string()))?;
+    pub fn find(&mut self, pod: &Pod) -> Result<ReplacementNode, FailoverObstacle> {
+        let pod = copy(pod, false).map_err(|error| FailoverObstacle::NoMatchingNode(error.to_string()))?;
         let error = match self.scheduler.search(&pod, &mut self.cluster, false) {
             Ok(found) => match self.emptiest(&found.feasible) {
                 Some(node) => {
                     let nodes = found.feasible.iter().filter_map(|index| self.cluster.node(*index));
                     let mut candidates: Vec<String> = nodes.map(|node| node.name.clone()).collect();
                     candidates.sort();
-                    return Ok(Place { pod, node, candidates, victims: Vec::new() });
+                    return Ok(ReplacementNode { pod, node, candidates, victims: Vec::new() });
                 }
                 None => found.others,
             },
@@ -138,7 +138,7 @@ impl<'a> Placement<'a> {
             preemption::candidates(&self.scheduler, &pod, &error, &mut self.cluster, &[]).unwrap_or_default();
         rooms.sort_by_key(|room| room.node);
         let room = preemption::nominate(&rooms, &self.cluster).ok_or_else(|| self.obstacle(&error))?;
-        Ok(Place { pod, candidates: vec![room.node.clone()], node: room.node, victims: room.victims })
+        Ok(ReplacementNode { pod, candidates: vec![room.node.clone()], node: room.node, victims: room.victims })
     }
 
     /// The scheduler prefers empty nodes too, but chooses among equals by chance. A prediction must be repeatable.
@@ -151,20 +151,20 @@ impl<'a> Placement<'a> {
         emptiest.map(|node| node.name.clone())
     }
 
-    fn obstacle(&self, error: &FitError) -> Obstacle {
+    fn obstacle(&self, error: &FitError) -> FailoverObstacle {
         if let Some(rejection) = &error.rejection {
-            return Obstacle::NoMatchingNode(rejection.clone());
+            return FailoverObstacle::NoMatchingNode(rejection.clone());
         }
         let stays = |index: NodeIndex| {
             self.cluster.node(index).is_some_and(|node| node.name != self.lost && !self.snapshot.is_lost(&node.name))
         };
         let reasons = || error.reasons.iter().filter(|(index, _)| stays(*index)).map(|(_, reason)| &*reason.text);
         if reasons().next().is_none() {
-            Obstacle::NoMatchingNode("there is no other node".to_owned())
+            FailoverObstacle::NoMatchingNode("there is no other node".to_owned())
         } else if reasons().any(|text| text.starts_with("Insufficient ") || text == "Too many pods") {
-            Obstacle::NoRoom(tally(reasons()))
+            FailoverObstacle::NoRoom(tally(reasons()))
         } else {
-            Obstacle::NoMatchingNode(tally(reasons()))
+            FailoverObstacle::NoMatchingNode(tally(reasons()))
         }
     }
 }

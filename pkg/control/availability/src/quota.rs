@@ -19,14 +19,14 @@ pub enum OldPod {
 }
 
 /// The quotas of a cluster, with what the replacements so far have added.
-pub struct Quotas<'a> {
+pub struct SimulatedQuotas<'a> {
     all: &'a [Value],
     usage: &'a dyn QuotaUsage,
     /// By the quota's place in `all`.
     added: HashMap<usize, Amounts>,
 }
 
-impl<'a> Quotas<'a> {
+impl<'a> SimulatedQuotas<'a> {
     pub fn new(all: &'a [Value], usage: &'a dyn QuotaUsage) -> Self {
         Self { all, usage, added: HashMap::new() }
     }

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt as _;
 use client::{Client, raw};
 use serde_json::Value;
 
-use crate::snapshot::{Focus, Snapshot};
+use crate::snapshot::{ClusterSnapshot, NodeFocus};
 
 /// The number of objects in one response.
 const PAGE: usize = 500;
@@ -24,9 +24,9 @@ fn explain(error: &kube::Error) -> String {
     }
 }
 
-pub async fn read(client: &Client, focus: Focus) -> Result<Snapshot, Error> {
-    let mut snapshot = Snapshot::new(focus);
-    for (group, resource) in Snapshot::RESOURCES {
+pub async fn read(client: &Client, focus: NodeFocus) -> Result<ClusterSnapshot, Error> {
+    let mut snapshot = ClusterSnapshot::new(focus);
+    for (group, resource) in ClusterSnapshot::RESOURCES {
         let undecodable = |cause| Error::Decode { resource, cause };
         let first = format!("{group}/{resource}?limit={PAGE}");
         let mut path = first.clone();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::fate::{Explanation, Fate};
+use crate::fate::{Explanation, PodForecast};
 use crate::snapshot::Workload;
 
 #[derive(Debug, Serialize)]
@@ -30,7 +30,7 @@ pub struct WorkloadReport {
     #[serde(flatten)]
     pub workload: Workload,
     #[serde(flatten)]
-    pub verdict: Verdict,
+    pub verdict: WorkloadVerdict,
     /// The pods that the loss takes away.
     pub pods: Vec<PodReport>,
 }
@@ -41,13 +41,13 @@ pub struct PodReport {
     #[serde(skip)]
     pub uid: String,
     #[serde(flatten)]
-    pub verdict: Verdict,
+    pub verdict: WorkloadVerdict,
 }
 
 /// From the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Outcome {
+pub enum FailoverOutcome {
     StaysUp,
     EndsWithNode,
     Returns,
@@ -57,8 +57,8 @@ pub enum Outcome {
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Verdict {
-    pub outcome: Outcome,
+pub struct WorkloadVerdict {
+    pub outcome: FailoverOutcome,
     /// From the loss to the start of the new pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after_seconds: Option<u64>,
@@ -68,19 +68,19 @@ pub struct Verdict {
     pub remedy: Option<String>,
 }
 
-impl Verdict {
-    pub(crate) fn of(fate: &Fate, node: &str) -> Self {
+impl WorkloadVerdict {
+    pub(crate) fn of(fate: &PodForecast, node: &str) -> Self {
         let (outcome, after_seconds) = match fate {
-            Fate::Returns { after, .. } => (Outcome::Returns, Some(after.as_secs())),
-            Fate::StaysDown(_) => (Outcome::StaysDown, None),
-            Fate::EndsWithNode => (Outcome::EndsWithNode, None),
-            Fate::Unknown(_) => (Outcome::Unknown, None),
+            PodForecast::Returns { after, .. } => (FailoverOutcome::Returns, Some(after.as_secs())),
+            PodForecast::StaysDown(_) => (FailoverOutcome::StaysDown, None),
+            PodForecast::EndsWithNode => (FailoverOutcome::EndsWithNode, None),
+            PodForecast::Unknown(_) => (FailoverOutcome::Unknown, None),
         };
         let Explanation { reason, message, remedy } = fate.explain(node);
         Self { outcome, after_seconds, reason, message, remedy }
     }
 
-    pub(crate) fn rank(&self) -> (Outcome, Option<u64>) {
+    pub(crate) fn rank(&self) -> (FailoverOutcome, Option<u64>) {
         (self.outcome, self.after_seconds)
     }
 }
@@ -89,14 +89,20 @@ impl WorkloadReport {
     /// A workload fares as well as its best pod. `survivors` counts its ready pods that the loss leaves alone.
     pub(crate) fn new(workload: Workload, pods: Vec<PodReport>, survivors: usize) -> Option<Self> {
         let best = pods.iter().map(|pod| &pod.verdict).min_by_key(|verdict| verdict.rank())?;
-        let verdict = if survivors == 0 || best.outcome == Outcome::EndsWithNode {
+        let verdict = if survivors == 0 || best.outcome == FailoverOutcome::EndsWithNode {
             best.clone()
         } else {
             let message = match survivors {
                 1 => "1 pod is ready on another node".to_owned(),
                 _ => format!("{survivors} pods are ready on other nodes"),
             };
-            Verdict { outcome: Outcome::StaysUp, after_seconds: None, reason: "Replicas", message, remedy: None }
+            WorkloadVerdict {
+                outcome: FailoverOutcome::StaysUp,
+                after_seconds: None,
+                reason: "Replicas",
+                message,
+                remedy: None,
+            }
         };
         Some(Self { workload, verdict, pods })
     }
@@ -113,7 +119,7 @@ impl Report {
     pub fn passes(&self, limit: Option<Duration>) -> bool {
         self.nodes.iter().flat_map(|node| &node.workloads).all(|WorkloadReport { verdict, .. }| {
             let is_late = verdict.after_seconds.zip(limit).is_some_and(|(after, limit)| after > limit.as_secs());
-            verdict.outcome <= Outcome::Returns && !is_late
+            verdict.outcome <= FailoverOutcome::Returns && !is_late
         })
     }
 }

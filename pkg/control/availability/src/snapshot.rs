@@ -8,7 +8,7 @@ use client::ObjectKey;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use scheduler::plugins::{Attachment, State};
+use scheduler::plugins::{Attachment, PluginState};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -16,7 +16,7 @@ use volume_binding::{Claim, Volume};
 
 /// The nodes whose loss can be predicted from a snapshot.
 #[derive(Clone, Debug, Default)]
-pub enum Focus {
+pub enum NodeFocus {
     #[default]
     All,
     Nodes(BTreeSet<String>),
@@ -40,7 +40,7 @@ pub struct OwnerReference {
 }
 
 /// A ReplicaSet, ReplicationController, StatefulSet or Job.
-pub struct Owner {
+pub struct PodOwner {
     pub controller: Option<OwnerReference>,
     pub replicas: usize,
     pub names_a_node: bool,
@@ -55,19 +55,19 @@ pub struct ActivePod {
     pub scheduled: Arc<scheduler::types::Pod>,
     pub controller: Option<OwnerReference>,
     pub is_ready: bool,
-    /// Only on the nodes of the [`Focus`].
+    /// Only on the nodes of the [`NodeFocus`].
     pub whole: Option<Box<Pod>>,
 }
 
 #[derive(Default)]
-pub struct Snapshot {
-    focus: Focus,
+pub struct ClusterSnapshot {
+    focus: NodeFocus,
     pub(crate) nodes: BTreeMap<String, Arc<Node>>,
     pub(crate) scheduled_nodes: BTreeMap<String, Arc<scheduler::types::Node>>,
     pub(crate) pods: Vec<ActivePod>,
     pub(crate) namespaces: HashMap<String, ObjectMeta>,
     /// By UID.
-    pub(crate) owners: HashMap<String, Owner>,
+    pub(crate) owners: HashMap<String, PodOwner>,
     /// By UID.
     pub(crate) deployments: HashMap<String, Deployment>,
     pub(crate) quotas: Vec<Value>,
@@ -77,7 +77,7 @@ pub struct Snapshot {
     /// The names of a volume and of a node that has it attached.
     pub(crate) attachments: BTreeSet<(String, String)>,
     /// What the scheduler's plugins know about storage.
-    pub(crate) storage: State,
+    pub(crate) storage: PluginState,
 }
 
 fn decode<T: DeserializeOwned>(object: &Value) -> serde_json::Result<T> {
@@ -89,7 +89,7 @@ fn controller_of(object: &Value) -> serde_json::Result<Option<OwnerReference>> {
     owners.iter().find(|owner| owner["controller"] == true).map(decode).transpose()
 }
 
-impl Snapshot {
+impl ClusterSnapshot {
     /// The collections that a snapshot is made of: the path of the API group, and the resource.
     pub(crate) const RESOURCES: [(&str, &str); 15] = [
         ("/api/v1", "nodes"),
@@ -109,7 +109,7 @@ impl Snapshot {
         ("/apis/storage.k8s.io/v1", "volumeattachments"),
     ];
 
-    pub(crate) fn new(focus: Focus) -> Self {
+    pub(crate) fn new(focus: NodeFocus) -> Self {
         Self { focus, ..Self::default() }
     }
 
@@ -126,7 +126,7 @@ impl Snapshot {
             "resourcequotas" => self.quotas.push(object.clone()),
             "deployments" => drop(self.deployments.insert(object.uid().to_owned(), decode(object)?)),
             "replicationcontrollers" | "replicasets" | "statefulsets" | "jobs" => {
-                self.owners.insert(object.uid().to_owned(), Owner::of(object)?);
+                self.owners.insert(object.uid().to_owned(), PodOwner::of(object)?);
             }
             _ => self.add_storage(resource, object)?,
         }
@@ -181,8 +181,8 @@ impl Snapshot {
 
     pub(crate) fn is_in_focus(&self, node: &str) -> bool {
         match &self.focus {
-            Focus::All => !node.is_empty(),
-            Focus::Nodes(nodes) => nodes.contains(node),
+            NodeFocus::All => !node.is_empty(),
+            NodeFocus::Nodes(nodes) => nodes.contains(node),
         }
     }
 
@@ -195,7 +195,7 @@ impl Snapshot {
         self.nodes.get(node).is_none_or(|node| failover::suspicion::is_lost(node))
     }
 
-    pub(crate) fn owner(&self, pod: &ActivePod) -> Option<&Owner> {
+    pub(crate) fn owner(&self, pod: &ActivePod) -> Option<&PodOwner> {
         self.owners.get(&pod.controller.as_ref()?.uid)
     }
 
@@ -213,7 +213,7 @@ impl Snapshot {
     }
 }
 
-impl Owner {
+impl PodOwner {
     fn of(object: &Value) -> serde_json::Result<Self> {
         let failed = object.i64_at("status/failed").unwrap_or(0);
         Ok(Self {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::report::{NodeReport, Outcome, Report, Verdict, WorkloadReport};
+use crate::report::{FailoverOutcome, NodeReport, Report, WorkloadReport, WorkloadVerdict};
 
 /// `about 10 s`, `about 6 min`.
 pub fn about(seconds: u64) -> String {
@@ -13,13 +13,13 @@ pub fn about(seconds: u64) -> String {
     }
 }
 
-fn outcome(verdict: &Verdict) -> String {
+fn outcome(verdict: &WorkloadVerdict) -> String {
     match verdict.outcome {
-        Outcome::StaysUp => "stays up".to_owned(),
-        Outcome::EndsWithNode => "ends with the node".to_owned(),
-        Outcome::Returns => format!("returns in {}", about(verdict.after_seconds.unwrap_or_default())),
-        Outcome::Unknown => "unknown".to_owned(),
-        Outcome::StaysDown => "stays down".to_owned(),
+        FailoverOutcome::StaysUp => "stays up".to_owned(),
+        FailoverOutcome::EndsWithNode => "ends with the node".to_owned(),
+        FailoverOutcome::Returns => format!("returns in {}", about(verdict.after_seconds.unwrap_or_default())),
+        FailoverOutcome::Unknown => "unknown".to_owned(),
+        FailoverOutcome::StaysDown => "stays down".to_owned(),
     }
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::report::{Report, Verdict};
-use crate::settings::{Server, Settings};
-use crate::snapshot::{Focus, Snapshot};
+use crate::report::{Report, WorkloadVerdict};
+use crate::settings::{FailoverSettings, StoreMember};
+use crate::snapshot::{ClusterSnapshot, NodeFocus};
 
 /// Admission's own count.
 struct Usage;
@@ -26,8 +26,8 @@ impl controller::QuotaUsage for Usage {
 
 struct Cluster {
     objects: Vec<(&'static str, Value)>,
-    settings: Settings,
-    servers: Vec<Server>,
+    settings: FailoverSettings,
+    servers: Vec<StoreMember>,
 }
 
 fn merge(object: &mut Value, patch: &Value) {
@@ -44,7 +44,7 @@ fn owned_by(kind: &str, name: &str) -> Value {
 impl Cluster {
     /// Ready nodes with two CPUs each. The last one is a server.
     fn of(nodes: &[&str]) -> Self {
-        let settings = Settings {
+        let settings = FailoverSettings {
             node_grace_seconds: 50,
             default_toleration_seconds: 300,
             makes_spares: true,
@@ -132,8 +132,8 @@ impl Cluster {
         self.patch("nodes", node, json!({"spec": spec, "status": status}))
     }
 
-    fn report_on(&self, focus: Focus) -> Report {
-        let mut snapshot = Snapshot::new(focus);
+    fn report_on(&self, focus: NodeFocus) -> Report {
+        let mut snapshot = ClusterSnapshot::new(focus);
         for (resource, object) in &self.objects {
             snapshot.add(resource, object).unwrap_or_else(|error| panic!("{object}: {error}"));
         }
@@ -141,17 +141,17 @@ impl Cluster {
     }
 
     fn report(&self) -> Report {
-        self.report_on(Focus::All)
+        self.report_on(NodeFocus::All)
     }
 
-    fn verdict(&self, name: &str) -> Verdict {
+    fn verdict(&self, name: &str) -> WorkloadVerdict {
         let node = self.report().nodes.remove(0);
         node.workloads.into_iter().find(|it| it.workload.name == name).expect("the workload is listed").verdict
     }
 
     /// `Returns Spare 10`.
     fn fate(&self, name: &str) -> String {
-        let Verdict { outcome, reason, after_seconds, .. } = self.verdict(name);
+        let WorkloadVerdict { outcome, reason, after_seconds, .. } = self.verdict(name);
         format!("{outcome:?} {reason}{}", after_seconds.map(|seconds| format!(" {seconds}")).unwrap_or_default())
     }
 }

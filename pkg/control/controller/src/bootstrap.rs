@@ -4,29 +4,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, enqueue, ignore_not_found, is_conflict};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_conflict,
+};
 
 const NAME: &str = "token_cleaner";
 const NAMESPACE: &str = "kube-system";
 const TYPE: &str = "bootstrap.kubernetes.io/token";
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let secrets = context.informers.get::<Secret>(Scope::namespace(NAMESPACE).fields(&format!("type={TYPE}")));
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let secrets = context.informers.get::<Secret>(WatchScope::namespace(NAMESPACE).fields(&format!("type={TYPE}")));
     secrets.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&secrets, enqueue(&queue));
     let shared = Arc::new((context.clone(), secrets.store()));
     tasks.work_with(NAME, &queue, 1, &shared, |shared, key| async move { sync(&shared.0, &shared.1, key).await });
     tasks.run(&context).await
 }
 
-async fn sync(context: &Context, secrets: &Store<Secret>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, secrets: &Store<Secret>, key: ObjectKey) -> SyncResult {
     let Some(secret) = secrets.get_key(&key) else { return Ok(None) };
     let Some(left) = left(&secret, context.now()) else { return Ok(None) };
     if left > Duration::ZERO {

@@ -4,22 +4,22 @@
 use std::sync::Arc;
 
 use apimachinery::labels::LabelSelector;
-use client::{Cached as _, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
 use crate::template;
 
 const NAME: &str = "cluster_role_aggregator";
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let roles = context.informers.get::<ClusterRole>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let roles = context.informers.get::<ClusterRole>(WatchScope::all());
     roles.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&roles, {
         let queue = queue.clone();
         let roles = roles.store();
@@ -35,7 +35,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-async fn sync(context: &Context, roles: &Store<ClusterRole>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, roles: &Store<ClusterRole>, key: ObjectKey) -> SyncResult {
     let Some(role) = roles.get_key(&key) else { return Ok(None) };
     if role.aggregation_rule.is_none() || role.metadata.deletion_timestamp.is_some() {
         return Ok(None);

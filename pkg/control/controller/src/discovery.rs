@@ -1,4 +1,4 @@
-//! Finds out which resources the server offers, in their preferred versions. [`Served`] updates itself whenever they
+//! Finds out which resources the server offers, in their preferred versions. [`ServedResources`] updates itself whenever they
 //! may have changed.
 
 mod kinds;
@@ -11,13 +11,13 @@ use client::Client;
 use http::Request;
 use serde::Deserialize;
 
-pub use self::kinds::{Known, kinds};
-pub use self::served::Served;
+pub use self::kinds::{KnownKind, kinds};
+pub use self::served::ServedResources;
 use crate::skeleton::{Error, is_not_found};
 
 /// A resource in its group's preferred version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Resource {
+pub struct DiscoveredResource {
     pub group: String,
     pub version: String,
     pub plural: String,
@@ -26,7 +26,7 @@ pub struct Resource {
     pub verbs: Vec<String>,
 }
 
-impl Resource {
+impl DiscoveredResource {
     pub fn can(&self, verb: &str) -> bool {
         self.verbs.iter().any(|v| v == verb)
     }
@@ -34,24 +34,24 @@ impl Resource {
     /// The path of the collection, within a namespace if the resource is namespaced and one is given.
     pub fn path(&self, namespace: &str) -> String {
         let namespace = (self.namespaced && !namespace.is_empty()).then_some(namespace);
-        client::Source::at(&self.group, &self.version, &self.plural, namespace).path
+        client::ListWatchSource::at(&self.group, &self.version, &self.plural, namespace).path
     }
 }
 
 /// The resources, and the group versions whose own servers do not respond.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Discovered {
-    pub resources: Vec<Resource>,
+pub struct DiscoveryResult {
+    pub resources: Vec<DiscoveredResource>,
     /// Group versions with their errors.
     pub failed: Vec<(String, String)>,
 }
 
-impl Discovered {
-    pub fn find(&self, group: &str, plural: &str) -> Option<&Resource> {
+impl DiscoveryResult {
+    pub fn find(&self, group: &str, plural: &str) -> Option<&DiscoveredResource> {
         self.resources.iter().find(|resource| resource.group == group && resource.plural == plural)
     }
 
-    fn add(&mut self, group: Group) {
+    fn add(&mut self, group: DiscoveryGroup) {
         let name = group.metadata.name;
         let mut seen = HashSet::new();
         for version in group.versions {
@@ -63,7 +63,7 @@ impl Discovered {
             // If several versions of a group have a resource, the first is the preferred one.
             for entry in version.resources {
                 if seen.insert(entry.resource.clone()) {
-                    self.resources.push(Resource {
+                    self.resources.push(DiscoveredResource {
                         group: name.clone(),
                         version: version.version.clone(),
                         plural: entry.resource,
@@ -83,18 +83,18 @@ const AGGREGATED: &str = "application/json;v=v2;g=apidiscovery.k8s.io;as=APIGrou
 const STALE: &str = "Stale";
 
 #[derive(Deserialize)]
-struct Groups {
+struct DiscoveryGroups {
     #[serde(default, deserialize_with = "client::null_as_empty")]
-    items: Vec<Group>,
+    items: Vec<DiscoveryGroup>,
 }
 
 /// Versions are in order of preference.
 #[derive(Deserialize)]
-struct Group {
+struct DiscoveryGroup {
     #[serde(default)]
     metadata: GroupMeta,
     #[serde(default, deserialize_with = "client::null_as_empty")]
-    versions: Vec<Version>,
+    versions: Vec<DiscoveryVersion>,
 }
 
 #[derive(Default, Deserialize)]
@@ -104,17 +104,17 @@ struct GroupMeta {
 }
 
 #[derive(Deserialize)]
-struct Version {
+struct DiscoveryVersion {
     version: String,
     #[serde(default)]
     freshness: String,
     #[serde(default, deserialize_with = "client::null_as_empty")]
-    resources: Vec<Aggregated>,
+    resources: Vec<AggregatedResource>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Aggregated {
+struct AggregatedResource {
     resource: String,
     #[serde(default)]
     singular_resource: String,
@@ -135,11 +135,11 @@ struct ResponseKind {
 #[derive(Deserialize)]
 struct ResourceList {
     #[serde(default)]
-    resources: Vec<Entry>,
+    resources: Vec<LegacyResource>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct LegacyResource {
     name: String,
     #[serde(default)]
     kind: String,
@@ -149,9 +149,9 @@ struct Entry {
     verbs: Vec<String>,
 }
 
-impl Entry {
-    fn of(self, group: &str, version: &str) -> Resource {
-        Resource {
+impl LegacyResource {
+    fn of(self, group: &str, version: &str) -> DiscoveredResource {
+        DiscoveredResource {
             group: group.to_owned(),
             version: version.to_owned(),
             plural: self.name,
@@ -168,7 +168,11 @@ pub fn version_path(group: &str, version: &str) -> String {
 }
 
 /// The resource for the kind in an owner reference, and whether it has the subresource `scale`.
-pub async fn scalable(client: &Client, api_version: &str, kind: &str) -> Result<Option<(Resource, bool)>, Error> {
+pub async fn scalable(
+    client: &Client,
+    api_version: &str,
+    kind: &str,
+) -> Result<Option<(DiscoveredResource, bool)>, Error> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let list: ResourceList = match get(client, &version_path(group, version)).await {
         Err(Error::Client(error)) if is_not_found(&error) => return Ok(None),
@@ -183,16 +187,16 @@ pub async fn scalable(client: &Client, api_version: &str, kind: &str) -> Result<
 }
 
 /// Requests everything that is served. Fails only if the API server does; for other servers it reports their state.
-pub async fn discover(client: &Client) -> Result<Discovered, Error> {
-    let mut found = Discovered::default();
+pub async fn discover(client: &Client) -> Result<DiscoveryResult, Error> {
+    let mut found = DiscoveryResult::default();
     groups(client).await?.into_iter().for_each(|group| found.add(group));
     Ok(found)
 }
 
-async fn groups(client: &Client) -> Result<Vec<Group>, Error> {
+async fn groups(client: &Client) -> Result<Vec<DiscoveryGroup>, Error> {
     let mut all = Vec::new();
     for path in ["/api", "/apis"] {
-        let found: Groups = get_as(client, path, AGGREGATED).await?;
+        let found: DiscoveryGroups = get_as(client, path, AGGREGATED).await?;
         all.extend(found.items);
     }
     Ok(all)

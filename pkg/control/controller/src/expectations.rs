@@ -18,27 +18,27 @@ use tokio::time::Instant;
 /// came and went while its watch was broken.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Open {
+struct OpenExpectations {
     creations: HashSet<ObjectKey>,
     deletions: HashSet<CompactString>,
     since: Instant,
 }
 
-impl Open {
+impl OpenExpectations {
     fn is_empty(&self) -> bool {
         self.creations.is_empty() && self.deletions.is_empty()
     }
 }
 
-struct State<K> {
-    open: HashMap<K, Open>,
+struct ExpectationsState<K> {
+    open: HashMap<K, OpenExpectations>,
     by_name: HashMap<ObjectKey, K>,
     by_uid: HashMap<CompactString, K>,
 }
 
 /// Open expectations of one controller, by the key of the object it syncs. Clones share them.
 pub struct Expectations<K> {
-    state: Arc<Mutex<State<K>>>,
+    state: Arc<Mutex<ExpectationsState<K>>>,
     queue: WorkQueue<K>,
 }
 
@@ -53,7 +53,7 @@ impl<K: Clone + Eq + Hash> Expectations<K> {
     pub fn new(queue: &WorkQueue<K>) -> Self {
         Self {
             queue: queue.clone(),
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(ExpectationsState {
                 open: HashMap::new(),
                 by_name: HashMap::new(),
                 by_uid: HashMap::new(),
@@ -75,8 +75,8 @@ impl<K: Clone + Eq + Hash> Expectations<K> {
         Self::entry(&mut state, owner).deletions.insert(uid.into());
     }
 
-    fn entry<'a>(state: &'a mut State<K>, owner: &K) -> &'a mut Open {
-        let fresh = || Open { creations: HashSet::new(), deletions: HashSet::new(), since: Instant::now() };
+    fn entry<'a>(state: &'a mut ExpectationsState<K>, owner: &K) -> &'a mut OpenExpectations {
+        let fresh = || OpenExpectations { creations: HashSet::new(), deletions: HashSet::new(), since: Instant::now() };
         let open = state.open.entry(owner.clone()).or_insert_with(fresh);
         open.since = Instant::now();
         open
@@ -107,8 +107,8 @@ impl<K: Clone + Eq + Hash> Expectations<K> {
         Self::finish(&mut state, owner)
     }
 
-    fn finish(state: &mut State<K>, owner: K) -> Option<K> {
-        if state.open.get(&owner).is_some_and(Open::is_empty) {
+    fn finish(state: &mut ExpectationsState<K>, owner: K) -> Option<K> {
+        if state.open.get(&owner).is_some_and(OpenExpectations::is_empty) {
             state.open.remove(&owner);
             return Some(owner);
         }
@@ -136,7 +136,7 @@ impl<K: Clone + Eq + Hash> Expectations<K> {
         Self::remove(&mut self.state.lock(), owner);
     }
 
-    fn remove(state: &mut State<K>, owner: &K) {
+    fn remove(state: &mut ExpectationsState<K>, owner: &K) {
         if let Some(open) = state.open.remove(owner) {
             for name in open.creations {
                 state.by_name.remove(&name);

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::skeleton::Context;
+use crate::skeleton::ControllerContext;
 
 type Chunks = BoxStream<'static, Result<Frame<Bytes>, Infallible>>;
 
@@ -138,10 +138,10 @@ impl Fake {
         tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.expect("it comes to be")
     }
 
-    pub fn context(&self) -> Context {
+    pub fn context(&self) -> ControllerContext {
         let client = self.client();
         let shutdown = Shutdown::new();
-        Context {
+        ControllerContext {
             informers: Informers::new(client.clone(), shutdown.clone()),
             recorder: Recorder::new(client.clone(), "test", "", &shutdown),
             client,

@@ -40,7 +40,7 @@ pub fn number(revision: &ControllerRevision) -> i64 {
 }
 
 /// The owner and metadata of revisions.
-pub struct History<'a> {
+pub struct RevisionHistory<'a> {
     pub client: &'a Client,
     pub namespace: &'a str,
     pub name: &'a str,
@@ -50,14 +50,14 @@ pub struct History<'a> {
 }
 
 /// The current revision, and all older ones in order.
-pub struct Revisions {
+pub struct SortedRevisions {
     pub current: ControllerRevision,
     pub old: Vec<Arc<ControllerRevision>>,
 }
 
-impl History<'_> {
+impl RevisionHistory<'_> {
     /// Finds or creates the revision of the current template, and makes it the newest.
-    pub async fn sync(&self, index: &Index<ControllerRevision>) -> Result<Revisions, Error> {
+    pub async fn sync(&self, index: &Index<ControllerRevision>) -> Result<SortedRevisions, Error> {
         let mut all = index.get(&self.owner.uid);
         all.sort_by_key(|revision| (number(revision), revision.metadata.name.clone()));
         let wanted = data(self.template);
@@ -67,14 +67,14 @@ impl History<'_> {
         let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.namespace);
         let Some(found) = found else {
             let current = self.create(&api, wanted, newest + 1).await?;
-            return Ok(Revisions { current, old: all });
+            return Ok(SortedRevisions { current, old: all });
         };
         let mut current = (*all.remove(found)).clone();
         if number(&current) < newest {
             current.revision = Some(newest + 1);
             current = api.replace(current.name(), &PostParams::default(), &current).await?;
         }
-        Ok(Revisions { current, old: all })
+        Ok(SortedRevisions { current, old: all })
     }
 
     async fn create(
@@ -115,7 +115,7 @@ impl History<'_> {
     /// Deletes the oldest revisions beyond the limit, except those in use according to `live`.
     pub async fn truncate(
         &self,
-        revisions: &Revisions,
+        revisions: &SortedRevisions,
         limit: i32,
         live: impl Fn(&ControllerRevision) -> bool,
     ) -> Result<(), Error> {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Scope, Store, WorkQueue};
+use client::{Store, WatchScope, WorkQueue};
 use jiff::ToSpan as _;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
@@ -17,7 +17,7 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use serde_json::{Value, json};
 
 use crate::service_account_token::{ACCOUNT, TYPE, annotation, is_meant};
-use crate::skeleton::{Context, Error, SyncResult, Tasks, each, ignore_not_found, is_conflict};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found, is_conflict};
 
 pub const NAME: &str = "legacy-service-account-token-cleaner";
 const PERIOD: Duration = Duration::from_hours(24);
@@ -27,22 +27,25 @@ const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const LAST_USED: &str = "kubernetes.io/legacy-token-last-used";
 const INVALID_SINCE: &str = "kubernetes.io/legacy-token-invalid-since";
 
-struct Controller {
+struct LegacyTokenController {
     secrets: Store<Secret>,
     accounts: Store<ServiceAccount>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let secrets = context.informers.get::<Secret>(Scope::all().fields(&format!("type={TYPE}")));
-    let accounts = context.informers.get::<ServiceAccount>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let secrets = context.informers.get::<Secret>(WatchScope::all().fields(&format!("type={TYPE}")));
+    let accounts = context.informers.get::<ServiceAccount>(WatchScope::all());
     secrets.synced().await;
     accounts.synced().await;
     let queue: WorkQueue<()> = WorkQueue::new(NAME);
     queue.add(());
-    let controller =
-        Arc::new(Controller { secrets: secrets.store(), accounts: accounts.store(), context: context.clone() });
-    let mut tasks = Tasks::new();
+    let controller = Arc::new(LegacyTokenController {
+        secrets: secrets.store(),
+        accounts: accounts.store(),
+        context: context.clone(),
+    });
+    let mut tasks = ControllerTasks::new();
     tasks.work_with(NAME, &queue, 1, &controller, |controller, ()| async move {
         controller.sync(controller.context.now().to_zoned(TimeZone::UTC).date()).await
     });
@@ -51,13 +54,13 @@ pub async fn run(context: Context) -> Result<(), Error> {
 
 /// What happens to a token that nobody uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Action {
+enum LegacyTokenAction {
     Mark,
     Delete,
 }
 
 /// `limit` is the day a year ago. Only tokens that the account lists were created by themselves.
-fn find_action(secret: &Secret, account: Option<&ServiceAccount>, limit: Date) -> Option<Action> {
+fn find_action(secret: &Secret, account: Option<&ServiceAccount>, limit: Date) -> Option<LegacyTokenAction> {
     let label = |name: &str| secret.metadata.labels.as_ref().and_then(|labels| labels.get(name));
     let created = secret.metadata.creation_timestamp.as_ref()?.0.to_zoned(TimeZone::UTC).date();
     // A day that cannot be read says nothing about the last use.
@@ -68,8 +71,8 @@ fn find_action(secret: &Secret, account: Option<&ServiceAccount>, limit: Date) -
         return None;
     }
     match label(INVALID_SINCE).and_then(|day| day.parse::<Date>().ok()) {
-        None => Some(Action::Mark),
-        Some(since) => (since < limit).then_some(Action::Delete),
+        None => Some(LegacyTokenAction::Mark),
+        Some(since) => (since < limit).then_some(LegacyTokenAction::Delete),
     }
 }
 
@@ -83,7 +86,7 @@ fn contains(value: &Value, text: &str) -> bool {
     }
 }
 
-impl Controller {
+impl LegacyTokenController {
     async fn sync(&self, today: Date) -> SyncResult {
         let limit = today.saturating_sub(YEAR_DAYS.days());
         if self.tracked_since().await?.is_none_or(|since| since >= limit) {
@@ -105,7 +108,7 @@ impl Controller {
         Ok(map.and_then(|map| map.data?.get("since")?.parse().ok()))
     }
 
-    async fn apply(&self, action: Action, secret: Arc<Secret>, today: Date) -> Result<(), Error> {
+    async fn apply(&self, action: LegacyTokenAction, secret: Arc<Secret>, today: Date) -> Result<(), Error> {
         let metadata = &secret.metadata;
         let name = metadata.name.as_deref().unwrap_or_default();
         let namespace = metadata.namespace.as_deref().unwrap_or_default();
@@ -116,7 +119,7 @@ impl Controller {
             return Ok(());
         }
         let api: Api<Secret> = Api::namespaced(self.context.client.clone(), namespace);
-        if action == Action::Mark {
+        if action == LegacyTokenAction::Mark {
             tracing::info!(secret = %format_args!("{namespace}/{name}"), "marking an unused token as invalid");
             let labels = json!({ INVALID_SINCE: today.to_string() });
             let patch = json!({ "metadata": { "uid": metadata.uid, "labels": labels } });
@@ -145,16 +148,16 @@ mod tests {
         let used = |day: &str| json!({ LAST_USED: day });
         let marked = |day: &str| json!({ LAST_USED: "2024-01-01", INVALID_SINCE: day });
         for (created, labels, account, expected) in [
-            ("2024-01-01", json!({}), Some(&account), Some(Action::Mark)),
+            ("2024-01-01", json!({}), Some(&account), Some(LegacyTokenAction::Mark)),
             ("2025-06-01", json!({}), Some(&account), None),
             ("2024-01-01", json!({}), Some(&other), None),
             ("2024-01-01", json!({}), None, None),
-            ("2024-01-01", used("2025-05-31"), Some(&account), Some(Action::Mark)),
+            ("2024-01-01", used("2025-05-31"), Some(&account), Some(LegacyTokenAction::Mark)),
             ("2024-01-01", used("2025-06-01"), Some(&account), None),
             ("2024-01-01", used("yesterday"), Some(&account), None),
             ("2024-01-01", marked("2025-06-01"), Some(&account), None),
-            ("2024-01-01", marked("2025-05-31"), Some(&account), Some(Action::Delete)),
-            ("2024-01-01", marked("unknown"), Some(&account), Some(Action::Mark)),
+            ("2024-01-01", marked("2025-05-31"), Some(&account), Some(LegacyTokenAction::Delete)),
+            ("2024-01-01", marked("unknown"), Some(&account), Some(LegacyTokenAction::Mark)),
         ] {
             let created = format!("{created}T12:00:00Z");
             let metadata = json!({ "name": "t", "creationTimestamp": created, "labels": labels });

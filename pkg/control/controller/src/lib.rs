@@ -50,7 +50,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::election::{Election, Timings};
+use client::election::{Election, ElectionTimings};
 use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
 use component_base::clock::Clock;
@@ -64,7 +64,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub use certificates::identity::secret_name as node_identity_secret;
-pub use certificates::sign::Signers;
+pub use certificates::sign::CsrSigners;
 pub use load_balancer::{HostPort, LoadBalancerSettings};
 pub use node::lost as lost_nodes;
 pub use node::silence::{NODE_GRACE, NODE_GRACE_MIN};
@@ -76,7 +76,7 @@ pub use skeleton::{ClientFor, Error};
 pub use volume::attach::is_for_one_node;
 pub use volume::local::LocalStorage;
 
-use skeleton::Context;
+use skeleton::ControllerContext;
 
 /// The Lease held by the process that runs the controllers.
 const LEASE: &str = "kube-controller-manager";
@@ -97,7 +97,7 @@ pub struct Config {
     pub identity: String,
     /// The certificates that pods use to verify the API server.
     pub root_ca_pem: String,
-    pub timings: Timings,
+    pub timings: ElectionTimings,
     /// How long a node may be silent before it is NotReady.
     pub node_grace: Duration,
     /// `None` leaves the pods of a lost node without spares.
@@ -107,9 +107,9 @@ pub struct Config {
     /// How objects count against quotas; if missing, only admission updates the status of quotas.
     pub quota_usage: Option<Arc<dyn QuotaUsage>>,
     /// Says why pods wait on a lost node; if missing, they get no Event about it.
-    pub forecast: Option<Arc<dyn lost_nodes::Forecast>>,
+    pub forecast: Option<Arc<dyn lost_nodes::LostNodeForecast>>,
     /// Signs certificates; if missing, requests wait for another signer.
-    pub signers: Option<Signers>,
+    pub signers: Option<CsrSigners>,
     /// Whether the default StorageClass is ours, and where its volumes are.
     pub local_storage: LocalStorage,
     /// What Services of type LoadBalancer get. `None` leaves them to another controller.
@@ -142,11 +142,11 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 /// Starts every controller; they stop with `term`.
 fn start(config: &Arc<Config>, term: &Shutdown) -> Vec<JoinHandle<()>> {
     let informers = config.informers.clone().unwrap_or_else(|| Informers::new(config.client.clone(), term.clone()));
-    let start = |Controller { identity, name, run }| {
+    let start = |ControllerDescriptor { identity, name, run }| {
         let make = config.client_for.as_ref().zip(identity);
         let client = make.map_or_else(|| config.client.clone(), |(make, identity)| make(identity));
         let recorder = Recorder::new(client.clone(), name, "", term);
-        let context = Context {
+        let context = ControllerContext {
             client,
             informers: informers.clone(),
             recorder,
@@ -164,147 +164,165 @@ pub fn names(config: &Config) -> Vec<(&'static str, Option<&'static str>)> {
     all(config).iter().map(|controller| (controller.name, controller.identity)).collect()
 }
 
-struct Controller {
+struct ControllerDescriptor {
     /// The ServiceAccount that it acts as. Without one, it uses the client of the whole process.
     identity: Option<&'static str>,
     /// The source of its Events.
     name: &'static str,
-    run: Box<dyn Fn(Context) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>,
+    run: Box<dyn Fn(ControllerContext) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>,
 }
 
-impl Controller {
+impl ControllerDescriptor {
     fn new<F, Fut>(identity: impl Into<Option<&'static str>>, name: &'static str, run: F) -> Self
     where
-        F: Fn(Context) -> Fut + Send + Sync + 'static,
+        F: Fn(ControllerContext) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), Error>> + Send + 'static,
     {
         Self { identity: identity.into(), name, run: Box::new(move |context| Box::pin(run(context))) }
     }
 }
 
-fn all(config: &Config) -> Vec<Controller> {
+fn all(config: &Config) -> Vec<ControllerDescriptor> {
     let mut all = vec![
-        Controller::new("deployment-controller", "deployment-controller", deployment::run),
-        Controller::new("replicaset-controller", "replicaset-controller", {
+        ControllerDescriptor::new("deployment-controller", "deployment-controller", deployment::run),
+        ControllerDescriptor::new("replicaset-controller", "replicaset-controller", {
             let spare_pods = config.spare_pods;
             move |context| replicaset::run::<ReplicaSet>(context, spare_pods)
         }),
-        Controller::new("replication-controller", "replication-controller", |context| {
+        ControllerDescriptor::new("replication-controller", "replication-controller", |context| {
             replicaset::run::<ReplicationController>(context, None)
         }),
-        Controller::new("statefulset-controller", "statefulset-controller", statefulset::run),
-        Controller::new("daemon-set-controller", "daemonset-controller", daemonset::run),
-        Controller::new("job-controller", "job-controller", job::run),
-        Controller::new("cronjob-controller", "cronjob-controller", cronjob::run),
-        Controller::new("ttl-after-finished-controller", "ttl-after-finished-controller", ttl_after_finished::run),
-        Controller::new("horizontal-pod-autoscaler", "horizontal-pod-autoscaler", autoscaling::run),
-        Controller::new("pod-garbage-collector", "pod-garbage-collector", {
+        ControllerDescriptor::new("statefulset-controller", "statefulset-controller", statefulset::run),
+        ControllerDescriptor::new("daemon-set-controller", "daemonset-controller", daemonset::run),
+        ControllerDescriptor::new("job-controller", "job-controller", job::run),
+        ControllerDescriptor::new("cronjob-controller", "cronjob-controller", cronjob::run),
+        ControllerDescriptor::new(
+            "ttl-after-finished-controller",
+            "ttl-after-finished-controller",
+            ttl_after_finished::run,
+        ),
+        ControllerDescriptor::new("horizontal-pod-autoscaler", "horizontal-pod-autoscaler", autoscaling::run),
+        ControllerDescriptor::new("pod-garbage-collector", "pod-garbage-collector", {
             let kept = config.ended_pods_max;
             move |context| pod_gc::run(context, kept)
         }),
-        Controller::new("disruption-controller", "controllermanager", disruption::run),
-        Controller::new("clusterrole-aggregation-controller", "clusterrole-aggregation-controller", cluster_roles::run),
-        Controller::new("persistent-volume-binder", "persistentvolume-controller", volume::binder::run),
-        Controller::new("attachdetach-controller", "attachdetach-controller", volume::attach::run),
-        Controller::new("ephemeral-volume-controller", "ephemeral_volume", volume::ephemeral::run),
-        Controller::new("expand-controller", "volume_expand", volume::expand::run),
-        Controller::new("pvc-protection-controller", "pvc-protection-controller", protection::claims),
-        Controller::new("pv-protection-controller", "pv-protection-controller", protection::volumes),
-        Controller::new(
+        ControllerDescriptor::new("disruption-controller", "controllermanager", disruption::run),
+        ControllerDescriptor::new(
+            "clusterrole-aggregation-controller",
+            "clusterrole-aggregation-controller",
+            cluster_roles::run,
+        ),
+        ControllerDescriptor::new("persistent-volume-binder", "persistentvolume-controller", volume::binder::run),
+        ControllerDescriptor::new("attachdetach-controller", "attachdetach-controller", volume::attach::run),
+        ControllerDescriptor::new("ephemeral-volume-controller", "ephemeral_volume", volume::ephemeral::run),
+        ControllerDescriptor::new("expand-controller", "volume_expand", volume::expand::run),
+        ControllerDescriptor::new("pvc-protection-controller", "pvc-protection-controller", protection::claims),
+        ControllerDescriptor::new("pv-protection-controller", "pv-protection-controller", protection::volumes),
+        ControllerDescriptor::new(
             "volumeattributesclass-protection-controller",
             "volumeattributesclass-protection-controller",
             protection::classes::run,
         ),
-        Controller::new("endpointslice-controller", "endpoint-slice-controller", endpoint::slices::run),
-        Controller::new("endpoint-controller", "endpoint-controller", endpoint::endpoints::run),
-        Controller::new(
+        ControllerDescriptor::new("endpointslice-controller", "endpoint-slice-controller", endpoint::slices::run),
+        ControllerDescriptor::new("endpoint-controller", "endpoint-controller", endpoint::endpoints::run),
+        ControllerDescriptor::new(
             "endpointslicemirroring-controller",
             "endpointslicemirroring-controller",
             endpoint::mirroring::run,
         ),
-        Controller::new("namespace-controller", "namespace-controller", namespace::run),
-        Controller::new("generic-garbage-collector", "garbage-collector-controller", garbage::run),
-        Controller::new(
+        ControllerDescriptor::new("namespace-controller", "namespace-controller", namespace::run),
+        ControllerDescriptor::new("generic-garbage-collector", "garbage-collector-controller", garbage::run),
+        ControllerDescriptor::new(
             "certificate-controller",
             "certificatesigningrequest-cleaner-controller",
             certificates::clean::run,
         ),
-        Controller::new(
+        ControllerDescriptor::new(
             "podcertificaterequestcleaner",
             "podcertificaterequest-cleaner-controller",
             certificates::clean_pods::run,
         ),
-        Controller::new("resource-claim-controller", "resource_claim", dynamic_resources::claims::run),
-        Controller::new(
+        ControllerDescriptor::new("resource-claim-controller", "resource_claim", dynamic_resources::claims::run),
+        ControllerDescriptor::new(
             "device-taint-eviction-controller",
             dynamic_resources::eviction::NAME,
             dynamic_resources::eviction::run,
         ),
-        Controller::new("legacy-service-account-token-cleaner", legacy_token::NAME, legacy_token::run),
-        Controller::new("ttl-controller", "ttl-controller", node::ttl::run),
-        Controller::new("token-cleaner", "token-cleaner-controller", bootstrap::run),
-        Controller::new("service-account-controller", "service-account-controller", service_account::run),
-        Controller::new("service-cidrs-controller", "service-cidrs-controller", service_cidr::run),
-        Controller::new(
+        ControllerDescriptor::new("legacy-service-account-token-cleaner", legacy_token::NAME, legacy_token::run),
+        ControllerDescriptor::new("ttl-controller", "ttl-controller", node::ttl::run),
+        ControllerDescriptor::new("token-cleaner", "token-cleaner-controller", bootstrap::run),
+        ControllerDescriptor::new("service-account-controller", "service-account-controller", service_account::run),
+        ControllerDescriptor::new("service-cidrs-controller", "service-cidrs-controller", service_cidr::run),
+        ControllerDescriptor::new(
             "validatingadmissionpolicy-status-controller",
             "validatingadmissionpolicy-status",
             policy_types::run,
         ),
-        Controller::new("storage-version-migrator-controller", "storage-version-migrator-controller", migration::run),
-        Controller::new(certificates::publish::NAME, certificates::publish::NAME, {
+        ControllerDescriptor::new(
+            "storage-version-migrator-controller",
+            "storage-version-migrator-controller",
+            migration::run,
+        ),
+        ControllerDescriptor::new(certificates::publish::NAME, certificates::publish::NAME, {
             let pem = config.root_ca_pem.clone();
             move |context| certificates::publish::run(context, pem.clone())
         }),
-        Controller::new("root-ca-cert-publisher", "root-ca-cert-publisher", {
+        ControllerDescriptor::new("root-ca-cert-publisher", "root-ca-cert-publisher", {
             let pem = config.root_ca_pem.clone();
             move |context| root_ca::run(context, pem.clone())
         }),
-        Controller::new("node-controller", "node-controller", {
+        ControllerDescriptor::new("node-controller", "node-controller", {
             let grace = config.node_grace;
             move |context| node::lifecycle::run(context, grace)
         }),
-        Controller::new("node-controller", "taint-eviction-controller", node::eviction::run),
-        Controller::new("node-controller", node::suspicion::NAME, node::suspicion::run),
-        Controller::new("node-controller", permit::fencing::NAME, permit::fencing::run),
-        Controller::new(permit::annotator::NAME, permit::annotator::NAME, permit::annotator::run),
+        ControllerDescriptor::new("node-controller", "taint-eviction-controller", node::eviction::run),
+        ControllerDescriptor::new("node-controller", node::suspicion::NAME, node::suspicion::run),
+        ControllerDescriptor::new("node-controller", permit::fencing::NAME, permit::fencing::run),
+        ControllerDescriptor::new(permit::annotator::NAME, permit::annotator::NAME, permit::annotator::run),
     ];
     if let Some(signers) = config.signers.clone() {
         let identity = "certificate-controller";
         let reserved = signers.reserved.clone();
-        all.push(Controller::new(identity, "certificate-controller", move |context| {
+        all.push(ControllerDescriptor::new(identity, "certificate-controller", move |context| {
             certificates::sign::run(context, signers.clone())
         }));
-        all.push(Controller::new(identity, "certificatesigningrequest-approving-controller", move |context| {
-            certificates::approve::run(context, reserved.clone())
-        }));
-        all.push(Controller::new(identity, "node-identity-controller", certificates::identity::run));
+        all.push(ControllerDescriptor::new(
+            identity,
+            "certificatesigningrequest-approving-controller",
+            move |context| certificates::approve::run(context, reserved.clone()),
+        ));
+        all.push(ControllerDescriptor::new(identity, "node-identity-controller", certificates::identity::run));
     }
     if let Some(sign) = config.token_signer.clone() {
         let pem = config.root_ca_pem.clone();
         // As upstream, it has no ServiceAccount: it would depend on itself for the token.
-        all.push(Controller::new(None, "tokens-controller", move |context| {
+        all.push(ControllerDescriptor::new(None, "tokens-controller", move |context| {
             service_account_token::run(context, pem.clone(), sign.clone())
         }));
     }
     let storage = config.local_storage.clone();
-    all.push(Controller::new("local-path-provisioner", volume::local::NAME, move |context| {
+    all.push(ControllerDescriptor::new("local-path-provisioner", volume::local::NAME, move |context| {
         volume::local::run(context, storage.clone())
     }));
     if let Some(usage) = config.quota_usage.clone() {
         let run = move |context| quota::run(context, usage.clone());
-        all.push(Controller::new("resourcequota-controller", "resourcequota-controller", run));
+        all.push(ControllerDescriptor::new("resourcequota-controller", "resourcequota-controller", run));
     }
     if let Some(forecast) = config.forecast.clone() {
         // A forecast lists many kinds, which only the client of the whole process may do.
-        all.push(Controller::new(None, node::lost::NAME, move |context| node::lost::run(context, forecast.clone())));
+        all.push(ControllerDescriptor::new(None, node::lost::NAME, move |context| {
+            node::lost::run(context, forecast.clone())
+        }));
     }
     if let Some(settings) = config.load_balancer.clone() {
-        all.push(Controller::new("service-controller", load_balancer::NAME, move |context| {
+        all.push(ControllerDescriptor::new("service-controller", load_balancer::NAME, move |context| {
             load_balancer::run(context, settings.clone())
         }));
     }
     if let Some(cidr) = config.cluster_cidr {
-        all.push(Controller::new("node-controller", "cidrAllocator", move |context| node::ipam::run(context, cidr)));
+        all.push(ControllerDescriptor::new("node-controller", "cidrAllocator", move |context| {
+            node::ipam::run(context, cidr)
+        }));
     }
     all
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, ObjectKey, Scope, Store, WorkQueue};
+use client::{Client, ObjectKey, Store, WatchScope, WorkQueue};
 use futures::{StreamExt as _, stream};
 use http::Request;
 use jiff::Timestamp;
@@ -17,10 +17,12 @@ use kube::api::PostParams;
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::conditions::Remains;
-use crate::discovery::{self, Resource};
+use self::conditions::RemainingContent;
+use crate::discovery::{self, DiscoveredResource};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, is_conflict, is_not_found, message};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, enqueue, is_conflict, is_not_found, message,
+};
 
 const NAME: &str = "namespace";
 const WORKERS: usize = 10;
@@ -31,18 +33,18 @@ const RECHECK: Duration = Duration::from_secs(5);
 /// Number of resources deleted concurrently in one namespace.
 const PARALLEL: usize = 8;
 
-struct Controller {
+struct NamespaceController {
     client: Client,
     namespaces: Store<Namespace>,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let namespaces = context.informers.get::<Namespace>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let namespaces = context.informers.get::<Namespace>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     namespaces.synced().await;
     pods.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&namespaces, enqueue(&queue));
     // When the last pod is gone, everything else can go.
     tasks.feed(&pods, {
@@ -57,12 +59,12 @@ pub async fn run(context: Context) -> Result<(), Error> {
             }
         }
     });
-    let controller = Arc::new(Controller { client: context.client.clone(), namespaces: namespaces.store() });
+    let controller = Arc::new(NamespaceController { client: context.client.clone(), namespaces: namespaces.store() });
     tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key: ObjectKey| async move { c.sync(&key.name).await });
     tasks.run(&context).await
 }
 
-impl Controller {
+impl NamespaceController {
     async fn sync(&self, name: &str) -> SyncResult {
         let cached = self.namespaces.get("", name);
         if cached.is_none_or(|namespace| namespace.metadata.deletion_timestamp.is_none()) {
@@ -89,10 +91,11 @@ impl Controller {
 
     /// Requests the deletion of all contents, and counts what remains. Other objects go only after the last pod,
     /// because pods need some of them (policies, secrets) while they stop.
-    async fn delete_contents(&self, namespace: &str) -> Result<Remains, Error> {
+    async fn delete_contents(&self, namespace: &str) -> Result<RemainingContent, Error> {
         let discovered = discovery::discover(&self.client).await?;
-        let mut remains = Remains { undiscovered: discovered.failed, ..Remains::default() };
-        let deletable = |resource: &&Resource| resource.namespaced && resource.can("delete") && resource.can("list");
+        let mut remains = RemainingContent { undiscovered: discovered.failed, ..RemainingContent::default() };
+        let deletable =
+            |resource: &&DiscoveredResource| resource.namespaced && resource.can("delete") && resource.can("list");
         let (pods, others): (Vec<_>, Vec<_>) = discovered
             .resources
             .iter()
@@ -106,7 +109,7 @@ impl Controller {
     }
 
     /// Several concurrently, so that one hanging server does not delay the others.
-    async fn delete_all(&self, namespace: &str, resources: &[&Resource], remains: &mut Remains) {
+    async fn delete_all(&self, namespace: &str, resources: &[&DiscoveredResource], remains: &mut RemainingContent) {
         let mut calls = Vec::new();
         for &resource in resources {
             calls.push(async move { (resource, self.delete_resource(namespace, resource).await) });
@@ -132,7 +135,7 @@ impl Controller {
     }
 
     /// Deletes the objects of one resource; returns those that remain.
-    async fn delete_resource(&self, namespace: &str, resource: &Resource) -> Result<Vec<Item>, Error> {
+    async fn delete_resource(&self, namespace: &str, resource: &DiscoveredResource) -> Result<Vec<ContentItem>, Error> {
         let path = resource.path(namespace);
         let items = self.list(&path).await?;
         if items.is_empty() {
@@ -151,10 +154,10 @@ impl Controller {
         self.list(&path).await
     }
 
-    async fn list(&self, path: &str) -> Result<Vec<Item>, Error> {
+    async fn list(&self, path: &str) -> Result<Vec<ContentItem>, Error> {
         let accept = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
         let request = Request::get(path).header("accept", accept).body(Vec::new()).map_err(kube::Error::HttpError)?;
-        let list: Items = self.client.request(request).await?;
+        let list: ContentList = self.client.request(request).await?;
         Ok(list.items.unwrap_or_default())
     }
 
@@ -170,7 +173,7 @@ impl Controller {
         &self,
         api: &Api<Namespace>,
         live: Namespace,
-        remains: &Remains,
+        remains: &RemainingContent,
     ) -> Result<Namespace, Error> {
         let mut wanted = live.clone();
         let status = wanted.status.get_or_insert_default();
@@ -199,13 +202,13 @@ impl Controller {
 }
 
 #[derive(Deserialize)]
-struct Items {
+struct ContentList {
     #[serde(default)]
-    items: Option<Vec<Item>>,
+    items: Option<Vec<ContentItem>>,
 }
 
 #[derive(Deserialize)]
-struct Item {
+struct ContentItem {
     metadata: ItemMeta,
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{Cached, Change, Index, ObjectKey, Store};
+use client::{Cached, Index, ObjectChange, ObjectKey, Store};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::Api;
@@ -10,11 +10,11 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use crate::expectations::Expectations;
-use crate::pod::{Owner, SlimPod};
+use crate::pod::{PodOwner, SlimPod};
 use crate::skeleton::{Error, is_invalid, is_not_found};
 
 /// The owner that claims pods.
-pub struct Claim<'a> {
+pub struct PodAdopter<'a> {
     pub uid: &'a str,
     pub deleting: bool,
 }
@@ -46,7 +46,7 @@ pub fn controller_of(metadata: &ObjectMeta) -> Option<&OwnerReference> {
 }
 
 /// Controllers of a kind that are affected by a pod's change: the current one and, if different, the previous one.
-pub fn concerned<'a>(change: &'a Change<SlimPod>, kind: &str) -> impl Iterator<Item = &'a Owner> {
+pub fn concerned<'a>(change: &'a ObjectChange<SlimPod>, kind: &str) -> impl Iterator<Item = &'a PodOwner> {
     let of = |pod: &'a Arc<SlimPod>| pod.controller().filter(|owner| owner.kind == kind);
     let old = change.old.as_ref().and_then(of);
     let new = change.new.as_ref().and_then(of);
@@ -57,7 +57,7 @@ pub fn concerned<'a>(change: &'a Change<SlimPod>, kind: &str) -> impl Iterator<I
 /// The objects of a kind that a pod's change affects: its current and previous controller, or if it has none, those that
 /// adopt it.
 pub fn affected<K: Cached>(
-    change: &Change<SlimPod>,
+    change: &ObjectChange<SlimPod>,
     kind: &str,
     by_uid: &Index<K>,
     all: &Store<K>,
@@ -71,7 +71,10 @@ pub fn affected<K: Cached>(
 }
 
 /// Removes what a pod's change confirms from the open expectations; returns the owners that have none left.
-pub fn settle<K: Clone + Eq + std::hash::Hash>(expectations: &Expectations<K>, change: &Change<SlimPod>) -> Vec<K> {
+pub fn settle<K: Clone + Eq + std::hash::Hash>(
+    expectations: &Expectations<K>,
+    change: &ObjectChange<SlimPod>,
+) -> Vec<K> {
     let mut owners: Vec<K> = expectations.created(&change.key).into_iter().collect();
     let same = |old: &SlimPod| change.new.as_ref().is_some_and(|new| new.uid == old.uid);
     // Deleted, replaced by another pod of the same name, or being deleted.
@@ -143,7 +146,7 @@ where
     let metadata = object.metadata();
     let uid = metadata.uid.as_deref().unwrap_or("");
     let namespace = metadata.namespace.as_deref().unwrap_or("");
-    let claim = Claim { uid, deleting: metadata.deletion_timestamp.is_some() };
+    let claim = PodAdopter { uid, deleting: metadata.deletion_timestamp.is_some() };
     let sorted = filter_claimed(&claim, candidates, matches);
     let mut owned = sorted.owned;
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
@@ -165,7 +168,7 @@ where
 }
 
 /// Pods by the action they need.
-pub(crate) struct Claimed {
+pub(crate) struct ClaimedPods {
     pub owned: Vec<Arc<SlimPod>>,
     pub adopt: Vec<Arc<SlimPod>>,
     pub release: Vec<Arc<SlimPod>>,
@@ -173,11 +176,11 @@ pub(crate) struct Claimed {
 
 /// Divides pods into those that the owner has, those it should adopt and those it should release.
 pub(crate) fn filter_claimed(
-    claim: &Claim<'_>,
+    claim: &PodAdopter<'_>,
     pods: impl Iterator<Item = Arc<SlimPod>>,
     matches: impl Fn(&SlimPod) -> bool,
-) -> Claimed {
-    let mut claimed = Claimed { owned: Vec::new(), adopt: Vec::new(), release: Vec::new() };
+) -> ClaimedPods {
+    let mut claimed = ClaimedPods { owned: Vec::new(), adopt: Vec::new(), release: Vec::new() };
     for pod in pods {
         match pod.controller() {
             Some(owner) if owner.uid != claim.uid => {}

@@ -5,9 +5,9 @@ mod wire;
 use std::hash::Hash;
 use std::sync::{Arc, LazyLock};
 
-use client::Shared;
+use client::Interner;
 use compact_str::CompactString;
-use failover::choice::{self, Choice};
+use failover::choice::{self, FailoverMode};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeSpec;
 use k8s_openapi::api::core::v1::{ObjectReference, Toleration};
@@ -16,7 +16,7 @@ use serde::Deserialize;
 /// The fields of a Pod that any controller reads. Built while parsing, so the full object is never in memory. Fields that
 /// are equal for many pods are shared.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(from = "wire::Wire")]
+#[serde(from = "wire::WirePod")]
 pub struct SlimPod {
     pub namespace: CompactString,
     pub name: CompactString,
@@ -25,7 +25,7 @@ pub struct SlimPod {
     pub labels: Arc<[(CompactString, CompactString)]>,
     /// Those of [`ANNOTATIONS`] that the pod has.
     pub annotations: Box<[(CompactString, CompactString)]>,
-    pub owners: Arc<[Owner]>,
+    pub owners: Arc<[PodOwner]>,
     pub finalizers: Box<[CompactString]>,
     pub created: Option<Timestamp>,
     pub deleted: Option<Timestamp>,
@@ -44,13 +44,13 @@ pub struct SlimPod {
     /// Named container ports: name, number, protocol.
     pub ports: Box<[(CompactString, i32, CompactString)]>,
     pub phase: CompactString,
-    pub conditions: Arc<[Condition]>,
+    pub conditions: Arc<[SlimPodCondition]>,
     /// When the `Ready` condition last changed.
     pub ready_changed: Option<Timestamp>,
     /// When the `DisruptionTarget` condition last changed.
     pub disruption_changed: Option<Timestamp>,
     pub ips: Box<[CompactString]>,
-    pub containers: Box<[Container]>,
+    pub containers: Box<[ContainerSummary]>,
 }
 
 /// Annotations that controllers read.
@@ -64,13 +64,13 @@ const ANNOTATIONS: [&str; 7] = [
     "batch.kubernetes.io/job-index-ignored-failure-count",
 ];
 
-static LABELS: LazyLock<Shared<[(CompactString, CompactString)]>> = LazyLock::new(Shared::default);
-static OWNERS: LazyLock<Shared<[Owner]>> = LazyLock::new(Shared::default);
-static TOLERATIONS: LazyLock<Shared<[Toleration]>> = LazyLock::new(Shared::default);
-static CONDITIONS: LazyLock<Shared<[Condition]>> = LazyLock::new(Shared::default);
+static LABELS: LazyLock<Interner<[(CompactString, CompactString)]>> = LazyLock::new(Interner::default);
+static OWNERS: LazyLock<Interner<[PodOwner]>> = LazyLock::new(Interner::default);
+static TOLERATIONS: LazyLock<Interner<[Toleration]>> = LazyLock::new(Interner::default);
+static CONDITIONS: LazyLock<Interner<[SlimPodCondition]>> = LazyLock::new(Interner::default);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
-pub struct Owner {
+pub struct PodOwner {
     #[serde(default, rename = "apiVersion")]
     pub api_version: CompactString,
     #[serde(default)]
@@ -87,7 +87,7 @@ pub struct Owner {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Condition {
+pub struct SlimPodCondition {
     pub kind: CompactString,
     pub status: CompactString,
     pub reason: CompactString,
@@ -114,7 +114,7 @@ pub struct DeviceClaim {
 
 /// The state of a container according to the status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Container {
+pub struct ContainerSummary {
     pub name: CompactString,
     pub init: bool,
     pub restarts: i32,
@@ -133,7 +133,7 @@ impl SlimPod {
     }
 
     pub fn asks_for_permit(&self) -> bool {
-        Choice::of(self.annotation(choice::ANNOTATION)) == Ok(Choice::Permit)
+        FailoverMode::of(self.annotation(choice::ANNOTATION)) == Ok(FailoverMode::Permit)
     }
 
     pub fn matches(&self, selector: &apimachinery::labels::LabelSelector) -> bool {
@@ -141,11 +141,11 @@ impl SlimPod {
     }
 
     /// The owner that controls this pod.
-    pub fn controller(&self) -> Option<&Owner> {
+    pub fn controller(&self) -> Option<&PodOwner> {
         self.owners.iter().find(|owner| owner.controller)
     }
 
-    pub fn condition(&self, kind: &str) -> Option<&Condition> {
+    pub fn condition(&self, kind: &str) -> Option<&SlimPodCondition> {
         self.conditions.iter().find(|condition| condition.kind == kind)
     }
 
@@ -203,7 +203,7 @@ impl SlimPod {
 client::cached!(SlimPod, "", "v1", "pods");
 
 /// The shared copy of `owners`.
-pub fn shared_owners(owners: Vec<Owner>) -> Arc<[Owner]> {
+pub fn shared_owners(owners: Vec<PodOwner>) -> Arc<[PodOwner]> {
     OWNERS.get(owners, Hash::hash)
 }
 

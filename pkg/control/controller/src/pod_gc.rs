@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Change, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -15,7 +15,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, ignore_not_found};
 
 const NAME: &str = "pod_gc";
 const WORKERS: usize = 2;
@@ -28,12 +28,12 @@ const REMOVAL: Duration = Duration::from_secs(1);
 /// With this taint an administrator declares that a node is off, so that none of its pods still run.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-struct Controller {
+struct PodGcController {
     pods: Store<SlimPod>,
     nodes: Store<Node>,
     /// When the node of a pod was first found missing.
     missing: Mutex<HashMap<ObjectKey, Instant>>,
-    context: Context,
+    context: ControllerContext,
 }
 
 /// Whether the node is certainly off: it has the taint and is silent.
@@ -43,18 +43,18 @@ fn is_out_of_service(node: &Node) -> bool {
 }
 
 /// Keeps `ended_max` finished pods.
-pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let nodes = context.informers.get::<Node>(Scope::all());
+pub async fn run(context: ControllerContext, ended_max: usize) -> Result<(), Error> {
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let nodes = context.informers.get::<Node>(WatchScope::all());
     pods.synced().await;
     nodes.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let by_node = crate::node::lifecycle::pods_by_node(&pods.store());
     let ended = pods.store().index("ended", |pod| if pod.is_finished() { vec!["".into()] } else { Vec::new() });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&nodes, {
         let queue = queue.clone();
-        move |change: &Change<Node>| {
+        move |change: &ObjectChange<Node>| {
             if change.new.as_deref().is_none_or(is_out_of_service) {
                 for pod in by_node.get(&change.key.name) {
                     queue.add(ObjectKey::of(&*pod));
@@ -66,7 +66,7 @@ pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
         let queue = queue.clone();
         let nodes = nodes.store();
         let ended = ended.clone();
-        move |change: &Change<SlimPod>| {
+        move |change: &ObjectChange<SlimPod>| {
             let Some(pod) = &change.new else { return };
             let node = nodes.get("", &pod.node_name);
             let lost = !pod.node_name.is_empty() && node.is_none();
@@ -80,7 +80,7 @@ pub async fn run(context: Context, ended_max: usize) -> Result<(), Error> {
             }
         }
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(PodGcController {
         pods: pods.store(),
         nodes: nodes.store(),
         missing: Mutex::default(),
@@ -110,7 +110,7 @@ fn oldest_beyond(keep: usize, mut ended: Vec<Arc<SlimPod>>) -> impl Iterator<Ite
     ended.into_iter().take(excess).map(|pod| ObjectKey::of(&*pod))
 }
 
-impl Controller {
+impl PodGcController {
     async fn sync(&self, key: ObjectKey, is_beyond: bool) -> SyncResult {
         let Some(pod) = self.pods.get_key(&key) else {
             self.missing.lock().remove(&key);
@@ -147,7 +147,7 @@ impl Controller {
 
 /// Deletes a pod without waiting for its node, and marks it as failed unless it has finished. `disruption` has the reason
 /// and the message of its condition `DisruptionTarget`, if it gets one.
-pub async fn remove(context: &Context, pod: &SlimPod, disruption: Option<(&str, &str)>) -> Result<(), Error> {
+pub async fn remove(context: &ControllerContext, pod: &SlimPod, disruption: Option<(&str, &str)>) -> Result<(), Error> {
     let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
     if !pod.is_finished() {
         let mut patch = json!({ "metadata": { "uid": pod.uid }, "status": { "phase": "Failed" } });

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, ObjectKey, Scope, Source, Store, WorkQueue};
+use client::{ListWatchSource, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use component_helpers::meta::PartialObjectMetadata;
 use http::Request;
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaStatus};
@@ -23,9 +23,9 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::discovery::{Resource, Served};
+use crate::discovery::{DiscoveredResource, ServedResources};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found};
 use crate::status::write_status;
 
 const NAME: &str = "resourcequota_primary";
@@ -42,24 +42,24 @@ pub trait QuotaUsage: Send + Sync {
 }
 
 /// Resources that are watched for deletions because some quota counts them, each with its task.
-type Watched = HashMap<Resource, JoinSet<()>>;
+type Watched = HashMap<DiscoveredResource, JoinSet<()>>;
 
-struct Controller {
+struct ResourceQuotaController {
     usage: Arc<dyn QuotaUsage>,
     queue: WorkQueue<ObjectKey>,
     quotas: Store<ResourceQuota>,
-    served: Mutex<Vec<Resource>>,
+    served: Mutex<Vec<DiscoveredResource>>,
     watched: Mutex<Watched>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context, usage: Arc<dyn QuotaUsage>) -> Result<(), Error> {
-    let quotas = context.informers.get::<ResourceQuota>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn run(context: ControllerContext, usage: Arc<dyn QuotaUsage>) -> Result<(), Error> {
+    let quotas = context.informers.get::<ResourceQuota>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     quotas.synced().await;
     pods.synced().await;
-    let mut served = Served::new(&context).await?;
-    let controller = Arc::new(Controller {
+    let mut served = ServedResources::new(&context).await?;
+    let controller = Arc::new(ResourceQuotaController {
         usage,
         queue: WorkQueue::new(NAME),
         quotas: quotas.store(),
@@ -67,10 +67,10 @@ pub async fn run(context: Context, usage: Arc<dyn QuotaUsage>) -> Result<(), Err
         watched: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&quotas, {
         let queue = controller.queue.clone();
-        move |change: &Change<ResourceQuota>| {
+        move |change: &ObjectChange<ResourceQuota>| {
             let spec = |quota: &Option<Arc<ResourceQuota>>| quota.as_ref().and_then(|quota| quota.spec.clone());
             // Charges by admission need no recount, but cannot be told from edits by anybody else.
             if change.old.is_none() || spec(&change.old) != spec(&change.new) {
@@ -105,7 +105,7 @@ fn uses_may_change(group: &str, plural: &str) -> bool {
     group.is_empty() && matches!(plural, "services" | "persistentvolumeclaims")
 }
 
-impl Controller {
+impl ResourceQuotaController {
     fn enqueue_namespace(&self, namespace: &str) {
         for quota in self.quotas.list_namespace(namespace) {
             self.queue.add(ObjectKey::of(&*quota));
@@ -148,22 +148,22 @@ impl Controller {
     }
 
     /// The resource as it is served. Quotas count only namespaced objects, but DeviceClasses say how claims count.
-    fn resource(&self, group: &str, plural: &str) -> Option<Resource> {
+    fn resource(&self, group: &str, plural: &str) -> Option<DiscoveredResource> {
         let served = self.served.lock();
         let is_classes = (group, plural) == ("resource.k8s.io", "deviceclasses");
         served.iter().find(|r| r.group == group && r.plural == plural && (r.namespaced || is_classes)).cloned()
     }
 
     /// Reacts to a change of the served kinds: some may have to be counted now, and others no longer.
-    fn kinds_changed(&self, served: &[Resource]) {
+    fn kinds_changed(&self, served: &[DiscoveredResource]) {
         *self.served.lock() = served.to_vec();
-        let served: HashSet<&Resource> = served.iter().collect();
+        let served: HashSet<&DiscoveredResource> = served.iter().collect();
         self.watched.lock().retain(|resource, _| served.contains(resource));
         self.enqueue_all();
     }
 
     /// Starts watching a resource, so that deleted objects are subtracted.
-    fn watch(self: &Arc<Self>, resource: &Resource) {
+    fn watch(self: &Arc<Self>, resource: &DiscoveredResource) {
         let pods = resource.group.is_empty() && resource.plural == "pods";
         let mut watched = self.watched.lock();
         // A resource that is no longer served would otherwise be watched until the next change.
@@ -171,7 +171,7 @@ impl Controller {
         if pods || !resource.can("watch") || watched.contains_key(resource) || !is_served() {
             return;
         }
-        let source = Source::at(&resource.group, &resource.version, &resource.plural, None).metadata_only();
+        let source = ListWatchSource::at(&resource.group, &resource.version, &resource.plural, None).metadata_only();
         let informer = self.context.informers.get_at::<PartialObjectMetadata>(source);
         let changes_count = uses_may_change(&resource.group, &resource.plural);
         // A weak reference, because the controller owns the task.
@@ -194,12 +194,12 @@ impl Controller {
 
     async fn list(&self, path: &str) -> Result<Vec<Value>, Error> {
         #[derive(Deserialize)]
-        struct Items {
+        struct ListResponse {
             #[serde(default)]
             items: Option<Vec<Value>>,
         }
         let request = Request::get(path).header("accept", "application/json").body(Vec::new());
-        let list: Items = self.context.client.request(request.map_err(kube::Error::HttpError)?).await?;
+        let list: ListResponse = self.context.client.request(request.map_err(kube::Error::HttpError)?).await?;
         Ok(list.items.unwrap_or_default())
     }
 }

@@ -4,38 +4,40 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, is_already_exists, is_not_found, is_terminating};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, enqueue, is_already_exists, is_not_found, is_terminating,
+};
 
 const NAME: &str = "root_ca_cert_publisher";
 const CONFIG_MAP: &str = "kube-root-ca.crt";
 const FIELD: &str = "ca.crt";
 
-struct Publisher {
-    context: Context,
+struct RootCaPublisher {
+    context: ControllerContext,
     namespaces: Store<Namespace>,
     maps: Store<ConfigMap>,
     pem: String,
 }
 
-pub async fn run(context: Context, pem: String) -> Result<(), Error> {
-    let namespaces = context.informers.get::<Namespace>(Scope::all());
-    let maps = context.informers.get::<ConfigMap>(Scope::all().fields(&format!("metadata.name={CONFIG_MAP}")));
+pub async fn run(context: ControllerContext, pem: String) -> Result<(), Error> {
+    let namespaces = context.informers.get::<Namespace>(WatchScope::all());
+    let maps = context.informers.get::<ConfigMap>(WatchScope::all().fields(&format!("metadata.name={CONFIG_MAP}")));
     namespaces.synced().await;
     maps.synced().await;
     let queue = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&namespaces, enqueue(&queue));
     tasks.feed(&maps, {
         let queue = queue.clone();
         move |change| queue.add(ObjectKey::new("", &change.key.namespace))
     });
     let publisher =
-        Arc::new(Publisher { context: context.clone(), namespaces: namespaces.store(), maps: maps.store(), pem });
+        Arc::new(RootCaPublisher { context: context.clone(), namespaces: namespaces.store(), maps: maps.store(), pem });
     tasks.work_with(
         NAME,
         &queue,
@@ -46,7 +48,7 @@ pub async fn run(context: Context, pem: String) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Publisher {
+impl RootCaPublisher {
     async fn sync(&self, namespace: &str) -> SyncResult {
         let active = self.namespaces.get("", namespace).is_some_and(|ns| ns.metadata.deletion_timestamp.is_none());
         if !active {

@@ -3,23 +3,26 @@
 
 use std::sync::Arc;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, is_already_exists, is_not_found, is_terminating};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, enqueue, is_already_exists, is_not_found, is_terminating,
+};
 
 const NAME: &str = "serviceaccount";
 const DEFAULT: &str = "default";
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let namespaces = context.informers.get::<Namespace>(Scope::all());
-    let accounts = context.informers.get::<ServiceAccount>(Scope::all().fields(&format!("metadata.name={DEFAULT}")));
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let namespaces = context.informers.get::<Namespace>(WatchScope::all());
+    let accounts =
+        context.informers.get::<ServiceAccount>(WatchScope::all().fields(&format!("metadata.name={DEFAULT}")));
     namespaces.synced().await;
     accounts.synced().await;
     let queue = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&namespaces, enqueue(&queue));
     tasks.feed(&accounts, {
         let queue = queue.clone();
@@ -37,7 +40,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
 }
 
 async fn sync(
-    context: &Context,
+    context: &ControllerContext,
     namespaces: &Store<Namespace>,
     accounts: &Store<ServiceAccount>,
     namespace: &str,

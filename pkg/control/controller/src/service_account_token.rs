@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{Cached as _, Change, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::Api;
 use kube::api::PostParams;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, enqueue, ignore_not_found, is_conflict};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_conflict,
+};
 
 const NAME: &str = "serviceaccount_tokens_secret";
 const WORKERS: usize = 5;
@@ -30,19 +32,19 @@ pub struct SecretToken<'a> {
 /// Signs a token with the cluster's key.
 pub type TokenSigner = Arc<dyn Fn(&SecretToken<'_>) -> Result<String, pki::Error> + Send + Sync>;
 
-struct Controller {
+struct TokenController {
     secrets: Store<Secret>,
     accounts: Store<ServiceAccount>,
     /// Accounts by the Secrets that they list.
     by_secret: Index<ServiceAccount>,
     root_ca: String,
     sign: TokenSigner,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context, root_ca: String, sign: TokenSigner) -> Result<(), Error> {
-    let secrets = context.informers.get::<Secret>(Scope::all().fields(&format!("type={TYPE}")));
-    let accounts = context.informers.get::<ServiceAccount>(Scope::all());
+pub async fn run(context: ControllerContext, root_ca: String, sign: TokenSigner) -> Result<(), Error> {
+    let secrets = context.informers.get::<Secret>(WatchScope::all().fields(&format!("type={TYPE}")));
+    let accounts = context.informers.get::<ServiceAccount>(WatchScope::all());
     secrets.synced().await;
     accounts.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
@@ -52,11 +54,11 @@ pub async fn run(context: Context, root_ca: String, sign: TokenSigner) -> Result
         let names = account.secrets.iter().flatten().filter_map(|secret| secret.name.as_deref());
         names.map(|name| join(account.namespace(), name)).collect()
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&secrets, enqueue(&queue));
     tasks.feed(&accounts, {
         let queue = queue.clone();
-        move |change: &Change<ServiceAccount>| {
+        move |change: &ObjectChange<ServiceAccount>| {
             let uid = |account: &Option<Arc<ServiceAccount>>| account.as_ref().and_then(|a| a.metadata.uid.clone());
             if uid(&change.old) != uid(&change.new) {
                 let secrets = of_account.get(&join(&change.key.namespace, &change.key.name));
@@ -64,7 +66,7 @@ pub async fn run(context: Context, root_ca: String, sign: TokenSigner) -> Result
             }
         }
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(TokenController {
         secrets: secrets.store(),
         accounts: accounts.store(),
         by_secret,
@@ -90,7 +92,7 @@ pub fn is_meant(secret: &Secret, account: &ServiceAccount) -> bool {
     uid.is_empty() || account.metadata.uid.as_deref() == Some(uid)
 }
 
-impl Controller {
+impl TokenController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(secret) = self.secrets.get_key(&key) else { return self.forget(&key).await };
         let api: Api<Secret> = Api::namespaced(self.context.client.clone(), &key.namespace);

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR, ServiceCIDRStatus};
@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::Api;
 use kube::api::{ListParams, PostParams};
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue, ignore_not_found};
 
 const NAME: &str = "service-cidrs-controller";
 const FINALIZER: &str = "networking.k8s.io/service-cidr-finalizer";
@@ -28,11 +28,11 @@ const GRACE: SignedDuration = SignedDuration::from_secs(10);
 /// Delay before a range that has to stay is checked again.
 const BLOCKED: Duration = Duration::from_secs(5);
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let ranges = context.informers.get::<ServiceCIDR>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let ranges = context.informers.get::<ServiceCIDR>(WatchScope::all());
     ranges.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&ranges, enqueue(&queue));
     let shared = Arc::new((context.clone(), ranges.store()));
     tasks.work_with(NAME, &queue, 1, &shared, |shared, key: ObjectKey| async move {
@@ -43,7 +43,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
 
 /// What to do with a range.
 #[derive(Debug, PartialEq)]
-enum Step {
+enum ServiceCidrStep {
     Nothing,
     AddFinalizer,
     /// Sets the Ready condition: status, reason and message.
@@ -53,7 +53,7 @@ enum Step {
     RemoveFinalizer,
 }
 
-async fn sync(context: &Context, ranges: &Store<ServiceCIDR>, name: &str) -> SyncResult {
+async fn sync(context: &ControllerContext, ranges: &Store<ServiceCIDR>, name: &str) -> SyncResult {
     let Some(range) = ranges.get("", name) else { return Ok(None) };
     let api: Api<ServiceCIDR> = Api::all(context.client.clone());
     let step = if range.metadata.deletion_timestamp.is_some() && is_protected(&range) {
@@ -69,11 +69,13 @@ async fn sync(context: &Context, ranges: &Store<ServiceCIDR>, name: &str) -> Syn
     };
     let mut wanted = (*range).clone();
     match step {
-        Step::Nothing => return Ok(None),
-        Step::Wait(time) => return Ok(Some(time)),
-        Step::AddFinalizer => wanted.metadata.finalizers.get_or_insert_default().push(FINALIZER.to_owned()),
-        Step::RemoveFinalizer => wanted.metadata.finalizers.get_or_insert_default().retain(|one| one != FINALIZER),
-        Step::Report(status, reason, message) => {
+        ServiceCidrStep::Nothing => return Ok(None),
+        ServiceCidrStep::Wait(time) => return Ok(Some(time)),
+        ServiceCidrStep::AddFinalizer => wanted.metadata.finalizers.get_or_insert_default().push(FINALIZER.to_owned()),
+        ServiceCidrStep::RemoveFinalizer => {
+            wanted.metadata.finalizers.get_or_insert_default().retain(|one| one != FINALIZER)
+        }
+        ServiceCidrStep::Report(status, reason, message) => {
             wanted.status = Some(with_condition(wanted.status, status, reason, message));
             ignore_not_found(api.replace_status(name, &PostParams::default(), &wanted).await)?;
             return Ok((status == "False").then_some(BLOCKED));
@@ -88,29 +90,33 @@ fn is_protected(range: &ServiceCIDR) -> bool {
 }
 
 /// The step for a range that is not being deleted, or not held by this controller.
-fn step_of_kept(range: &ServiceCIDR) -> Step {
+fn step_of_kept(range: &ServiceCIDR) -> ServiceCidrStep {
     if range.metadata.deletion_timestamp.is_some() {
-        Step::Nothing
+        ServiceCidrStep::Nothing
     } else if !is_protected(range) {
-        Step::AddFinalizer
+        ServiceCidrStep::AddFinalizer
     } else if ready(range).is_some_and(|condition| condition.status == "True") {
-        Step::Nothing
+        ServiceCidrStep::Nothing
     } else {
-        Step::Report("True", "", "Kubernetes Service CIDR is ready")
+        ServiceCidrStep::Report("True", "", "Kubernetes Service CIDR is ready")
     }
 }
 
-fn step_of_deleted(range: &ServiceCIDR, may_go: bool, now: Timestamp) -> Step {
+fn step_of_deleted(range: &ServiceCIDR, may_go: bool, now: Timestamp) -> ServiceCidrStep {
     if !may_go {
         let told = ready(range).is_some_and(|condition| condition.status == "False");
         let why =
             "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
-        return if told { Step::Wait(BLOCKED) } else { Step::Report("False", "Terminating", why) };
+        return if told {
+            ServiceCidrStep::Wait(BLOCKED)
+        } else {
+            ServiceCidrStep::Report("False", "Terminating", why)
+        };
     }
     let deleted = range.metadata.deletion_timestamp.as_ref().map_or(now, |time| time.0);
     match Duration::try_from(GRACE - now.duration_since(deleted)) {
-        Ok(left) if !left.is_zero() => Step::Wait(left),
-        _ => Step::RemoveFinalizer,
+        Ok(left) if !left.is_zero() => ServiceCidrStep::Wait(left),
+        _ => ServiceCidrStep::RemoveFinalizer,
     }
 }
 
@@ -203,28 +209,40 @@ mod tests {
         let told =
             "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
         for (deleted, finalizers, status, may_go, step) in [
-            (None, json!([]), json!({}), true, Step::AddFinalizer),
-            (None, json!([FINALIZER]), json!({}), true, Step::Report("True", "", "Kubernetes Service CIDR is ready")),
+            (None, json!([]), json!({}), true, ServiceCidrStep::AddFinalizer),
+            (
+                None,
+                json!([FINALIZER]),
+                json!({}),
+                true,
+                ServiceCidrStep::Report("True", "", "Kubernetes Service CIDR is ready"),
+            ),
             (
                 None,
                 json!([FINALIZER]),
                 ready("False"),
                 true,
-                Step::Report("True", "", "Kubernetes Service CIDR is ready"),
+                ServiceCidrStep::Report("True", "", "Kubernetes Service CIDR is ready"),
             ),
-            (None, json!([FINALIZER]), ready("True"), true, Step::Nothing),
-            (Some("2026-01-01T00:00:00Z"), json!(["x"]), ready("True"), true, Step::Nothing),
+            (None, json!([FINALIZER]), ready("True"), true, ServiceCidrStep::Nothing),
+            (Some("2026-01-01T00:00:00Z"), json!(["x"]), ready("True"), true, ServiceCidrStep::Nothing),
             (
                 Some("2026-01-01T00:00:00Z"),
                 json!([FINALIZER]),
                 ready("True"),
                 false,
-                Step::Report("False", "Terminating", told),
+                ServiceCidrStep::Report("False", "Terminating", told),
             ),
-            (Some("2026-01-01T00:00:00Z"), json!([FINALIZER]), ready("False"), false, Step::Wait(BLOCKED)),
-            (Some("2026-01-01T00:00:26Z"), json!([FINALIZER]), ready("True"), true, Step::Wait(Duration::from_secs(6))),
-            (Some("2026-01-01T00:00:20Z"), json!([FINALIZER]), ready("True"), true, Step::RemoveFinalizer),
-            (Some("2026-01-01T00:00:00Z"), json!([FINALIZER]), ready("False"), true, Step::RemoveFinalizer),
+            (Some("2026-01-01T00:00:00Z"), json!([FINALIZER]), ready("False"), false, ServiceCidrStep::Wait(BLOCKED)),
+            (
+                Some("2026-01-01T00:00:26Z"),
+                json!([FINALIZER]),
+                ready("True"),
+                true,
+                ServiceCidrStep::Wait(Duration::from_secs(6)),
+            ),
+            (Some("2026-01-01T00:00:20Z"), json!([FINALIZER]), ready("True"), true, ServiceCidrStep::RemoveFinalizer),
+            (Some("2026-01-01T00:00:00Z"), json!([FINALIZER]), ready("False"), true, ServiceCidrStep::RemoveFinalizer),
         ] {
             let mut object = json!({
                 "metadata": { "name": "r", "finalizers": finalizers }, "spec": { "cidrs": [] }, "status": status,

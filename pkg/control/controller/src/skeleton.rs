@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached, Change, Client, Informer, Informers, ObjectKey, Recorder, WorkQueue};
+use client::{Cached, Client, Informer, Informers, ObjectChange, ObjectKey, Recorder, WorkQueue};
 use component_base::Shutdown;
 use component_base::clock::Clock;
 use futures::FutureExt as _;
@@ -24,7 +24,7 @@ pub type ClientFor = Arc<dyn Fn(&'static str) -> Client + Send + Sync>;
 
 /// What every controller works with.
 #[derive(Clone)]
-pub struct Context {
+pub struct ControllerContext {
     /// Acts as this controller.
     pub client: Client,
     pub informers: Informers,
@@ -34,7 +34,7 @@ pub struct Context {
     pub shutdown: Shutdown,
 }
 
-impl Context {
+impl ControllerContext {
     /// The time of day, for comparisons with the times in objects.
     pub fn now(&self) -> Timestamp {
         let since_epoch = SignedDuration::try_from(self.clock.wall()).unwrap_or_default();
@@ -89,13 +89,13 @@ pub type SyncResult = Result<Option<Duration>, Error>;
 type SyncKey<K> = dyn Fn(K) -> BoxFuture<'static, SyncResult> + Send + Sync;
 
 /// The tasks of one controller. They end with it.
-pub struct Tasks {
+pub struct ControllerTasks {
     set: JoinSet<()>,
     /// Each lets the workers of one queue look at all delayed keys now.
     hurry: Vec<Box<dyn Fn() + Send>>,
 }
 
-impl Tasks {
+impl ControllerTasks {
     pub fn new() -> Self {
         Self { set: JoinSet::new(), hurry: Vec::new() }
     }
@@ -104,7 +104,7 @@ impl Tasks {
     /// since separate queues and tasks for more than a dozen controllers cost as much as parsing the pods. So `handle`
     /// must only add keys to queues; work or waiting would delay all others and needs a subscription instead. A panic
     /// ends only this controller.
-    pub fn feed<T: Cached>(&mut self, informer: &Informer<T>, handle: impl FnMut(&Change<T>) + Send + 'static) {
+    pub fn feed<T: Cached>(&mut self, informer: &Informer<T>, handle: impl FnMut(&ObjectChange<T>) + Send + 'static) {
         self.spawn(informer.handle(handle).panics());
     }
 
@@ -113,7 +113,7 @@ impl Tasks {
         &mut self,
         informer: &Informer<T>,
         controller: &Arc<C>,
-        handle: fn(&C, &Change<T>),
+        handle: fn(&C, &ObjectChange<T>),
     ) {
         let controller = controller.clone();
         self.feed(informer, move |change| handle(&controller, change));
@@ -158,7 +158,7 @@ impl Tasks {
     }
 
     /// Runs until shutdown, or until a task ends unexpectedly.
-    pub async fn run(mut self, context: &Context) -> Result<(), Error> {
+    pub async fn run(mut self, context: &ControllerContext) -> Result<(), Error> {
         let mut jumps = context.jumps.clone();
         jumps.mark_unchanged();
         loop {
@@ -222,9 +222,9 @@ pub async fn each<F: Future<Output = Result<(), Error>>>(calls: Vec<F>) -> Resul
 }
 
 /// Enqueues an object's own key on each change.
-pub fn enqueue<T: Cached>(queue: &WorkQueue<ObjectKey>) -> impl FnMut(&Change<T>) + Send + 'static {
+pub fn enqueue<T: Cached>(queue: &WorkQueue<ObjectKey>) -> impl FnMut(&ObjectChange<T>) + Send + 'static {
     let queue = queue.clone();
-    move |change: &Change<T>| queue.add(change.key.clone())
+    move |change: &ObjectChange<T>| queue.add(change.key.clone())
 }
 
 fn api_code(error: &kube::Error) -> Option<(u16, &str)> {
@@ -309,7 +309,7 @@ mod tests {
             Ok::<_, std::io::Error>(http::Response::new(http_body_util::Full::new(bytes::Bytes::from(list))))
         });
         let informers = Informers::new(client::in_process(service, "default"), Shutdown::new());
-        informers.get(client::Scope::all())
+        informers.get(client::WatchScope::all())
     }
 
     #[tokio::test]
@@ -329,12 +329,12 @@ mod tests {
     #[tokio::test]
     async fn a_panic_in_what_is_fed_ends_the_controller_and_not_its_informer() {
         let informer = informer();
-        let mut tasks = Tasks::new();
+        let mut tasks = ControllerTasks::new();
         tasks.feed(&informer, |change| assert_ne!(change.key.name, "a", "planted"));
         let error = tasks.run(&crate::fake::Fake::new().context()).await.expect_err("it ends with an error");
         assert!(error.to_string().contains("planted"), "{error}");
         let queue = WorkQueue::new("test");
-        let mut tasks = Tasks::new();
+        let mut tasks = ControllerTasks::new();
         tasks.feed(&informer, enqueue(&queue));
         assert_eq!(queue.get().await, Some(ObjectKey::new("ns", "a")));
     }
@@ -342,7 +342,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn work_goes_on_soon_after_a_long_outage() {
         let queue = WorkQueue::new("test");
-        let mut tasks = Tasks::new();
+        let mut tasks = ControllerTasks::new();
         let repaired = tokio::time::Instant::now() + Duration::from_secs(100);
         let (synced, mut seen) = watch::channel(());
         tasks.work("test", &queue, 1, move |()| {

@@ -19,7 +19,7 @@ use crate::skeleton::{Error, is_not_found};
 use crate::template;
 
 /// A namespaced kind whose status a controller writes.
-pub trait Reported:
+pub trait HasStatus:
     Metadata<Ty = ObjectMeta> + k8s_openapi::Resource<Scope = NamespaceResourceScope> + Cached + Clone + Debug + Serialize
 {
     type Status: Default + PartialEq + Serialize;
@@ -30,7 +30,7 @@ pub trait Reported:
 
 macro_rules! reported {
     ($($kind:ty: $status:ty),* $(,)?) => {$(
-        impl Reported for $kind {
+        impl HasStatus for $kind {
             type Status = $status;
 
             fn status_mut(&mut self) -> &mut Option<$status> {
@@ -55,7 +55,7 @@ reported! {
 }
 
 /// Sets the status of `object`. Returns false if nothing was written because it is unchanged or the object is gone.
-pub async fn write_status<K: Reported>(client: &Client, object: &K, status: K::Status) -> Result<bool, Error> {
+pub async fn write_status<K: HasStatus>(client: &Client, object: &K, status: K::Status) -> Result<bool, Error> {
     if template::equal(object.status().unwrap_or(&K::Status::default()), &status) {
         return Ok(false);
     }

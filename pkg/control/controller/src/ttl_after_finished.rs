@@ -4,22 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use kube::Api;
 use kube::api::PropagationPolicy;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, enqueue, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found};
 
 const NAME: &str = "ttl_jobs_to_delete";
 const WORKERS: usize = 5;
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let jobs = context.informers.get::<Job>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let jobs = context.informers.get::<Job>(WatchScope::all());
     jobs.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&jobs, enqueue(&queue));
     let shared = Arc::new((context.clone(), jobs.store()));
     tasks.work_with(NAME, &queue, WORKERS, &shared, |shared, key| async move { sync(&shared.0, &shared.1, key).await });
@@ -35,7 +35,7 @@ fn expiry(job: &Job) -> Option<Timestamp> {
     ended.last_transition_time.as_ref()?.0.checked_add(SignedDuration::from_secs(seconds.into())).ok()
 }
 
-async fn sync(context: &Context, jobs: &Store<Job>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, jobs: &Store<Job>, key: ObjectKey) -> SyncResult {
     let Some(job) = jobs.get_key(&key).filter(|job| job.metadata.deletion_timestamp.is_none()) else { return Ok(None) };
     let Some(expiry) = expiry(&job) else { return Ok(None) };
     let left = expiry.duration_since(context.now());

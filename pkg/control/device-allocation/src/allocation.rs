@@ -7,34 +7,34 @@ use k8s_openapi::api::resource::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::place::NodeScope;
-use crate::plan::{Ask, Failure, Plan, Steps};
-use crate::search::{Candidate, Search, consumed};
-use crate::{Inventory, Node, Usage};
+use crate::plan::{AllocationFailure, AllocationPlan, DeviceRequestOption, SearchBudget};
+use crate::search::{CandidateDevice, DeviceSearch, consumed};
+use crate::{DeviceInventory, DeviceUsage, Node};
 
-type Picked<'a> = (&'a Ask, Candidate<'a>);
+type Picked<'a> = (&'a DeviceRequestOption, CandidateDevice<'a>);
 
-impl Plan {
+impl AllocationPlan {
     /// Chooses devices that the node can use for all claims, and returns the allocation of each. The first solution
     /// counts: drivers influence the choice by the names of pools and slices, and the order of devices.
     pub fn allocate<'a>(
         &'a self,
-        inventory: &'a Inventory,
-        usage: &'a Usage,
+        inventory: &'a DeviceInventory,
+        usage: &'a DeviceUsage,
         node: Node<'a>,
-        steps: &'a mut Steps,
-    ) -> Result<Vec<AllocationResult>, Failure> {
-        let mut search = Search::new(self, inventory, usage, node, steps)?;
+        steps: &'a mut SearchBudget,
+    ) -> Result<Vec<AllocationResult>, AllocationFailure> {
+        let mut search = DeviceSearch::new(self, inventory, usage, node, steps)?;
         if search.run()? {
             return Ok((0..self.claims.len()).map(|claim| search.allocation(claim)).collect());
         }
         match search.has_invalid_pools() {
-            true => Err(Failure::Fault("invalid resource pools were encountered".to_owned())),
-            false => Err(Failure::NoDevices),
+            true => Err(AllocationFailure::Fault("invalid resource pools were encountered".to_owned())),
+            false => Err(AllocationFailure::NoDevices),
         }
     }
 }
 
-impl Search<'_> {
+impl DeviceSearch<'_> {
     /// The allocation of a claim after a successful search.
     fn allocation(&self, claim: usize) -> AllocationResult {
         let picked: Vec<Picked<'_>> = self.picked(claim).collect();
@@ -52,11 +52,11 @@ impl Search<'_> {
 
     /// Configurations of classes, each class once, followed by those of the claim that apply to a chosen request.
     fn config(&self, claim: usize, picked: &[Picked<'_>]) -> Vec<DeviceAllocationConfiguration> {
-        let mut asks: Vec<&Ask> = picked.iter().map(|(ask, _)| *ask).collect();
+        let mut asks: Vec<&DeviceRequestOption> = picked.iter().map(|(ask, _)| *ask).collect();
         asks.dedup_by_key(|ask| ask.number);
         let mut all = Vec::new();
         for (i, ask) in asks.iter().enumerate() {
-            let name = |ask: &Ask| ask.class.metadata.name.clone();
+            let name = |ask: &DeviceRequestOption| ask.class.metadata.name.clone();
             if asks[..i].iter().any(|earlier| name(earlier) == name(ask)) {
                 continue;
             }
@@ -92,7 +92,10 @@ impl Search<'_> {
     }
 }
 
-fn result(ask: &Ask, Candidate { device, slice, .. }: &Candidate<'_>) -> DeviceRequestAllocationResult {
+fn result(
+    ask: &DeviceRequestOption,
+    CandidateDevice { device, slice, .. }: &CandidateDevice<'_>,
+) -> DeviceRequestAllocationResult {
     let amounts = consumed(ask, device).filter_map(|(capacity, amount)| {
         Some((device.capacities[capacity].name.to_string(), Quantity(amount?.to_string())))
     });
@@ -115,7 +118,7 @@ fn result(ask: &Ask, Candidate { device, slice, .. }: &Candidate<'_>) -> DeviceR
 fn node_selector(picked: &[Picked<'_>], node: &str) -> Option<NodeSelector> {
     let mut expressions = Vec::new();
     let mut fields = Vec::new();
-    for (_, Candidate { device, .. }) in picked {
+    for (_, CandidateDevice { device, .. }) in picked {
         match device.place.as_deref() {
             Some(NodeScope::Selected { selector, .. }) if !device.binds_to_node => {
                 for term in &selector.node_selector_terms {

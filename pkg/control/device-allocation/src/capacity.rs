@@ -20,11 +20,11 @@ pub struct Capacity {
     pub full_name: CompactString,
     pub value: Quantity,
     default: Option<Quantity>,
-    amounts: Amounts,
+    amounts: ValidAmounts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Amounts {
+enum ValidAmounts {
     Any,
     /// In ascending order.
     Values(Vec<Quantity>),
@@ -35,7 +35,7 @@ enum Amounts {
     },
 }
 
-impl Amounts {
+impl ValidAmounts {
     fn of(policy: &api::CapacityRequestPolicy) -> Self {
         if let Some(range) = &policy.valid_range {
             let max = range.max.as_ref().map(read);
@@ -90,7 +90,7 @@ impl Capacity {
                 full_name,
                 value: read(&capacity.value),
                 default: policy.and_then(|policy| policy.default.as_ref()).map(read),
-                amounts: policy.map_or(Amounts::Any, Amounts::of),
+                amounts: policy.map_or(ValidAmounts::Any, ValidAmounts::of),
             };
             match known {
                 Some(known) => all[known] = new,

@@ -14,7 +14,7 @@ use crate::place::NodeScope;
 
 /// An amount that a device takes from a counter of its pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Consumption {
+pub struct CounterConsumption {
     pub set: CompactString,
     pub counter: CompactString,
     pub amount: Quantity,
@@ -31,7 +31,7 @@ pub struct Device {
     /// Whether an allocation is limited to the node for which it was made.
     pub(crate) binds_to_node: bool,
     pub(crate) capacities: Vec<Capacity>,
-    pub(crate) consumptions: Vec<Consumption>,
+    pub(crate) consumptions: Vec<CounterConsumption>,
     pub(crate) binding_conditions: Option<Vec<String>>,
     pub(crate) binding_failure_conditions: Option<Vec<String>>,
     /// The variable `device` of selectors.
@@ -51,10 +51,10 @@ fn by_domain<T>(values: &[(&String, &T)], driver: &str, read: impl Fn(&T) -> Val
     Value::Object(domains)
 }
 
-fn consumptions(device: &api::Device) -> Vec<Consumption> {
+fn consumptions(device: &api::Device) -> Vec<CounterConsumption> {
     let of_set = |set: &api::DeviceCounterConsumption| {
         let name = CompactString::from(&set.counter_set);
-        let one = |(counter, amount): (&String, &api::Counter)| Consumption {
+        let one = |(counter, amount): (&String, &api::Counter)| CounterConsumption {
             set: name.clone(),
             counter: counter.into(),
             amount: read(&amount.value),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cel::{Budget, Program, Variables};
+use cel::{CostBudget, Program, Variables};
 use parking_lot::Mutex;
 
 use crate::Device;
@@ -11,9 +11,9 @@ use crate::Device;
 const KNOWN_MAX: usize = 500;
 
 #[derive(Debug, Default)]
-pub struct Expressions(Mutex<HashMap<String, Result<Program, cel::CompileError>>>);
+pub struct SelectorCache(Mutex<HashMap<String, Result<Program, cel::CompileError>>>);
 
-impl Expressions {
+impl SelectorCache {
     /// The program of an expression, or why there is none.
     pub(crate) fn get(&self, text: &str) -> Result<Program, cel::CompileError> {
         if let Some(known) = self.0.lock().get(text) {
@@ -32,7 +32,7 @@ impl Expressions {
 /// Whether the expression is true for a device.
 pub fn is_true(program: &Program, device: &Device) -> Result<bool, String> {
     let variables = Variables::new().with("device", &device.view);
-    let result = program.run(&variables, &mut Budget::new(Budget::CALL_MAX));
+    let result = program.run(&variables, &mut CostBudget::new(CostBudget::CALL_MAX));
     let value = result.map_err(|failure| failure.to_string())?;
     value.as_bool().ok_or_else(|| "the result is not a bool".to_owned())
 }

@@ -18,7 +18,7 @@ use crate::{Device, Node, taint};
 pub type Counters = BTreeMap<(CompactString, CompactString), Quantity>;
 
 #[derive(Debug, Default)]
-pub struct Inventory {
+pub struct DeviceInventory {
     slices: HashMap<CompactString, Arc<Slice>>,
     pools: HashMap<PoolId, Pool>,
     /// Pools with slices for a single node.
@@ -36,24 +36,24 @@ pub struct Pool {
     pub newest: Vec<Arc<Slice>>,
     pub counters: Counters,
     /// Why devices cannot be taken from it.
-    fault: Option<Fault>,
+    fault: Option<PoolFault>,
     /// Whether devices have equal names, which matters if one node can use them.
     has_doubles: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum PoolFault {
     Incomplete,
     Invalid,
 }
 
 /// A pool as seen from one node.
 #[derive(Debug)]
-pub struct Source<'a> {
+pub struct PoolOnNode<'a> {
     pub id: &'a PoolId,
     pub pool: &'a Pool,
     pub slices: Vec<&'a Slice>,
-    pub fault: Option<Fault>,
+    pub fault: Option<PoolFault>,
 }
 
 fn has_doubles<'a>(slices: impl IntoIterator<Item = &'a Slice>) -> bool {
@@ -69,8 +69,8 @@ impl Pool {
         self.has_doubles = has_doubles(self.newest.iter().map(|slice| &**slice));
         let total = self.newest.first().map_or(0, |slice| slice.total);
         self.fault = match i64::try_from(self.newest.len()) == Ok(total) {
-            false => Some(Fault::Incomplete),
-            true => (!self.has_valid_counters()).then_some(Fault::Invalid),
+            false => Some(PoolFault::Incomplete),
+            true => (!self.has_valid_counters()).then_some(PoolFault::Invalid),
         };
     }
 
@@ -87,14 +87,14 @@ impl Pool {
     }
 }
 
-impl Source<'_> {
+impl PoolOnNode<'_> {
     /// Whether some devices are ready only after conditions are met. Other devices are preferred.
     fn needs_conditions(&self) -> bool {
         self.slices.iter().flat_map(|slice| &slice.devices).any(|device| device.binding_conditions.is_some())
     }
 }
 
-impl Inventory {
+impl DeviceInventory {
     /// Adds, replaces or removes a slice.
     pub fn set_slice(&mut self, name: &str, slice: Option<Arc<Slice>>) {
         if let Some(old) = self.slices.remove(name) {
@@ -138,7 +138,7 @@ impl Inventory {
     }
 
     /// The pools with slices that concern a node, in the order in which devices are tried.
-    pub(crate) fn sources<'a>(&'a self, node: Node<'_>) -> Vec<Source<'a>> {
+    pub(crate) fn sources<'a>(&'a self, node: Node<'_>) -> Vec<PoolOnNode<'a>> {
         let none = BTreeSet::new();
         let own = self.by_node.get(node.name).unwrap_or(&none);
         let mut sources = Vec::new();
@@ -149,10 +149,10 @@ impl Inventory {
                 continue;
             }
             let is_double = pool.has_doubles && has_doubles(slices.iter().copied());
-            let fault = pool.fault.or_else(|| is_double.then_some(Fault::Invalid));
-            sources.push(Source { id, pool, slices, fault });
+            let fault = pool.fault.or_else(|| is_double.then_some(PoolFault::Invalid));
+            sources.push(PoolOnNode { id, pool, slices, fault });
         }
-        sources.sort_by_key(Source::needs_conditions);
+        sources.sort_by_key(PoolOnNode::needs_conditions);
         sources
     }
 

@@ -2,8 +2,8 @@
 //! one node, or finds that there is none. Follows `k8s.io/dynamic-resource-allocation/structured`.
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 //!
-//! The crate does not know its callers and writes nothing. A [`Plan`] holds the requests of a pod's claims and is used
-//! for one node after the other. Start reading at [`Plan::allocate`]; [`search`] picks the devices.
+//! The crate does not know its callers and writes nothing. A [`AllocationPlan`] holds the requests of a pod's claims and is used
+//! for one node after the other. Start reading at [`AllocationPlan::allocate`]; [`search`] picks the devices.
 
 mod allocation;
 mod capacity;
@@ -23,12 +23,12 @@ mod usage;
 use std::collections::BTreeMap;
 
 pub use device::Device;
-pub use expressions::Expressions;
-pub use inventory::Inventory;
+pub use expressions::SelectorCache;
+pub use inventory::DeviceInventory;
 pub use names::{DeviceId, PoolId};
-pub use plan::{Failure, Plan, PlanError, Steps};
+pub use plan::{AllocationFailure, AllocationPlan, PlanError, SearchBudget};
 pub use slice::Slice;
-pub use usage::Usage;
+pub use usage::DeviceUsage;
 
 /// The node for which devices are chosen.
 #[derive(Clone, Copy, Debug)]

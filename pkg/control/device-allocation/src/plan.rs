@@ -9,7 +9,7 @@ use k8s_openapi::api::resource::v1 as api;
 use k8s_openapi::api::resource::v1::{DeviceClass, DeviceToleration, ResourceClaim};
 
 use crate::capacity::read;
-use crate::expressions::Expressions;
+use crate::expressions::SelectorCache;
 
 /// Why claims cannot be allocated on any node, in upstream's words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,11 +30,11 @@ pub const RESULTS_MAX: usize = 32;
 
 /// The number of devices that a search may still look at. It grows exponentially in bad cases.
 #[derive(Clone, Copy, Debug)]
-pub struct Steps(pub u32);
+pub struct SearchBudget(pub u32);
 
 /// Why a node cannot provide the devices.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum AllocationFailure {
     /// No choice of devices satisfies all claims.
     NoDevices,
     /// The search took too long.
@@ -46,7 +46,7 @@ pub enum Failure {
 }
 
 /// In upstream's words.
-impl fmt::Display for Failure {
+impl fmt::Display for AllocationFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoDevices => f.write_str("cannot allocate all claims"),
@@ -58,40 +58,40 @@ impl fmt::Display for Failure {
 
 /// Claims that need devices.
 #[derive(Debug)]
-pub struct Plan {
+pub struct AllocationPlan {
     pub(crate) claims: Vec<Arc<ResourceClaim>>,
     /// Of all claims.
-    pub(crate) requests: Vec<Request>,
+    pub(crate) requests: Vec<PlannedRequest>,
 }
 
 #[derive(Debug)]
-pub struct Request {
+pub struct PlannedRequest {
     /// The claim's index.
     pub claim: usize,
     /// In order of preference; only one if the request has no alternatives.
-    pub alternatives: Vec<Ask>,
+    pub alternatives: Vec<DeviceRequestOption>,
 }
 
 /// A request, or one alternative of it.
 #[derive(Debug)]
-pub struct Ask {
+pub struct DeviceRequestOption {
     /// Its index among those of all claims.
     pub number: usize,
     /// `request` or `request/alternative`.
     pub name: String,
     pub class: Arc<DeviceClass>,
-    pub selectors: Vec<Selector>,
+    pub selectors: Vec<CompiledSelector>,
     /// `None` for all devices.
     pub count: Option<usize>,
     pub is_admin: bool,
     pub tolerations: Option<Vec<DeviceToleration>>,
     pub capacity: Vec<(String, Quantity)>,
     /// The claim's constraints that apply to it.
-    pub constraints: Vec<Constraint>,
+    pub constraints: Vec<AttributeConstraint>,
 }
 
 #[derive(Debug)]
-pub struct Selector {
+pub struct CompiledSelector {
     /// `claim default/gpu: selector #0`, for errors.
     pub place: String,
     pub program: Program,
@@ -99,7 +99,7 @@ pub struct Selector {
 
 /// A rule about the values of an attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Constraint {
+pub struct AttributeConstraint {
     /// The constraint's index in the claim.
     pub index: usize,
     pub domain: String,
@@ -118,7 +118,7 @@ fn devices(claim: &ResourceClaim) -> Option<&api::DeviceClaim> {
 }
 
 /// The fields that requests and alternatives have in common.
-struct Fields<'a> {
+struct RequestFields<'a> {
     name: String,
     class: &'a str,
     selectors: &'a Option<Vec<api::DeviceSelector>>,
@@ -129,9 +129,9 @@ struct Fields<'a> {
     capacity: &'a Option<api::CapacityRequirements>,
 }
 
-fn fields(request: &api::DeviceRequest) -> Vec<Fields<'_>> {
+fn fields(request: &api::DeviceRequest) -> Vec<RequestFields<'_>> {
     if let Some(exact) = &request.exactly {
-        return vec![Fields {
+        return vec![RequestFields {
             name: request.name.clone(),
             class: &exact.device_class_name,
             selectors: &exact.selectors,
@@ -143,7 +143,7 @@ fn fields(request: &api::DeviceRequest) -> Vec<Fields<'_>> {
         }];
     }
     let alternatives = request.first_available.iter().flatten();
-    let fields = alternatives.map(|alternative| Fields {
+    let fields = alternatives.map(|alternative| RequestFields {
         name: format!("{}/{}", request.name, alternative.name),
         class: &alternative.device_class_name,
         selectors: &alternative.selectors,
@@ -157,7 +157,7 @@ fn fields(request: &api::DeviceRequest) -> Vec<Fields<'_>> {
 }
 
 /// The constraints that apply to a request (`a`) or alternative (`a/b`).
-fn constraints(claim: &api::DeviceClaim, name: &str) -> Vec<Constraint> {
+fn constraints(claim: &api::DeviceClaim, name: &str) -> Vec<AttributeConstraint> {
     let parent = name.split_once('/').map_or(name, |(parent, _)| parent);
     let all = claim.constraints.iter().flatten().enumerate();
     let own = all.filter(|(_, constraint)| {
@@ -168,7 +168,7 @@ fn constraints(claim: &api::DeviceClaim, name: &str) -> Vec<Constraint> {
         let is_match = constraint.match_attribute.is_some();
         let attribute = constraint.match_attribute.as_ref().or(constraint.distinct_attribute.as_ref());
         let (domain, id) = attribute.and_then(|name| name.split_once('/')).unwrap_or_default();
-        Constraint { index, domain: domain.to_owned(), id: id.to_owned(), is_match }
+        AttributeConstraint { index, domain: domain.to_owned(), id: id.to_owned(), is_match }
     };
     own.map(constraint).collect()
 }
@@ -177,23 +177,23 @@ fn constraints(claim: &api::DeviceClaim, name: &str) -> Vec<Constraint> {
 fn compile(
     selectors: Option<&Vec<api::DeviceSelector>>,
     owner: &str,
-    expressions: &Expressions,
-) -> Result<Vec<Selector>, String> {
+    expressions: &SelectorCache,
+) -> Result<Vec<CompiledSelector>, String> {
     let compile = |(i, selector): (usize, &api::DeviceSelector)| {
         let place = format!("{owner}: selector #{i}");
         let text = selector.cel.as_ref().map(|cel| cel.expression.as_str()).unwrap_or_default();
         let program = expressions.get(text).map_err(|why| format!("{place}: CEL compile error: {why}"))?;
-        Ok(Selector { place, program })
+        Ok(CompiledSelector { place, program })
     };
     selectors.into_iter().flatten().enumerate().map(compile).collect()
 }
 
-impl Plan {
+impl AllocationPlan {
     /// Prepares the allocation of claims, or returns the reason why it is impossible.
     pub fn new(
         claims: Vec<Arc<ResourceClaim>>,
         class: impl Fn(&str) -> Option<Arc<DeviceClass>>,
-        expressions: &Expressions,
+        expressions: &SelectorCache,
     ) -> Result<Self, PlanError> {
         let mut requests = Vec::new();
         let mut number = 0;
@@ -206,14 +206,16 @@ impl Plan {
                         request: fields.name.to_string(),
                         class: fields.class.to_owned(),
                     })?;
-                    alternatives
-                        .push(Ask::new(number, claim, fields, class, expressions).map_err(PlanError::Selector)?);
+                    alternatives.push(
+                        DeviceRequestOption::new(number, claim, fields, class, expressions)
+                            .map_err(PlanError::Selector)?,
+                    );
                     number += 1;
                 }
                 if alternatives.is_empty() {
                     return Err(PlanError::UnknownRequestType { claim: key(claim), request: request.name.clone() });
                 }
-                requests.push(Request { claim: index, alternatives });
+                requests.push(PlannedRequest { claim: index, alternatives });
             }
         }
         let plan = Self { claims, requests };
@@ -224,7 +226,7 @@ impl Plan {
     /// Returns an error if a claim needs more devices than it can have.
     fn check_size(&self) -> Result<(), PlanError> {
         for (index, claim) in self.claims.iter().enumerate() {
-            let least = |request: &Request| request.alternatives.iter().map(|ask| ask.count.unwrap_or(1)).min();
+            let least = |request: &PlannedRequest| request.alternatives.iter().map(|ask| ask.count.unwrap_or(1)).min();
             let own = self.requests.iter().filter(|request| request.claim == index);
             let count = own.filter_map(least).fold(0, usize::saturating_add);
             if count > RESULTS_MAX {
@@ -239,13 +241,13 @@ impl Plan {
     }
 }
 
-impl Ask {
+impl DeviceRequestOption {
     fn new(
         number: usize,
         claim: &ResourceClaim,
-        fields: Fields<'_>,
+        fields: RequestFields<'_>,
         class: Arc<DeviceClass>,
-        expressions: &Expressions,
+        expressions: &SelectorCache,
     ) -> Result<Self, String> {
         let owner = format!("class {}", class.metadata.name.as_deref().unwrap_or_default());
         let mut selectors = compile(class.spec.as_ref().and_then(|spec| spec.selectors.as_ref()), &owner, expressions)?;

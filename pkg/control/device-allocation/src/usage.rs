@@ -11,15 +11,15 @@ use crate::names::{DeviceId, full_name};
 
 /// The use of each device by all allocated claims. Admin access does not count.
 #[derive(Clone, Debug, Default)]
-pub struct Usage {
+pub struct DeviceUsage {
     /// The number of claims that have a device for themselves; more than one only by mistake.
     owned: HashMap<DeviceId, u32>,
-    shared: HashMap<DeviceId, Shares>,
+    shared: HashMap<DeviceId, DeviceShares>,
 }
 
 /// The shares of a device together.
 #[derive(Clone, Debug, Default)]
-struct Shares {
+struct DeviceShares {
     count: u32,
     /// By the capacity's name with its domain.
     consumed: HashMap<CompactString, Quantity>,
@@ -36,7 +36,7 @@ fn consumed(result: &DeviceRequestAllocationResult) -> impl Iterator<Item = (Com
     amounts.map(|(name, amount)| (full_name(name, &result.driver), read(amount)))
 }
 
-impl Usage {
+impl DeviceUsage {
     pub fn add(&mut self, allocation: &AllocationResult) {
         for (device, result) in devices(allocation) {
             if result.share_id.is_none() {

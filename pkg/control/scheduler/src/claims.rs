@@ -7,9 +7,9 @@ use client::ObjectKey;
 use crate::types::Pod;
 
 #[derive(Debug, Default)]
-pub struct Users(HashMap<ObjectKey, u32>);
+pub struct ClaimUsers(HashMap<ObjectKey, u32>);
 
-impl Users {
+impl ClaimUsers {
     pub fn of(&self, claim: &ObjectKey) -> u32 {
         self.0.get(claim).copied().unwrap_or(0)
     }

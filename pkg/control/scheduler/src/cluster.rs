@@ -6,14 +6,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::claims::Users;
-use crate::counts::Counters;
-use crate::groups::Members;
+use crate::claims::ClaimUsers;
+use crate::counts::MatchingPodCounters;
+use crate::groups::GroupMembers;
 use crate::nominations::Nominations;
 use crate::resources::Resources;
-use crate::terms::{Selection, Terms};
+use crate::terms::{AffinityTerms, PodSelection};
 pub use crate::topology::NodeIndex;
-use crate::topology::Topology;
+use crate::topology::TopologyDomains;
 use crate::types::{Labels, Node, Pod};
 
 /// A node with its pods.
@@ -94,15 +94,15 @@ fn ports_of(pod: &Pod) -> Vec<(String, String, i32)> {
 
 /// Running pods with equal inter-pod affinity, and their number on each node.
 #[derive(Debug)]
-pub struct Group {
-    pub terms: Arc<Terms>,
+pub struct AffinityGroup {
+    pub terms: Arc<AffinityTerms>,
     pub by_node: Vec<u32>,
     total: u32,
 }
 
 /// The location of a pod.
 #[derive(Debug)]
-struct Placed {
+struct PlacedPod {
     node: NodeIndex,
     /// The pod's index in [`NodeInfo::pods`], which may have thousands of entries.
     position: usize,
@@ -110,14 +110,14 @@ struct Placed {
 }
 
 #[derive(Debug, Default)]
-pub struct Cluster {
+pub struct ClusterState {
     slots: Vec<Option<NodeInfo>>,
     by_name: HashMap<String, NodeIndex>,
     free: Vec<NodeIndex>,
     /// The location of each known pod, by UID.
-    placed: HashMap<String, Placed>,
-    counters: Counters,
-    groups: HashMap<Arc<str>, Group>,
+    placed: HashMap<String, PlacedPod>,
+    counters: MatchingPodCounters,
+    groups: HashMap<Arc<str>, AffinityGroup>,
     /// The number of existing nodes.
     size: usize,
     /// The number of existing nodes with `PreferNoSchedule` taints.
@@ -128,17 +128,17 @@ pub struct Cluster {
     /// The number of existing nodes that have each image.
     images: HashMap<String, usize>,
     /// Built on demand; dropped when nodes or their labels change.
-    topologies: HashMap<String, Arc<Topology>>,
+    topologies: HashMap<String, Arc<TopologyDomains>>,
     /// The claims that placed pods use.
-    pub claims: Users,
+    pub claims: ClaimUsers,
     /// The placed pods of each PodGroup.
-    pub members: Members,
+    pub members: GroupMembers,
     namespaces: Arc<HashMap<String, Labels>>,
     /// Pods that preemption has nominated for a node but that are not placed yet.
     pub nominated: Nominations,
 }
 
-impl Cluster {
+impl ClusterState {
     /// The existing nodes, with their numbers.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeIndex, &NodeInfo)> {
         let used = self.slots.iter().enumerate().filter_map(|(index, slot)| Some((index, slot.as_ref()?)));
@@ -228,24 +228,24 @@ impl Cluster {
     }
 
     /// The domains of a topology key.
-    pub fn topology(&mut self, key: &str) -> Arc<Topology> {
+    pub fn topology(&mut self, key: &str) -> Arc<TopologyDomains> {
         if let Some(known) = self.topologies.get(key) {
             return known.clone();
         }
         let values = self.nodes().filter_map(|(index, info)| Some((index, info.label(key)?)));
-        let topology = Arc::new(Topology::new(self.slots(), values));
+        let topology = Arc::new(TopologyDomains::new(self.slots(), values));
         self.topologies.insert(key.to_owned(), topology.clone());
         topology
     }
 
     /// Groups of running pods with inter-pod affinity.
-    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+    pub fn groups(&self) -> impl Iterator<Item = &AffinityGroup> {
         self.groups.values()
     }
 
     fn join_group(&mut self, pod: &Pod, index: NodeIndex) {
         let Some(terms) = pod.terms() else { return };
-        let group = self.groups.entry(terms.id.clone()).or_insert_with(|| Group {
+        let group = self.groups.entry(terms.id.clone()).or_insert_with(|| AffinityGroup {
             terms: terms.clone(),
             by_node: Vec::new(),
             total: 0,
@@ -303,12 +303,12 @@ impl Cluster {
         self.join_group(&pod, index);
         self.claims.add(&pod);
         self.members.add(&pod);
-        self.placed.insert(pod.metadata.uid.clone(), Placed { node: index, position, pod });
+        self.placed.insert(pod.metadata.uid.clone(), PlacedPod { node: index, position, pod });
     }
 
     /// Removes a pod; false if it was not known.
     pub fn remove(&mut self, uid: &str) -> bool {
-        let Some(Placed { node, position, pod }) = self.placed.remove(uid) else { return false };
+        let Some(PlacedPod { node, position, pod }) = self.placed.remove(uid) else { return false };
         if let Some(info) = &mut self.slots[node] {
             info.remove_at(position);
             let moved = info.pods.get(position).and_then(|moved| self.placed.get_mut(&moved.metadata.uid));
@@ -326,7 +326,7 @@ impl Cluster {
     }
 
     /// The number of pods on each node that all of these selections match.
-    pub fn count(&mut self, selections: &[Selection], with_terminating: bool) -> &[u32] {
+    pub fn count(&mut self, selections: &[PodSelection], with_terminating: bool) -> &[u32] {
         let pods = self.placed.values().map(|placed| (placed.node, &*placed.pod));
         self.counters.get((selections, with_terminating), self.slots.len(), pods, &self.namespaces)
     }

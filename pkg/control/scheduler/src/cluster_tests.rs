@@ -19,11 +19,11 @@ fn node(name: &str) -> Arc<Node> {
 
 #[test]
 fn counts_follow_every_change() {
-    let mut cluster = Cluster::default();
+    let mut cluster = ClusterState::default();
     cluster.set_node(node("a"));
     cluster.set_node(node("b"));
     let web = LabelSelector::parse("app=web").expect("a selector");
-    let [web, other] = ["default", "other"].map(|namespace| [Selection::within(namespace, &web)]);
+    let [web, other] = ["default", "other"].map(|namespace| [PodSelection::within(namespace, &web)]);
     cluster.place(pod("p1", "web"), "a");
     assert_eq!(cluster.count(&web, false), [1, 0]);
     cluster.place(pod("p2", "web"), "b");
@@ -38,7 +38,7 @@ fn counts_follow_every_change() {
 
 #[test]
 fn a_pod_takes_and_gives_back() {
-    let mut cluster = Cluster::default();
+    let mut cluster = ClusterState::default();
     cluster.set_node(node("a"));
     cluster.place(pod("p1", "web"), "a");
     let info = cluster.node_named("a").expect("the node").1;
@@ -50,7 +50,7 @@ fn a_pod_takes_and_gives_back() {
 
 #[test]
 fn pods_leave_in_any_order() {
-    let mut cluster = Cluster::default();
+    let mut cluster = ClusterState::default();
     cluster.set_node(node("a"));
     for name in ["p1", "p2", "p3", "p4"] {
         cluster.place(pod(name, "web"), "a");
@@ -69,7 +69,7 @@ fn pods_leave_in_any_order() {
 
 #[test]
 fn a_node_that_is_gone_keeps_its_pods_until_they_go() {
-    let mut cluster = Cluster::default();
+    let mut cluster = ClusterState::default();
     cluster.place(pod("early", "web"), "a");
     assert_eq!(cluster.nodes().count(), 0);
     cluster.set_node(node("a"));

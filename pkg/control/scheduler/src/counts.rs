@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::terms::Selection;
+use crate::terms::PodSelection;
 use crate::topology::NodeIndex;
 use crate::types::{Labels, Pod};
 
@@ -10,16 +10,16 @@ use crate::types::{Labels, Pod};
 const MAX: usize = 256;
 
 #[derive(Debug)]
-struct Counter {
+struct MatchingPodCounter {
     /// A pod counts if all of them match.
-    selections: Vec<Selection>,
+    selections: Vec<PodSelection>,
     /// Terminating pods still attract and repel others, but are no longer spread.
     with_terminating: bool,
     by_node: Vec<u32>,
     asked: u64,
 }
 
-impl Counter {
+impl MatchingPodCounter {
     fn counts(&self, pod: &Pod, namespaces: &HashMap<String, Labels>) -> bool {
         (self.with_terminating || !pod.is_deleting())
             && self.selections.iter().all(|s| s.matches(&pod.metadata, namespaces))
@@ -27,12 +27,12 @@ impl Counter {
 }
 
 #[derive(Debug, Default)]
-pub struct Counters {
-    all: Vec<Counter>,
+pub struct MatchingPodCounters {
+    all: Vec<MatchingPodCounter>,
     clock: u64,
 }
 
-impl Counters {
+impl MatchingPodCounters {
     /// A new node without pods is at this place.
     pub fn clear_slot(&mut self, index: NodeIndex, slots: usize) {
         for counter in &mut self.all {
@@ -51,23 +51,24 @@ impl Counters {
 
     /// Drops the counts that depend on the labels of namespaces, which change.
     pub fn namespaces_changed(&mut self) {
-        self.all.retain(|counter| !counter.selections.iter().any(Selection::reads_namespaces));
+        self.all.retain(|counter| !counter.selections.iter().any(PodSelection::reads_namespaces));
     }
 
     /// The counts for these selections. The first call counts `pods`, later ones look them up.
     pub fn get<'a>(
         &mut self,
-        (selections, with_terminating): (&[Selection], bool),
+        (selections, with_terminating): (&[PodSelection], bool),
         slots: usize,
         pods: impl Iterator<Item = (NodeIndex, &'a Pod)>,
         namespaces: &HashMap<String, Labels>,
     ) -> &[u32] {
         self.clock += 1;
-        let known = |c: &Counter| c.with_terminating == with_terminating && c.selections == selections;
+        let known = |c: &MatchingPodCounter| c.with_terminating == with_terminating && c.selections == selections;
         let place = self.all.iter().position(known).unwrap_or_else(|| {
             self.make_room();
             let by_node = vec![0; slots];
-            let mut counter = Counter { selections: selections.to_vec(), with_terminating, by_node, asked: 0 };
+            let mut counter =
+                MatchingPodCounter { selections: selections.to_vec(), with_terminating, by_node, asked: 0 };
             for (index, pod) in pods {
                 counter.by_node[index] += u32::from(counter.counts(pod, namespaces));
             }

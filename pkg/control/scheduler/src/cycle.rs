@@ -1,4 +1,4 @@
-//! One scheduling decision: the node for a pod, or the reasons why no node fits. Pure, based on a [`Cluster`].
+//! One scheduling decision: the node for a pod, or the reasons why no node fits. Pure, based on a [`ClusterState`].
 //!
 //! A decision is fast (see `bench scheduling`), because topology domains are numbered, selector counts are kept up to
 //! date, running pods with equal terms are grouped, and answers about nodes serve the next pod of the same kind.
@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::{Events, Wakes};
-use crate::framework::{Filter, Reason, Score};
-use crate::memory::{Answers, Memory, Refusal};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::equivalence_cache::{EquivalenceCache, EquivalenceCacheEntry, Refusal};
+use crate::events::{ClusterEventKinds, RequeueTriggers};
+use crate::framework::{Filter, Score, UnschedulableReason};
 use crate::profile::Profile;
 use crate::types::Pod;
 
@@ -19,7 +19,7 @@ const SHARE_MIN: usize = 5;
 
 /// The nodes that fit a pod.
 #[derive(Debug)]
-pub struct Found {
+pub struct FeasibleNodes {
     pub feasible: Vec<NodeIndex>,
     /// Only the pod's nominated node was examined.
     pub is_nominated: bool,
@@ -32,10 +32,10 @@ pub struct Found {
 pub struct FitError {
     pub nodes: usize,
     /// The reason for each node; empty if the pod itself was rejected.
-    pub reasons: Vec<(NodeIndex, Reason)>,
+    pub reasons: Vec<(NodeIndex, UnschedulableReason)>,
     pub rejection: Option<String>,
     /// What may change the result.
-    pub wakes: Wakes,
+    pub requeue_triggers: RequeueTriggers,
 }
 
 impl FitError {
@@ -68,11 +68,11 @@ pub fn tally<'a>(texts: impl Iterator<Item = &'a str>) -> String {
 pub struct Scheduler {
     profile: Profile,
     next_start: NodeIndex,
-    memory: Memory,
+    memory: EquivalenceCache,
 }
 
 /// A pod's compiled filters, each with the index of its plugin.
-pub struct Filters {
+pub struct PodFilters {
     filters: Vec<(usize, Box<dyn Filter>)>,
     /// The number of filters up to the first one that looks at other nodes, too.
     local: usize,
@@ -86,13 +86,18 @@ fn check(filters: &[(usize, Box<dyn Filter>)], index: NodeIndex, info: &NodeInfo
     filters.iter().try_for_each(|(plugin, filter)| filter.filter(index, info).map_err(|reason| (*plugin, reason)))
 }
 
-impl Filters {
-    pub fn check(&self, index: NodeIndex, cluster: &Cluster) -> Result<(), Refusal> {
+impl PodFilters {
+    pub fn check(&self, index: NodeIndex, cluster: &ClusterState) -> Result<(), Refusal> {
         cluster.node(index).map_or(Ok(()), |info| check(&self.filters, index, info))
     }
 
     /// The same, with answers that other pods got.
-    fn recall(&self, index: NodeIndex, cluster: &Cluster, answers: &mut Answers) -> Result<(), Refusal> {
+    fn recall(
+        &self,
+        index: NodeIndex,
+        cluster: &ClusterState,
+        answers: &mut EquivalenceCacheEntry,
+    ) -> Result<(), Refusal> {
         let (local, others) = self.filters.split_at(self.local);
         let ask = || cluster.node(index).map_or(Ok(()), |info| check(local, index, info));
         answers.check(index, cluster.version(index), ask).map_err(Clone::clone)?;
@@ -114,7 +119,7 @@ impl Filters {
 
 impl Scheduler {
     pub fn new(profile: Profile) -> Self {
-        Self { profile, next_start: 0, memory: Memory::default() }
+        Self { profile, next_start: 0, memory: EquivalenceCache::default() }
     }
 
     pub fn profile(&self) -> &Profile {
@@ -122,14 +127,19 @@ impl Scheduler {
     }
 
     /// Chooses a node for `pod`.
-    pub fn schedule(&mut self, pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<NodeIndex, FitError> {
+    pub fn schedule(&mut self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<NodeIndex, FitError> {
         let found = self.search(pod, cluster, true)?;
         Ok(self.best(pod, &found.feasible, &[], cluster))
     }
 
     /// Finds enough feasible nodes to choose from. The pod's nominated node alone is enough, unless `nominated_counts`
     /// is false.
-    pub fn search(&mut self, pod: &Arc<Pod>, cluster: &mut Cluster, nominated_counts: bool) -> Result<Found, FitError> {
+    pub fn search(
+        &mut self,
+        pod: &Arc<Pod>,
+        cluster: &mut ClusterState,
+        nominated_counts: bool,
+    ) -> Result<FeasibleNodes, FitError> {
         let filters = self.compile(pod, cluster)?;
         if nominated_counts
             && let Some(node) = cluster.nominated.node_of(pod)
@@ -137,7 +147,7 @@ impl Scheduler {
             && filters.check(index, cluster).and_then(|()| leaves_room(pod, index, &filters, cluster)).is_ok()
         {
             let others = FitError { nodes: cluster.size(), ..FitError::default() };
-            return Ok(Found { feasible: vec![index], is_nominated: true, others });
+            return Ok(FeasibleNodes { feasible: vec![index], is_nominated: true, others });
         }
         // The many pods of DaemonSets name their nodes. The others are examined only to report why no node fits.
         if let Some(names) = filters.filters.iter().find_map(|(_, filter)| filter.only_nodes()) {
@@ -148,14 +158,14 @@ impl Scheduler {
             let feasible: Vec<NodeIndex> = named.filter(fits).collect();
             if !feasible.is_empty() {
                 let others = FitError { nodes: cluster.size(), ..FitError::default() };
-                return Ok(Found { feasible, is_nominated: false, others });
+                return Ok(FeasibleNodes { feasible, is_nominated: false, others });
             }
         }
         self.feasible(pod, &filters, cluster)
     }
 
     /// Compiles all filters; fails if a plugin rejects the pod itself.
-    pub fn compile(&self, pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<Filters, FitError> {
+    pub fn compile(&self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<PodFilters, FitError> {
         let mut filters = Vec::new();
         for (index, enabled) in self.profile.plugins.iter().enumerate().filter(|(_, enabled)| enabled.pre_filters) {
             match enabled.plugin.pre_filter(pod, cluster) {
@@ -167,23 +177,28 @@ impl Scheduler {
                         nodes: cluster.size(),
                         reasons: Vec::new(),
                         rejection: Some(rejection.0),
-                        wakes: Wakes::default().and(index, enabled.plugin.wakes_on()),
+                        requeue_triggers: RequeueTriggers::default().and(index, enabled.plugin.wakes_on()),
                     });
                 }
             }
         }
         filters.sort_by_key(|(index, _)| self.profile.plugins[*index].filters);
         let local = filters.iter().position(|(_, filter)| !filter.is_local()).unwrap_or(filters.len());
-        Ok(Filters { filters, local })
+        Ok(PodFilters { filters, local })
     }
 
-    fn feasible(&mut self, pod: &Arc<Pod>, filters: &Filters, cluster: &Cluster) -> Result<Found, FitError> {
+    fn feasible(
+        &mut self,
+        pod: &Arc<Pod>,
+        filters: &PodFilters,
+        cluster: &ClusterState,
+    ) -> Result<FeasibleNodes, FitError> {
         let nodes = cluster.size();
         let wanted = wanted_feasible(nodes, self.profile.percentage);
         let slots = cluster.slots();
         let mut feasible = Vec::new();
         let mut reasons = Vec::new();
-        let mut wakes = Wakes::default();
+        let mut requeue_triggers = RequeueTriggers::default();
         let mut answers = self.memory.of(pod, cluster);
         for index in (self.next_start.min(slots)..slots).chain(0..self.next_start.min(slots)) {
             if cluster.version(index) == 0 {
@@ -196,15 +211,15 @@ impl Scheduler {
             match outcome.and_then(|()| leaves_room(pod, index, filters, cluster)) {
                 Ok(()) => feasible.push(index),
                 Err((plugin, reason)) => {
-                    if !wakes.has(plugin) {
-                        wakes = wakes.and(plugin, self.profile.plugins[plugin].plugin.wakes_on());
+                    if !requeue_triggers.has(plugin) {
+                        requeue_triggers = requeue_triggers.and(plugin, self.profile.plugins[plugin].plugin.wakes_on());
                     }
                     if reason.is_fatal {
                         return Err(FitError {
                             nodes,
                             reasons: Vec::new(),
                             rejection: Some(reason.text.into()),
-                            wakes,
+                            requeue_triggers,
                         });
                     }
                     reasons.push((index, reason));
@@ -216,15 +231,21 @@ impl Scheduler {
             }
         }
         if nodes == 0 {
-            wakes = Wakes::any(Events::NODE_ADDED);
+            requeue_triggers = RequeueTriggers::any(ClusterEventKinds::NODE_ADDED);
         }
-        let others = FitError { nodes, reasons, rejection: None, wakes };
-        if feasible.is_empty() { Err(others) } else { Ok(Found { feasible, is_nominated: false, others }) }
+        let others = FitError { nodes, reasons, rejection: None, requeue_triggers };
+        if feasible.is_empty() { Err(others) } else { Ok(FeasibleNodes { feasible, is_nominated: false, others }) }
     }
 
     /// Returns the node with the highest score. `more` has scores from outside, parallel to `feasible`, which must not be
     /// empty.
-    pub fn best(&mut self, pod: &Arc<Pod>, feasible: &[NodeIndex], more: &[i64], cluster: &mut Cluster) -> NodeIndex {
+    pub fn best(
+        &mut self,
+        pod: &Arc<Pod>,
+        feasible: &[NodeIndex],
+        more: &[i64],
+        cluster: &mut ClusterState,
+    ) -> NodeIndex {
         if let [only] = feasible {
             return *only;
         }
@@ -265,7 +286,7 @@ fn wanted_feasible(nodes: usize, percentage: Option<usize>) -> usize {
 }
 
 /// Whether the node also fits together with the nominated pods of equal or higher priority that are not there yet.
-fn leaves_room(pod: &Pod, index: NodeIndex, filters: &Filters, cluster: &Cluster) -> Result<(), Refusal> {
+fn leaves_room(pod: &Pod, index: NodeIndex, filters: &PodFilters, cluster: &ClusterState) -> Result<(), Refusal> {
     if cluster.nominated.is_empty() {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::configuration::ProfileSettings;
-use crate::plugins::State;
+use crate::plugins::PluginState;
 use crate::types::Node;
 
 fn node(name: &str, zone: &str, extra: Value) -> Arc<Node> {
@@ -35,16 +35,16 @@ fn merge(into: &mut Value, from: Value) {
 }
 
 /// Nodes a, b (zone 1) and c (zone 2).
-fn three() -> Cluster {
-    let mut cluster = Cluster::default();
+fn three() -> ClusterState {
+    let mut cluster = ClusterState::default();
     for (name, zone) in [("a", "1"), ("b", "1"), ("c", "2")] {
         cluster.set_node(node(name, zone, json!({})));
     }
     cluster
 }
 
-fn decide(pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<String, String> {
-    let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &State::default()));
+fn decide(pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<String, String> {
+    let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
     match scheduler.schedule(pod, cluster) {
         Ok(index) => Ok(cluster.node(index).expect("the node exists").name.clone()),
         Err(error) => Err(error.message()),
@@ -53,7 +53,7 @@ fn decide(pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<String, String> {
 
 #[test]
 fn without_nodes_there_is_nothing_to_choose() {
-    let error = decide(&pod("p", json!({})), &mut Cluster::default()).expect_err("no node");
+    let error = decide(&pod("p", json!({})), &mut ClusterState::default()).expect_err("no node");
     assert_eq!(error, "no nodes available to schedule pods");
 }
 

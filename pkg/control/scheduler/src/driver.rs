@@ -12,25 +12,25 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Client, Informer, Informers, ObjectKey, Recorder, Scope, Store};
+use client::{Client, Informer, Informers, ObjectKey, Recorder, Store, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::Instrument as _;
 
-use crate::cluster::{Cluster, NodeIndex};
+use crate::cluster::{ClusterState, NodeIndex};
 use crate::configuration::Configuration;
 use crate::cycle::Scheduler;
-use crate::events::{Events, Happened, Subject, Wakes};
-use crate::extenders::{Extenders, Objects};
+use crate::events::{ClusterEventKinds, EventSubject, PendingClusterEvents, RequeueTriggers};
+use crate::extenders::{ExtenderObjects, Extenders};
 use crate::groups::PodGroup;
 use crate::metrics;
-use crate::plugins::{Reservation, State, Written};
+use crate::plugins::{PluginState, VolumeReservation, WrittenVersions};
 use crate::profile::Profile;
 use crate::queue::SchedulingQueue;
 use crate::types::Pod;
-use crate::writer::Writer;
-use choice::Failure;
+use crate::writer::ApiWriter;
+use choice::SchedulingFailure;
 
 /// The number of concurrent bindings; a decision waits until one is free.
 const BINDINGS: usize = 128;
@@ -38,52 +38,52 @@ const BINDINGS: usize = 128;
 const BATCH: usize = 32;
 
 /// The outcome of a concurrent write.
-enum Report {
+enum WriteOutcome {
     /// A binding failed.
     Failed { key: ObjectKey, pod: Arc<Pod>, error: String },
     /// The condition of an unschedulable pod was not written. Autoscalers wait for it.
     Unsaid { key: ObjectKey, uid: String },
     /// The victims of the pod's preemption were deleted, or one was not. The pod is not tried before this.
-    Evicted { key: ObjectKey, pod: Arc<Pod>, wakes: Wakes, gone: bool },
+    Evicted { key: ObjectKey, pod: Arc<Pod>, requeue_triggers: RequeueTriggers, gone: bool },
     /// The requests for a pod's volumes were written, or failed.
-    Volumes { key: ObjectKey, uid: String, outcome: Result<Written, kube::Error> },
+    Volumes { key: ObjectKey, uid: String, outcome: Result<WrittenVersions, kube::Error> },
     /// The claims of a pod with this UID have their devices, or failed to get them.
     Devices { uid: String, outcome: Result<(), kube::Error> },
 }
 
 /// A pod that counts on its node, but nothing is written yet.
-struct Assumed {
+struct AssumedPod {
     key: ObjectKey,
     pod: Arc<Pod>,
     node: String,
-    volumes: Option<(Reservation, Duration)>,
+    volumes: Option<(VolumeReservation, Duration)>,
     /// The node for which the pod was nominated.
     nomination: Option<String>,
 }
 
-struct Driver {
+struct SchedulingLoop {
     /// By the name of their profile. Pods that name another one are not ours.
     schedulers: HashMap<String, Scheduler>,
-    cluster: Cluster,
+    cluster: ClusterState,
     queue: SchedulingQueue,
-    state: State,
+    state: PluginState,
     extenders: Extenders,
     budgets: Store<PodDisruptionBudget>,
     groups: Informer<PodGroup>,
-    writer: Writer,
+    writer: ApiWriter,
     shutdown: Shutdown,
     bindings: Arc<Semaphore>,
-    reports: mpsc::Sender<Report>,
+    reports: mpsc::Sender<WriteOutcome>,
     /// Pods with a node whose binding the watch has not confirmed yet.
     assumed: HashMap<ObjectKey, Arc<Pod>>,
     /// Those among them that are waiting for volumes.
-    waiting: volumes::Waiting,
+    waiting: volumes::VolumeWaiters,
     /// Those among them that get devices.
-    allotted: devices::Allotted,
+    allotted: devices::DeviceBindings,
     /// The last message about each unschedulable pod, so that it is not repeated.
     said: HashMap<ObjectKey, String>,
     /// Events since the queue was last notified.
-    happened: Happened,
+    happened: PendingClusterEvents,
 }
 
 /// Schedules until `shutdown`.
@@ -91,32 +91,32 @@ pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdo
     let informers = Informers::new(client.clone(), shutdown.clone());
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let recorder = |name: &str| Recorder::events_v1(client.clone(), name, host.trim(), &shutdown);
-    let budgets = informers.get::<PodDisruptionBudget>(Scope::all());
+    let budgets = informers.get::<PodDisruptionBudget>(WatchScope::all());
     let (reports, mut reported) = mpsc::channel(BINDINGS);
-    let objects = Objects::new(client.clone(), &informers, &configuration.extenders);
+    let objects = ExtenderObjects::new(client.clone(), &informers, &configuration.extenders);
     let Some(objects) = shutdown.race(objects).await else { return };
-    let state = State::default();
+    let state = PluginState::default();
     let profiles = || configuration.profiles.iter().map(|profile| (profile.scheduler_name.clone(), profile));
     let scheduler = |profile| Scheduler::new(Profile::new(profile, &state));
-    let mut driver = Driver {
+    let mut driver = SchedulingLoop {
         schedulers: profiles().map(|(name, profile)| (name, scheduler(profile))).collect(),
-        cluster: Cluster::default(),
+        cluster: ClusterState::default(),
         queue: SchedulingQueue::new(configuration.backoff),
         state: state.clone(),
         extenders: Extenders::new(&configuration.extenders, objects),
         budgets: budgets.store(),
-        groups: informers.get(Scope::all()),
-        writer: Writer::new(client.clone(), profiles().map(|(name, _)| (name.clone(), recorder(&name))).collect()),
+        groups: informers.get(WatchScope::all()),
+        writer: ApiWriter::new(client.clone(), profiles().map(|(name, _)| (name.clone(), recorder(&name))).collect()),
         shutdown: shutdown.clone(),
         bindings: Arc::new(Semaphore::new(BINDINGS)),
         reports,
         assumed: HashMap::new(),
-        waiting: volumes::Waiting::default(),
-        allotted: devices::Allotted::default(),
+        waiting: volumes::VolumeWaiters::default(),
+        allotted: devices::DeviceBindings::default(),
         said: HashMap::new(),
-        happened: Happened::default(),
+        happened: PendingClusterEvents::default(),
     };
-    let mut sources = changes::Sources::new(&informers);
+    let mut sources = changes::ClusterWatches::new(&informers);
     if shutdown.race(sources.synced(&informers)).await.is_none() {
         return;
     }
@@ -153,18 +153,18 @@ async fn slot(held: Option<OwnedSemaphorePermit>, all: Arc<Semaphore>) -> Option
     }
 }
 
-impl Driver {
+impl SchedulingLoop {
     fn profile_of(&self, pod: &Pod) -> Option<&Profile> {
         self.schedulers.get(&pod.spec.scheduler_name).map(Scheduler::profile)
     }
 
     /// Notes events that may help waiting pods.
-    fn note(&mut self, events: Events) {
+    fn note(&mut self, events: ClusterEventKinds) {
         self.happened.add(events, None);
     }
 
     /// Notes events with their subject, so that only pods that it concerns are woken.
-    fn note_about(&mut self, events: Events, subject: Subject) {
+    fn note_about(&mut self, events: ClusterEventKinds, subject: EventSubject) {
         if !events.is_empty() {
             self.happened.add(events, Some(subject));
         }
@@ -177,9 +177,9 @@ impl Driver {
         }
         let schedulers = &self.schedulers;
         let cluster = &self.cluster;
-        self.queue.happened(happened.kinds, Instant::now(), |pod, wakes| {
+        self.queue.happened(happened.kinds, Instant::now(), |pod, requeue_triggers| {
             let scheduler = schedulers.get(&pod.spec.scheduler_name);
-            scheduler.is_some_and(|scheduler| scheduler.profile().may_help(pod, wakes, &happened, cluster))
+            scheduler.is_some_and(|scheduler| scheduler.profile().may_help(pod, requeue_triggers, &happened, cluster))
         });
     }
 
@@ -219,9 +219,9 @@ impl Driver {
                     self.commit(assumed, Some(permit));
                 }
             }
-            Err(Failure::NoFit(error)) => self.no_node(key, pod, &error).await,
-            Err(Failure::Error(error)) => {
-                self.queue.failed(&key, Wakes::BACKOFF, Instant::now());
+            Err(SchedulingFailure::NoFit(error)) => self.no_node(key, pod, &error).await,
+            Err(SchedulingFailure::Error(error)) => {
+                self.queue.failed(&key, RequeueTriggers::BACKOFF, Instant::now());
                 self.report_error(key, pod, error);
             }
         }
@@ -229,7 +229,7 @@ impl Driver {
     }
 
     /// Counts the pod on its node from now on. `None` if its devices are gone: it is scheduled again.
-    fn assume(&mut self, key: ObjectKey, pod: Arc<Pod>, index: NodeIndex) -> Option<Assumed> {
+    fn assume(&mut self, key: ObjectKey, pod: Arc<Pod>, index: NodeIndex) -> Option<AssumedPod> {
         let node = self.cluster.node(index).and_then(|info| info.node.clone())?;
         if !self.reserve_devices(&key, &pod, &node) {
             return None;
@@ -240,12 +240,12 @@ impl Driver {
         self.cluster.place(pod.clone(), &node.metadata.name);
         let nomination = self.cluster.nominated.remove(&key);
         self.assumed.insert(key.clone(), pod.clone());
-        Some(Assumed { key, pod, node: node.metadata.name.clone(), volumes, nomination })
+        Some(AssumedPod { key, pod, node: node.metadata.name.clone(), volumes, nomination })
     }
 
     /// Binds the pod, after its volumes are bound. Without a slot, it waits for one.
-    fn commit(&mut self, assumed: Assumed, permit: Option<OwnedSemaphorePermit>) {
-        let Assumed { key, pod, node, volumes, .. } = assumed;
+    fn commit(&mut self, assumed: AssumedPod, permit: Option<OwnedSemaphorePermit>) {
+        let AssumedPod { key, pod, node, volumes, .. } = assumed;
         match volumes {
             None => self.bind(key, pod, node, permit),
             Some((reservation, timeout)) => self.ask_for_volumes(key, pod, reservation, timeout, permit),
@@ -253,8 +253,8 @@ impl Driver {
     }
 
     /// Undoes [`Self::assume`].
-    fn withdraw(&mut self, assumed: Assumed) {
-        let Assumed { key, pod, volumes, nomination, .. } = assumed;
+    fn withdraw(&mut self, assumed: AssumedPod) {
+        let AssumedPod { key, pod, volumes, nomination, .. } = assumed;
         if let Some((reservation, _)) = volumes {
             self.state.volumes.unreserve(&reservation);
         }
@@ -285,26 +285,28 @@ impl Driver {
             metrics::attempt(if outcome.is_ok() { "scheduled" } else { "error" }, begun);
             if let Err(error) = outcome {
                 // The receiver lives until shutdown, after which there is nothing left to do.
-                let _ = reports.send(Report::Failed { key, pod, error }).await;
+                let _ = reports.send(WriteOutcome::Failed { key, pod, error }).await;
             }
             drop(permit);
         };
         self.shutdown.spawn(binding.instrument(span));
     }
 
-    fn take_in(&mut self, report: Report) {
+    fn take_in(&mut self, report: WriteOutcome) {
         match report {
-            Report::Failed { key, pod, error } => {
+            WriteOutcome::Failed { key, pod, error } => {
                 tracing::warn!(pod = %key, error, "binding was rejected");
                 self.give_back(&key, &pod);
             }
-            Report::Unsaid { key, uid } => {
+            WriteOutcome::Unsaid { key, uid } => {
                 self.said.remove(&key);
                 self.queue.retry(&key, &uid, Instant::now());
             }
-            Report::Evicted { key, pod, wakes, gone } => self.evicted(&key, &pod, wakes, gone),
-            Report::Volumes { key, uid, outcome } => self.volumes_asked_for(&key, &uid, outcome),
-            Report::Devices { uid, outcome } => self.devices_written(&uid, outcome),
+            WriteOutcome::Evicted { key, pod, requeue_triggers, gone } => {
+                self.evicted(&key, &pod, requeue_triggers, gone)
+            }
+            WriteOutcome::Volumes { key, uid, outcome } => self.volumes_asked_for(&key, &uid, outcome),
+            WriteOutcome::Devices { uid, outcome } => self.devices_written(&uid, outcome),
         }
     }
 
@@ -315,8 +317,8 @@ impl Driver {
             self.assumed.remove(key);
             self.cluster.remove(&pod.metadata.uid);
             self.return_devices(&pod.metadata.uid);
-            self.note_about(Events::POD_GONE, Subject::Pod(pod.clone()));
-            self.queue.failed(key, Wakes::BACKOFF, Instant::now());
+            self.note_about(ClusterEventKinds::POD_GONE, EventSubject::Pod(pod.clone()));
+            self.queue.failed(key, RequeueTriggers::BACKOFF, Instant::now());
         }
     }
 }

@@ -6,9 +6,9 @@ use crate::types::{Node, Pod};
 
 /// A set of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Events(u16);
+pub struct ClusterEventKinds(u16);
 
-impl Events {
+impl ClusterEventKinds {
     pub const NONE: Self = Self(0);
     pub const NODE_ADDED: Self = Self(1);
     pub const NODE_LABELS: Self = Self(1 << 1);
@@ -56,7 +56,7 @@ impl Events {
 
 /// The subject of an event, for plugins that can tell whether it helps a pod.
 #[derive(Clone, Debug)]
-pub enum Subject {
+pub enum EventSubject {
     /// A new or changed node.
     Node(Arc<Node>),
     /// The pod that left a node or was placed on one.
@@ -64,29 +64,29 @@ pub enum Subject {
 }
 
 #[derive(Clone, Debug)]
-pub struct Event {
-    pub kinds: Events,
-    pub subject: Subject,
+pub struct ClusterEvent {
+    pub kinds: ClusterEventKinds,
+    pub subject: EventSubject,
 }
 
 /// What a rejected pod waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wakes {
-    pub on: Events,
+pub struct RequeueTriggers {
+    pub on: ClusterEventKinds,
     /// The plugins that rejected it, by their places in the profile. With none, every event of these kinds helps.
     pub plugins: u32,
 }
 
-impl Wakes {
+impl RequeueTriggers {
     /// The pod waits only for its backoff.
-    pub const BACKOFF: Self = Self { on: Events::NONE, plugins: 0 };
+    pub const BACKOFF: Self = Self { on: ClusterEventKinds::NONE, plugins: 0 };
 
-    pub const fn any(on: Events) -> Self {
+    pub const fn any(on: ClusterEventKinds) -> Self {
         Self { on, plugins: 0 }
     }
 
     #[must_use]
-    pub const fn and(self, plugin: usize, on: Events) -> Self {
+    pub const fn and(self, plugin: usize, on: ClusterEventKinds) -> Self {
         Self { on: self.on.and(on), plugins: self.plugins | 1 << plugin }
     }
 
@@ -100,19 +100,19 @@ const KEPT: usize = 32;
 
 /// Events since the queue was last notified.
 #[derive(Debug, Default)]
-pub struct Happened {
+pub struct PendingClusterEvents {
     /// All kinds.
-    pub kinds: Events,
+    pub kinds: ClusterEventKinds,
     /// Those of events without a known subject.
-    pub vague: Events,
-    pub events: Vec<Event>,
+    pub vague: ClusterEventKinds,
+    pub events: Vec<ClusterEvent>,
 }
 
-impl Happened {
-    pub fn add(&mut self, kinds: Events, subject: Option<Subject>) {
+impl PendingClusterEvents {
+    pub fn add(&mut self, kinds: ClusterEventKinds, subject: Option<EventSubject>) {
         self.kinds = self.kinds.and(kinds);
         match subject {
-            Some(subject) if self.events.len() < KEPT => self.events.push(Event { kinds, subject }),
+            Some(subject) if self.events.len() < KEPT => self.events.push(ClusterEvent { kinds, subject }),
             _ => self.vague = self.vague.and(kinds),
         }
     }

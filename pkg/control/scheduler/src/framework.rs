@@ -7,8 +7,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::{Event, Events};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::{ClusterEvent, ClusterEventKinds};
 use crate::types::Pod;
 
 /// The scores of a plugin are normalised to 0..=`SCORE_MAX`.
@@ -16,7 +16,7 @@ pub const SCORE_MAX: i64 = 100;
 
 /// The reason why a node does not fit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reason {
+pub struct UnschedulableReason {
     /// As shown in Events: `Insufficient cpu`.
     pub text: Cow<'static, str>,
     /// False if evicting pods from the node would not help.
@@ -25,7 +25,7 @@ pub struct Reason {
     pub is_fatal: bool,
 }
 
-impl Reason {
+impl UnschedulableReason {
     pub fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self { text: text.into(), preemption_helps: true, is_fatal: false }
     }
@@ -42,9 +42,9 @@ impl Reason {
 
 /// The pod itself is the reason why no node fits.
 #[derive(Clone, Debug)]
-pub struct Rejection(pub String);
+pub struct PodRejection(pub String);
 
-impl<E: std::error::Error> From<E> for Rejection {
+impl<E: std::error::Error> From<E> for PodRejection {
     fn from(error: E) -> Self {
         Self(error.to_string())
     }
@@ -55,20 +55,29 @@ pub trait Plugin: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// The events that may make a pod schedulable after this plugin rejected it.
-    fn wakes_on(&self) -> Events;
+    fn wakes_on(&self) -> ClusterEventKinds;
 
     /// Whether an event of such a kind may help this pod, which the plugin rejected.
-    fn may_help(&self, _pod: &Pod, _event: &Event, _cluster: &Cluster) -> bool {
+    fn may_help(&self, _pod: &Pod, _event: &ClusterEvent, _cluster: &ClusterState) -> bool {
         true
     }
 
     /// Prepares the filter for a pod. `None` if the plugin does not apply to it.
-    fn pre_filter(&self, _pod: &Arc<Pod>, _cluster: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(
+        &self,
+        _pod: &Arc<Pod>,
+        _cluster: &mut ClusterState,
+    ) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         Ok(None)
     }
 
     /// Prepares the scoring of the feasible nodes. `None` if the plugin has no preference.
-    fn pre_score(&self, _pod: &Arc<Pod>, _cluster: &mut Cluster, _feasible: &[NodeIndex]) -> Option<Box<dyn Score>> {
+    fn pre_score(
+        &self,
+        _pod: &Arc<Pod>,
+        _cluster: &mut ClusterState,
+        _feasible: &[NodeIndex],
+    ) -> Option<Box<dyn Score>> {
         None
     }
 
@@ -80,7 +89,7 @@ pub trait Plugin: Send + Sync {
 
 /// A plugin's rule for one pod, checked for each node.
 pub trait Filter: Send {
-    fn filter(&self, index: NodeIndex, node: &NodeInfo) -> Result<(), Reason>;
+    fn filter(&self, index: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason>;
 
     /// Whether the answer depends on nothing but the node and the pod's spec.
     fn is_local(&self) -> bool {

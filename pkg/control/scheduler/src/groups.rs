@@ -14,39 +14,39 @@ pub const SCHEDULED: &str = "PodGroupInitiallyScheduled";
 #[serde(default)]
 pub struct PodGroup {
     pub metadata: Metadata,
-    spec: Spec,
-    status: Status,
+    spec: PodGroupSpec,
+    status: PodGroupStatus,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
-    scheduling_policy: Policy,
+struct PodGroupSpec {
+    scheduling_policy: PodGroupPolicy,
 }
 
 /// Pods of a group without `gang` are scheduled one by one.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Policy {
-    gang: Option<Gang>,
+struct PodGroupPolicy {
+    gang: Option<GangPolicy>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Gang {
+struct GangPolicy {
     min_count: usize,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Status {
+struct PodGroupStatus {
     #[serde(deserialize_with = "client::null_as_empty")]
-    conditions: Vec<Condition>,
+    conditions: Vec<PodGroupCondition>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Condition {
+struct PodGroupCondition {
     #[serde(rename = "type")]
     kind: String,
     status: String,
@@ -74,9 +74,9 @@ impl PodGroup {
 
 /// The number of pods with a node in each group.
 #[derive(Debug, Default)]
-pub struct Members(HashMap<ObjectKey, usize>);
+pub struct GroupMembers(HashMap<ObjectKey, usize>);
 
-impl Members {
+impl GroupMembers {
     pub fn of(&self, group: &ObjectKey) -> usize {
         self.0.get(group).copied().unwrap_or(0)
     }

@@ -10,11 +10,11 @@ pub mod configuration;
 mod counts;
 pub mod cycle;
 pub mod driver;
+mod equivalence_cache;
 pub mod events;
 mod extenders;
 pub mod framework;
 mod groups;
-mod memory;
 mod metadata;
 mod metrics;
 mod nominations;
@@ -33,7 +33,7 @@ mod writer;
 use std::sync::Arc;
 
 use client::Client;
-use client::election::{self, Election, Timings};
+use client::election::{self, Election, ElectionTimings};
 use component_base::Shutdown;
 pub use configuration::Configuration;
 
@@ -44,7 +44,7 @@ pub struct Config {
     /// Identifies this process in the Lease, e.g. `<host>_<uuid>`.
     pub identity: String,
     /// Used unless the configuration has its own.
-    pub timings: Timings,
+    pub timings: ElectionTimings,
     pub configuration: Arc<Configuration>,
 }
 

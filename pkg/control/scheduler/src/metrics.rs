@@ -11,13 +11,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct Outcome {
+pub struct OutcomeLabel {
     /// `scheduled`, `unschedulable` or `error`.
     pub result: &'static str,
 }
 
 /// `scheduler_schedule_attempts_total`
-pub static ATTEMPTS: LazyLock<Family<Outcome, Counter>> = LazyLock::new(|| {
+pub static ATTEMPTS: LazyLock<Family<OutcomeLabel, Counter>> = LazyLock::new(|| {
     register("scheduler_schedule_attempts", "Attempts to schedule pods, by the result", Family::default())
 });
 
@@ -31,7 +31,7 @@ pub static ALGORITHM_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
 pub static BINDING: LazyLock<Gauge> =
     LazyLock::new(|| register("scheduler_goroutines", "Bindings under way", Gauge::default()));
 
-static ATTEMPT_SECONDS: LazyLock<Durations<Outcome>> = LazyLock::new(|| {
+static ATTEMPT_SECONDS: LazyLock<Durations<OutcomeLabel>> = LazyLock::new(|| {
     durations("scheduler_scheduling_attempt_duration_seconds", "Time to find a node and to bind the pod")
 });
 
@@ -42,15 +42,15 @@ static POD_SECONDS: LazyLock<Histogram> = LazyLock::new(|| {
 
 /// When the first and the latest attempt to schedule a pod began.
 #[derive(Clone, Copy, Debug)]
-pub struct Begun {
+pub struct AttemptTimestamps {
     pub first: Instant,
     pub latest: Instant,
 }
 
-pub fn attempt(result: &'static str, begun: Option<Begun>) {
-    ATTEMPTS.get_or_create(&Outcome { result }).inc();
-    let Some(Begun { first, latest }) = begun else { return };
-    ATTEMPT_SECONDS.get_or_create(&Outcome { result }).observe(latest.elapsed().as_secs_f64());
+pub fn attempt(result: &'static str, begun: Option<AttemptTimestamps>) {
+    ATTEMPTS.get_or_create(&OutcomeLabel { result }).inc();
+    let Some(AttemptTimestamps { first, latest }) = begun else { return };
+    ATTEMPT_SECONDS.get_or_create(&OutcomeLabel { result }).observe(latest.elapsed().as_secs_f64());
     if result == "scheduled" {
         POD_SECONDS.observe(first.elapsed().as_secs_f64());
     }

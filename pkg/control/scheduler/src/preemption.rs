@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::cycle::{Filters, FitError, Scheduler, tally};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::cycle::{FitError, PodFilters, Scheduler, tally};
 use crate::nominations::Nominations;
 use crate::selector;
 use crate::types::Pod;
@@ -26,7 +26,7 @@ pub struct Nomination {
 }
 
 /// A node on which room can be made.
-pub struct Candidate {
+pub struct PreemptionCandidate {
     pub node: NodeIndex,
     /// Most important first.
     pub victims: Vec<Arc<Pod>>,
@@ -34,7 +34,7 @@ pub struct Candidate {
     pub violations: usize,
 }
 
-impl Candidate {
+impl PreemptionCandidate {
     pub fn new(node: NodeIndex, mut victims: Vec<Arc<Pod>>, violations: usize) -> Self {
         victims.sort_by(|a, b| importance(b).cmp(&importance(a)));
         Self { node, victims, violations }
@@ -42,7 +42,7 @@ impl Candidate {
 }
 
 /// Chooses the node where making room costs least.
-pub fn nominate(candidates: &[Candidate], cluster: &Cluster) -> Option<Nomination> {
+pub fn nominate(candidates: &[PreemptionCandidate], cluster: &ClusterState) -> Option<Nomination> {
     let best = candidates.iter().min_by_key(|candidate| cost(candidate))?;
     Some(Nomination { node: cluster.node(best.node)?.name.clone(), victims: best.victims.clone() })
 }
@@ -68,9 +68,9 @@ pub fn candidates(
     scheduler: &Scheduler,
     pod: &Arc<Pod>,
     error: &FitError,
-    cluster: &mut Cluster,
+    cluster: &mut ClusterState,
     budgets: &[Arc<PodDisruptionBudget>],
-) -> Result<Vec<Candidate>, NoRoom> {
+) -> Result<Vec<PreemptionCandidate>, NoRoom> {
     let nodes = error.nodes;
     let none =
         |text: String| Err(NoRoom { text: format!("0/{nodes} nodes are available: {text}."), ends_nomination: true });
@@ -107,7 +107,7 @@ pub fn candidates(
 }
 
 /// Victims of an earlier preemption are still terminating on the nominated node; evicting more pods would be too much.
-fn waits_for_victims(pod: &Pod, cluster: &Cluster) -> bool {
+fn waits_for_victims(pod: &Pod, cluster: &ClusterState) -> bool {
     let node = cluster.nominated.node_of(pod).and_then(|node| cluster.node_named(node));
     let Some((_, info)) = node else { return false };
     info.pods.iter().any(|p| p.is_deleting() && p.spec.priority < pod.spec.priority)
@@ -115,7 +115,7 @@ fn waits_for_victims(pod: &Pod, cluster: &Cluster) -> bool {
 
 /// Order of preference: fewest budget violations, lowest maximum priority, lowest sum of priorities, fewest victims,
 /// latest start of the most important victim.
-fn cost(candidate: &Candidate) -> (usize, i32, i64, usize, Reverse<&str>) {
+fn cost(candidate: &PreemptionCandidate) -> (usize, i32, i64, usize, Reverse<&str>) {
     let highest = candidate.victims.first().map_or(i32::MIN, |v| v.spec.priority);
     // Priorities are shifted to be positive, so that more victims never lower the sum.
     let sum = candidate.victims.iter().map(|v| i64::from(v.spec.priority) + i64::from(i32::MAX) + 1).sum();
@@ -125,14 +125,14 @@ fn cost(candidate: &Candidate) -> (usize, i32, i64, usize, Reverse<&str>) {
 }
 
 /// A node without some of its pods, and the filters that count across nodes updated accordingly.
-struct Supposition<'a> {
+struct PreemptionDryRun<'a> {
     index: NodeIndex,
     info: NodeInfo,
-    filters: &'a Filters,
+    filters: &'a PodFilters,
     supposed: Vec<(usize, Option<Box<dyn crate::framework::Filter>>)>,
 }
 
-impl Supposition<'_> {
+impl PreemptionDryRun<'_> {
     fn change(&mut self, pod: &Arc<Pod>, sign: i64) {
         if sign > 0 {
             self.info.add(pod.clone());
@@ -159,14 +159,14 @@ fn victims(
     index: NodeIndex,
     info: &NodeInfo,
     nominated: &Nominations,
-    filters: &Filters,
+    filters: &PodFilters,
     budgets: &[Arc<PodDisruptionBudget>],
-) -> Option<Candidate> {
+) -> Option<PreemptionCandidate> {
     let mut lower: Vec<Arc<Pod>> = info.pods.iter().filter(|p| p.spec.priority < pod.spec.priority).cloned().collect();
     if lower.is_empty() {
         return None;
     }
-    let mut node = Supposition { index, info: info.clone(), filters, supposed: filters.supposing() };
+    let mut node = PreemptionDryRun { index, info: info.clone(), filters, supposed: filters.supposing() };
     lower.iter().for_each(|p| node.change(p, -1));
     // The room that earlier victims leave is taken.
     nominated.ahead_of(pod, &info.name).for_each(|p| node.change(p, 1));
@@ -185,7 +185,7 @@ fn victims(
             violations += counts;
         }
     }
-    (!victims.is_empty()).then(|| Candidate::new(index, victims, violations))
+    (!victims.is_empty()).then(|| PreemptionCandidate::new(index, victims, violations))
 }
 
 /// Orders pods by higher priority, then by earlier start. Those that leave anyway come last within their priority.
@@ -225,7 +225,7 @@ mod tests {
 
     use super::*;
     use crate::configuration::ProfileSettings;
-    use crate::plugins::State;
+    use crate::plugins::PluginState;
     use crate::profile::Profile;
 
     /// The name, priority and CPU request of each pod on a node.
@@ -239,8 +239,8 @@ mod tests {
         Arc::new(serde_json::from_value(pod).expect("a pod"))
     }
 
-    fn cluster(nodes: &[(&str, Pods<'_>)]) -> Cluster {
-        let mut cluster = Cluster::default();
+    fn cluster(nodes: &[(&str, Pods<'_>)]) -> ClusterState {
+        let mut cluster = ClusterState::default();
         for (name, pods) in nodes {
             let node = json!({"metadata": {"name": name}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
             cluster.set_node(Arc::new(serde_json::from_value(node).expect("a node")));
@@ -253,10 +253,10 @@ mod tests {
 
     fn outcome(
         pod: &Arc<Pod>,
-        cluster: &mut Cluster,
+        cluster: &mut ClusterState,
         budgets: &[Arc<PodDisruptionBudget>],
     ) -> Result<(String, Vec<String>), String> {
-        let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &State::default()));
+        let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
         let error = scheduler.schedule(pod, cluster).expect_err("nothing is free");
         let found = candidates(&scheduler, pod, &error, cluster, budgets).map_err(|none| none.text)?;
         let nomination = nominate(&found, cluster).expect("a candidate");

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 use crate::configuration::Configuration;
 use crate::cycle::Scheduler;
-use crate::events::{Events, Subject};
+use crate::events::{ClusterEventKinds, EventSubject};
 use crate::types::Pod;
 
 fn pod(name: &str, spec: Value, labels: Value) -> Arc<Pod> {
@@ -23,8 +23,8 @@ fn asks(resources: Value) -> Value {
 }
 
 /// Nodes a (nearly full), b (half full) and c (empty), each in a rack of its own.
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::default();
+fn cluster() -> ClusterState {
+    let mut cluster = ClusterState::default();
     for name in ["a", "b", "c"] {
         let labels = json!({ "kubernetes.io/hostname": name, "rack": name });
         let allocatable = json!({ "cpu": "10", "memory": "10Gi", "pods": "9", "example.com/gpu": "2" });
@@ -45,7 +45,7 @@ fn decide(profile: &str, pod: &Arc<Pod>) -> Result<String, String> {
     );
     let configuration = Configuration::read(text.as_bytes()).expect("a good file");
     let mut cluster = cluster();
-    let mut scheduler = Scheduler::new(Profile::new(&configuration.profiles[0], &State::default()));
+    let mut scheduler = Scheduler::new(Profile::new(&configuration.profiles[0], &PluginState::default()));
     match scheduler.schedule(pod, &mut cluster) {
         Ok(index) => Ok(cluster.node(index).expect("the node exists").name.clone()),
         Err(error) => Err(error.message()),
@@ -115,17 +115,17 @@ fn settings_change_decisions() {
 
 #[test]
 fn every_plugin_is_in_the_table() {
-    let state = State::default();
+    let state = PluginState::default();
     for plugin in all(&state, &Default::default()) {
         assert!(plugins::PLUGINS.iter().any(|(name, _)| *name == plugin.name()), "{}", plugin.name());
     }
 }
 
-fn node(name: &str, cpu: &str, rack: &str, spec: Value) -> Subject {
+fn node(name: &str, cpu: &str, rack: &str, spec: Value) -> EventSubject {
     let metadata = json!({ "name": name, "labels": { "rack": rack } });
     let allocatable = json!({ "cpu": cpu, "memory": "90Gi", "pods": "9" });
     let node = json!({ "metadata": metadata, "spec": spec, "status": { "allocatable": allocatable } });
-    Subject::Node(Arc::new(serde_json::from_value(node).expect("a node")))
+    EventSubject::Node(Arc::new(serde_json::from_value(node).expect("a node")))
 }
 
 #[test]
@@ -136,10 +136,10 @@ fn a_pod_is_woken_only_by_what_may_help_it() {
         let term = json!({ "topologyKey": "rack", "labelSelector": { "matchLabels": { "app": "db" } } });
         json!({ "affinity": { kind: { "requiredDuringSchedulingIgnoredDuringExecution": [term] } } })
     };
-    let other = |spec: Value, app: &str| Subject::Pod(pod("other", spec, json!({ "app": app })));
-    let added = Events::NODE_ADDED;
-    let gone = Events::POD_GONE;
-    let placed = Events::POD_PLACED;
+    let other = |spec: Value, app: &str| EventSubject::Pod(pod("other", spec, json!({ "app": app })));
+    let added = ClusterEventKinds::NODE_ADDED;
+    let gone = ClusterEventKinds::POD_GONE;
+    let placed = ClusterEventKinds::POD_PLACED;
     let cases = [
         (large(), added, node("d", "10", "d", json!({})), false),
         (large(), added, node("d", "30", "d", json!({})), true),
@@ -162,13 +162,13 @@ fn a_pod_is_woken_only_by_what_may_help_it() {
         if spec.pointer("/affinity/podAffinity").is_some() {
             ["a", "b", "c"].iter().for_each(|name| assert!(cluster.remove(&format!("{name}-db"))));
         }
-        let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &State::default()));
+        let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
         let waiting = pod("p", spec.clone(), json!({ "app": "new" }));
         let error = scheduler.schedule(&waiting, &mut cluster).expect_err("no node fits");
-        let mut happened = Happened::default();
+        let mut happened = PendingClusterEvents::default();
         happened.add(kinds, Some(subject.clone()));
-        let helps = error.wakes.on.intersects(kinds)
-            && scheduler.profile().may_help(&waiting, error.wakes, &happened, &cluster);
+        let helps = error.requeue_triggers.on.intersects(kinds)
+            && scheduler.profile().may_help(&waiting, error.requeue_triggers, &happened, &cluster);
         assert_eq!(helps, expected, "{spec} {subject:?}");
     }
 }

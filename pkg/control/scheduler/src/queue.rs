@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use client::ObjectKey;
 use component_base::backoff::exponential_delay;
 
-use crate::configuration::Backoff;
-use crate::events::{Events, Wakes};
-use crate::metrics::Begun;
+use crate::configuration::PodBackoff;
+use crate::events::{ClusterEventKinds, RequeueTriggers};
+use crate::metrics::AttemptTimestamps;
 use crate::types::Pod;
 
 /// A pod is retried after this time even without an event, in case one was misjudged.
@@ -23,23 +23,23 @@ const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(5 * 60);
 type ReadyKey = (Reverse<i32>, u64);
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedPod {
     pod: Arc<Pod>,
     attempts: u32,
-    begun: Option<Begun>,
+    begun: Option<AttemptTimestamps>,
     /// The position among pods of equal priority: assigned on arrival and kept across attempts.
     order: u64,
-    state: State,
+    state: QueuedPodState,
 }
 
 #[derive(Debug)]
-enum State {
+enum QueuedPodState {
     Ready,
     /// Taken by [`SchedulingQueue::pop`]; collects the events that happen meanwhile.
-    InFlight(Events),
+    InFlight(ClusterEventKinds),
     Backoff(Instant),
     Unschedulable {
-        wakes: Wakes,
+        requeue_triggers: RequeueTriggers,
         /// The time of the retry, even if nothing happens.
         until: Instant,
     },
@@ -49,7 +49,7 @@ enum State {
 
 #[derive(Debug, Default)]
 pub struct SchedulingQueue {
-    pods: HashMap<ObjectKey, Waiting>,
+    pods: HashMap<ObjectKey, QueuedPod>,
     ready: BTreeMap<ReadyKey, ObjectKey>,
     backoff: BTreeMap<(Instant, u64), ObjectKey>,
     unschedulable: BTreeMap<(Instant, u64), ObjectKey>,
@@ -59,11 +59,11 @@ pub struct SchedulingQueue {
     /// The pods of each PodGroup, in the order of their arrival.
     groups: HashMap<ObjectKey, BTreeMap<u64, ObjectKey>>,
     arrivals: u64,
-    backoff_times: Backoff,
+    backoff_times: PodBackoff,
 }
 
 impl SchedulingQueue {
-    pub fn new(backoff_times: Backoff) -> Self {
+    pub fn new(backoff_times: PodBackoff) -> Self {
         Self { backoff_times, ..Self::default() }
     }
 
@@ -78,9 +78,11 @@ impl SchedulingQueue {
                 join(&mut self.users, &key, &pod);
                 waiting.pod = pod;
                 match &mut waiting.state {
-                    State::InFlight(events) if changed => *events = events.and(Events::POD_CHANGED),
-                    State::Gated if !gated => self.make_ready(&key),
-                    State::Unschedulable { wakes, .. } if changed && wakes.on.intersects(Events::POD_CHANGED) => {
+                    QueuedPodState::InFlight(events) if changed => *events = events.and(ClusterEventKinds::POD_CHANGED),
+                    QueuedPodState::Gated if !gated => self.make_ready(&key),
+                    QueuedPodState::Unschedulable { requeue_triggers, .. }
+                        if changed && requeue_triggers.on.intersects(ClusterEventKinds::POD_CHANGED) =>
+                    {
                         self.make_ready(&key);
                     }
                     _ => {}
@@ -93,7 +95,8 @@ impl SchedulingQueue {
                 if let Some(group) = group {
                     self.groups.entry(group).or_default().insert(self.arrivals, key.clone());
                 }
-                let waiting = Waiting { pod, attempts: 0, begun: None, order: self.arrivals, state: State::Gated };
+                let waiting =
+                    QueuedPod { pod, attempts: 0, begun: None, order: self.arrivals, state: QueuedPodState::Gated };
                 self.pods.insert(key.clone(), waiting);
                 if !gated {
                     self.make_ready(&key);
@@ -129,7 +132,8 @@ impl SchedulingQueue {
 
     /// Lets the pods of a group be scheduled.
     pub fn open(&mut self, group: &ObjectKey) {
-        let waits = |key: &&ObjectKey| self.pods.get(*key).is_some_and(|one| matches!(one.state, State::Gated));
+        let waits =
+            |key: &&ObjectKey| self.pods.get(*key).is_some_and(|one| matches!(one.state, QueuedPodState::Gated));
         for key in self.members(group).filter(waits).cloned().collect::<Vec<_>>() {
             self.make_ready(&key);
         }
@@ -150,7 +154,7 @@ impl SchedulingQueue {
     /// An attempt to schedule the pod starts.
     fn start(&mut self, key: &ObjectKey) -> Option<Arc<Pod>> {
         let waiting = self.pods.get_mut(key)?;
-        waiting.state = State::InFlight(Events::NONE);
+        waiting.state = QueuedPodState::InFlight(ClusterEventKinds::NONE);
         waiting.attempts += 1;
         self.in_flight.insert(key.clone());
         Some(waiting.pod.clone())
@@ -159,11 +163,12 @@ impl SchedulingQueue {
     /// Notes the time of an attempt, for the metrics.
     pub fn begin(&mut self, key: &ObjectKey, now: Instant) {
         if let Some(waiting) = self.pods.get_mut(key) {
-            waiting.begun = Some(Begun { first: waiting.begun.map_or(now, |begun| begun.first), latest: now });
+            waiting.begun =
+                Some(AttemptTimestamps { first: waiting.begun.map_or(now, |begun| begun.first), latest: now });
         }
     }
 
-    pub fn begun(&self, key: &ObjectKey) -> Option<Begun> {
+    pub fn begun(&self, key: &ObjectKey) -> Option<AttemptTimestamps> {
         self.pods.get(key)?.begun
     }
 
@@ -174,16 +179,16 @@ impl SchedulingQueue {
         Some((key, pod))
     }
 
-    /// Scheduling failed: either no node fits (`wakes` has what may change that), or there was another error (it is
+    /// Scheduling failed: either no node fits (`requeue_triggers` has what may change that), or there was another error (it is
     /// empty, and the pod is retried after its backoff).
-    pub fn failed(&mut self, key: &ObjectKey, wakes: Wakes, now: Instant) {
+    pub fn failed(&mut self, key: &ObjectKey, requeue_triggers: RequeueTriggers, now: Instant) {
         let Some(waiting) = self.pods.get_mut(key) else { return };
-        let State::InFlight(missed) = waiting.state else { return };
-        if wakes.on.is_empty() || missed.intersects(wakes.on) {
+        let QueuedPodState::InFlight(missed) = waiting.state else { return };
+        if requeue_triggers.on.is_empty() || missed.intersects(requeue_triggers.on) {
             self.start_backoff(key, now);
         } else {
             let until = now + UNSCHEDULABLE_MAX;
-            waiting.state = State::Unschedulable { wakes, until };
+            waiting.state = QueuedPodState::Unschedulable { requeue_triggers, until };
             self.unschedulable.insert((until, waiting.order), key.clone());
             self.in_flight.remove(key);
         }
@@ -192,7 +197,7 @@ impl SchedulingQueue {
     /// Tries an unschedulable pod again after its backoff; false if it is gone or not waiting.
     pub fn retry(&mut self, key: &ObjectKey, uid: &str, now: Instant) -> bool {
         let waits = self.pods.get(key).is_some_and(|waiting| {
-            waiting.pod.metadata.uid == uid && matches!(waiting.state, State::Unschedulable { .. })
+            waiting.pod.metadata.uid == uid && matches!(waiting.state, QueuedPodState::Unschedulable { .. })
         });
         if waits {
             self.start_backoff(key, now);
@@ -202,15 +207,21 @@ impl SchedulingQueue {
 
     /// Events happened: pods that they may help now wait only for their backoff. `may_help` has the final say about a
     /// pod that waits for events of these kinds.
-    pub fn happened(&mut self, events: Events, now: Instant, may_help: impl Fn(&Pod, Wakes) -> bool) {
+    pub fn happened(
+        &mut self,
+        events: ClusterEventKinds,
+        now: Instant,
+        may_help: impl Fn(&Pod, RequeueTriggers) -> bool,
+    ) {
         for key in &self.in_flight {
-            if let Some(State::InFlight(missed)) = self.pods.get_mut(key).map(|waiting| &mut waiting.state) {
+            if let Some(QueuedPodState::InFlight(missed)) = self.pods.get_mut(key).map(|waiting| &mut waiting.state) {
                 *missed = missed.and(events);
             }
         }
         let helps = |key: &&ObjectKey| match self.pods.get(*key) {
-            Some(Waiting { pod, state: State::Unschedulable { wakes, .. }, .. }) => {
-                wakes.on.intersects(events) && (wakes.plugins == 0 || may_help(pod, *wakes))
+            Some(QueuedPod { pod, state: QueuedPodState::Unschedulable { requeue_triggers, .. }, .. }) => {
+                requeue_triggers.on.intersects(events)
+                    && (requeue_triggers.plugins == 0 || may_help(pod, *requeue_triggers))
             }
             _ => false,
         };
@@ -224,9 +235,9 @@ impl SchedulingQueue {
     pub fn claim_changed(&mut self, claim: &ObjectKey, now: Instant) {
         for key in self.users.get(claim).cloned().unwrap_or_default() {
             let Some(waiting) = self.pods.get_mut(&key) else { continue };
-            if let State::InFlight(missed) = &mut waiting.state {
-                *missed = missed.and(Events::CLAIM);
-            } else if matches!(waiting.state, State::Unschedulable { wakes, .. } if wakes.on.intersects(Events::CLAIM))
+            if let QueuedPodState::InFlight(missed) = &mut waiting.state {
+                *missed = missed.and(ClusterEventKinds::CLAIM);
+            } else if matches!(waiting.state, QueuedPodState::Unschedulable { requeue_triggers, .. } if requeue_triggers.on.intersects(ClusterEventKinds::CLAIM))
             {
                 self.start_backoff(&key, now);
             }
@@ -262,7 +273,7 @@ impl SchedulingQueue {
     fn make_ready(&mut self, key: &ObjectKey) {
         self.leave_state(key);
         let Some(waiting) = self.pods.get_mut(key) else { return };
-        waiting.state = State::Ready;
+        waiting.state = QueuedPodState::Ready;
         self.ready.insert((Reverse(waiting.pod.spec.priority), waiting.order), key.clone());
     }
 
@@ -270,7 +281,7 @@ impl SchedulingQueue {
         self.leave_state(key);
         let Some(waiting) = self.pods.get_mut(key) else { return };
         let until = now + backoff(self.backoff_times, waiting.attempts);
-        waiting.state = State::Backoff(until);
+        waiting.state = QueuedPodState::Backoff(until);
         self.backoff.insert((until, waiting.order), key.clone());
     }
 
@@ -278,17 +289,17 @@ impl SchedulingQueue {
     fn leave_state(&mut self, key: &ObjectKey) {
         let Some(waiting) = self.pods.get(key) else { return };
         match waiting.state {
-            State::Ready => drop(self.ready.remove(&(Reverse(waiting.pod.spec.priority), waiting.order))),
-            State::InFlight(_) => drop(self.in_flight.remove(key)),
-            State::Backoff(until) => drop(self.backoff.remove(&(until, waiting.order))),
-            State::Unschedulable { until, .. } => drop(self.unschedulable.remove(&(until, waiting.order))),
-            State::Gated => {}
+            QueuedPodState::Ready => drop(self.ready.remove(&(Reverse(waiting.pod.spec.priority), waiting.order))),
+            QueuedPodState::InFlight(_) => drop(self.in_flight.remove(key)),
+            QueuedPodState::Backoff(until) => drop(self.backoff.remove(&(until, waiting.order))),
+            QueuedPodState::Unschedulable { until, .. } => drop(self.unschedulable.remove(&(until, waiting.order))),
+            QueuedPodState::Gated => {}
         }
     }
 }
 
 /// The first failure waits for the initial time; each further one doubles it, up to the maximum.
-fn backoff(times: Backoff, attempts: u32) -> Duration {
+fn backoff(times: PodBackoff, attempts: u32) -> Duration {
     exponential_delay(times.initial, times.max, attempts.saturating_sub(1))
 }
 

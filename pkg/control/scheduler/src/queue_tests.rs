@@ -33,15 +33,15 @@ fn a_failed_pod_waits_for_what_may_help_and_then_for_its_backoff() {
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert_eq!(names(&mut queue), ["a"]);
-    queue.failed(&key, Wakes::any(Events::NODE_ADDED), now);
-    queue.happened(Events::POD_GONE, now, |_, _| true);
+    queue.failed(&key, RequeueTriggers::any(ClusterEventKinds::NODE_ADDED), now);
+    queue.happened(ClusterEventKinds::POD_GONE, now, |_, _| true);
     queue.advance(now + Duration::from_secs(60));
     assert_eq!(names(&mut queue), [""; 0], "a pod that left does not help");
-    queue.happened(Events::NODE_ADDED, now, |_, _| true);
+    queue.happened(ClusterEventKinds::NODE_ADDED, now, |_, _| true);
     assert_eq!(queue.next_deadline(), Some(now + Duration::from_secs(1)));
     queue.advance(now + Duration::from_secs(1));
     assert_eq!(names(&mut queue), ["a"]);
-    queue.failed(&key, Wakes::BACKOFF, now);
+    queue.failed(&key, RequeueTriggers::BACKOFF, now);
     assert_eq!(queue.next_deadline(), Some(now + Duration::from_secs(2)), "the second failure waits longer");
 }
 
@@ -53,7 +53,7 @@ fn a_pod_may_be_tried_again_without_an_event() {
     queue.set(key.clone(), pod);
     assert!(!queue.retry(&key, "a", now), "it is ready");
     assert_eq!(names(&mut queue), ["a"]);
-    queue.failed(&key, Wakes::any(Events::NODE_ADDED), now);
+    queue.failed(&key, RequeueTriggers::any(ClusterEventKinds::NODE_ADDED), now);
     assert!(!queue.retry(&key, "replaced", now) && queue.retry(&key, "a", now));
     queue.advance(now + Duration::from_secs(1));
     assert_eq!(names(&mut queue), ["a"]);
@@ -69,9 +69,15 @@ fn an_event_wakes_only_the_pods_that_it_may_help() {
     }
     assert_eq!(names(&mut queue), ["a", "b"]);
     for name in ["a", "b"] {
-        queue.failed(&ObjectKey::new("default", name), Wakes::default().and(3, Events::NODE_ADDED), now);
+        queue.failed(
+            &ObjectKey::new("default", name),
+            RequeueTriggers::default().and(3, ClusterEventKinds::NODE_ADDED),
+            now,
+        );
     }
-    queue.happened(Events::NODE_ADDED, now, |pod, wakes| pod.metadata.name == "b" && wakes.has(3));
+    queue.happened(ClusterEventKinds::NODE_ADDED, now, |pod, requeue_triggers| {
+        pod.metadata.name == "b" && requeue_triggers.has(3)
+    });
     queue.advance(now + Duration::from_secs(1));
     assert_eq!(names(&mut queue), ["b"]);
 }
@@ -83,8 +89,8 @@ fn what_happens_during_an_attempt_is_not_missed() {
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert_eq!(names(&mut queue), ["a"]);
-    queue.happened(Events::NODE_ADDED, now, |_, _| true);
-    queue.failed(&key, Wakes::any(Events::NODE_ADDED), now);
+    queue.happened(ClusterEventKinds::NODE_ADDED, now, |_, _| true);
+    queue.failed(&key, RequeueTriggers::any(ClusterEventKinds::NODE_ADDED), now);
     queue.advance(now + Duration::from_secs(1));
     assert_eq!(names(&mut queue), ["a"]);
 }
@@ -100,9 +106,9 @@ fn a_claim_wakes_the_pods_that_use_it() {
         queue.set(ObjectKey::new("default", name), Arc::new(pod.expect("a pod")));
     }
     assert_eq!(names(&mut queue), ["a", "b"]);
-    queue.failed(&ObjectKey::new("default", "a"), Wakes::any(Events::CLAIM), now);
+    queue.failed(&ObjectKey::new("default", "a"), RequeueTriggers::any(ClusterEventKinds::CLAIM), now);
     queue.claim_changed(&ObjectKey::new("default", "b"), now);
-    queue.failed(&ObjectKey::new("default", "b"), Wakes::any(Events::CLAIM), now);
+    queue.failed(&ObjectKey::new("default", "b"), RequeueTriggers::any(ClusterEventKinds::CLAIM), now);
     let later = now + Duration::from_secs(5);
     queue.advance(later);
     assert_eq!(names(&mut queue), ["b"], "its claim changed while a node was looked for");
@@ -132,7 +138,7 @@ fn nothing_waits_for_ever() {
     let (key, pod) = pod("a", 0, &[]);
     queue.set(key.clone(), pod);
     assert_eq!(names(&mut queue), ["a"]);
-    queue.failed(&key, Wakes::any(Events::NODE_ADDED), now);
+    queue.failed(&key, RequeueTriggers::any(ClusterEventKinds::NODE_ADDED), now);
     let deadline = queue.next_deadline().expect("a deadline");
     queue.advance(deadline);
     assert_eq!(names(&mut queue), ["a"]);

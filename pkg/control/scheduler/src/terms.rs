@@ -12,13 +12,13 @@ use crate::selector;
 
 /// The pods that a rule is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Selection {
+pub struct PodSelection {
     namespaces: Vec<String>,
     namespace_selector: Option<LabelSelector>,
     selector: LabelSelector,
 }
 
-impl Selection {
+impl PodSelection {
     pub fn within(namespace: &str, selector: &LabelSelector) -> Self {
         Self { namespaces: vec![namespace.to_owned()], namespace_selector: None, selector: selector.clone() }
     }
@@ -41,12 +41,12 @@ impl Selection {
 
 /// The pods that a term selects, and its topology key.
 #[derive(Clone, Debug)]
-pub struct Term {
+pub struct CompiledAffinityTerm {
     pub key: String,
-    pub pods: Selection,
+    pub pods: PodSelection,
 }
 
-impl Term {
+impl CompiledAffinityTerm {
     fn compile(term: &PodAffinityTerm, owner: &Metadata) -> Self {
         let mut namespaces = term.namespaces.clone().unwrap_or_default();
         let namespace_selector = term.namespace_selector.as_ref().map(|s| selector::compile(Some(s)));
@@ -54,7 +54,7 @@ impl Term {
             namespaces.push(owner.namespace.clone());
         }
         let selector = selector::compile(term.label_selector.as_ref());
-        Self { key: term.topology_key.clone(), pods: Selection { namespaces, namespace_selector, selector } }
+        Self { key: term.topology_key.clone(), pods: PodSelection { namespaces, namespace_selector, selector } }
     }
 
     pub fn matches(&self, pod: &Metadata, namespaces: &HashMap<String, Labels>) -> bool {
@@ -64,16 +64,16 @@ impl Term {
 
 /// All terms of a pod.
 #[derive(Debug)]
-pub struct Terms {
+pub struct AffinityTerms {
     /// The same for pods with equal terms.
     pub id: Arc<str>,
-    pub required: Vec<Term>,
-    pub required_anti: Vec<Term>,
+    pub required: Vec<CompiledAffinityTerm>,
+    pub required_anti: Vec<CompiledAffinityTerm>,
     /// With their weights, which are negative for anti-affinity.
-    pub preferred: Vec<(Term, i64)>,
+    pub preferred: Vec<(CompiledAffinityTerm, i64)>,
 }
 
-impl Terms {
+impl AffinityTerms {
     /// `None` for a pod without inter-pod affinity.
     pub fn of(affinity: &Affinity, pod: &Metadata) -> Option<Arc<Self>> {
         let attracted = affinity.pod_affinity.as_ref();
@@ -81,12 +81,16 @@ impl Terms {
         if attracted.is_none() && repelled.is_none() {
             return None;
         }
-        let compile = |terms: Option<&Vec<PodAffinityTerm>>| -> Vec<Term> {
-            terms.into_iter().flatten().map(|term| Term::compile(term, pod)).collect()
+        let compile = |terms: Option<&Vec<PodAffinityTerm>>| -> Vec<CompiledAffinityTerm> {
+            terms.into_iter().flatten().map(|term| CompiledAffinityTerm::compile(term, pod)).collect()
         };
-        let weighted = |terms: Option<&Vec<WeightedPodAffinityTerm>>, sign: i64| -> Vec<(Term, i64)> {
+        let weighted = |terms: Option<&Vec<WeightedPodAffinityTerm>>, sign: i64| -> Vec<(CompiledAffinityTerm, i64)> {
             let weight = |t: &WeightedPodAffinityTerm| sign * i64::from(t.weight);
-            terms.into_iter().flatten().map(|t| (Term::compile(&t.pod_affinity_term, pod), weight(t))).collect()
+            terms
+                .into_iter()
+                .flatten()
+                .map(|t| (CompiledAffinityTerm::compile(&t.pod_affinity_term, pod), weight(t)))
+                .collect()
         };
         let preferred = [
             weighted(attracted.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref()), 1),

@@ -8,12 +8,12 @@ pub type NodeIndex = usize;
 
 /// The domains of one topology key, numbered.
 #[derive(Debug, Default)]
-pub struct Topology {
+pub struct TopologyDomains {
     domain_of: Vec<Option<usize>>,
     domains: usize,
 }
 
-impl Topology {
+impl TopologyDomains {
     /// `values` are those of the topology key, for the nodes that have it.
     pub fn new<'a>(slots: usize, values: impl Iterator<Item = (NodeIndex, &'a str)>) -> Self {
         let mut numbers: HashMap<&str, usize> = HashMap::new();
@@ -38,20 +38,20 @@ impl Topology {
 
 /// A number for each domain of a topology.
 #[derive(Clone, Debug)]
-pub struct Sums {
-    pub topology: Arc<Topology>,
+pub struct TopologyDomainCounts {
+    pub topology: Arc<TopologyDomains>,
     sums: Vec<i64>,
     total: i64,
 }
 
-impl Sums {
-    pub fn new(topology: Arc<Topology>) -> Self {
+impl TopologyDomainCounts {
+    pub fn new(topology: Arc<TopologyDomains>) -> Self {
         let sums = vec![0; topology.domains];
         Self { topology, sums, total: 0 }
     }
 
     /// Adds up the numbers of each domain's nodes.
-    pub fn count(topology: Arc<Topology>, by_node: &[u32]) -> Self {
+    pub fn count(topology: Arc<TopologyDomains>, by_node: &[u32]) -> Self {
         let mut sums = Self::new(topology);
         for (index, count) in by_node.iter().enumerate().filter(|(_, count)| **count > 0) {
             sums.add(index, i64::from(*count));

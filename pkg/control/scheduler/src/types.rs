@@ -15,14 +15,14 @@ use volume_binding::ephemeral_claim;
 
 pub use crate::metadata::{Labels, Metadata};
 use crate::resources::{ResourceList, Resources};
-use crate::terms::Terms;
+use crate::terms::AffinityTerms;
 
 /// The default of `spec.schedulerName`.
 pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
 /// A pod's own fields, and the spec that it shares with equal pods.
 #[derive(Debug, Default, Deserialize)]
-#[serde(from = "Unshared")]
+#[serde(from = "DecodedPod")]
 pub struct Pod {
     pub metadata: Metadata,
     pub node_name: String,
@@ -30,12 +30,12 @@ pub struct Pod {
     pub status: PodStatus,
     /// The pod has a controller.
     pub is_controlled: bool,
-    terms: OnceLock<Option<Arc<Terms>>>,
+    terms: OnceLock<Option<Arc<AffinityTerms>>>,
 }
 
 /// A pod as decoded.
 #[derive(Deserialize)]
-struct Unshared {
+struct DecodedPod {
     metadata: Metadata,
     #[serde(default)]
     spec: PodSpec,
@@ -43,8 +43,8 @@ struct Unshared {
     status: PodStatus,
 }
 
-impl From<Unshared> for Pod {
-    fn from(mut pod: Unshared) -> Self {
+impl From<DecodedPod> for Pod {
+    fn from(mut pod: DecodedPod) -> Self {
         let node_name = std::mem::take(&mut pod.spec.node_name);
         // Only volumes with claims matter, and the names of others differ from pod to pod.
         pod.spec.volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
@@ -63,15 +63,15 @@ impl From<Unshared> for Pod {
 
 /// A value computed from the other fields of its struct, which equality ignores.
 #[derive(Debug)]
-struct Computed<T>(OnceLock<T>);
+struct ComputedField<T>(OnceLock<T>);
 
-impl<T> Default for Computed<T> {
+impl<T> Default for ComputedField<T> {
     fn default() -> Self {
         Self(OnceLock::new())
     }
 }
 
-impl<T> PartialEq for Computed<T> {
+impl<T> PartialEq for ComputedField<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -89,7 +89,7 @@ pub struct PodSpec {
     pub affinity: Option<Box<Affinity>>,
     pub tolerations: Vec<Toleration>,
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
-    pub scheduling_gates: Vec<Named>,
+    pub scheduling_gates: Vec<NameReference>,
     scheduling_group: Option<SchedulingGroup>,
     pub containers: Vec<Container>,
     pub init_containers: Vec<Container>,
@@ -99,10 +99,10 @@ pub struct PodSpec {
     pub resource_claims: Vec<DeviceClaim>,
     pub host_network: bool,
     #[serde(skip)]
-    requests: Computed<Resources>,
+    requests: ComputedField<Resources>,
     /// The inter-pod affinity of pods in this namespace, the first one with such a pod.
     #[serde(skip)]
-    terms: Computed<(String, Option<Arc<Terms>>)>,
+    terms: ComputedField<(String, Option<Arc<AffinityTerms>>)>,
 }
 
 #[derive(Debug, Default, Deserialize, PartialEq)]
@@ -113,7 +113,7 @@ struct SchedulingGroup {
 
 #[derive(Debug, Default, Deserialize, PartialEq)]
 #[serde(default)]
-pub struct Named {
+pub struct NameReference {
     pub name: String,
 }
 
@@ -198,9 +198,9 @@ impl Pod {
     }
 
     /// The pod's inter-pod affinity, if it has any.
-    pub fn terms(&self) -> Option<&Arc<Terms>> {
+    pub fn terms(&self) -> Option<&Arc<AffinityTerms>> {
         let namespace = &self.metadata.namespace;
-        let compile = || Terms::of(self.spec.affinity.as_deref()?, &self.metadata);
+        let compile = || AffinityTerms::of(self.spec.affinity.as_deref()?, &self.metadata);
         let (known, shared) = self.spec.terms.0.get_or_init(|| (namespace.clone(), compile()));
         if known == namespace { shared.as_ref() } else { self.terms.get_or_init(compile).as_ref() }
     }
@@ -302,12 +302,12 @@ pub struct NodeSpec {
 pub struct NodeStatus {
     pub declared_features: Vec<CompactString>,
     pub allocatable: ResourceList,
-    pub images: Vec<Image>,
+    pub images: Vec<NodeImage>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Image {
+pub struct NodeImage {
     #[serde(deserialize_with = "client::null_as_empty")]
     pub names: Vec<String>,
     pub size_bytes: i64,

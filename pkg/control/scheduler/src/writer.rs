@@ -14,13 +14,13 @@ use serde_json::{Value, json};
 use volume_binding::{BOUND_BY_CONTROLLER, SELECTED_NODE};
 
 use crate::groups::{PodGroup, SCHEDULED};
-use crate::plugins::{Reservation, Written};
+use crate::plugins::{VolumeReservation, WrittenVersions};
 use crate::preemption::Nomination;
 use crate::types::{Metadata, Pod};
 
 /// Cheap to clone into tasks.
 #[derive(Clone)]
-pub struct Writer {
+pub struct ApiWriter {
     client: Client,
     /// By the scheduler's name, which is the reporting component.
     recorders: Arc<HashMap<String, Recorder>>,
@@ -31,19 +31,19 @@ const EVICTIONS: usize = 16;
 
 /// What happens to the field `nominatedNodeName` of a pod.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Nominated {
+pub enum NominationChange {
     Unchanged,
     Nowhere,
     Node(String),
 }
 
 /// A patch of a volume or a claim.
-pub struct Ask {
-    of: Asked,
+pub struct VolumeBindingPatch {
+    of: PatchTarget,
     patch: Value,
 }
 
-enum Asked {
+enum PatchTarget {
     Volume(CompactString),
     Claim(ObjectKey),
 }
@@ -60,7 +60,7 @@ pub fn reference(pod: &Pod) -> ObjectReference {
     }
 }
 
-impl Writer {
+impl ApiWriter {
     pub fn new(client: Client, recorders: HashMap<String, Recorder>) -> Self {
         Self { client, recorders: Arc::new(recorders) }
     }
@@ -99,30 +99,30 @@ impl Writer {
 
     /// The patches that a reservation needs: of volumes to bind, and of claims that need new volumes. Each patch
     /// applies only to the object version that the decision was based on.
-    pub fn requests(&self, reservation: &Reservation) -> Vec<Ask> {
+    pub fn requests(&self, reservation: &VolumeReservation) -> Vec<VolumeBindingPatch> {
         let bindings = reservation.bindings.iter().map(|(claim, volume)| {
             let mut metadata = json!({"resourceVersion": volume.resource_version});
             if !volume.is_bound_to(claim) {
                 metadata["annotations"] = json!({BOUND_BY_CONTROLLER: "yes"});
             }
             let patch = json!({"metadata": metadata, "spec": {"claimRef": claim.reference()}});
-            Ask { of: Asked::Volume(volume.name.clone()), patch }
+            VolumeBindingPatch { of: PatchTarget::Volume(volume.name.clone()), patch }
         });
         let node = &reservation.node.metadata.name;
         let provisions = reservation.provisions.iter().map(|claim| {
             let metadata = json!({"resourceVersion": claim.resource_version, "annotations": {SELECTED_NODE: node}});
-            Ask { of: Asked::Claim(claim.key()), patch: json!({"metadata": metadata}) }
+            VolumeBindingPatch { of: PatchTarget::Claim(claim.key()), patch: json!({"metadata": metadata}) }
         });
         bindings.chain(provisions).collect()
     }
 
     /// Writes the patches, which the volume controller and the provisioners then act on.
-    pub async fn ask_for_volumes(&self, requests: Vec<Ask>) -> Result<Written, kube::Error> {
-        let mut written = Written::default();
-        for Ask { of, patch } in requests {
+    pub async fn ask_for_volumes(&self, requests: Vec<VolumeBindingPatch>) -> Result<WrittenVersions, kube::Error> {
+        let mut written = WrittenVersions::default();
+        for VolumeBindingPatch { of, patch } in requests {
             let path = match &of {
-                Asked::Volume(name) => format!("/api/v1/persistentvolumes/{name}"),
-                Asked::Claim(key) => {
+                PatchTarget::Volume(name) => format!("/api/v1/persistentvolumes/{name}"),
+                PatchTarget::Claim(key) => {
                     format!("/api/v1/namespaces/{}/persistentvolumeclaims/{}", key.namespace, key.name)
                 }
             };
@@ -131,8 +131,8 @@ impl Writer {
             let answer: Value = self.client.request(request).await?;
             let version = answer["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
             match of {
-                Asked::Volume(name) => drop(written.volumes.insert(name, version)),
-                Asked::Claim(key) => drop(written.claims.insert(key, version)),
+                PatchTarget::Volume(name) => drop(written.volumes.insert(name, version)),
+                PatchTarget::Claim(key) => drop(written.claims.insert(key, version)),
             }
         }
         Ok(written)
@@ -140,7 +140,13 @@ impl Writer {
 
     /// Reports that no node fits, in an Event and in the pod's `PodScheduled` condition. Returns false if the
     /// condition has to be written again.
-    pub async fn unschedulable(&self, pod: &Arc<Pod>, reason: &str, message: &str, nominated: Nominated) -> bool {
+    pub async fn unschedulable(
+        &self,
+        pod: &Arc<Pod>,
+        reason: &str,
+        message: &str,
+        nominated: NominationChange,
+    ) -> bool {
         self.event(pod, pod, EventType::Warning, ("FailedScheduling", "Scheduling"), message);
         let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
         let mut status = json!({"conditions": [{
@@ -148,9 +154,9 @@ impl Writer {
             "observedGeneration": pod.metadata.generation,
         }], "observedGeneration": pod.metadata.generation});
         match nominated {
-            Nominated::Unchanged => {}
-            Nominated::Nowhere => status["nominatedNodeName"] = Value::Null,
-            Nominated::Node(node) => status["nominatedNodeName"] = node.into(),
+            NominationChange::Unchanged => {}
+            NominationChange::Nowhere => status["nominatedNodeName"] = Value::Null,
+            NominationChange::Node(node) => status["nominatedNodeName"] = node.into(),
         }
         self.patch_status(pod, &status).await
     }

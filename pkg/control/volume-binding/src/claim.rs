@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::wire::{AccessModes, Amounts, Metadata};
+use crate::wire::{AccessModes, Metadata, StorageAmounts};
 use crate::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PROVISIONER, PROVISIONER_BETA, SELECTED_NODE};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -33,7 +33,7 @@ impl ClaimPhase {
 
 /// The fields that binding reads. Built while parsing, so the full object is never in memory.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(from = "Wire")]
+#[serde(from = "WireClaim")]
 pub struct Claim {
     pub namespace: CompactString,
     pub name: CompactString,
@@ -104,20 +104,20 @@ impl Claim {
 }
 
 #[derive(Deserialize)]
-struct Wire {
+struct WireClaim {
     #[serde(default)]
     metadata: Metadata,
     #[serde(default)]
-    spec: Spec,
+    spec: ClaimSpec,
     #[serde(default)]
-    status: Status,
+    status: ClaimStatus,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct ClaimSpec {
     access_modes: AccessModes,
-    resources: Resources,
+    resources: ClaimResources,
     storage_class_name: Option<CompactString>,
     volume_attributes_class_name: Option<CompactString>,
     volume_mode: Option<CompactString>,
@@ -127,29 +127,29 @@ struct Spec {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Resources {
-    requests: Option<Amounts>,
+struct ClaimResources {
+    requests: Option<StorageAmounts>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Status {
+struct ClaimStatus {
     phase: ClaimPhase,
     access_modes: AccessModes,
-    capacity: Option<Amounts>,
+    capacity: Option<StorageAmounts>,
     current_volume_attributes_class_name: Option<CompactString>,
-    modify_volume_status: Option<Modification>,
+    modify_volume_status: Option<VolumeModification>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Modification {
+struct VolumeModification {
     target_volume_attributes_class_name: CompactString,
 }
 
-impl From<Wire> for Claim {
-    fn from(Wire { metadata, spec, status }: Wire) -> Self {
-        let bytes = |amounts: Option<Amounts>| amounts.unwrap_or_default().storage;
+impl From<WireClaim> for Claim {
+    fn from(WireClaim { metadata, spec, status }: WireClaim) -> Self {
+        let bytes = |amounts: Option<StorageAmounts>| amounts.unwrap_or_default().storage;
         // An invalid selector matches nothing; the API server would have refused it.
         let selector = spec.selector.map(|s| LabelSelector::from_value(Some(&s)).unwrap_or(LabelSelector::nothing()));
         let provisioner = metadata.annotation(PROVISIONER).or(metadata.annotation(PROVISIONER_BETA));

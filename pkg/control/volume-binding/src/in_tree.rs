@@ -33,19 +33,19 @@ pub fn driver_of(provisioner: &str) -> Option<&'static str> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct InTree {
-    aws_elastic_block_store: Option<Box<Disk>>,
-    azure_disk: Option<Box<Disk>>,
-    azure_file: Option<Box<Disk>>,
-    cinder: Option<Box<Disk>>,
-    gce_persistent_disk: Option<Box<Disk>>,
-    portworx_volume: Option<Box<Disk>>,
-    vsphere_volume: Option<Box<Disk>>,
+    aws_elastic_block_store: Option<Box<InTreeDisk>>,
+    azure_disk: Option<Box<InTreeDisk>>,
+    azure_file: Option<Box<InTreeDisk>>,
+    cinder: Option<Box<InTreeDisk>>,
+    gce_persistent_disk: Option<Box<InTreeDisk>>,
+    portworx_volume: Option<Box<InTreeDisk>>,
+    vsphere_volume: Option<Box<InTreeDisk>>,
 }
 
 /// The fields of all types together.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Disk {
+struct InTreeDisk {
     #[serde(rename = "volumeID", alias = "pdName", alias = "diskURI", alias = "volumePath", alias = "shareName")]
     id: String,
     fs_type: Option<String>,
@@ -59,7 +59,7 @@ struct Disk {
 }
 
 /// The object around a source.
-pub struct Owner<'a> {
+pub struct SourceOwner<'a> {
     /// Of the PersistentVolume, or the pod's name for the volume.
     pub name: &'a str,
     /// Of the claim or the pod.
@@ -75,7 +75,7 @@ impl InTree {
     }
 
     /// `None` for other types, and for Azure's unmanaged disks, which no driver has.
-    pub fn as_csi(&self, owner: &Owner<'_>) -> Option<CSIPersistentVolumeSource> {
+    pub fn as_csi(&self, owner: &SourceOwner<'_>) -> Option<CSIPersistentVolumeSource> {
         let (driver, disk) = [
             (AWS, &self.aws_elastic_block_store),
             (AZURE_DISK, &self.azure_disk),
@@ -114,7 +114,7 @@ impl InTree {
 
     /// A pod's own volume as the spec of a PersistentVolume.
     pub fn inline(&self, name: &str, namespace: &str) -> Option<PersistentVolumeSpec> {
-        let csi = self.as_csi(&Owner { name, namespace, mark: &|_| None })?;
+        let csi = self.as_csi(&SourceOwner { name, namespace, mark: &|_| None })?;
         let mode = match csi.driver.as_str() {
             AZURE_FILE => "ReadWriteMany",
             GCE | PORTWORX if csi.read_only == Some(true) => "ReadOnlyMany",
@@ -128,8 +128,8 @@ impl InTree {
     }
 }
 
-impl Disk {
-    fn handle(&self, driver: &str, owner: &Owner<'_>, namespace: &str) -> String {
+impl InTreeDisk {
+    fn handle(&self, driver: &str, owner: &SourceOwner<'_>, namespace: &str) -> String {
         let id = self.id.as_str();
         match driver {
             // `aws://zone/vol-…`
@@ -196,7 +196,7 @@ mod tests {
             (json!({"azureDisk": {"diskName": "d", "diskURI": "/u", "kind": "Shared"}}), None),
             (json!({"nfs": {"path": "/"}}), None),
         ] {
-            let csi = InTree::of(&source).as_csi(&Owner { name: "pv", namespace: "ns", mark: &zones });
+            let csi = InTree::of(&source).as_csi(&SourceOwner { name: "pv", namespace: "ns", mark: &zones });
             assert_eq!(csi.as_ref().map(|csi| (csi.driver.as_str(), csi.volume_handle.as_str())), expected, "{source}");
         }
     }

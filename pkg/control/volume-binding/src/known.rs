@@ -11,7 +11,7 @@ use crate::claim::Claim;
 use crate::volume::Volume;
 
 #[derive(Clone, Debug, Default)]
-pub struct Volumes {
+pub struct VolumeIndex {
     all: HashMap<CompactString, Arc<Volume>>,
     /// Names of volumes without a claim, by class.
     free: HashMap<CompactString, Vec<CompactString>>,
@@ -28,7 +28,7 @@ fn leave<K: Eq + std::hash::Hash>(lists: &mut HashMap<K, Vec<CompactString>>, ke
     }
 }
 
-impl Volumes {
+impl VolumeIndex {
     pub fn get(&self, name: &str) -> Option<&Arc<Volume>> {
         self.all.get(name)
     }
@@ -107,7 +107,7 @@ mod tests {
         /// The index finds the same volume as a search through all of them.
         #[test]
         fn nothing_is_missed(changes in prop::collection::vec((volume(), any::<bool>()), 0..24), delayed: bool) {
-            let mut volumes = Volumes::default();
+            let mut volumes = VolumeIndex::default();
             for (volume, stays) in changes {
                 volumes.set(volume.clone());
                 if !stays {

@@ -13,9 +13,9 @@ mod wire;
 
 pub use claim::{Claim, ClaimPhase};
 pub use class::{NO_PROVISIONER, allows, default_class, is_default, waits_for_consumer};
-pub use known::Volumes;
-pub use matching::{Candidates, Mismatch, find, satisfies};
-pub use volume::{ClaimRef, Csi, Reclaim, Source, Volume, VolumePhase};
+pub use known::VolumeIndex;
+pub use matching::{VolumeCandidates, VolumeMismatch, find, satisfies};
+pub use volume::{ClaimRef, CsiSource, ReclaimPolicy, SourceKind, Volume, VolumePhase};
 pub use wire::AccessModes;
 
 /// Marks the claim's part of the binding as written. This and the next annotation count whatever their value is.

@@ -9,7 +9,7 @@ use crate::volume::Volume;
 
 /// Why a claim cannot have the volume that it requests by name, in upstream's words.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mismatch {
+pub enum VolumeMismatch {
     Deleting(String),
     TooSmall,
     Class,
@@ -18,7 +18,7 @@ pub enum Mismatch {
     AccessMode,
 }
 
-impl fmt::Display for Mismatch {
+impl fmt::Display for VolumeMismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Deleting(name) => write!(f, "the volume is marked for deletion {name:?}"),
@@ -32,14 +32,14 @@ impl fmt::Display for Mismatch {
 }
 
 /// Checks whether a free volume may be bound to the claim that requests it by name.
-pub fn satisfies(volume: &Volume, claim: &Claim) -> Result<(), Mismatch> {
+pub fn satisfies(volume: &Volume, claim: &Claim) -> Result<(), VolumeMismatch> {
     let faults = [
-        (volume.is_deleting, Mismatch::Deleting(volume.name.to_string())),
-        (volume.bytes.unwrap_or(0) < claim.request, Mismatch::TooSmall),
-        (volume.class != claim.class_name(), Mismatch::Class),
-        (volume.attributes_class != claim.attributes_class, Mismatch::AttributesClass),
-        (volume.is_block != claim.is_block, Mismatch::VolumeMode),
-        (!volume.modes.contains(claim.modes), Mismatch::AccessMode),
+        (volume.is_deleting, VolumeMismatch::Deleting(volume.name.to_string())),
+        (volume.bytes.unwrap_or(0) < claim.request, VolumeMismatch::TooSmall),
+        (volume.class != claim.class_name(), VolumeMismatch::Class),
+        (volume.attributes_class != claim.attributes_class, VolumeMismatch::AttributesClass),
+        (volume.is_block != claim.is_block, VolumeMismatch::VolumeMode),
+        (!volume.modes.contains(claim.modes), VolumeMismatch::AccessMode),
     ];
     faults.into_iter().find(|(is_fault, _)| *is_fault).map_or(Ok(()), |(_, fault)| Err(fault))
 }
@@ -78,14 +78,14 @@ pub fn find<'a>(
 
 /// The volumes that the scheduler may choose from for one claim. Created once per pod and queried for each node.
 #[derive(Clone, Debug, Default)]
-pub struct Candidates {
+pub struct VolumeCandidates {
     /// A volume reserved for the claim, which excludes all others.
     kept: Option<Arc<Volume>>,
     /// Smallest first.
     free: Vec<Arc<Volume>>,
 }
 
-impl Candidates {
+impl VolumeCandidates {
     pub fn new<'a>(claim: &Claim, volumes: impl Iterator<Item = &'a Arc<Volume>>) -> Self {
         let mut found = Self::default();
         for volume in volumes.filter(|volume| can_hold(volume, claim)) {
@@ -267,7 +267,7 @@ mod tests {
         };
         let label = |key: &str| (key == "host").then_some("n");
         let choose = |volumes: &[Arc<Volume>], taken: &str| {
-            let candidates = Candidates::new(&claim(json!({})), volumes.iter());
+            let candidates = VolumeCandidates::new(&claim(json!({})), volumes.iter());
             let found = candidates.on_node("n", &label, |volume| volume.name == taken);
             found.map(|volume| volume.name.to_string())
         };

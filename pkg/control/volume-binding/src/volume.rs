@@ -8,8 +8,8 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::claim::Claim;
-use crate::in_tree::{InTree, Owner};
-use crate::wire::{AccessModes, Amounts, Map, Metadata};
+use crate::in_tree::{InTree, SourceOwner};
+use crate::wire::{AccessModes, Map, Metadata, StorageAmounts};
 use crate::{BOUND_BY_CONTROLLER, PROVISIONED_BY};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -39,7 +39,7 @@ impl VolumePhase {
 
 /// What happens to a volume whose claim is gone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub enum Reclaim {
+pub enum ReclaimPolicy {
     #[default]
     Retain,
     Delete,
@@ -66,7 +66,7 @@ impl ClaimRef {
 
 /// The kind of storage, as far as it determines who can delete the data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Source {
+pub enum SourceKind {
     Csi,
     HostPath,
     Nfs,
@@ -77,14 +77,14 @@ pub enum Source {
 /// A volume of a CSI driver.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Csi {
+pub struct CsiSource {
     pub driver: CompactString,
     pub volume_handle: CompactString,
 }
 
 /// The fields that binding reads. Built while parsing, so the full object is never in memory.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(from = "Wire")]
+#[serde(from = "WireVolume")]
 pub struct Volume {
     pub name: CompactString,
     pub uid: CompactString,
@@ -103,10 +103,10 @@ pub struct Volume {
     pub claim: Option<Box<ClaimRef>>,
     /// Nodes that can reach it; all if there is none.
     pub affinity: Option<Box<NodeSelector>>,
-    pub reclaim: Reclaim,
-    pub source: Source,
+    pub reclaim: ReclaimPolicy,
+    pub source: SourceKind,
     /// Also set for the types that a driver has replaced.
-    pub csi: Option<Box<Csi>>,
+    pub csi: Option<Box<CsiSource>>,
     /// The provisioner that created it; empty if a person did.
     pub provisioner: CompactString,
     /// Whether another provisioner than its creator is now responsible for it.
@@ -176,27 +176,27 @@ impl Volume {
 }
 
 #[derive(Deserialize)]
-struct Wire {
+struct WireVolume {
     #[serde(default)]
     metadata: Metadata,
     #[serde(default)]
-    spec: Spec,
+    spec: VolumeSpec,
     #[serde(default)]
-    status: Status,
+    status: VolumeStatus,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
-    capacity: Option<Amounts>,
+struct VolumeSpec {
+    capacity: Option<StorageAmounts>,
     access_modes: AccessModes,
     claim_ref: Option<Box<ClaimRef>>,
-    persistent_volume_reclaim_policy: Reclaim,
+    persistent_volume_reclaim_policy: ReclaimPolicy,
     storage_class_name: CompactString,
     volume_attributes_class_name: Option<CompactString>,
     volume_mode: Option<CompactString>,
-    node_affinity: Option<Affinity>,
-    csi: Option<Box<Csi>>,
+    node_affinity: Option<VolumeAffinity>,
+    csi: Option<Box<CsiSource>>,
     host_path: Option<IgnoredAny>,
     nfs: Option<IgnoredAny>,
     #[serde(flatten)]
@@ -205,23 +205,23 @@ struct Spec {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Affinity {
+struct VolumeAffinity {
     required: Option<Value>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Status {
+struct VolumeStatus {
     phase: VolumePhase,
 }
 
-impl From<Wire> for Volume {
-    fn from(Wire { mut metadata, spec, status }: Wire) -> Self {
+impl From<WireVolume> for Volume {
+    fn from(WireVolume { mut metadata, spec, status }: WireVolume) -> Self {
         let source = match (&spec.csi, spec.host_path, spec.nfs) {
-            (Some(_), _, _) => Source::Csi,
-            (_, Some(_), _) => Source::HostPath,
-            (_, _, Some(_)) => Source::Nfs,
-            _ => Source::Other,
+            (Some(_), _, _) => SourceKind::Csi,
+            (_, Some(_), _) => SourceKind::HostPath,
+            (_, _, Some(_)) => SourceKind::Nfs,
+            _ => SourceKind::Other,
         };
         let labels: Box<[(CompactString, CompactString)]> =
             metadata.labels.take().map(Map::into_iter).into_iter().flatten().collect();
@@ -230,9 +230,9 @@ impl From<Wire> for Volume {
             label.or(metadata.annotation(key)).map(ToString::to_string)
         };
         let namespace = spec.claim_ref.as_ref().map_or("", |claim| &claim.namespace);
-        let translated = spec.in_tree.as_csi(&Owner { name: &metadata.name, namespace, mark: &mark });
-        let translated =
-            translated.map(|csi| Box::new(Csi { driver: csi.driver.into(), volume_handle: csi.volume_handle.into() }));
+        let translated = spec.in_tree.as_csi(&SourceOwner { name: &metadata.name, namespace, mark: &mark });
+        let translated = translated
+            .map(|csi| Box::new(CsiSource { driver: csi.driver.into(), volume_handle: csi.volume_handle.into() }));
         let affinity = spec.node_affinity.and_then(|affinity| affinity.required);
         Self {
             is_deleting: metadata.deletion_timestamp.is_some(),

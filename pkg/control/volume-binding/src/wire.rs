@@ -37,16 +37,16 @@ impl Metadata {
 
 /// Quantities of which only the storage matters.
 #[derive(Default, Deserialize)]
-pub struct Amounts {
+pub struct StorageAmounts {
     #[serde(default)]
-    pub storage: Amount,
+    pub storage: StorageAmount,
 }
 
 /// Bytes, if given.
 #[derive(Clone, Copy, Default, PartialEq)]
-pub struct Amount(pub Option<i64>);
+pub struct StorageAmount(pub Option<i64>);
 
-impl<'de> Deserialize<'de> for Amount {
+impl<'de> Deserialize<'de> for StorageAmount {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = serde_json::Value::deserialize(deserializer)?;
         Ok(Self(Quantity::from_value(&value).ok().map(|quantity| quantity.value())))

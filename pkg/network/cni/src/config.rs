@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Error;
-use crate::pool::Pool;
+use crate::pool::AddressPool;
 
 /// The supported versions of the CNI specification, oldest first.
 pub const VERSIONS: [&str; 4] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0"];
@@ -82,8 +82,8 @@ impl NetworkConfig {
     }
 
     /// The addresses of this node's pods.
-    pub fn pool(&self) -> Result<Pool, Error> {
-        Pool::new(self.subnet.as_ref().ok_or_else(|| Error::Config("subnet is missing".into()))?)
+    pub fn pool(&self) -> Result<AddressPool, Error> {
+        AddressPool::new(self.subnet.as_ref().ok_or_else(|| Error::Config("subnet is missing".into()))?)
     }
 
     pub fn data_dir(&self) -> Result<&std::path::Path, Error> {
@@ -95,10 +95,10 @@ impl NetworkConfig {
 pub fn version_of(text: &[u8]) -> &'static str {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct Versioned {
+    struct VersionedConfig {
         cni_version: String,
     }
-    let asked = serde_json::from_slice::<Versioned>(text).ok();
+    let asked = serde_json::from_slice::<VersionedConfig>(text).ok();
     VERSIONS.into_iter().find(|v| asked.as_ref().is_some_and(|a| a.cni_version == *v)).unwrap_or("1.0.0")
 }
 

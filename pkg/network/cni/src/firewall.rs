@@ -18,11 +18,11 @@ pub use iptables::is_legacy_in_use;
 /// The file in the data directory that records the ranges added to firewalld, one per line, for `coracle-killall`.
 const NOTE: &str = "firewalld";
 /// The obstacles that the log has named. The lock also keeps two callers from inserting the same rule.
-static LOGGED: Mutex<Vec<Obstacle>> = Mutex::new(Vec::new());
+static LOGGED: Mutex<Vec<FirewallObstacle>> = Mutex::new(Vec::new());
 
 /// A chain that drops whatever it does not allow, and does not allow pods.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Obstacle {
+pub struct FirewallObstacle {
     /// Such as `iptables-nft chain FORWARD`.
     pub chain: String,
     /// The commands that allow pods.
@@ -32,21 +32,23 @@ pub struct Obstacle {
 }
 
 /// The chains of all firewalls but firewalld that block pods.
-pub fn obstacles(cluster: &PerFamily<IpNet>, bridge: &str) -> Vec<Obstacle> {
+pub fn obstacles(cluster: &PerFamily<IpNet>, bridge: &str) -> Vec<FirewallObstacle> {
     let tables = nftables::foreign_tables();
     let mut all = Vec::new();
     for range in cluster.iter() {
-        let filters = iptables::Filter::read_all(range.family(), &tables);
-        all.extend(filters.iter().flat_map(|filter| filter.closed_chains(*range)).map(|chain| Obstacle {
+        let filters = iptables::IptablesFilter::read_all(range.family(), &tables);
+        all.extend(filters.iter().flat_map(|filter| filter.closed_chains(*range)).map(|chain| FirewallObstacle {
             chain: chain.name(),
             commands: chain.commands(),
             is_opened_by_node: true,
         }));
         let has_iptables = filters.iter().any(|filter| !filter.is_legacy);
-        all.extend(nftables::closed_chains(&tables, *range, bridge, has_iptables).into_iter().map(|chain| Obstacle {
-            chain: format!("nftables chain {}", chain.name),
-            commands: chain.commands(*range),
-            is_opened_by_node: false,
+        all.extend(nftables::closed_chains(&tables, *range, bridge, has_iptables).into_iter().map(|chain| {
+            FirewallObstacle {
+                chain: format!("nftables chain {}", chain.name),
+                commands: chain.commands(*range),
+                is_opened_by_node: false,
+            }
         }));
     }
     all
@@ -59,7 +61,7 @@ pub fn accept_pods(cluster: &PerFamily<IpNet>, bridge: &str, data_dir: &Path) ->
     let tables = nftables::foreign_tables();
     open_iptables(cluster, &tables);
     let left = obstacles(cluster, bridge);
-    for Obstacle { chain, commands, .. } in left.iter().filter(|obstacle| !logged.contains(obstacle)) {
+    for FirewallObstacle { chain, commands, .. } in left.iter().filter(|obstacle| !logged.contains(obstacle)) {
         tracing::warn!("the host's firewall drops pod traffic in {chain}; allow it with: {}", commands.join(" && "));
     }
     *logged = left;
@@ -75,8 +77,10 @@ pub fn open_legacy_iptables(cluster: &PerFamily<IpNet>) {
 /// `tables` are those of nftables.
 fn open_iptables(cluster: &PerFamily<IpNet>, tables: &[String]) {
     for range in cluster.iter() {
-        let filters = iptables::Filter::read_all(range.family(), tables);
-        for chain in filters.iter().flat_map(|filter| filter.closed_chains(*range)).filter(iptables::Closed::open) {
+        let filters = iptables::IptablesFilter::read_all(range.family(), tables);
+        for chain in
+            filters.iter().flat_map(|filter| filter.closed_chains(*range)).filter(iptables::DroppingChain::open)
+        {
             tracing::info!(cluster = %range, chain = chain.name(), "the host's firewall drops packets by default; allowed pod traffic");
         }
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use families::{HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use nft::Protocol;
-use nft::conntrack::{self, Among, Flow};
+use nft::conntrack::{self, ConntrackFlow, ConntrackScope};
 
 use crate::config::PortMapping;
 
@@ -29,7 +29,7 @@ impl HostPort {
         })
     }
 
-    fn matches(&self, flow: &Flow) -> bool {
+    fn matches(&self, flow: &ConntrackFlow) -> bool {
         let to = flow.destination;
         (self.protocol, self.port, self.pod.is_ipv4()) == (flow.protocol, to.port(), to.is_ipv4())
             && self.address.is_none_or(|address| address == to.ip())
@@ -50,7 +50,7 @@ fn forget_at(ports: &[HostPort], leads_to_pod: bool) {
     if ports.is_empty() {
         return;
     }
-    forget(Among::All, |flow, is_to_node| {
+    forget(ConntrackScope::All, |flow, is_to_node| {
         is_to_node
             && ports.iter().any(|port| port.matches(flow) && (flow.translated_destination == port.pod) == leads_to_pod)
     });
@@ -61,13 +61,13 @@ pub fn forget_unmasqueraded(pods: &PerFamily<IpNet>, cluster: &PerFamily<IpNet>)
     let has = |ranges: &PerFamily<IpNet>, end: SocketAddr| {
         ranges.get(end.ip().family()).is_some_and(|it| it.contains(&end.ip()))
     };
-    forget(Among::Unanswered, |flow, is_to_node| {
+    forget(ConntrackScope::Unanswered, |flow, is_to_node| {
         !is_to_node && has(pods, flow.translated_source) && !has(cluster, flow.translated_destination)
     });
 }
 
 /// `is_stale` also learns whether the flow was sent to this node. New clients work anyway, so a failure stops no pod.
-fn forget(among: Among, is_stale: impl Fn(&Flow, bool) -> bool) {
+fn forget(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow, bool) -> bool) {
     let is_local = netlink::address::local_test().map_err(std::io::Error::other);
     let removed =
         is_local.and_then(|is_local| conntrack::remove(among, |flow| is_stale(flow, is_local(flow.destination.ip()))));

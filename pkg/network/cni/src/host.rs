@@ -13,7 +13,7 @@ use netlink::Link;
 use serde_json::json;
 
 use crate::ipam::Ipam;
-use crate::pool::Pool;
+use crate::pool::AddressPool;
 use crate::{Error, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
 
 /// The plugin's name, by which the runtime finds it.
@@ -27,7 +27,7 @@ const IPV6_MTU: u32 = 1280;
 
 /// The settings of a node's network.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct NodeNetworkOptions {
     /// The runtime's directory of plugins.
     pub bin_dir: PathBuf,
     /// The runtime's directory of network configurations.
@@ -48,8 +48,8 @@ pub struct Options {
 
 /// Sets up the node's network. The runtime's configuration is written last, because it makes the runtime report the
 /// network as ready. Blocks for a few milliseconds; idempotent.
-pub fn configure(options: &Options) -> Result<(), Error> {
-    let pool = Pool::new(&options.pod_cidrs)?;
+pub fn configure(options: &NodeNetworkOptions) -> Result<(), Error> {
+    let pool = AddressPool::new(&options.pod_cidrs)?;
     let tables = tables(options)?;
     set_up_bridge(options, pool)?;
     release_leaks(options, pool)?;
@@ -64,13 +64,13 @@ pub fn configure(options: &Options) -> Result<(), Error> {
 }
 
 /// Restores the bridge with its addresses, routes and ports, and gives new pods the present MTU. Leaves the rules alone.
-pub fn repair_bridge(options: &Options) -> Result<(), Error> {
-    set_up_bridge(options, Pool::new(&options.pod_cidrs)?)?;
+pub fn repair_bridge(options: &NodeNetworkOptions) -> Result<(), Error> {
+    set_up_bridge(options, AddressPool::new(&options.pod_cidrs)?)?;
     write_conflist(options)
 }
 
 /// Sets those sysctls of the machine and the bridge that have another value.
-pub fn set_sysctls(options: &Options) -> Result<(), Error> {
+pub fn set_sysctls(options: &NodeNetworkOptions) -> Result<(), Error> {
     options.pod_cidrs.families().try_for_each(sysctl::forward)?;
     if options.pod_cidrs.get(Family::V4).is_none() {
         return Ok(());
@@ -85,7 +85,7 @@ pub fn set_sysctls(options: &Options) -> Result<(), Error> {
     if is_guarded { set } else { Ok(()) }
 }
 
-fn set_up_bridge(options: &Options, pool: Pool) -> Result<(), Error> {
+fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), Error> {
     let ipv6 = pool.ranges().get(Family::V6).is_some();
     if let Some(mtu) = options.mtu.filter(|mtu| ipv6 && *mtu < IPV6_MTU) {
         return Err(Error::Config(format!(
@@ -123,7 +123,7 @@ fn set_up_bridge(options: &Options, pool: Pool) -> Result<(), Error> {
 }
 
 /// The node's ends of the pods' interfaces.
-fn links_of_pods(options: &Options, pool: Pool) -> Result<Vec<Link>, Error> {
+fn links_of_pods(options: &NodeNetworkOptions, pool: AddressPool) -> Result<Vec<Link>, Error> {
     let mut names = HashSet::new();
     Ipam::open(&options.data_dir, pool)?.each(|_, id, interface| {
         names.insert(plugin::host_interface(id, interface));
@@ -134,7 +134,7 @@ fn links_of_pods(options: &Options, pool: Pool) -> Result<Vec<Link>, Error> {
 }
 
 /// The script for our tables.
-fn tables(options: &Options) -> Result<String, Error> {
+fn tables(options: &NodeNetworkOptions) -> Result<String, Error> {
     let table = |pods: &IpNet| match options.cluster_cidr.get(pods.family()) {
         Some(cluster) => Ok(ruleset::script(&options.bridge, *pods, *cluster)),
         None => Err(Error::Config(format!("the node's pod range {pods} is in none of the cluster's"))),
@@ -160,7 +160,7 @@ fn first_before_ours(names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 /// Lists the files outside of the data directory, one path per line, for `coracle-uninstall`.
-fn note_installed(options: &Options) -> Result<(), Error> {
+fn note_installed(options: &NodeNetworkOptions) -> Result<(), Error> {
     let links = [PLUGIN, LOOPBACK].map(|name| options.bin_dir.join(name));
     let ours = links.into_iter().filter(|link| link.is_symlink()).chain([options.conf_dir.join(CONFLIST)]);
     let text: String = ours.map(|path| format!("{}\n", path.display())).collect();
@@ -179,7 +179,7 @@ fn write_file(path: &Path, text: &str) -> Result<(), Error> {
 
 /// Frees the addresses and ports of pods whose interface is gone without a DEL. Very recent reservations are kept:
 /// their pods may still be starting.
-fn release_leaks(options: &Options, pool: Pool) -> Result<(), Error> {
+fn release_leaks(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), Error> {
     const YOUNG: Duration = Duration::from_secs(60);
     let names: HashSet<String> = links_of_pods(options, pool)?.into_iter().map(|link| link.name).collect();
     let attached = |id: &str, interface: &str| names.contains(&plugin::host_interface(id, interface));
@@ -230,7 +230,7 @@ fn install_link(program: &Path, link: &Path) -> Result<(), Error> {
     durable::rename(&fresh, link).map_err(failed())
 }
 
-fn conflist_plugin(options: &Options) -> serde_json::Value {
+fn conflist_plugin(options: &NodeNetworkOptions) -> serde_json::Value {
     json!({
         "cniVersion": "1.0.0",
         "name": "coracle",
@@ -243,7 +243,7 @@ fn conflist_plugin(options: &Options) -> serde_json::Value {
     })
 }
 
-fn write_conflist(options: &Options) -> Result<(), Error> {
+fn write_conflist(options: &NodeNetworkOptions) -> Result<(), Error> {
     let path = options.conf_dir.join(CONFLIST);
     let current: serde_json::Value =
         fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
@@ -277,7 +277,7 @@ mod tests {
         let path = directory.path().to_owned();
         let range = "10.42.0.0/24".parse().expect("a range");
         let file = path.join(CONFLIST);
-        let options = Options {
+        let options = NodeNetworkOptions {
             bin_dir: path.clone(),
             conf_dir: path.clone(),
             data_dir: path,

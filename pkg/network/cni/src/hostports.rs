@@ -16,14 +16,14 @@ use crate::{Error, nft};
 
 /// The mappings of one interface, stored so that DEL needs no data from the runtime.
 #[derive(Debug, Deserialize, Serialize)]
-struct Record {
+struct HostPortRecord {
     address: IpAddr,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secondary: Option<IpAddr>,
     ports: Vec<PortMapping>,
 }
 
-impl Record {
+impl HostPortRecord {
     fn addresses(&self) -> impl Iterator<Item = IpAddr> + Clone {
         std::iter::once(self.address).chain(self.secondary)
     }
@@ -50,7 +50,7 @@ pub fn add(
     if ports.is_empty() {
         return Ok(());
     }
-    let record = Record { address: *addresses.primary(), secondary: addresses.secondary().copied(), ports };
+    let record = HostPortRecord { address: *addresses.primary(), secondary: addresses.secondary().copied(), ports };
     let script = add_script(&record)?;
     let path = record_path(data_dir, id, interface);
     let text = serde_json::to_vec(&record).map_err(Error::Decode)?;
@@ -77,7 +77,7 @@ pub fn remove(data_dir: &Path, id: &str, interface: &str) -> Result<(), Error> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(Error::io(format!("reading {}", path.display()))(error)),
     };
-    if let Ok(record) = serde_json::from_slice::<Record>(&text) {
+    if let Ok(record) = serde_json::from_slice::<HostPortRecord>(&text) {
         // One transaction per line: an element may be missing (after a flush), and the others must still be removed.
         for line in remove_lines(&record)? {
             if let Err(error) = nft::apply(&line)
@@ -115,7 +115,7 @@ pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
         let path = record_path(data_dir, &id, &interface);
         let text = fs::read(&path).map_err(Error::io(format!("reading {}", path.display())))?;
         // A truncated record is from a crash, and its pod never started.
-        let Ok(record) = serde_json::from_slice::<Record>(&text) else { continue };
+        let Ok(record) = serde_json::from_slice::<HostPortRecord>(&text) else { continue };
         let script = add_script(&record)?;
         whole.extend([script.as_str(), "\n"]);
         of_pods.push((id, script));
@@ -151,7 +151,7 @@ fn element(port: &PortMapping, family: Family) -> Result<Option<(&'static str, S
 }
 
 /// `0.0.0.0` and `::` each stand for all addresses of both families, unless the pod names the port for both.
-fn has_own_mapping(record: &Record, port: &PortMapping, family: Family) -> bool {
+fn has_own_mapping(record: &HostPortRecord, port: &PortMapping, family: Family) -> bool {
     let all = if family == Family::V4 { "0.0.0.0" } else { "::" };
     let is_twin = |other: &PortMapping| {
         other.host_ip == all && other.host_port == port.host_port && other.protocol.eq_ignore_ascii_case(&port.protocol)
@@ -160,7 +160,7 @@ fn has_own_mapping(record: &Record, port: &PortMapping, family: Family) -> bool 
 }
 
 /// The elements of each port, as the arguments of nft's `create element` and `delete element`.
-fn elements(record: &Record) -> Result<Vec<String>, Error> {
+fn elements(record: &HostPortRecord) -> Result<Vec<String>, Error> {
     let mut elements = Vec::new();
     for port in &record.ports {
         let mut is_mapped = false;
@@ -187,18 +187,18 @@ fn elements(record: &Record) -> Result<Vec<String>, Error> {
 }
 
 /// The pod's addresses in the set of connections that return to their origin.
-fn hairpins(record: &Record) -> impl Iterator<Item = String> {
+fn hairpins(record: &HostPortRecord) -> impl Iterator<Item = String> {
     record.addresses().map(|ip| format!("{} {TABLE} hairpin {{ {ip} . {ip} }}", prefix(ip.family())))
 }
 
-fn add_script(record: &Record) -> Result<String, Error> {
+fn add_script(record: &HostPortRecord) -> Result<String, Error> {
     let hairpins = hairpins(record).map(|element| format!("add element {element}\n"));
     // `create` fails if the element exists; `add` would silently accept an equal value.
     let ports = elements(record)?.into_iter().map(|element| format!("create element {element}\n"));
     Ok(hairpins.chain(ports).collect())
 }
 
-fn remove_lines(record: &Record) -> Result<Vec<String>, Error> {
+fn remove_lines(record: &HostPortRecord) -> Result<Vec<String>, Error> {
     Ok(hairpins(record).chain(elements(record)?).map(|element| format!("delete element {element}\n")).collect())
 }
 
@@ -212,7 +212,7 @@ mod tests {
         let port =
             PortMapping { host_port: 80, container_port: 8080, protocol: protocol.into(), host_ip: host_ip.into() };
         let secondary = addresses.secondary().copied();
-        add_script(&Record { address: *addresses.primary(), secondary, ports: vec![port] })
+        add_script(&HostPortRecord { address: *addresses.primary(), secondary, ports: vec![port] })
     }
 
     #[test]
@@ -254,7 +254,7 @@ mod tests {
     fn records_of_earlier_versions_are_read_and_written_alike() {
         let text =
             r#"{"address":"10.1.0.2","ports":[{"hostPort":80,"containerPort":8080,"protocol":"tcp","hostIP":""}]}"#;
-        let record: Record = serde_json::from_str(text).unwrap();
+        let record: HostPortRecord = serde_json::from_str(text).unwrap();
         assert_eq!(record.addresses().count(), 1);
         assert_eq!(serde_json::to_string(&record).unwrap(), text);
     }
@@ -263,7 +263,7 @@ mod tests {
     fn a_port_for_both_families_has_one_mapping_in_each() {
         let port = |ip: &str, target: u16| serde_json::json!({ "hostPort": 7101, "containerPort": target, "protocol": "tcp", "hostIP": ip });
         let ports = serde_json::from_value(serde_json::json!([port("0.0.0.0", 80), port("::", 86)])).unwrap();
-        let mut record = Record { address: "10.42.0.5".parse().unwrap(), secondary: None, ports };
+        let mut record = HostPortRecord { address: "10.42.0.5".parse().unwrap(), secondary: None, ports };
         let four = "ip coracle_cni hostports { tcp . 7101 : 10.42.0.5 . 80 }";
         assert_eq!(elements(&record).unwrap(), [four]);
         record.secondary = "fd00::5".parse().ok();

@@ -16,7 +16,7 @@ use families::{HasFamily as _, PerFamily};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::Error;
-use crate::pool::Pool;
+use crate::pool::AddressPool;
 
 const LOCK: &str = "lock";
 const BOOT: &str = "boot_id";
@@ -26,18 +26,18 @@ const NOTE: &str = "pod_of_";
 /// The reservations of one network. Holds the lock until dropped.
 pub struct Ipam {
     dir: PathBuf,
-    pool: Pool,
+    pool: AddressPool,
     _lock: File,
 }
 
 impl Ipam {
     /// Opens and locks the reservations in `dir`, creating it if needed.
-    pub fn open(dir: &Path, pool: Pool) -> Result<Self, Error> {
+    pub fn open(dir: &Path, pool: AddressPool) -> Result<Self, Error> {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         Self::open_at_boot(dir, pool, boot.trim())
     }
 
-    fn open_at_boot(dir: &Path, pool: Pool, boot: &str) -> Result<Self, Error> {
+    fn open_at_boot(dir: &Path, pool: AddressPool, boot: &str) -> Result<Self, Error> {
         let failed = |what: &str| Error::io(format!("{what} {}", dir.display()));
         fs::create_dir_all(dir).map_err(failed("creating"))?;
         let lock = File::create(dir.join(LOCK)).map_err(failed("locking"))?;
@@ -207,8 +207,8 @@ impl Ipam {
 mod tests {
     use super::*;
 
-    fn pool(ranges: &str) -> Pool {
-        Pool::new(&ranges.parse().unwrap()).unwrap()
+    fn pool(ranges: &str) -> AddressPool {
+        AddressPool::new(&ranges.parse().unwrap()).unwrap()
     }
 
     #[test]

@@ -34,7 +34,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub use error::Error;
-pub use host::{CONFLIST, Options, PLUGIN, configure, repair_bridge, set_sysctls};
+pub use host::{CONFLIST, NodeNetworkOptions, PLUGIN, configure, repair_bridge, set_sysctls};
 pub use ruleset::watched_rules;
 pub use sysctl::undo_list;
 

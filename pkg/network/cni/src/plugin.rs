@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::config::{Command, NetworkConfig, Request, VERSIONS, version_of};
 use crate::ipam::Ipam;
-use crate::result::{Attached, Interface, loopback};
+use crate::result::{AttachedAddresses, Interface, loopback};
 use crate::{Error, bridge, hostports, netns, sysctl};
 
 /// Runs the requested command; the returned value goes to standard output.
@@ -55,7 +55,7 @@ fn attach(
     request: &Request,
     gateways: &PerFamily<IpNet>,
     addresses: PerFamily<IpAddr>,
-) -> Result<Attached, Error> {
+) -> Result<AttachedAddresses, Error> {
     let path = Path::new(&request.netns);
     let namespace = File::open(path).map_err(Error::io(format!("opening network namespace {}", path.display())))?;
     let host = host_interface(&request.container_id, &request.interface);
@@ -82,7 +82,7 @@ fn attach(
         Interface { name: host, mac: show(port.mac), sandbox: String::new() },
         Interface { name: request.interface.clone(), mac: mac.to_string(), sandbox: request.netns.clone() },
     ];
-    Ok(Attached { interfaces, interface: 2, addresses, gateways })
+    Ok(AttachedAddresses { interfaces, interface: 2, addresses, gateways })
 }
 
 /// Sets up the pod's side: the addresses first and the link last, so that coming up announces them (`arp_notify`,

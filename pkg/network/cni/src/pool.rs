@@ -18,9 +18,9 @@ const ANYCAST: u128 = 128;
 
 /// The node's own pod ranges.
 #[derive(Clone, Copy, Debug)]
-pub struct Pool(PerFamily<IpNet>);
+pub struct AddressPool(PerFamily<IpNet>);
 
-impl Pool {
+impl AddressPool {
     pub fn new(ranges: &PerFamily<IpNet>) -> Result<Self, Error> {
         match ranges.iter().find(|range| last(range) <= GATEWAY) {
             Some(small) => Err(Error::Config(format!("subnet {small} is too small"))),
@@ -82,8 +82,8 @@ fn last(range: &IpNet) -> u32 {
 mod tests {
     use super::*;
 
-    fn pool(ranges: &str) -> Result<Pool, Error> {
-        Pool::new(&ranges.parse().unwrap())
+    fn pool(ranges: &str) -> Result<AddressPool, Error> {
+        AddressPool::new(&ranges.parse().unwrap())
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub struct Interface {
 }
 
 /// The addresses belong to the interface with index `interface`.
-pub struct Attached {
+pub struct AttachedAddresses {
     pub interfaces: Vec<Interface>,
     pub interface: usize,
     pub addresses: PerFamily<IpAddr>,
@@ -22,7 +22,7 @@ pub struct Attached {
     pub gateways: PerFamily<IpAddr>,
 }
 
-impl Attached {
+impl AttachedAddresses {
     pub fn to_json(&self, version: &str) -> Value {
         let interfaces = self.interfaces.iter().map(|i| {
             let mut value = json!({ "name": i.name, "mac": i.mac });
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn all_addresses_are_in_the_result() {
-        let attached = Attached {
+        let attached = AttachedAddresses {
             interfaces: vec![Interface { name: "eth0".into(), mac: "m".into(), sandbox: "/n".into() }],
             interface: 0,
             addresses: "10.1.0.2,fd00:1::2".parse().unwrap(),

@@ -8,7 +8,7 @@ pub const TABLE: &str = "coracle_cni";
 /// The chain that `route_localnet` of the bridge depends on.
 pub const GUARD: &str = "ip coracle_cni guard-loopback";
 
-/// The place whose rules go when somebody removes or empties the table, for [`nft::Watch`].
+/// The place whose rules go when somebody removes or empties the table, for [`nft::RulesetWatch`].
 pub fn watched_rules(family: Family) -> String {
     match family {
         Family::V4 => GUARD.to_owned(),

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd as _;
 
-use ::nft::conntrack::{self, Among};
+use ::nft::conntrack::{self, ConntrackScope};
 use ipnet::IpNet;
 use netlink::{Mac, Vxlan};
 
@@ -13,7 +13,7 @@ use crate::{Error, netns, nft, ruleset};
 
 /// Something that a node's network uses.
 #[derive(Clone, Debug)]
-pub enum Feature {
+pub enum KernelFeature {
     Bridge,
     Veth,
     Vxlan,
@@ -23,7 +23,7 @@ pub enum Feature {
     Rules(String),
 }
 
-impl Feature {
+impl KernelFeature {
     /// The plugin's own rules.
     pub fn pod_rules(cluster: IpNet) -> Self {
         Self::Rules(ruleset::script("bridge", cluster, cluster))
@@ -47,13 +47,15 @@ impl Feature {
                 let device = Vxlan { name: "vxlan".into(), vni: 1, port: 4789, local, mac, mtu: 1400 };
                 Ok(netlink::block_on(async |netlink| netlink.ensure_vxlan(&device).await.map(drop))?)
             }
-            Self::Conntrack => conntrack::remove(Among::All, |_| false).map_err(Error::io("listing conntrack entries")),
+            Self::Conntrack => {
+                conntrack::remove(ConntrackScope::All, |_| false).map_err(Error::io("listing conntrack entries"))
+            }
             Self::Rules(script) => nft::apply(script),
         }
     }
 }
 
 /// Tries each feature in a scratch network namespace, so that the machine's own stays as it is. Fails if it cannot create one.
-pub fn try_all<'a>(features: impl Iterator<Item = &'a Feature> + Send) -> Result<Vec<Result<(), Error>>, Error> {
-    netns::in_scratch_namespace(|| features.map(Feature::attempt).collect())
+pub fn try_all<'a>(features: impl Iterator<Item = &'a KernelFeature> + Send) -> Result<Vec<Result<(), Error>>, Error> {
+    netns::in_scratch_namespace(|| features.map(KernelFeature::attempt).collect())
 }

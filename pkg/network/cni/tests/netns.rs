@@ -74,7 +74,7 @@ impl Drop for Namespaces {
 /// The node: its options, and the plugin called like the runtime calls it.
 struct Node<'a> {
     namespaces: &'a Namespaces,
-    options: cni::Options,
+    options: cni::NodeNetworkOptions,
 }
 
 impl Node<'_> {
@@ -109,8 +109,8 @@ fn spaces(pods: &[&'static str]) -> Namespaces {
     spaces
 }
 
-fn options(dir: &Path, pods: &str, cluster: &str, services: &str) -> cni::Options {
-    cni::Options {
+fn options(dir: &Path, pods: &str, cluster: &str, services: &str) -> cni::NodeNetworkOptions {
+    cni::NodeNetworkOptions {
         bin_dir: dir.join("bin"),
         conf_dir: dir.join("conf"),
         data_dir: dir.join("data"),
@@ -185,7 +185,8 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
     node.call("ADD", "a", ports).expect("the host port is free again");
 
     // The node gets another range, and another node gets the old one: no route to it may remain here.
-    let other = cni::Options { pod_cidrs: "10.99.2.0/24".parse().unwrap(), mtu: Some(1350), ..node.options.clone() };
+    let other =
+        cni::NodeNetworkOptions { pod_cidrs: "10.99.2.0/24".parse().unwrap(), mtu: Some(1350), ..node.options.clone() };
     spaces.within("node", || cni::configure(&other)).unwrap();
     let shown = ip(&format!("-n {node_ns} route show"));
     assert!(shown.contains("10.99.2.0/24 dev cni0") && !shown.contains("10.99.1.0/24"), "{shown}");
@@ -268,7 +269,7 @@ fn forwarding_keeps_the_default_route_of_the_machine() {
     let options = options(dir.path(), "10.99.1.0/24", "10.99.0.0/16", "10.43.0.0/16");
     spaces.within("node", || cni::configure(&options)).unwrap();
     assert_eq!(accept_ra().trim(), "1", "a cluster without IPv6 leaves it alone");
-    let options = cni::Options {
+    let options = cni::NodeNetworkOptions {
         pod_cidrs: "10.99.1.0/24,fd00:99:0:1::/64".parse().unwrap(),
         cluster_cidr: "10.99.0.0/16,fd00:99::/56".parse().unwrap(),
         ..options
@@ -309,7 +310,7 @@ fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node(
     reaches("b", "after the replacement");
 
     on_node("nft flush map ip coracle_cni hostports; nft flush map ip6 coracle_cni hostports");
-    spaces.within("node", || nft::conntrack::remove(nft::conntrack::Among::All, |_| true)).unwrap();
+    spaces.within("node", || nft::conntrack::remove(nft::conntrack::ConntrackScope::All, |_| true)).unwrap();
     reaches("node", "without rules");
     spaces.within("node", || cni::configure(&node.options)).unwrap();
     reaches("b", "after a restart");

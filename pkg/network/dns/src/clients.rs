@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
-use client::{Index, Informers, Scope, Store};
+use client::{Index, Informers, Store, WatchScope};
 use component_helpers::nodes::Node;
 use families::PerFamily;
 use ipnet::IpNet;
 
 use crate::types::Pod;
 
-pub struct Clients {
+pub struct ClientFilter {
     cluster_cidr: PerFamily<IpNet>,
     nodes: Index<Node>,
     informers: Option<Informers>,
@@ -18,7 +18,7 @@ pub struct Clients {
     pods: OnceLock<(Store<Pod>, Index<Pod>)>,
 }
 
-impl Clients {
+impl ClientFilter {
     /// `informers` read the pods, if another network plugin may give them addresses outside of `cluster_cidr`.
     pub fn new(cluster_cidr: PerFamily<IpNet>, nodes: &Store<Node>, informers: Option<Informers>) -> Self {
         let nodes = nodes.index("address", |node: &Node| node.addresses().map(|ip| ip.to_string().into()).collect());
@@ -40,7 +40,7 @@ impl Clients {
     fn pods(&self) -> Option<&Index<Pod>> {
         let informers = self.informers.as_ref()?;
         let (_, index) = self.pods.get_or_init(|| {
-            let store = informers.get::<Pod>(Scope::all()).store();
+            let store = informers.get::<Pod>(WatchScope::all()).store();
             let index = store.index("address", |pod: &Pod| pod.addresses().map(Into::into).collect());
             (store, index)
         });

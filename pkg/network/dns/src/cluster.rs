@@ -4,15 +4,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::{Index, Informer, Informers, Scope, Store};
+use client::{Index, Informer, Informers, Store, WatchScope};
 use component_helpers::nodes::Node;
 use component_helpers::services::{EndpointSlice, Service};
 
-use crate::zone::Cluster;
+use crate::zone::ClusterData;
 
 /// Reads the shared caches through indexes, so that a query touches only the objects that it is about.
 #[derive(Clone)]
-pub struct Watched {
+pub struct WatchedCluster {
     /// Stays true when the informers stop: the server still answers its last queries then.
     is_synced: Arc<AtomicBool>,
     services: Informer<Service>,
@@ -24,10 +24,10 @@ pub struct Watched {
     slices_by_address: Index<EndpointSlice>,
 }
 
-impl Watched {
+impl WatchedCluster {
     pub fn new(informers: &Informers, nodes: Store<Node>) -> Self {
-        let services = informers.get::<Service>(Scope::all());
-        let slices = informers.get::<EndpointSlice>(Scope::all());
+        let services = informers.get::<Service>(WatchScope::all());
+        let slices = informers.get::<EndpointSlice>(WatchScope::all());
         let store = services.store();
         let services_by_address = store.index("address", |service: &Service| {
             service.addresses().iter().map(|address| address.to_string().into()).collect()
@@ -58,7 +58,7 @@ impl Watched {
     }
 }
 
-impl Cluster for Watched {
+impl ClusterData for WatchedCluster {
     fn node(&self, name: &str) -> Option<Vec<IpAddr>> {
         Some(self.nodes.get("", name)?.internal_addresses().collect())
     }

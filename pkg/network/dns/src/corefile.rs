@@ -4,17 +4,17 @@
 const DEPTH_MAX: usize = 8;
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Directive<'a> {
+pub struct CorefileDirective<'a> {
     pub words: Vec<&'a str>,
-    pub block: Vec<Directive<'a>>,
+    pub block: Vec<CorefileDirective<'a>>,
 }
 
 /// `None` if the braces do not match.
-pub fn parse(text: &str) -> Option<Vec<Directive<'_>>> {
+pub fn parse(text: &str) -> Option<Vec<CorefileDirective<'_>>> {
     // The innermost open block is the last.
-    let mut open = vec![Directive::default()];
+    let mut open = vec![CorefileDirective::default()];
     for line in text.trim_start_matches('\u{feff}').lines() {
-        let mut current = Directive::default();
+        let mut current = CorefileDirective::default();
         let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         for word in words.map(Some).chain([None]) {
             match word {

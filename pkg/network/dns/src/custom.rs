@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use hickory_proto::rr::Name;
 use regex::{Regex, RegexBuilder};
 
-use crate::corefile::{self, Directive};
+use crate::corefile::{self, CorefileDirective};
 use crate::forward::Forwarder;
 
 pub const NAMESPACE: &str = "kube-system";
@@ -22,7 +22,7 @@ const REWRITES_MAX: usize = 200;
 const PATTERN_BYTES_MAX: usize = 1 << 18;
 
 #[derive(Default)]
-pub struct Custom {
+pub struct CustomRules {
     /// The resolvers of a zone; `None` if it has no other names than its hosts.
     zones: HashMap<Name, Option<Forwarder>>,
     hosts: HashMap<Name, Vec<IpAddr>>,
@@ -36,7 +36,7 @@ struct Rewrite {
     to: String,
 }
 
-impl Custom {
+impl CustomRules {
     /// Reads the keys of the ConfigMap. Also returns the reason for each key that it leaves out.
     pub fn read(data: &BTreeMap<String, String>) -> (Self, Vec<String>) {
         let mut all = Self::default();
@@ -76,8 +76,8 @@ impl Custom {
         Ok(one)
     }
 
-    fn add_all(&mut self, zone: &Name, directives: &[Directive<'_>]) -> Result<(), String> {
-        for Directive { words, block } in directives {
+    fn add_all(&mut self, zone: &Name, directives: &[CorefileDirective<'_>]) -> Result<(), String> {
+        for CorefileDirective { words, block } in directives {
             match words[..] {
                 ["forward", from, ref resolvers @ ..] if !resolvers.is_empty() => {
                     only(block, &FORWARD_TUNING)?;
@@ -100,9 +100,9 @@ impl Custom {
         Ok(())
     }
 
-    fn add_hosts(&mut self, zone: &Name, block: &[Directive<'_>]) -> Result<(), String> {
+    fn add_hosts(&mut self, zone: &Name, block: &[CorefileDirective<'_>]) -> Result<(), String> {
         let mut is_closed = !zone.is_root();
-        for Directive { words, .. } in block {
+        for CorefileDirective { words, .. } in block {
             match words.split_first() {
                 Some((&"fallthrough", [])) => is_closed = false,
                 Some((first, _)) if HOSTS_TUNING.contains(first) => {}
@@ -123,7 +123,7 @@ impl Custom {
     }
 
     /// Answers always carry the name that was asked for, so rules for answers are not needed.
-    fn add_rewrite(&mut self, zone: &Name, line: &[&str], block: &[Directive<'_>]) -> Result<(), String> {
+    fn add_rewrite(&mut self, zone: &Name, line: &[&str], block: &[CorefileDirective<'_>]) -> Result<(), String> {
         let all: Vec<&str> = line.iter().chain(block.iter().flat_map(|inner| &inner.words)).copied().collect();
         let rule = all.strip_prefix(&["stop"]).unwrap_or(&all);
         let rule = rule.split(|word| *word == "answer").next().unwrap_or_default();
@@ -183,7 +183,7 @@ fn resolver(text: &str) -> Result<SocketAddr, String> {
     parsed.map_err(|_| format!("the resolver {text} is not an IP address with an optional port"))
 }
 
-fn only(block: &[Directive<'_>], known: &[&str]) -> Result<(), String> {
+fn only(block: &[CorefileDirective<'_>], known: &[&str]) -> Result<(), String> {
     let other = block.iter().find(|inner| inner.words.first().is_none_or(|first| !known.contains(first)));
     other.map_or(Ok(()), |other| Err(unsupported(&other.words)))
 }
@@ -197,8 +197,8 @@ fn unsupported(words: &[&str]) -> String {
 mod tests {
     use super::*;
 
-    fn read(key: &str, text: &str) -> (Custom, Vec<String>) {
-        Custom::read(&BTreeMap::from([(key.to_owned(), text.to_owned())]))
+    fn read(key: &str, text: &str) -> (CustomRules, Vec<String>) {
+        CustomRules::read(&BTreeMap::from([(key.to_owned(), text.to_owned())]))
     }
 
     #[test]

@@ -30,15 +30,15 @@ const PORT: u16 = 53;
 
 type Outcome = Result<Arc<Message>, ResponseCode>;
 
-struct Remembered {
+struct CachedResponse {
     message: Arc<Message>,
     since: Instant,
     until: Instant,
 }
 
 #[derive(Default)]
-struct State {
-    cache: HashMap<Question, Remembered>,
+struct ForwarderState {
+    cache: HashMap<Question, CachedResponse>,
     in_flight: HashMap<Question, Shared<BoxFuture<'static, Outcome>>>,
     resolvers: Vec<Resolver>,
 }
@@ -49,7 +49,7 @@ pub struct Forwarder {
     /// `None` if the resolvers are fixed.
     resolv_conf: Option<Arc<PathBuf>>,
     own: Arc<[IpAddr]>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ForwarderState>>,
 }
 
 impl Forwarder {
@@ -60,7 +60,10 @@ impl Forwarder {
 
     /// Uses only these resolvers.
     pub fn to(resolvers: &[SocketAddr]) -> Self {
-        let state = State { resolvers: resolvers.iter().copied().map(Resolver::new).collect(), ..State::default() };
+        let state = ForwarderState {
+            resolvers: resolvers.iter().copied().map(Resolver::new).collect(),
+            ..ForwarderState::default()
+        };
         Self { resolv_conf: None, own: Arc::default(), state: Arc::new(Mutex::new(state)) }
     }
 
@@ -110,12 +113,12 @@ impl Forwarder {
             }
         }
         let until = now + Duration::from_secs(seconds.into());
-        state.cache.insert(question, Remembered { message: message.clone(), since: now, until });
+        state.cache.insert(question, CachedResponse { message: message.clone(), since: now, until });
     }
 
     /// The resolvers that the host's configuration names now. The file's time would not show every change: a link may lead
     /// to another file of the same age, and an interface may get another number.
-    fn resolvers(&self, state: &mut State) -> Vec<Resolver> {
+    fn resolvers(&self, state: &mut ForwarderState) -> Vec<Resolver> {
         let named = self.resolv_conf.as_ref().map(|path| read_resolvers(path, &self.own));
         if let Some(named) =
             named.filter(|named| !state.resolvers.iter().map(Resolver::address).eq(named.iter().copied()))
@@ -181,7 +184,7 @@ fn keep_for(message: &Message) -> Option<u32> {
     shortest.map(|ttl| ttl.min(TTL_MAX))
 }
 
-fn aged(known: &Remembered, now: Instant) -> Arc<Message> {
+fn aged(known: &CachedResponse, now: Instant) -> Arc<Message> {
     let age = u32::try_from((now - known.since).as_secs()).unwrap_or(u32::MAX);
     if age == 0 {
         return known.message.clone();

@@ -33,7 +33,7 @@ use client::Informers;
 use component_base::Shutdown;
 use families::{Family, PerFamily};
 use ipnet::IpNet;
-use reachability::{Network, Peers};
+use reachability::{NodeNetwork, Peers};
 use tokio::sync::watch;
 
 pub use nodes::{CONDITION, PORT};
@@ -54,7 +54,7 @@ pub struct Config {
     pub node_name: String,
     pub cluster_cidr: PerFamily<IpNet>,
     /// The network over which nodes answer for each other.
-    pub network: Network,
+    pub network: NodeNetwork,
     pub peers: Peers,
     /// Receives whether the server works, or why not.
     pub health: watch::Sender<Option<Result<(), String>>>,

@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
 use crate::Error;
-use crate::server::{First, Server, encode, failure};
-use crate::zone::Cluster;
+use crate::server::{LocalOutcome, Server, encode, failure};
+use crate::zone::ClusterData;
 
 /// The idle timeout of a TCP connection.
 const IDLE: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ pub struct Listener {
 
 impl Listener {
     /// The machine need not have the address yet.
-    pub fn open<C: Cluster>(server: &Arc<Server<C>>, address: SocketAddr, admits: Admits) -> Result<Self, Error> {
+    pub fn open<C: ClusterData>(server: &Arc<Server<C>>, address: SocketAddr, admits: Admits) -> Result<Self, Error> {
         let open = || {
             let tcp = TcpListener::from_std(bind(address, SocketType::STREAM)?.into())?;
             // Port 0 (in tests) must become the same port for UDP and TCP.
@@ -68,7 +68,7 @@ fn bind(address: SocketAddr, kind: SocketType) -> std::io::Result<OwnedFd> {
     Ok(socket)
 }
 
-async fn serve_udp<C: Cluster>(server: Arc<Server<C>>, socket: Arc<UdpSocket>, admits: Admits) {
+async fn serve_udp<C: ClusterData>(server: Arc<Server<C>>, socket: Arc<UdpSocket>, admits: Admits) {
     let mut buffer = [0; 4096];
     loop {
         let (size, peer) = match socket.recv_from(&mut buffer).await {
@@ -83,8 +83,8 @@ async fn serve_udp<C: Cluster>(server: Arc<Server<C>>, socket: Arc<UdpSocket>, a
         };
         let Some((first, limit)) = server.start(&buffer[..size], true) else { continue };
         match first {
-            First::Done(response) => send(&socket, peer, &response, limit).await,
-            First::Forward { response, question } => {
+            LocalOutcome::Done(response) => send(&socket, peer, &response, limit).await,
+            LocalOutcome::Forward { response, question } => {
                 let server = server.clone();
                 let socket = socket.clone();
                 let Ok(slot) = server.forwarded.clone().try_acquire_owned() else {
@@ -108,7 +108,7 @@ async fn send(socket: &UdpSocket, peer: SocketAddr, response: &Message, limit: u
     }
 }
 
-async fn serve_tcp<C: Cluster>(server: Arc<Server<C>>, listener: TcpListener, admits: Admits) {
+async fn serve_tcp<C: ClusterData>(server: Arc<Server<C>>, listener: TcpListener, admits: Admits) {
     loop {
         match listener.accept().await {
             Ok((_, peer)) if !admits(peer.ip()) => {}
@@ -130,7 +130,7 @@ async fn serve_tcp<C: Cluster>(server: Arc<Server<C>>, listener: TcpListener, ad
     }
 }
 
-async fn converse<C: Cluster>(server: &Server<C>, mut stream: TcpStream) -> std::io::Result<()> {
+async fn converse<C: ClusterData>(server: &Server<C>, mut stream: TcpStream) -> std::io::Result<()> {
     loop {
         let read = async {
             let mut question = vec![0; usize::from(stream.read_u16().await?)];
@@ -140,8 +140,8 @@ async fn converse<C: Cluster>(server: &Server<C>, mut stream: TcpStream) -> std:
         let question = tokio::time::timeout(IDLE, read).await??;
         let Some((first, limit)) = server.start(&question, false) else { return Ok(()) };
         let response = match first {
-            First::Done(response) => response,
-            First::Forward { response, question } => server.finish(response, question).await,
+            LocalOutcome::Done(response) => response,
+            LocalOutcome::Forward { response, question } => server.finish(response, question).await,
         };
         let Some(bytes) = encode(&response, limit) else { return Ok(()) };
         let length = u16::try_from(bytes.len()).map_err(std::io::Error::other)?;

@@ -9,12 +9,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
+struct RcodeLabel {
     /// `NOERROR`, `NXDOMAIN`, `SERVFAIL`, or `OTHER`.
     rcode: &'static str,
 }
 
-static RESPONSES: LazyLock<Family<Outcome, Counter>> =
+static RESPONSES: LazyLock<Family<RcodeLabel, Counter>> =
     LazyLock::new(|| register("coredns_dns_responses", "Answers, by their code", Family::default()));
 
 static CACHE_HITS: LazyLock<Counter> =
@@ -28,7 +28,7 @@ pub fn answered(code: ResponseCode) {
         ResponseCode::ServFail => "SERVFAIL",
         _ => "OTHER",
     };
-    RESPONSES.get_or_create(&Outcome { rcode }).inc();
+    RESPONSES.get_or_create(&RcodeLabel { rcode }).inc();
 }
 
 pub fn remembered() {

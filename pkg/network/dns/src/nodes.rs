@@ -6,7 +6,7 @@ use std::sync::Arc;
 use client::Cached as _;
 use component_helpers::nodes::Node;
 use families::Family;
-use reachability::{Network, Unreachable};
+use reachability::{NodeNetwork, UnreachablePeers};
 
 /// The port of every node's server. Port 53 stays free for other programs.
 pub const PORT: u16 = 10053;
@@ -15,7 +15,7 @@ pub const CONDITION: &str = "DNSUnavailable";
 const STAND_INS_MAX: usize = 4;
 
 /// The names and addresses of the nodes that serve DNS, by name: the Ready ones, or all if none is.
-pub fn serving(nodes: &[Arc<Node>], network: Network, family: Family) -> Vec<(&str, IpAddr)> {
+pub fn serving(nodes: &[Arc<Node>], network: NodeNetwork, family: Family) -> Vec<(&str, IpAddr)> {
     let with_server = nodes.iter().filter(|node| node.has_condition(CONDITION, "False"));
     let (ready, others): (Vec<_>, Vec<_>) = with_server.partition(|node| node.has_condition("Ready", "True"));
     let chosen = if ready.is_empty() { others } else { ready };
@@ -26,7 +26,7 @@ pub fn serving(nodes: &[Arc<Node>], network: Network, family: Family) -> Vec<(&s
 }
 
 /// The nodes that follow `own` by name, so that each node stands in for only a few: the reachable ones, or all if none is.
-pub fn stand_ins(serving: &[(&str, IpAddr)], own: &str, unreachable: &Unreachable) -> Vec<IpAddr> {
+pub fn stand_ins(serving: &[(&str, IpAddr)], own: &str, unreachable: &UnreachablePeers) -> Vec<IpAddr> {
     let (before, after) = serving.split_at(serving.partition_point(|(name, _)| *name < own));
     let others = after.iter().chain(before).filter(|(name, _)| *name != own);
     let (lost, reachable): (Vec<_>, Vec<_>) = others.copied().partition(|(name, _)| unreachable.has_node(name));
@@ -50,9 +50,9 @@ mod tests {
             serde_json::from_value(json!({ "metadata": { "name": format!("n{number}") }, "status": status })).unwrap()
         };
         let nodes: Vec<Arc<Node>> = (1..=9).map(node).collect();
-        let serving = serving(&nodes, Network::Nodes, Family::V4);
-        let chosen = stand_ins(&serving, "n6", &Unreachable::new(["n2".to_owned()], []));
+        let serving = serving(&nodes, NodeNetwork::Nodes, Family::V4);
+        let chosen = stand_ins(&serving, "n6", &UnreachablePeers::new(["n2".to_owned()], []));
         assert_eq!(chosen, [9, 1, 3, 4].map(|last| IpAddr::from([192, 0, 2, last])));
-        assert!(stand_ins(&serving[..1], "n1", &Unreachable::default()).is_empty());
+        assert!(stand_ins(&serving[..1], "n1", &UnreachablePeers::default()).is_empty());
     }
 }

@@ -25,14 +25,14 @@ const PROBE_PAUSE: Duration = Duration::from_millis(500);
 /// Clones share their health, and probes end with the last one.
 #[derive(Clone)]
 pub struct Resolver {
-    udp: Arc<Channel>,
-    tcp: Arc<Channel>,
+    udp: Arc<ResolverChannel>,
+    tcp: Arc<ResolverChannel>,
 }
 
 impl Resolver {
     pub fn new(address: SocketAddr) -> Self {
         let channel = |transport| {
-            Arc::new(Channel {
+            Arc::new(ResolverChannel {
                 address,
                 transport,
                 is_down: watch::Sender::new(false),
@@ -57,7 +57,7 @@ impl Resolver {
 }
 
 /// One transport to one resolver.
-struct Channel {
+struct ResolverChannel {
     address: SocketAddr,
     transport: Transport,
     is_down: watch::Sender<bool>,
@@ -65,7 +65,7 @@ struct Channel {
     prober: Arc<Semaphore>,
 }
 
-impl Channel {
+impl ResolverChannel {
     fn is_down(&self) -> bool {
         *self.is_down.borrow()
     }
@@ -98,7 +98,7 @@ impl Channel {
 }
 
 /// Some routers ignore queries for the root, so every other probe repeats the query that failed.
-async fn probe(channel: Weak<Channel>, failed: Question) {
+async fn probe(channel: Weak<ResolverChannel>, failed: Question) {
     let root = Question { name: Name::root(), kind: RecordType::NS, dnssec: false };
     for question in [&root, &failed].into_iter().cycle() {
         let Some(channel) = channel.upgrade() else { return };
@@ -145,7 +145,7 @@ pub async fn ask_all(mut resolvers: Vec<Resolver>, question: &Question) -> Optio
 }
 
 /// Replaces a truncated answer with the first whole one.
-async fn complete(answer: &mut Message, channels: Vec<&Arc<Channel>>, question: &Question, edns: bool) {
+async fn complete(answer: &mut Message, channels: Vec<&Arc<ResolverChannel>>, question: &Question, edns: bool) {
     for channel in channels {
         if !channel.is_down()
             && let Ok(whole) = channel.ask(question, edns).await

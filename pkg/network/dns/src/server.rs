@@ -9,10 +9,10 @@ use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
-use crate::custom::Custom;
+use crate::custom::CustomRules;
 use crate::forward::{Forwarder, Question, UDP_PAYLOAD};
 use crate::metrics;
-use crate::zone::{Answer, Cluster, Zone};
+use crate::zone::{Answer, ClusterData, Zone};
 
 /// The number of queries waiting for a resolver, and of TCP connections; any beyond that are refused.
 const FORWARDED_MAX: u16 = 1_500;
@@ -26,7 +26,7 @@ pub struct Server<C> {
     zone: Zone,
     cluster: C,
     forwarder: Forwarder,
-    custom: RwLock<Custom>,
+    custom: RwLock<CustomRules>,
     pub(crate) forwarded: Arc<Semaphore>,
     pub(crate) connections: Arc<Semaphore>,
     /// Rotates the order of the records, so that clients that use the first one are spread out.
@@ -34,7 +34,7 @@ pub struct Server<C> {
 }
 
 /// The first step of a response: complete, or waiting for a resolver.
-pub(crate) enum First {
+pub(crate) enum LocalOutcome {
     Done(Message),
     /// The records so far, and the query for the rest.
     Forward {
@@ -43,7 +43,7 @@ pub(crate) enum First {
     },
 }
 
-impl<C: Cluster> Server<C> {
+impl<C: ClusterData> Server<C> {
     pub fn new(zone: Zone, cluster: C, forwarder: Forwarder) -> Self {
         let forwarded = Arc::new(Semaphore::new(FORWARDED_MAX.into()));
         let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX.into()));
@@ -51,7 +51,7 @@ impl<C: Cluster> Server<C> {
     }
 
     /// Replaces the user's stub domains, hosts and rewrites.
-    pub fn customize(&self, custom: Custom) {
+    pub fn customize(&self, custom: CustomRules) {
         *self.custom.write() = custom;
     }
 
@@ -62,7 +62,7 @@ impl<C: Cluster> Server<C> {
     }
 
     /// Parses a query and answers it as far as possible without a resolver. `None` for messages that get no response.
-    pub(crate) fn start(&self, bytes: &[u8], udp: bool) -> Option<(First, u16)> {
+    pub(crate) fn start(&self, bytes: &[u8], udp: bool) -> Option<(LocalOutcome, u16)> {
         let request = match Message::from_vec(bytes) {
             Ok(request) => request,
             Err(_) => {
@@ -71,7 +71,10 @@ impl<C: Cluster> Server<C> {
                 if bytes.get(2)? & 0x80 != 0 {
                     return None;
                 }
-                return Some((First::Done(Message::error_msg(id, OpCode::Query, ResponseCode::FormErr)), UDP_PLAIN));
+                return Some((
+                    LocalOutcome::Done(Message::error_msg(id, OpCode::Query, ResponseCode::FormErr)),
+                    UDP_PLAIN,
+                ));
             }
         };
         if request.metadata.message_type != MessageType::Query {
@@ -82,7 +85,7 @@ impl<C: Cluster> Server<C> {
         Some((self.answer(&request), limit))
     }
 
-    fn answer(&self, request: &Message) -> First {
+    fn answer(&self, request: &Message) -> LocalOutcome {
         let mut response = Message::response(request.metadata.id, request.metadata.op_code);
         response.metadata.recursion_desired = request.metadata.recursion_desired;
         response.metadata.recursion_available = true;
@@ -93,7 +96,7 @@ impl<C: Cluster> Server<C> {
             response.set_edns(edns);
             if asked.version() > 0 {
                 response.metadata.response_code = ResponseCode::BADVERS;
-                return First::Done(response);
+                return LocalOutcome::Done(response);
             }
         }
         let refused = match (request.metadata.op_code, &request.queries[..]) {
@@ -104,7 +107,7 @@ impl<C: Cluster> Server<C> {
         };
         if let Some(code) = refused {
             response.metadata.response_code = code;
-            return First::Done(response);
+            return LocalOutcome::Done(response);
         }
         let name = request.queries[0].name.clone();
         let kind = request.queries[0].query_type;
@@ -112,7 +115,7 @@ impl<C: Cluster> Server<C> {
         let Some(target) = target else { return self.look_up(response, name, kind) };
         let mut first = self.look_up(response, target.clone(), kind);
         // Clients accept only records with the name that they asked for.
-        let (First::Done(response) | First::Forward { response, .. }) = &mut first;
+        let (LocalOutcome::Done(response) | LocalOutcome::Forward { response, .. }) = &mut first;
         response
             .answers
             .iter_mut()
@@ -140,7 +143,7 @@ impl<C: Cluster> Server<C> {
     }
 
     /// Answers from the zone, following aliases within it.
-    fn look_up(&self, mut response: Message, mut name: Name, kind: RecordType) -> First {
+    fn look_up(&self, mut response: Message, mut name: Name, kind: RecordType) -> LocalOutcome {
         let dnssec = response.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok);
         for _ in 0..ALIASES_MAX {
             match self.resolve(&name, kind) {
@@ -152,13 +155,13 @@ impl<C: Cluster> Server<C> {
                     }
                     response.answers.append(&mut answers);
                     response.additionals.extend(additionals);
-                    return First::Done(response);
+                    return LocalOutcome::Done(response);
                 }
                 Answer::NoSuchName => {
                     response.metadata.authoritative = true;
                     response.metadata.response_code = ResponseCode::NXDomain;
                     response.add_authority(self.zone.soa());
-                    return First::Done(response);
+                    return LocalOutcome::Done(response);
                 }
                 Answer::Alias { record, target } => {
                     response.metadata.authoritative = true;
@@ -166,12 +169,15 @@ impl<C: Cluster> Server<C> {
                     name = target;
                 }
                 Answer::Foreign => {
-                    return First::Forward { response, question: Question { name: name.to_lowercase(), kind, dnssec } };
+                    return LocalOutcome::Forward {
+                        response,
+                        question: Question { name: name.to_lowercase(), kind, dnssec },
+                    };
                 }
                 Answer::NotReady => break,
             }
         }
-        First::Done(failure(response))
+        LocalOutcome::Done(failure(response))
     }
 
     fn rotate(&self, answers: &mut [Record]) {

@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Client, EventType, Handler, Informers, Recorder, Scope, Store, raw};
+use client::{Cached as _, Client, EventType, Handler, Informers, Recorder, Store, WatchScope, raw};
 use component_helpers::nodes::Node;
 use families::{HasFamily as _, PerFamily};
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
-use reachability::Network;
+use reachability::NodeNetwork;
 use serde_json::{Value, json};
 
-use crate::custom::{self, Custom};
+use crate::custom::{self, CustomRules};
 use crate::nodes::{self, PORT};
 
 const NAMESPACE: &str = "kube-system";
@@ -31,22 +31,22 @@ const SPREAD: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
-pub struct Config {
+pub struct DnsServiceConfig {
     /// Reads Nodes; its client writes the Service and its Endpoints.
     pub informers: Informers,
     pub addresses: PerFamily<IpAddr>,
-    pub network: Network,
+    pub network: NodeNetwork,
     pub recorder: Recorder,
 }
 
 /// Maintains the Service until the future is dropped.
-pub async fn run(config: Config) {
+pub async fn run(config: DnsServiceConfig) {
     let informers = &config.informers;
-    let nodes = informers.get::<Node>(Scope::all());
-    let named = informers.get::<Service>(Scope::object(NAMESPACE, NAME));
+    let nodes = informers.get::<Node>(WatchScope::all());
+    let named = informers.get::<Service>(WatchScope::object(NAMESPACE, NAME));
     let holders =
-        informers.get::<Service>(Scope::all().fields(&format!("spec.clusterIP={}", config.addresses.primary())));
-    let endpoints = informers.get::<Endpoints>(Scope::object(NAMESPACE, NAME));
+        informers.get::<Service>(WatchScope::all().fields(&format!("spec.clusterIP={}", config.addresses.primary())));
+    let endpoints = informers.get::<Endpoints>(WatchScope::object(NAMESPACE, NAME));
     let changed = Arc::new(tokio::sync::Notify::new());
     let [a, b, c, d] = [(); 4].map(|()| changed.clone());
     let _handlers = (
@@ -61,8 +61,12 @@ pub async fn run(config: Config) {
     );
     let _complaints = complain(informers, config.recorder.clone());
     tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
-    let seen =
-        Seen { nodes: nodes.store(), named: named.store(), holders: holders.store(), endpoints: endpoints.store() };
+    let seen = DnsServiceObjects {
+        nodes: nodes.store(),
+        named: named.store(),
+        holders: holders.store(),
+        endpoints: endpoints.store(),
+    };
     loop {
         changed.notified().await;
         tokio::time::sleep(SPREAD.mul_f32(rand::random())).await;
@@ -80,9 +84,9 @@ pub async fn run(config: Config) {
 
 /// Reports the parts of `coredns-custom` that the nodes leave out.
 fn complain(informers: &Informers, recorder: Recorder) -> Handler<ConfigMap> {
-    informers.get::<ConfigMap>(Scope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
+    informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
         let Some(map) = &change.new else { return };
-        for problem in map.data.iter().flat_map(|data| Custom::read(data).1) {
+        for problem in map.data.iter().flat_map(|data| CustomRules::read(data).1) {
             recorder.event(
                 &client::recorder::reference(&**map),
                 EventType::Warning,
@@ -102,7 +106,7 @@ pub async fn remove(client: &Client) -> Result<(), kube::Error> {
     Ok(())
 }
 
-struct Seen {
+struct DnsServiceObjects {
     nodes: Store<Node>,
     named: Store<Service>,
     /// The Service that has the DNS address, whatever its name.
@@ -110,7 +114,7 @@ struct Seen {
     endpoints: Store<Endpoints>,
 }
 
-async fn sync(config: &Config, seen: &Seen) -> Result<(), kube::Error> {
+async fn sync(config: &DnsServiceConfig, seen: &DnsServiceObjects) -> Result<(), kube::Error> {
     let client = config.informers.client();
     let subsets = subsets(config, &seen.nodes.list());
     match seen.named.get(NAMESPACE, NAME) {
@@ -132,7 +136,7 @@ async fn sync(config: &Config, seen: &Seen) -> Result<(), kube::Error> {
 }
 
 /// A cluster can get its second address family later.
-async fn add_second_address(config: &Config, current: &Service) -> Result<(), kube::Error> {
+async fn add_second_address(config: &DnsServiceConfig, current: &Service) -> Result<(), kube::Error> {
     let mut object = json!(current);
     if config.addresses.secondary().is_some() && object["spec"]["clusterIPs"][1].is_null() {
         object["spec"] = service(&config.addresses)["spec"].take();
@@ -165,7 +169,7 @@ fn service(addresses: &PerFamily<IpAddr>) -> Value {
 }
 
 /// The subsets of the Endpoints, which a controller mirrors to EndpointSlices; null if no node serves DNS.
-fn subsets(config: &Config, nodes: &[Arc<Node>]) -> Value {
+fn subsets(config: &DnsServiceConfig, nodes: &[Arc<Node>]) -> Value {
     let of_family = |family| nodes::serving(nodes, config.network, family).into_iter().take(ENDPOINTS_MAX);
     let serving = config.addresses.families().flat_map(of_family);
     let addresses: Vec<Value> = serving.map(|(node, ip)| json!({ "ip": ip, "nodeName": node })).collect();

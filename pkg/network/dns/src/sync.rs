@@ -5,23 +5,23 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Informer, Informers, Scope};
+use client::{Informer, Informers, WatchScope};
 use component_base::Shutdown;
 use component_helpers::nodes::Node;
 use families::HasFamily as _;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ConfigMap;
-use reachability::Network;
+use reachability::NodeNetwork;
 use tokio::time::Instant;
 
-use crate::clients::Clients;
-use crate::cluster::Watched;
-use crate::custom::{self, Custom};
+use crate::clients::ClientFilter;
+use crate::cluster::WatchedCluster;
+use crate::custom::{self, CustomRules};
 use crate::forward::Forwarder;
 use crate::listener::{Admits, Listener};
 use crate::nodes::{self, PORT};
 use crate::server::Server;
-use crate::table::{self, HEARTBEAT, StandIns, Table};
+use crate::table::{self, HEARTBEAT, NftTable, StandIns};
 use crate::zone::Zone;
 use crate::{Config, Error, address};
 
@@ -35,17 +35,17 @@ const DRAIN_MIN: Duration = Duration::from_millis(100);
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
-    let nodes = config.node_informers.get::<Node>(Scope::all());
-    let cluster = Watched::new(&config.informers, nodes.store());
+    let nodes = config.node_informers.get::<Node>(WatchScope::all());
+    let cluster = WatchedCluster::new(&config.informers, nodes.store());
     let mut changes = nodes.subscribe();
     let mut unreachable = config.peers.subscribe();
-    let mut dns = Dns::new(config, cluster.clone(), nodes.clone(), shutdown)?;
+    let mut dns = DnsController::new(config, cluster.clone(), nodes.clone(), shutdown)?;
     let mut loopback = address::watch()?;
     let server = dns.server.clone();
     let _customized =
-        config.informers.get::<ConfigMap>(Scope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
+        config.informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
             let data = change.new.as_ref().and_then(|map| map.data.as_ref());
-            server.customize(data.map(|data| Custom::read(data).0).unwrap_or_default());
+            server.customize(data.map(|data| CustomRules::read(data).0).unwrap_or_default());
         });
     let mut due = Some(Instant::now() + PATIENCE);
     let mut next_beat = Instant::now();
@@ -79,30 +79,35 @@ pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
     dns.hand_over().await
 }
 
-struct Dns<'a> {
+struct DnsController<'a> {
     config: &'a Config,
     nodes: Informer<Node>,
-    server: Arc<Server<Watched>>,
-    clients: Arc<Clients>,
+    server: Arc<Server<WatchedCluster>>,
+    clients: Arc<ClientFilter>,
     listeners: BTreeMap<IpAddr, Listener>,
-    watch: nft::Watch,
+    watch: nft::RulesetWatch,
     /// The tables in the kernel; empty if they are unknown.
-    applied: Vec<Table>,
+    applied: Vec<NftTable>,
 }
 
-impl<'a> Dns<'a> {
-    fn new(config: &'a Config, cluster: Watched, nodes: Informer<Node>, shutdown: &Shutdown) -> Result<Self, Error> {
+impl<'a> DnsController<'a> {
+    fn new(
+        config: &'a Config,
+        cluster: WatchedCluster,
+        nodes: Informer<Node>,
+        shutdown: &Shutdown,
+    ) -> Result<Self, Error> {
         let zone = Zone::new(&config.domain, &config.addresses).ok_or(Error::Domain(config.domain.clone()))?;
         let forwarder = Forwarder::new(config.resolv_conf.clone(), config.addresses.clone());
         let unsaved = || Informers::new(config.informers.client().clone(), shutdown.clone());
-        let pods = (config.network == Network::Nodes).then(unsaved);
+        let pods = (config.network == NodeNetwork::Nodes).then(unsaved);
         Ok(Self {
             config,
             server: Arc::new(Server::new(zone, cluster, forwarder)),
-            clients: Arc::new(Clients::new(config.cluster_cidr, &nodes.store(), pods)),
+            clients: Arc::new(ClientFilter::new(config.cluster_cidr, &nodes.store(), pods)),
             nodes,
             listeners: BTreeMap::new(),
-            watch: nft::Watch::open(config.addresses.iter().map(|address| table::name(address.family())))?,
+            watch: nft::RulesetWatch::open(config.addresses.iter().map(|address| table::name(address.family())))?,
             applied: Vec::new(),
         })
     }
@@ -143,8 +148,8 @@ impl<'a> Dns<'a> {
     }
 
     async fn apply(&mut self) -> Result<(), Error> {
-        let table = |address: &IpAddr| Table { address: *address, stand_ins: self.stand_ins(*address) };
-        let wanted: Vec<Table> = self.config.addresses.iter().map(table).collect();
+        let table = |address: &IpAddr| NftTable { address: *address, stand_ins: self.stand_ins(*address) };
+        let wanted: Vec<NftTable> = self.config.addresses.iter().map(table).collect();
         if wanted == self.applied {
             return Ok(());
         }
@@ -182,7 +187,7 @@ impl<'a> Dns<'a> {
 
     async fn hand_over(self) -> Result<(), Error> {
         if self.has_stand_ins() {
-            nft::apply(&self.applied.iter().filter_map(Table::hand_over).collect::<String>()).await?;
+            nft::apply(&self.applied.iter().filter_map(NftTable::hand_over).collect::<String>()).await?;
             tokio::time::sleep(DRAIN_MIN).await;
             // Clients may keep a connection open for longer.
             let _ = tokio::time::timeout(DRAIN_MAX, self.server.drained()).await;

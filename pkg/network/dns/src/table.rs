@@ -28,7 +28,7 @@ pub fn name(family: Family) -> String {
 
 /// The rules of one address family.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Table {
+pub struct NftTable {
     /// The cluster's DNS address.
     pub address: IpAddr,
     /// `None` if no other node can answer.
@@ -45,7 +45,7 @@ pub struct StandIns {
     pub clients: Vec<IpNet>,
 }
 
-impl Table {
+impl NftTable {
     /// The script that replaces the rules and keeps the last heartbeat. Some kernels have no zones.
     ///
     /// The translation comes before that of any service proxy and of host ports. If no server listens, clients get no
@@ -139,5 +139,5 @@ fn list(items: &[impl ToString]) -> String {
 pub fn trial_script(pods: IpNet) -> String {
     let address = |position| families::address_at(&pods, position);
     let stand_ins = StandIns { own: address(1), others: vec![address(2), address(3)], clients: vec![pods] };
-    Table { address: address(4), stand_ins: Some(stand_ins) }.to_script(false)
+    NftTable { address: address(4), stand_ins: Some(stand_ins) }.to_script(false)
 }

@@ -15,7 +15,7 @@ const TTL: u32 = 5;
 const SCHEMA_VERSION: &str = "1.1.0";
 
 /// The data that names are derived from.
-pub trait Cluster: Send + Sync + 'static {
+pub trait ClusterData: Send + Sync + 'static {
     /// Whether the caches are complete. Until then a missing name proves nothing.
     fn is_synced(&self) -> bool;
     fn service(&self, namespace: &str, name: &str) -> Option<Arc<Service>>;
@@ -80,7 +80,7 @@ impl Zone {
     }
 
     /// Looks up one name. The records carry the name as spelled in the query.
-    pub fn resolve(&self, cluster: &dyn Cluster, name: &Name, kind: RecordType) -> Answer {
+    pub fn resolve(&self, cluster: &dyn ClusterData, name: &Name, kind: RecordType) -> Answer {
         let labels = labels_of(name);
         if let Some(address) = reverse_address(&labels) {
             return self.resolve_reverse(cluster, name, address, kind);
@@ -90,7 +90,7 @@ impl Zone {
         if !cluster.is_synced() {
             return Answer::NotReady;
         }
-        let lookup = Lookup { zone: self, cluster, name, kind };
+        let lookup = ZoneLookup { zone: self, cluster, name, kind };
         match below.as_slice() {
             [] => lookup.apex(),
             ["dns-version"] => lookup.text(SCHEMA_VERSION),
@@ -103,7 +103,7 @@ impl Zone {
         }
     }
 
-    fn resolve_reverse(&self, cluster: &dyn Cluster, name: &Name, address: IpAddr, kind: RecordType) -> Answer {
+    fn resolve_reverse(&self, cluster: &dyn ClusterData, name: &Name, address: IpAddr, kind: RecordType) -> Answer {
         if !cluster.is_synced() {
             return Answer::NotReady;
         }
@@ -141,14 +141,14 @@ impl Zone {
     }
 }
 
-struct Lookup<'a> {
+struct ZoneLookup<'a> {
     zone: &'a Zone,
-    cluster: &'a dyn Cluster,
+    cluster: &'a dyn ClusterData,
     name: &'a Name,
     kind: RecordType,
 }
 
-impl Lookup<'_> {
+impl ZoneLookup<'_> {
     fn apex(&self) -> Answer {
         match self.kind {
             RecordType::SOA => Answer::records(vec![self.zone.soa()]),

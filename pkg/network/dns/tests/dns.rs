@@ -11,7 +11,7 @@ use component_helpers::services::{EndpointSlice, Service};
 use dns::forward::Forwarder;
 use dns::listener::Listener;
 use dns::server::Server;
-use dns::zone::{Answer, Cluster, Zone};
+use dns::zone::{Answer, ClusterData, Zone};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -24,7 +24,7 @@ struct Fixed {
     slices: Vec<Arc<EndpointSlice>>,
 }
 
-impl Cluster for Fixed {
+impl ClusterData for Fixed {
     fn node(&self, name: &str) -> Option<Vec<IpAddr>> {
         (name == "node-1").then(|| vec![IpAddr::from([192, 0, 2, 11])])
     }
@@ -395,7 +395,7 @@ async fn the_users_zones_hosts_and_rewrites_and_the_nodes_have_names() {
     );
     let lines = "rewrite name suffix .old.example .corp.example\nrewrite name disk.example nas.lan";
     let data = [("a.server".to_owned(), servers), ("b.override".to_owned(), lines.to_owned())];
-    let (custom, problems) = dns::custom::Custom::read(&data.into());
+    let (custom, problems) = dns::custom::CustomRules::read(&data.into());
     assert_eq!(problems, Vec::<String>::new());
     let server = Arc::new(Server::new(zone(), cluster(), Forwarder::to(&[host])));
     server.customize(custom);

@@ -6,14 +6,14 @@ use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use dns::PORT;
-use dns::table::{StandIns, Table};
+use dns::table::{NftTable, StandIns};
 use netns::Space;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
 struct Node {
     space: Space,
-    table: Table,
+    table: NftTable,
     server: UdpSocket,
 }
 
@@ -72,7 +72,7 @@ fn play(dns: IpAddr, network: &str, length: &str) {
         serve(&space, own, number);
         let others = vec![address(number % 3 + 1)];
         let clients = [1, 2, 3].map(|n| address(n).into()).to_vec();
-        let table = Table { address: dns, stand_ins: Some(StandIns { own, others, clients }) };
+        let table = NftTable { address: dns, stand_ins: Some(StandIns { own, others, clients }) };
         let node = Node { server: serve(&space, dns, number), space, table };
         node.nft(&node.table.to_script(false));
         // Heartbeats last for the whole test, however slow the machine is.

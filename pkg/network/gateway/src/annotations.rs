@@ -7,15 +7,15 @@ use std::time::Duration;
 use http::{HeaderName, Method, StatusCode};
 use ipnet::IpNet;
 
-use crate::backend::Protocol;
+use crate::backend::BackendProtocol;
 use crate::external_auth::AuthSettings;
-use crate::guard::Ranges;
-use crate::notices::Notice;
+use crate::guard::SourceRanges;
+use crate::notices::EventNotice;
 use crate::protections::{asks_for_protection, is_of_controller, may_protect};
 use crate::ranges::parse_range;
 use crate::rewrites::{RewriteTarget, Rewrites};
-use crate::rule::Limits;
-use crate::variables::Template;
+use crate::rule::RequestLimits;
+use crate::variables::VariableTemplate;
 
 pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
@@ -25,7 +25,7 @@ pub struct PasswordSource {
     pub secret: String,
     /// Whether the Secret has a key for each user, instead of a file under `auth`.
     pub is_map: bool,
-    pub realm: Option<Template>,
+    pub realm: Option<VariableTemplate>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -39,28 +39,28 @@ pub enum HttpsUse {
 }
 
 #[derive(Debug, Default)]
-pub struct Settings {
+pub struct IngressSettings {
     /// Whether the Ingress has any annotation of an ingress controller.
     pub is_annotated: bool,
-    pub notices: Vec<Notice>,
-    pub ranges: Arc<Ranges>,
+    pub notices: Vec<EventNotice>,
+    pub ranges: Arc<SourceRanges>,
     pub passwords: Option<PasswordSource>,
     pub external: Option<Arc<AuthSettings>>,
     pub https: HttpsUse,
     pub uses_regex: bool,
     pub rewrites: Rewrites,
-    pub protocol: Option<Protocol>,
-    pub limits: Limits,
+    pub protocol: Option<BackendProtocol>,
+    pub limits: RequestLimits,
 }
 
-impl Settings {
+impl IngressSettings {
     pub fn read(annotations: &BTreeMap<String, String>) -> Self {
         let left = annotations.iter().filter(|(key, _)| is_of_controller(key));
         let left: BTreeMap<_, _> = left.map(|(key, value)| (key.as_str(), value.trim())).collect();
         if left.is_empty() {
             return Self::default();
         }
-        let mut reader = Reader { left, notices: Vec::new() };
+        let mut reader = AnnotationReader { left, notices: Vec::new() };
         if has_client_certificates_off(annotations) {
             reader.left.retain(|key, _| !key.strip_prefix(NGINX).is_some_and(|name| name.starts_with("auth-tls-")));
         }
@@ -77,7 +77,7 @@ impl Settings {
             uses_regex: reader.nginx("use-regex", flag) == Some(true),
             rewrites: reader.rewrites(),
             protocol: reader.nginx("backend-protocol", protocol),
-            limits: Limits {
+            limits: RequestLimits {
                 body_size: reader.nginx("proxy-body-size", size).filter(|size| *size > 0),
                 connect: reader.nginx("proxy-connect-timeout", seconds),
                 send: reader.nginx("proxy-send-timeout", seconds),
@@ -102,13 +102,13 @@ fn has_client_certificates_off(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(&format!("{NGINX}auth-tls-verify-client")).is_some_and(|value| value == "off")
 }
 
-struct Reader<'a> {
+struct AnnotationReader<'a> {
     /// The annotations that nothing has applied yet.
     left: BTreeMap<&'a str, &'a str>,
-    notices: Vec<Notice>,
+    notices: Vec<EventNotice>,
 }
 
-impl Reader<'_> {
+impl AnnotationReader<'_> {
     fn take<T>(&mut self, key: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
         let text = self.left.remove(key).filter(|text| !text.is_empty())?;
         let parsed = parse(text);
@@ -127,21 +127,21 @@ impl Reader<'_> {
     }
 
     /// Reads a text with variables. If that fails, `closes` tells whether the route must not work without it.
-    fn template(&mut self, name: &str, closes: bool) -> Option<Template> {
+    fn template(&mut self, name: &str, closes: bool) -> Option<VariableTemplate> {
         let text = self.text(name)?;
         self.parse_template(name, &text, closes)
     }
 
-    fn parse_template(&mut self, name: &str, text: &str, closes: bool) -> Option<Template> {
+    fn parse_template(&mut self, name: &str, text: &str, closes: bool) -> Option<VariableTemplate> {
         let report = |error| self.report(closes, format!("the annotation {NGINX}{name} cannot be applied: {error}"));
-        Template::new(text).map_err(report).ok()
+        VariableTemplate::new(text).map_err(report).ok()
     }
 
     fn report(&mut self, closes: bool, problem: String) {
-        self.notices.push(if closes { Notice::Closed(problem) } else { Notice::Ignored(problem) });
+        self.notices.push(if closes { EventNotice::Closed(problem) } else { EventNotice::Ignored(problem) });
     }
 
-    fn finish(mut self) -> Vec<Notice> {
+    fn finish(mut self) -> Vec<EventNotice> {
         for (key, value) in std::mem::take(&mut self.left) {
             self.report(
                 asks_for_protection(key, value),
@@ -165,16 +165,16 @@ impl Reader<'_> {
         }
     }
 
-    fn redirect(&mut self, name: &str, usual: StatusCode) -> Option<(StatusCode, Template)> {
+    fn redirect(&mut self, name: &str, usual: StatusCode) -> Option<(StatusCode, VariableTemplate)> {
         let location = self.template(name, true)?;
         let status = self.nginx(&format!("{name}-code"), |text| text.parse().ok().filter(StatusCode::is_redirection));
         Some((status.unwrap_or(usual), location))
     }
 
-    fn ranges(&mut self) -> Ranges {
+    fn ranges(&mut self) -> SourceRanges {
         let new = self.nginx("allowlist-source-range", ranges);
         let old = self.nginx("whitelist-source-range", ranges);
-        Ranges { allowed: new.or(old), denied: self.nginx("denylist-source-range", ranges).unwrap_or_default() }
+        SourceRanges { allowed: new.or(old), denied: self.nginx("denylist-source-range", ranges).unwrap_or_default() }
     }
 
     /// Without `auth-type`, the other annotations stay unread, and so close the route.
@@ -251,12 +251,12 @@ fn ranges(text: &str) -> Option<Vec<IpNet>> {
     list(text).map(parse_range).collect()
 }
 
-fn protocol(text: &str) -> Option<Protocol> {
+fn protocol(text: &str) -> Option<BackendProtocol> {
     match text.to_ascii_uppercase().as_str() {
-        "HTTP" => Some(Protocol::Http1),
-        "HTTPS" => Some(Protocol::Https),
-        "GRPC" => Some(Protocol::Http2),
-        "GRPCS" => Some(Protocol::Http2Tls),
+        "HTTP" => Some(BackendProtocol::Http1),
+        "HTTPS" => Some(BackendProtocol::Https),
+        "GRPC" => Some(BackendProtocol::Http2),
+        "GRPCS" => Some(BackendProtocol::Http2Tls),
         _ => None,
     }
 }
@@ -305,10 +305,10 @@ mod tests {
             "silent cert-manager.io/cluster-issuer authority",
         ] {
             let [expected, key, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
-            let found = match &Settings::read(&[(key.to_owned(), value.to_owned())].into()).notices[..] {
+            let found = match &IngressSettings::read(&[(key.to_owned(), value.to_owned())].into()).notices[..] {
                 [] => "silent",
-                [Notice::Closed(text)] if text.contains(key) => "closed",
-                [Notice::Ignored(text)] if text.contains(key) => "ignored",
+                [EventNotice::Closed(text)] if text.contains(key) => "closed",
+                [EventNotice::Ignored(text)] if text.contains(key) => "ignored",
                 notices => panic!("{line}: {notices:?}"),
             };
             assert_eq!(found, expected, "{line}");

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use client::ObjectKey;
 use component_helpers::services::EndpointSlice;
-use reachability::{Quality, Unreachable};
+use reachability::{LinkQuality, UnreachablePeers};
 
 use crate::dialer::is_of_machine;
 use crate::types::{PortReference, Service};
 
 /// The protocol that a Service's port expects.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Protocol {
+pub enum BackendProtocol {
     #[default]
     Http1,
     /// HTTP/2 without TLS, as gRPC servers expect it.
@@ -28,7 +28,7 @@ pub enum Protocol {
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Endpoints {
-    pub protocol: Protocol,
+    pub protocol: BackendProtocol,
     pub addresses: Vec<SocketAddr>,
     /// The names of their nodes, where known.
     pub nodes: BTreeMap<SocketAddr, String>,
@@ -39,7 +39,7 @@ pub struct Endpoints {
 impl Endpoints {
     /// The endpoint at a place of the round. The round has only the best ones: on a node that can be reached, not
     /// `tried` yet, behind no lossy link, and on no node that was tried.
-    pub fn choose(&self, place: usize, tried: &[SocketAddr], unreachable: &Unreachable) -> Option<SocketAddr> {
+    pub fn choose(&self, place: usize, tried: &[SocketAddr], unreachable: &UnreachablePeers) -> Option<SocketAddr> {
         let pick = |round: &[SocketAddr]| Some(round[place.checked_rem(round.len())?]);
         if tried.is_empty() && unreachable.is_empty() {
             return pick(&self.addresses);
@@ -47,19 +47,19 @@ impl Endpoints {
         let flaws = |address: &SocketAddr| {
             let shares_node = tried.iter().any(|other| self.nodes.get(other) == self.nodes.get(address));
             let quality = self.quality(*address, unreachable);
-            (quality == Quality::Unreachable, tried.contains(address), quality, shares_node)
+            (quality == LinkQuality::Unreachable, tried.contains(address), quality, shares_node)
         };
         let least = self.addresses.iter().map(flaws).min()?;
         pick(&self.addresses.iter().copied().filter(|address| flaws(address) == least).collect::<Vec<_>>())
     }
 
     /// Whether the node of an endpoint cannot be reached, while that of another can.
-    pub fn is_avoided(&self, address: SocketAddr, unreachable: &Unreachable) -> bool {
-        let is_lost = |address| self.quality(address, unreachable) == Quality::Unreachable;
+    pub fn is_avoided(&self, address: SocketAddr, unreachable: &UnreachablePeers) -> bool {
+        let is_lost = |address| self.quality(address, unreachable) == LinkQuality::Unreachable;
         is_lost(address) && self.addresses.iter().any(|other| !is_lost(*other))
     }
 
-    fn quality(&self, address: SocketAddr, nodes: &Unreachable) -> Quality {
+    fn quality(&self, address: SocketAddr, nodes: &UnreachablePeers) -> LinkQuality {
         nodes.quality(self.nodes.get(&address).map_or("", String::as_str), address.ip())
     }
 }
@@ -122,7 +122,7 @@ impl Backend {
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct BackendPort {
     pub port: PortReference,
-    pub protocol: Option<Protocol>,
+    pub protocol: Option<BackendProtocol>,
 }
 
 /// Returns the ready endpoints of a port, or those that still serve while they stop if none is ready.
@@ -152,24 +152,24 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
 }
 
 /// The protocol that an annotation of a Service asks for.
-pub fn annotated_protocol(key: &str, value: &str) -> Option<Protocol> {
+pub fn annotated_protocol(key: &str, value: &str) -> Option<BackendProtocol> {
     match (key == "traefik.ingress.kubernetes.io/service.serversscheme").then_some(value)? {
-        "http" => Some(Protocol::Http1),
-        "https" => Some(Protocol::Https),
-        "h2c" => Some(Protocol::Http2),
+        "http" => Some(BackendProtocol::Http1),
+        "https" => Some(BackendProtocol::Https),
+        "h2c" => Some(BackendProtocol::Http2),
         _ => None,
     }
 }
 
-fn protocol_of(service: &Service, app_protocol: &str) -> Protocol {
+fn protocol_of(service: &Service, app_protocol: &str) -> BackendProtocol {
     if let Some(protocol) = service.metadata.annotations.iter().find_map(|(key, value)| annotated_protocol(key, value))
     {
         return protocol;
     }
     match app_protocol {
-        "kubernetes.io/h2c" => Protocol::Http2,
-        "https" | "HTTPS" | "kubernetes.io/wss" => Protocol::Https,
-        _ => Protocol::Http1,
+        "kubernetes.io/h2c" => BackendProtocol::Http2,
+        "https" | "HTTPS" | "kubernetes.io/wss" => BackendProtocol::Https,
+        _ => BackendProtocol::Http1,
     }
 }
 
@@ -219,12 +219,12 @@ mod tests {
             (&["b"], &[at(1)], [2, 2, 2]),
             (&["a"], &[at(3)], [3, 3, 3]),
         ] {
-            let unreachable = Unreachable::new(dead.iter().map(ToString::to_string), []);
+            let unreachable = UnreachablePeers::new(dead.iter().map(ToString::to_string), []);
             let round = [0, 1, 2].map(|place| endpoints.choose(place, tried, &unreachable).unwrap().port());
             assert_eq!(round, expected, "{dead:?} {tried:?}");
             assert_eq!(endpoints.is_avoided(at(3), &unreachable), dead == ["b"]);
         }
-        let lossy = Unreachable::default().with_lossy(["a".to_owned()], []);
+        let lossy = UnreachablePeers::default().with_lossy(["a".to_owned()], []);
         assert_eq!(endpoints.choose(0, &[], &lossy), Some(at(3)));
         assert_eq!(endpoints.choose(0, &[at(3)], &lossy), Some(at(1)));
         assert!(!endpoints.is_avoided(at(1), &lossy), "requests on their way may finish");
@@ -258,7 +258,7 @@ mod tests {
             let found = find_endpoints(&port, &service, slices);
             let addresses: Vec<String> = found.addresses.iter().map(ToString::to_string).collect();
             assert_eq!(addresses.join(" "), expected, "port {name}{number}");
-            assert_eq!(found.protocol == Protocol::Http2, number == 90, "port {name}{number}");
+            assert_eq!(found.protocol == BackendProtocol::Http2, number == 90, "port {name}{number}");
         }
     }
 

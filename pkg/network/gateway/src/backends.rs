@@ -9,12 +9,12 @@ use crate::backend::{Backend, BackendPort, Endpoints};
 use crate::rule::Rule;
 
 /// A backend with the rule of Ingresses that lead there.
-struct Known {
+struct BackendEntry {
     backend: Arc<Backend>,
     rule: Arc<Rule>,
 }
 
-type ByService = HashMap<ObjectKey, BTreeMap<BackendPort, Known>>;
+type ByService = HashMap<ObjectKey, BTreeMap<BackendPort, BackendEntry>>;
 
 /// The backends of all routes. Those that are still used stay the same when routes change.
 #[derive(Default)]
@@ -33,14 +33,14 @@ impl Backends {
         self.previous.clear();
     }
 
-    fn known(&mut self, service: &ObjectKey, port: BackendPort, find: impl FnOnce() -> Endpoints) -> &Known {
+    fn known(&mut self, service: &ObjectKey, port: BackendPort, find: impl FnOnce() -> Endpoints) -> &BackendEntry {
         let previous = self.previous.get_mut(service);
         let ports = self.current.entry(service.clone()).or_default();
         ports.entry(port).or_insert_with_key(|port| {
             previous.and_then(|ports| ports.remove(port)).unwrap_or_else(|| {
                 let backend = Arc::new(Backend::default());
                 backend.set(find());
-                Known { rule: Arc::new(Rule::to(backend.clone())), backend }
+                BackendEntry { rule: Arc::new(Rule::to(backend.clone())), backend }
             })
         })
     }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
-use crate::refusal::Refusal;
+use crate::refusal::RequestRefusal;
 
 /// How many frames a copy may lag behind. A slower one is given up, so that it never delays the request itself.
 const COPY_LAG_MAX: usize = 64;
@@ -24,12 +24,12 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Copied = Option<Frame<Bytes>>;
 
 /// Measures how long a body has no next frame.
-pub struct Silence {
+pub struct BodyIdleTimer {
     limit: Option<Duration>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Silence {
+impl BodyIdleTimer {
     pub fn new(limit: Option<Duration>) -> Self {
         Self { limit, timer: None }
     }
@@ -43,34 +43,34 @@ impl Silence {
     }
 }
 
-enum Input {
+enum BodyInput {
     Empty,
     Client(Incoming),
     Copy { frames: mpsc::Receiver<Copied>, size: SizeHint, is_over: bool },
 }
 
-struct Source {
-    input: Input,
+struct BodySource {
+    input: BodyInput,
     is_started: bool,
     copies: Vec<mpsc::Sender<Copied>>,
     /// How many more bytes the route allows.
     allowance: u64,
-    silence: Silence,
+    silence: BodyIdleTimer,
     /// When the endpoint took the last frame; `None` while it waits for the client.
     taken_at: Option<Instant>,
     is_sent: bool,
-    fault: Option<Refusal>,
+    fault: Option<RequestRefusal>,
 }
 
-impl Source {
-    fn new(input: Input) -> Self {
+impl BodySource {
+    fn new(input: BodyInput) -> Self {
         Self {
             is_sent: input.is_end(),
             input,
             is_started: false,
             copies: Vec::new(),
             allowance: u64::MAX,
-            silence: Silence::new(None),
+            silence: BodyIdleTimer::new(None),
             taken_at: Some(Instant::now()),
             fault: None,
         }
@@ -81,14 +81,14 @@ impl Source {
         &mut self,
         polled: &Poll<Option<hyper::Result<Frame<Bytes>>>>,
         cx: &mut Context<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RequestRefusal> {
         self.taken_at = polled.is_ready().then(Instant::now);
         self.is_sent = matches!(polled, Poll::Ready(None)) || self.input.is_end();
         if let Poll::Ready(Some(Ok(frame))) = polled {
             let size = frame.data_ref().map_or(0, Bytes::len) as u64;
-            self.allowance = self.allowance.checked_sub(size).ok_or(Refusal::TOO_LARGE)?;
+            self.allowance = self.allowance.checked_sub(size).ok_or(RequestRefusal::TOO_LARGE)?;
         }
-        if self.silence.is_too_long(polled, cx) { Err(Refusal::STALLED) } else { Ok(()) }
+        if self.silence.is_too_long(polled, cx) { Err(RequestRefusal::STALLED) } else { Ok(()) }
     }
 
     /// Passes a frame on to the copies; `None` at the end.
@@ -103,22 +103,22 @@ impl Source {
 
 /// The body of a client's request. Clones share it, so that a request that reached no backend can be sent again.
 #[derive(Clone)]
-pub struct RequestBody(Arc<Mutex<Source>>);
+pub struct RequestBody(Arc<Mutex<BodySource>>);
 
 impl RequestBody {
     /// `silence` is how long the client may send nothing.
     pub fn new(incoming: Incoming, size_limit: Option<u64>, silence: Option<Duration>) -> Self {
         let allowance = size_limit.unwrap_or(u64::MAX);
-        let silence = Silence::new(silence);
-        Self(Arc::new(Mutex::new(Source { allowance, silence, ..Source::new(Input::Client(incoming)) })))
+        let silence = BodyIdleTimer::new(silence);
+        Self(Arc::new(Mutex::new(BodySource { allowance, silence, ..BodySource::new(BodyInput::Client(incoming)) })))
     }
 
     pub fn empty() -> Self {
-        Self(Arc::new(Mutex::new(Source::new(Input::Empty))))
+        Self(Arc::new(Mutex::new(BodySource::new(BodyInput::Empty))))
     }
 
     /// The limit that the client has broken.
-    pub fn fault(&self) -> Option<Refusal> {
+    pub fn fault(&self) -> Option<RequestRefusal> {
         self.0.lock().fault
     }
 
@@ -146,7 +146,7 @@ impl RequestBody {
         let is_over = self.is_end_stream();
         let size = self.size_hint();
         self.0.lock().copies.push(sender);
-        Self(Arc::new(Mutex::new(Source::new(Input::Copy { frames, size, is_over }))))
+        Self(Arc::new(Mutex::new(BodySource::new(BodyInput::Copy { frames, size, is_over }))))
     }
 
     /// Whether a part may have been sent.
@@ -163,9 +163,9 @@ impl Body for RequestBody {
         let mut source = self.0.lock();
         source.is_started = true;
         let incoming = match &mut source.input {
-            Input::Client(incoming) => incoming,
-            Input::Empty | Input::Copy { is_over: true, .. } => return Poll::Ready(None),
-            Input::Copy { frames, is_over, .. } => {
+            BodyInput::Client(incoming) => incoming,
+            BodyInput::Empty | BodyInput::Copy { is_over: true, .. } => return Poll::Ready(None),
+            BodyInput::Copy { frames, is_over, .. } => {
                 let copied = std::task::ready!(frames.poll_recv(cx));
                 *is_over = !matches!(copied, Some(Some(_)));
                 return Poll::Ready(match copied {
@@ -202,14 +202,14 @@ impl Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         match &self.0.lock().input {
-            Input::Client(incoming) => incoming.size_hint(),
-            Input::Copy { size, .. } => *size,
-            Input::Empty => SizeHint::with_exact(0),
+            BodyInput::Client(incoming) => incoming.size_hint(),
+            BodyInput::Copy { size, .. } => *size,
+            BodyInput::Empty => SizeHint::with_exact(0),
         }
     }
 }
 
-impl Input {
+impl BodyInput {
     fn is_end(&self) -> bool {
         match self {
             Self::Client(incoming) => incoming.is_end_stream(),
@@ -231,7 +231,7 @@ pub enum ResponseBody {
         _stream: Option<Stream>,
     },
     /// One that ends with an error if the backend is silent for too long.
-    Watched(Box<Self>, Silence),
+    Watched(Box<Self>, BodyIdleTimer),
 }
 
 impl From<Bytes> for ResponseBody {
@@ -256,7 +256,11 @@ impl Body for ResponseBody {
             Self::Backend { body, .. } => Pin::new(body).poll_frame(cx).map_err(Into::into),
             Self::Watched(body, silence) => {
                 let polled = Pin::new(&mut **body).poll_frame(cx);
-                if silence.is_too_long(&polled, cx) { Poll::Ready(Some(Err(Refusal::SLOW.1.into()))) } else { polled }
+                if silence.is_too_long(&polled, cx) {
+                    Poll::Ready(Some(Err(RequestRefusal::SLOW.1.into())))
+                } else {
+                    polled
+                }
             }
         }
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use arc_swap::ArcSwap;
 use client::ObjectKey;
 use pki::inspect::{CertificateFacts, certificate_facts};
-use pki::{Authority, Sans};
+use pki::{CertificateAuthority, Sans};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -87,7 +87,7 @@ impl ResolvesServerCert for Certificates {
 
 /// A certificate for hosts of Ingresses without one.
 pub fn self_signed() -> Result<Arc<CertifiedKey>, pki::Error> {
-    let authority = Authority::generate("coracle-ingress")?;
+    let authority = CertificateAuthority::generate("coracle-ingress")?;
     let names = Sans { hostnames: vec!["ingress.invalid".to_owned()], ips: Vec::new() };
     let leaf = authority.issue_server("Coracle Ingress", &[], &names)?;
     let key = CertifiedKey::from_der(vec![leaf.cert.clone()], leaf.key.to_rustls(), &pki::tls::provider())?;
@@ -95,16 +95,16 @@ pub fn self_signed() -> Result<Arc<CertifiedKey>, pki::Error> {
 }
 
 /// A Secret's certificate, or why there is none, and the version that it was read from.
-struct Parsed {
+struct ParsedCertificate {
     version: String,
-    certificate: Result<(Arc<CertifiedKey>, CertificateFacts), Unusable>,
+    certificate: Result<(Arc<CertifiedKey>, CertificateFacts), UnusableCertificate>,
 }
 
 /// The certificates in Secrets, each parsed once per version.
 #[derive(Default)]
 pub struct SecretCache {
-    current: HashMap<ObjectKey, Parsed>,
-    previous: HashMap<ObjectKey, Parsed>,
+    current: HashMap<ObjectKey, ParsedCertificate>,
+    previous: HashMap<ObjectKey, ParsedCertificate>,
     /// The start of the round, in Unix seconds.
     now: i64,
 }
@@ -116,15 +116,15 @@ impl SecretCache {
         self.now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
     }
 
-    pub fn get(&mut self, key: &ObjectKey, secret: Option<&Secret>) -> Result<Arc<CertifiedKey>, Unusable> {
+    pub fn get(&mut self, key: &ObjectKey, secret: Option<&Secret>) -> Result<Arc<CertifiedKey>, UnusableCertificate> {
         let previous = &mut self.previous;
         let entry = self.current.entry(key.clone()).or_insert_with_key(|key| {
             let version = secret.map(|secret| secret.metadata.resource_version.clone()).unwrap_or_default();
             match previous.remove(key) {
                 Some(known) if known.version == version => known,
                 _ => {
-                    let warn = |error: &Unusable| tracing::warn!(secret = %key, %error, "no certificate for some hosts of the gateway");
-                    Parsed { version, certificate: parse(secret).inspect_err(warn) }
+                    let warn = |error: &UnusableCertificate| tracing::warn!(secret = %key, %error, "no certificate for some hosts of the gateway");
+                    ParsedCertificate { version, certificate: parse(secret).inspect_err(warn) }
                 }
             }
         });
@@ -157,7 +157,7 @@ impl SecretCache {
 }
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub enum Unusable {
+pub enum UnusableCertificate {
     #[error("it does not exist, or has no tls.crt")]
     Missing,
     #[error("tls.crt is no certificate in PEM form")]
@@ -171,14 +171,14 @@ pub enum Unusable {
 }
 
 /// Compares the keys itself, because rustls cannot read a certificate of X.509 version 1.
-fn parse(secret: Option<&Secret>) -> Result<(Arc<CertifiedKey>, CertificateFacts), Unusable> {
-    let data = &secret.filter(|secret| !secret.data.certificate.0.is_empty()).ok_or(Unusable::Missing)?.data;
-    let chain = pki::tls::certs_from_pem(&data.certificate.0).map_err(|_| Unusable::Certificate)?;
-    let facts = chain.first().and_then(|leaf| certificate_facts(leaf)).ok_or(Unusable::Certificate)?;
-    let key = PrivateKeyDer::from_pem_slice(&data.key.0).map_err(|_| Unusable::Key)?;
-    let key = pki::tls::provider().key_provider.load_private_key(key).map_err(|_| Unusable::KeyType)?;
+fn parse(secret: Option<&Secret>) -> Result<(Arc<CertifiedKey>, CertificateFacts), UnusableCertificate> {
+    let data = &secret.filter(|secret| !secret.data.certificate.0.is_empty()).ok_or(UnusableCertificate::Missing)?.data;
+    let chain = pki::tls::certs_from_pem(&data.certificate.0).map_err(|_| UnusableCertificate::Certificate)?;
+    let facts = chain.first().and_then(|leaf| certificate_facts(leaf)).ok_or(UnusableCertificate::Certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(&data.key.0).map_err(|_| UnusableCertificate::Key)?;
+    let key = pki::tls::provider().key_provider.load_private_key(key).map_err(|_| UnusableCertificate::KeyType)?;
     if key.public_key().is_some_and(|public| *public != *facts.public_key) {
-        return Err(Unusable::OtherKey);
+        return Err(UnusableCertificate::OtherKey);
     }
     Ok((Arc::new(CertifiedKey::new(chain, key)), facts))
 }

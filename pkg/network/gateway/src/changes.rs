@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use client::{Cached, Change, Handler, Informer, ObjectKey};
+use client::{Cached, Handler, Informer, ObjectChange, ObjectKey};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// What has changed since the last update.
 #[derive(Default)]
-pub struct Changes {
+pub struct ObjectChanges {
     /// More than endpoints.
     pub routes: bool,
     /// Ports or addresses of Services, which only Gateways depend on.
@@ -20,13 +20,13 @@ pub struct Changes {
 }
 
 #[derive(Default)]
-pub struct Pending {
-    changes: Mutex<Changes>,
+pub struct PendingChanges {
+    changes: Mutex<ObjectChanges>,
     notify: Notify,
 }
 
-impl Pending {
-    pub fn add(&self, change: impl FnOnce(&mut Changes)) {
+impl PendingChanges {
+    pub fn add(&self, change: impl FnOnce(&mut ObjectChanges)) {
         change(&mut self.changes.lock());
         self.notify.notify_one();
     }
@@ -36,7 +36,7 @@ impl Pending {
         self.notify.notified().await;
     }
 
-    pub fn take(&self) -> Changes {
+    pub fn take(&self) -> ObjectChanges {
         std::mem::take(&mut *self.changes.lock())
     }
 }
@@ -44,8 +44,8 @@ impl Pending {
 /// Calls `note` with each change of a kind, so that the next update knows about it.
 pub fn on_change<T: Cached>(
     informer: &Informer<T>,
-    pending: &Arc<Pending>,
-    note: impl Fn(&mut Changes, &Change<T>) + Send + 'static,
+    pending: &Arc<PendingChanges>,
+    note: impl Fn(&mut ObjectChanges, &ObjectChange<T>) + Send + 'static,
 ) -> Handler<T> {
     let pending = pending.clone();
     informer.handle(move |change| pending.add(|changes| note(changes, change)))

@@ -8,7 +8,7 @@ use client::ObjectKey;
 
 use crate::annotations::is_canary;
 use crate::locations::{Location, Locations, PathType};
-use crate::notices::Notice;
+use crate::notices::EventNotice;
 use crate::table::{PathMatch, RoutingTable};
 use crate::types::{Ingress, IngressBackend, IngressPath, IngressTls, ServiceBackend};
 
@@ -25,14 +25,14 @@ pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
 }
 
 /// A path or the default backend of an Ingress.
-pub struct Claim<'a> {
+pub struct PathClaim<'a> {
     pub ingress: &'a Ingress,
     pub host: &'a str,
     pub path: Option<&'a IngressPath>,
     pub service: &'a ServiceBackend,
 }
 
-impl Claim<'_> {
+impl PathClaim<'_> {
     pub fn is_challenge(&self) -> bool {
         self.path.is_some_and(|path| path.path.starts_with(ACME_CHALLENGE))
     }
@@ -50,17 +50,22 @@ impl Claim<'_> {
 }
 
 /// The notices about protected paths whose requests an open path gets.
-type Shadowed<'a> = Vec<(&'a Ingress, Notice)>;
+type Shadowed<'a> = Vec<(&'a Ingress, EventNotice)>;
 
 /// Returns the routes of `ingresses`. `route` creates one, and says which requests it matches.
 pub fn compile_routes<R: Clone>(
     ingresses: &[Arc<Ingress>],
-    mut route: impl FnMut(&Claim<'_>) -> (R, Location),
+    mut route: impl FnMut(&PathClaim<'_>) -> (R, Location),
 ) -> (RoutingTable<R>, Shadowed<'_>) {
     let mut table = RoutingTable::of_ingresses();
     // A backend that is no Service has no endpoints here.
     let mut find = |ingress: &Ingress, host: &str, path: Option<&IngressPath>, wanted: &IngressBackend| {
-        route(&Claim { ingress, host, path, service: wanted.service.as_ref().unwrap_or(&ServiceBackend::default()) })
+        route(&PathClaim {
+            ingress,
+            host,
+            path,
+            service: wanted.service.as_ref().unwrap_or(&ServiceBackend::default()),
+        })
     };
     let mut hosts = BTreeMap::<&str, Vec<_>>::new();
     let mut with_default = HashSet::new();
@@ -122,7 +127,7 @@ fn add_host<'a, R: Clone>(
         let owner = &paths.iter().find(|(_, other, _)| is_rival(other))?.0.metadata;
         let owner = format!("{}/{}", owner.namespace, owner.name);
         let text = format!("the path {rival:?} of the Ingress {owner} gets the requests for {host}{}", location.text);
-        Some((*ingress, Notice::Shadowed(text)))
+        Some((*ingress, EventNotice::Shadowed(text)))
     });
     let shadowed = shadowed.collect();
     table.set_locations(host, locations);

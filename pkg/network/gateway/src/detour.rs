@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use client::Scope;
+use client::WatchScope;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use families::{Family, HasFamily as _};
 use futures::StreamExt as _;
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::Config;
-use crate::site::Site;
+use crate::site::ListenerAddress;
 
 const TABLE: &str = "inet coracle_gateway";
 const SECONDS: u32 = 60;
@@ -25,7 +25,7 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
 /// Another server sees this one's address instead of the client's. So if the gateway `needs_addresses` to decide whom it
 /// admits or trusts, connections wait.
-pub async fn begin(config: &Config, sites: &[Site], needs_addresses: bool) {
+pub async fn begin(config: &Config, sites: &[ListenerAddress], needs_addresses: bool) {
     let mut others = Vec::new();
     if !needs_addresses {
         let (v4, v6) = tokio::join!(find_other(config, sites, Family::V4), find_other(config, sites, Family::V6));
@@ -44,9 +44,9 @@ pub async fn end() {
 }
 
 /// The other server whose gateway answers first.
-async fn find_other(config: &Config, sites: &[Site], family: Family) -> Option<IpAddr> {
+async fn find_other(config: &Config, sites: &[ListenerAddress], family: Family) -> Option<IpAddr> {
     let port = sites.iter().find(|site| site.own.is_none())?.port;
-    let nodes = config.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE)).store().list();
+    let nodes = config.informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE)).store().list();
     let mut attempts = FuturesUnordered::new();
     for node in nodes.iter().filter(|node| node.metadata.name != config.node) {
         let addresses = node.internal_addresses();
@@ -63,7 +63,7 @@ async fn find_other(config: &Config, sites: &[Site], family: Family) -> Option<I
 }
 
 /// `bound` is the address that the gateway listens on.
-fn script(bound: IpAddr, sites: &[Site], others: &[IpAddr]) -> String {
+fn script(bound: IpAddr, sites: &[ListenerAddress], others: &[IpAddr]) -> String {
     let ports: BTreeSet<_> = sites.iter().map(|site| site.port.to_string()).collect();
     let ports = Vec::from_iter(ports).join(", ");
     let to = |address: IpAddr| format!("{} daddr {address}", nft::prefix(address.family()));

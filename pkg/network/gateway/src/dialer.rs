@@ -33,14 +33,14 @@ pub fn connect_limit() -> Duration {
 /// What tells the gateway's connections from others of its node, so that network policies can judge them: they come from
 /// the address of the node's bridge, and have a mark.
 #[derive(Default)]
-pub struct Identity {
+pub struct SourceIdentity {
     pub node: String,
     /// The ranges of all pods; none if another CNI plugin enforces the policies.
     pub pod_ranges: Vec<IpNet>,
     pub servers: OnceLock<Store<Node>>,
 }
 
-impl Identity {
+impl SourceIdentity {
     fn give_to(&self, socket: &TcpSocket, to: IpAddr) -> io::Result<()> {
         if !self.pod_ranges.iter().any(|range| range.contains(&to)) {
             return Ok(());
@@ -58,7 +58,7 @@ impl Identity {
 
 #[derive(Clone)]
 pub enum Dialer {
-    Endpoints(Arc<Identity>),
+    Endpoints(Arc<SourceIdentity>),
     /// For URLs that the owner of an Ingress chooses.
     Outside,
 }

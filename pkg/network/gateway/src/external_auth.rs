@@ -7,14 +7,15 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 
 use crate::backend::Backend;
 use crate::body::{RequestBody, ResponseBody};
-use crate::refusal::Refusal;
-use crate::variables::{Template, Variables};
+use crate::refusal::RequestRefusal;
+use crate::variables::{RequestVariables, VariableTemplate};
 
-pub const FAILED: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the authentication service did not decide");
+pub const FAILED: RequestRefusal =
+    RequestRefusal(StatusCode::INTERNAL_SERVER_ERROR, "the authentication service did not decide");
 
 /// Where the question goes.
 #[derive(Clone, Debug)]
-pub enum Decider {
+pub enum ExternalAuthTarget {
     /// A Service of the cluster.
     Service(Arc<Backend>),
     /// The route for the URL's path at the request's own host.
@@ -25,21 +26,21 @@ pub enum Decider {
 
 #[derive(Debug)]
 pub struct ExternalAuth {
-    pub decider: Decider,
+    pub auth_target: ExternalAuthTarget,
     pub settings: Arc<AuthSettings>,
 }
 
 #[derive(Debug)]
 pub struct AuthSettings {
-    pub url: Template,
+    pub url: VariableTemplate,
     pub url_text: String,
     pub method: Method,
     /// The value of `X-Auth-Request-Redirect`.
-    pub request_redirect: Option<Template>,
+    pub request_redirect: Option<VariableTemplate>,
     /// Whether a refusal has the service's cookies too.
     pub always_sets_cookies: bool,
     /// Where a client goes after a 401.
-    pub sign_in: Option<Template>,
+    pub sign_in: Option<VariableTemplate>,
     /// Headers of the decision that the backend gets.
     pub passed_headers: Vec<HeaderName>,
 }
@@ -53,7 +54,7 @@ impl AuthSettings {
     }
 
     /// The request to the service: the client's headers without the body.
-    pub fn question(&self, variables: &Variables<'_>) -> Option<Request<RequestBody>> {
+    pub fn question(&self, variables: &RequestVariables<'_>) -> Option<Request<RequestBody>> {
         let mut question = Request::new(RequestBody::empty());
         let url: Uri = self.url.url(variables).parse().ok()?;
         let headers = question.headers_mut();
@@ -77,11 +78,17 @@ impl AuthSettings {
     }
 
     /// The response for a client that the service did not accept.
-    pub fn denial(&self, decision: &Response<ResponseBody>, variables: &Variables<'_>) -> Response<ResponseBody> {
+    pub fn denial(
+        &self,
+        decision: &Response<ResponseBody>,
+        variables: &RequestVariables<'_>,
+    ) -> Response<ResponseBody> {
         let is_grpc = crate::headers::is_grpc(&variables.request.headers);
         let mut response = match decision.status() {
-            StatusCode::UNAUTHORIZED => Refusal::UNAUTHORIZED,
-            StatusCode::FORBIDDEN => Refusal(StatusCode::FORBIDDEN, "the authentication service refused the request"),
+            StatusCode::UNAUTHORIZED => RequestRefusal::UNAUTHORIZED,
+            StatusCode::FORBIDDEN => {
+                RequestRefusal(StatusCode::FORBIDDEN, "the authentication service refused the request")
+            }
             _ => return FAILED.response(is_grpc),
         }
         .response(is_grpc);

@@ -8,11 +8,11 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, StatusCode, Uri};
 
 use crate::backend::Backend;
-use crate::origin::Origin;
+use crate::origin::ClientConnection;
 use crate::table::host_name;
 
 #[derive(Debug, Default)]
-pub struct Filters {
+pub struct RouteFilters {
     pub request_headers: HeaderChanges,
     pub response_headers: HeaderChanges,
     pub host: Option<HeaderValue>,
@@ -21,7 +21,7 @@ pub struct Filters {
     pub mirrors: Vec<Mirror>,
 }
 
-impl Filters {
+impl RouteFilters {
     /// Changes a request. `prefix` is the length of the matched part of its path.
     pub fn change(&self, request: &mut Parts, prefix: usize) {
         self.request_headers.apply(&mut request.headers);
@@ -95,7 +95,7 @@ pub struct Redirect {
 
 impl Redirect {
     /// Returns the new location for a request to `host`.
-    pub fn location(&self, host: &str, uri: &Uri, prefix: usize, origin: &Origin) -> String {
+    pub fn location(&self, host: &str, uri: &Uri, prefix: usize, origin: &ClientConnection) -> String {
         let scheme = self.scheme.as_deref().unwrap_or(origin.scheme());
         let usual = if scheme == "https" { 443 } else { 80 };
         let port = self.port.unwrap_or(if self.scheme.is_some() { usual } else { origin.port });
@@ -120,7 +120,7 @@ pub struct Mirror {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::site::Site;
+    use crate::site::ListenerAddress;
 
     #[test]
     fn prefixes_are_replaced_by_element() {
@@ -156,7 +156,7 @@ mod tests {
             (80, false, Some("https"), Some(8443), "https://a.example:8443/x?y"),
         ];
         for (listener, is_tls, scheme, port, expected) in cases {
-            let origin = Origin::new([127, 0, 0, 1].into(), Site::shared(listener), is_tls);
+            let origin = ClientConnection::new([127, 0, 0, 1].into(), ListenerAddress::shared(listener), is_tls);
             let scheme = scheme.map(str::to_owned);
             let redirect = Redirect { status: StatusCode::FOUND, scheme, host: None, port, path: None };
             assert_eq!(redirect.location("a.example", &"/x?y".parse().unwrap(), 0, &origin), expected);

@@ -6,11 +6,11 @@ use http::StatusCode;
 use ipnet::IpNet;
 
 use crate::external_auth::ExternalAuth;
-use crate::origin::Origin;
-use crate::passwords::Passwords;
+use crate::origin::ClientConnection;
+use crate::passwords::BasicAuthPasswords;
 use crate::ranges::contains;
-use crate::refusal::Refusal;
-use crate::variables::Template;
+use crate::refusal::RequestRefusal;
+use crate::variables::VariableTemplate;
 
 /// What a request without TLS gets.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -22,18 +22,18 @@ pub enum PlainHttp {
 }
 
 #[derive(Debug, Default)]
-pub struct Ranges {
+pub struct SourceRanges {
     /// `None` allows all.
     pub allowed: Option<Vec<IpNet>>,
     pub denied: Vec<IpNet>,
 }
 
-impl Ranges {
+impl SourceRanges {
     pub fn is_empty(&self) -> bool {
         self.allowed.is_none() && self.denied.is_empty()
     }
 
-    fn admit(&self, origin: &Origin) -> bool {
+    fn admit(&self, origin: &ClientConnection) -> bool {
         if origin.is_anonymous {
             return self.is_empty();
         }
@@ -43,34 +43,37 @@ impl Ranges {
 
 #[derive(Clone, Debug)]
 pub struct BasicAuth {
-    pub realm: Option<Template>,
-    pub passwords: Arc<Passwords>,
+    pub realm: Option<VariableTemplate>,
+    pub passwords: Arc<BasicAuthPasswords>,
 }
 
 #[derive(Debug, Default)]
-pub struct Guard {
+pub struct AccessGuard {
     /// The route asks for a protection that the gateway cannot apply.
     pub is_closed: bool,
     pub plain_http: PlainHttp,
-    pub ranges: Arc<Ranges>,
+    pub ranges: Arc<SourceRanges>,
     pub basic: Option<BasicAuth>,
     pub external: Option<ExternalAuth>,
 }
 
-impl Guard {
+impl AccessGuard {
     /// Whether some clients are kept out.
     pub fn protects(&self) -> bool {
         self.is_closed || !self.ranges.is_empty() || self.basic.is_some() || self.external.is_some()
     }
 
     /// Checks all that depends only on the connection.
-    pub fn check_client(&self, origin: &Origin) -> Result<(), Refusal> {
+    pub fn check_client(&self, origin: &ClientConnection) -> Result<(), RequestRefusal> {
         if self.is_closed {
-            Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, "this route is closed; the Events of its Ingress say why"))
+            Err(RequestRefusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this route is closed; the Events of its Ingress say why",
+            ))
         } else if !origin.is_tls && self.plain_http == PlainHttp::Refused {
-            Err(Refusal(StatusCode::NOT_FOUND, "this route is served only with HTTPS"))
+            Err(RequestRefusal(StatusCode::NOT_FOUND, "this route is served only with HTTPS"))
         } else if !self.ranges.admit(origin) {
-            Err(Refusal(StatusCode::FORBIDDEN, "your address may not use this route"))
+            Err(RequestRefusal(StatusCode::FORBIDDEN, "your address may not use this route"))
         } else {
             Ok(())
         }

@@ -6,7 +6,7 @@ use http::header::{
 };
 use http::{HeaderMap, Version};
 
-use crate::origin::Origin;
+use crate::origin::ClientConnection;
 
 /// Headers about one connection, besides those that `Connection` names.
 const HOP_BY_HOP: [HeaderName; 7] = [
@@ -63,7 +63,7 @@ pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
 }
 
 /// Prepares a request's headers for a backend. Statements of the client about its own origin are replaced.
-pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &Origin) {
+pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &ClientConnection) {
     let accepts_trailers = has_token(headers, &TE, "trailers");
     remove_hop_by_hop(headers);
     headers.remove(http::header::PROXY_AUTHORIZATION);
@@ -116,7 +116,7 @@ fn join_cookies(headers: &mut HeaderMap) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::site::Site;
+    use crate::site::ListenerAddress;
 
     fn headers(lines: &[(&str, &str)]) -> HeaderMap {
         let parse = |(name, value): &(&str, &str)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap());
@@ -146,7 +146,7 @@ mod tests {
             ("x-request-id", "7"),
             ("x-secret", "for the proxy"),
         ]);
-        let origin = Origin::new("::ffff:198.51.100.1".parse().unwrap(), Site::shared(443), true);
+        let origin = ClientConnection::new("::ffff:198.51.100.1".parse().unwrap(), ListenerAddress::shared(443), true);
         rewrite(&mut sent, Some(&HeaderValue::from_static("web.example")), &origin);
         let expected = headers(&[
             ("accept", "text/plain"),

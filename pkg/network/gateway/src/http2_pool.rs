@@ -18,13 +18,13 @@ use crate::dialer::Dialer;
 /// Streams per connection. Servers should accept at least this many (RFC 9113, section 6.5.2).
 const STREAMS_MAX: usize = 100;
 
-struct Connection {
+struct PooledConnection {
     sender: SendRequest<RequestBody>,
     /// Each open stream has a clone.
     streams: Stream,
 }
 
-impl Connection {
+impl PooledConnection {
     fn has_place(&self) -> bool {
         // The connection itself holds one.
         Arc::strong_count(&self.streams) <= STREAMS_MAX
@@ -32,7 +32,7 @@ impl Connection {
 }
 
 /// The lock is held while connecting, so that simultaneous requests do not each open a connection.
-type Connections = Arc<tokio::sync::Mutex<Vec<Connection>>>;
+type Connections = Arc<tokio::sync::Mutex<Vec<PooledConnection>>>;
 
 pub struct Http2Pool {
     dialer: Dialer,
@@ -61,14 +61,14 @@ impl Http2Pool {
             handshake(stream, address).await
         }?;
         let streams = Stream::default();
-        connections.push(Connection { sender: sender.clone(), streams: streams.clone() });
+        connections.push(PooledConnection { sender: sender.clone(), streams: streams.clone() });
         Ok((sender, streams))
     }
 
     /// Removes endpoints without connections, such as pods that are gone.
     fn forget_closed(&self) {
         self.all.lock().retain(|_, connections| {
-            let is_open = |list: &Vec<Connection>| list.iter().any(|connection| !connection.sender.is_closed());
+            let is_open = |list: &Vec<PooledConnection>| list.iter().any(|connection| !connection.sender.is_closed());
             Arc::strong_count(connections) > 1 || connections.try_lock().is_ok_and(|list| is_open(&list))
         });
     }

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use client::ObjectKey;
 use component_helpers::meta::DetailedMeta;
 
-use crate::annotations::Settings;
+use crate::annotations::IngressSettings;
 use crate::backend::BackendPort;
 use crate::backends::Backends;
-use crate::compile::{Claim, compile_routes};
-use crate::ingress_rules::{IngressRules, Prepared};
+use crate::compile::{PathClaim, compile_routes};
+use crate::ingress_rules::{CompiledAnnotationCache, IngressRules};
 use crate::metrics::RouteMetrics;
-use crate::notices::{Findings, Notice};
+use crate::notices::{EventNotice, PendingNotices};
 use crate::protections::asks_for_protection;
 use crate::routes::{IngressRoute, IngressTable};
-use crate::sources::Sources;
+use crate::sources::IngressSources;
 use crate::types::Ingress;
 
 pub struct IngressRoutes {
@@ -26,17 +26,17 @@ pub struct IngressRoutes {
 impl IngressRoutes {
     pub fn new(
         ingresses: &[Arc<Ingress>],
-        sources: &Sources,
+        sources: &IngressSources,
         backends: &mut Backends,
-        prepared: &mut Prepared,
-        findings: &mut Findings,
+        prepared: &mut CompiledAnnotationCache,
+        findings: &mut PendingNotices,
     ) -> Self {
         let closed_hosts = find_closed_hosts(ingresses);
         let mut all = HashMap::new();
         let (table, shadowed) = compile_routes(ingresses, |claim| {
             let rules = all.entry(ObjectKey::of(claim.ingress)).or_insert_with(|| {
                 let find_decider = |service: &ObjectKey, port: BackendPort| {
-                    findings.add(claim.ingress, sources.find_missing(service, &port).map(Notice::NoBackend));
+                    findings.add(claim.ingress, sources.find_missing(service, &port).map(EventNotice::NoBackend));
                     backends.get(service, port.clone(), || sources.endpoints(service, &port))
                 };
                 IngressRules::new(claim.ingress, prepared, |key| sources.secrets.get_key(key), find_decider)
@@ -44,7 +44,7 @@ impl IngressRoutes {
             let DetailedMeta { namespace, name, .. } = &claim.ingress.metadata;
             let service = ObjectKey::new(namespace, &claim.service.name);
             let port = BackendPort { port: claim.service.port.clone(), protocol: rules.settings.protocol };
-            findings.add(claim.ingress, sources.find_missing(&service, &port).map(Notice::NoBackend));
+            findings.add(claim.ingress, sources.find_missing(&service, &port).map(EventNotice::NoBackend));
             let closure = closed_hosts.get(claim.host).filter(|_| !claim.is_challenge()).cloned();
             let closure = closure.or_else(|| find_protection_of_service(claim, sources));
             let endpoints = || sources.endpoints(&service, &port);
@@ -71,7 +71,7 @@ impl IngressRoutes {
 fn find_closed_hosts(ingresses: &[Arc<Ingress>]) -> HashMap<&str, String> {
     let mut closed = HashMap::new();
     for ingress in ingresses {
-        let Some(key) = Settings::find_protection_of_host(&ingress.metadata.annotations) else { continue };
+        let Some(key) = IngressSettings::find_protection_of_host(&ingress.metadata.annotations) else { continue };
         let owner = ObjectKey::of(&**ingress);
         let reason =
             format!("the Ingress {owner} protects the whole host with {key}, which the gateway does not implement");
@@ -80,7 +80,7 @@ fn find_closed_hosts(ingresses: &[Arc<Ingress>]) -> HashMap<&str, String> {
     closed
 }
 
-fn find_protection_of_service(claim: &Claim<'_>, sources: &Sources) -> Option<String> {
+fn find_protection_of_service(claim: &PathClaim<'_>, sources: &IngressSources) -> Option<String> {
     let name = &claim.service.name;
     let service = sources.services.get(&claim.ingress.metadata.namespace, name)?;
     let (key, _) = service.metadata.annotations.iter().find(|(key, value)| asks_for_protection(key, value))?;

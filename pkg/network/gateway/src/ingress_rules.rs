@@ -6,15 +6,15 @@ use std::sync::Arc;
 use client::ObjectKey;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::annotations::{HttpsUse, NGINX, PasswordSource, Settings};
-use crate::backend::{Backend, BackendPort, Protocol};
-use crate::compile::Claim;
-use crate::external_auth::{AuthSettings, Decider, ExternalAuth};
-use crate::guard::{BasicAuth, Guard, PlainHttp};
+use crate::annotations::{HttpsUse, IngressSettings, NGINX, PasswordSource};
+use crate::backend::{Backend, BackendPort, BackendProtocol};
+use crate::compile::PathClaim;
+use crate::external_auth::{AuthSettings, ExternalAuth, ExternalAuthTarget};
+use crate::guard::{AccessGuard, BasicAuth, PlainHttp};
 use crate::hosts::covers;
 use crate::locations::{Location, PathType, literal_start};
-use crate::notices::Notice;
-use crate::passwords::Passwords;
+use crate::notices::EventNotice;
+use crate::passwords::BasicAuthPasswords;
 use crate::rule::Rule;
 use crate::types::{Ingress, PortReference, Secret};
 use crate::variables::RouteVariables;
@@ -24,10 +24,10 @@ const PATTERN_SIZE_MAX: usize = 256 << 10;
 
 /// Regular expressions and passwords, which are costly to prepare. Those that a round does not use are forgotten.
 #[derive(Default)]
-pub struct Prepared {
+pub struct CompiledAnnotationCache {
     patterns: [HashMap<String, Option<Regex>>; 2],
     /// By the Secret, its version, and whether it is a map.
-    passwords: [HashMap<(ObjectKey, String, bool), Arc<Passwords>>; 2],
+    passwords: [HashMap<(ObjectKey, String, bool), Arc<BasicAuthPasswords>>; 2],
 }
 
 /// Returns a value of this round or the previous one, or else makes it.
@@ -36,7 +36,7 @@ fn reuse<K: std::hash::Hash + Eq, V: Clone>(rounds: &mut [HashMap<K, V>; 2], key
     current.entry(key).or_insert_with_key(|key| previous.remove(key).unwrap_or_else(make)).clone()
 }
 
-impl Prepared {
+impl CompiledAnnotationCache {
     pub fn begin(&mut self) {
         self.patterns[1] = std::mem::take(&mut self.patterns[0]);
         self.passwords[1] = std::mem::take(&mut self.passwords[0]);
@@ -63,56 +63,60 @@ impl Prepared {
         })
     }
 
-    fn passwords(&mut self, key: ObjectKey, secret: &Secret, is_map: bool) -> Arc<Passwords> {
+    fn passwords(&mut self, key: ObjectKey, secret: &Secret, is_map: bool) -> Arc<BasicAuthPasswords> {
         reuse(&mut self.passwords, (key, secret.metadata.resource_version.clone(), is_map), || {
             let data = &secret.data;
-            Arc::new(if is_map { Passwords::new(data.hashes.clone()) } else { Passwords::from_file(&data.auth) })
+            Arc::new(if is_map {
+                BasicAuthPasswords::new(data.hashes.clone())
+            } else {
+                BasicAuthPasswords::from_file(&data.auth)
+            })
         })
     }
 }
 
 /// What the paths of one Ingress share.
 pub struct IngressRules {
-    pub settings: Settings,
+    pub settings: IngressSettings,
     basic: Option<BasicAuth>,
-    decider: Option<Decider>,
+    auth_target: Option<ExternalAuthTarget>,
 }
 
 impl IngressRules {
     pub fn new(
         ingress: &Ingress,
-        prepared: &mut Prepared,
+        prepared: &mut CompiledAnnotationCache,
         find_secret: impl Fn(&ObjectKey) -> Option<Arc<Secret>>,
         find_backend: impl FnOnce(&ObjectKey, BackendPort) -> Arc<Backend>,
     ) -> Self {
-        let mut settings = Settings::read(&ingress.metadata.annotations);
-        let mut close = |problem| settings.notices.push(Notice::Closed(problem));
+        let mut settings = IngressSettings::read(&ingress.metadata.annotations);
+        let mut close = |problem| settings.notices.push(EventNotice::Closed(problem));
         let namespace = &ingress.metadata.namespace;
         let basic = settings.passwords.as_ref().map(|source| basic_auth(namespace, source, prepared, find_secret));
         let basic = basic.and_then(|found| found.map_err(&mut close).ok());
-        let decider = settings.external.as_ref().and_then(|external| {
+        let auth_target = settings.external.as_ref().and_then(|external| {
             let found = find_decider(external, find_backend);
             found.ok_or_else(|| close(format!("the annotation {NGINX}auth-url is no HTTP or HTTPS URL"))).ok()
         });
         if let Some(count @ 1..) = basic.as_ref().map(|basic| basic.passwords.count_unusable()) {
-            settings.notices.push(Notice::Ignored(format!("{count} password hashes are of no supported kind")));
+            settings.notices.push(EventNotice::Ignored(format!("{count} password hashes are of no supported kind")));
         }
-        Self { settings, basic, decider }
+        Self { settings, basic, auth_target }
     }
 
     /// Returns the rule of a path, and which requests it matches. `closure` is a reason outside of the Ingress to close it.
     pub fn rule(
         &mut self,
-        claim: &Claim<'_>,
+        claim: &PathClaim<'_>,
         backend: Arc<Backend>,
         closure: Option<String>,
-        prepared: &mut Prepared,
+        prepared: &mut CompiledAnnotationCache,
     ) -> (Rule, Location) {
         let mut guard = self.guard(claim);
         let settings = &mut self.settings;
         if let Some(reason) = closure.filter(|_| !guard.is_closed) {
             guard.is_closed = true;
-            settings.notices.push(Notice::PathClosed(reason));
+            settings.notices.push(EventNotice::PathClosed(reason));
         }
         let plain = claim.location();
         let may_be_pattern = claim.path.is_some() && !claim.is_challenge();
@@ -130,10 +134,10 @@ impl IngressRules {
         (Rule { guard: Some(guard), limits: settings.limits, rewrites, variables, ..Rule::to(backend) }, location)
     }
 
-    fn guard(&self, claim: &Claim<'_>) -> Guard {
+    fn guard(&self, claim: &PathClaim<'_>) -> AccessGuard {
         let settings = &self.settings;
-        let is_closed = settings.notices.iter().any(|notice| matches!(notice, Notice::Closed(_)));
-        let guard = Guard { is_closed, ranges: settings.ranges.clone(), ..Guard::default() };
+        let is_closed = settings.notices.iter().any(|notice| matches!(notice, EventNotice::Closed(_)));
+        let guard = AccessGuard { is_closed, ranges: settings.ranges.clone(), ..AccessGuard::default() };
         if claim.is_challenge() {
             return guard;
         }
@@ -143,14 +147,14 @@ impl IngressRules {
             HttpsUse::RedirectIfListed if has_tls(claim) => PlainHttp::Redirected,
             _ => PlainHttp::Served,
         };
-        let external = self.decider.clone().zip(settings.external.clone());
-        let external = external.map(|(decider, settings)| ExternalAuth { decider, settings });
-        Guard { plain_http, basic: self.basic.clone(), external, ..guard }
+        let external = self.auth_target.clone().zip(settings.external.clone());
+        let external = external.map(|(auth_target, settings)| ExternalAuth { auth_target, settings });
+        AccessGuard { plain_http, basic: self.basic.clone(), external, ..guard }
     }
 }
 
 /// Lets an invalid pattern match all that it could mean. Otherwise its requests would reach a route with less protection.
-fn close_literal_start(location: &mut Location, prepared: &mut Prepared) -> Notice {
+fn close_literal_start(location: &mut Location, prepared: &mut CompiledAnnotationCache) -> EventNotice {
     let path = &location.text;
     let start = literal_start(path).to_owned();
     let problem = format!("the path {path:?} is no regular expression in RE2's syntax, so {start:?} is closed");
@@ -159,10 +163,10 @@ fn close_literal_start(location: &mut Location, prepared: &mut Prepared) -> Noti
     if !location.is_protected {
         location.text = start;
     }
-    Notice::PathClosed(problem)
+    EventNotice::PathClosed(problem)
 }
 
-fn route_variables(claim: &Claim<'_>, location: &Location) -> RouteVariables {
+fn route_variables(claim: &PathClaim<'_>, location: &Location) -> RouteVariables {
     RouteVariables {
         namespace: claim.ingress.metadata.namespace.clone(),
         ingress_name: claim.ingress.metadata.name.clone(),
@@ -173,7 +177,7 @@ fn route_variables(claim: &Claim<'_>, location: &Location) -> RouteVariables {
     }
 }
 
-fn has_tls(claim: &Claim<'_>) -> bool {
+fn has_tls(claim: &PathClaim<'_>) -> bool {
     claim
         .ingress
         .spec
@@ -185,7 +189,7 @@ fn has_tls(claim: &Claim<'_>) -> bool {
 fn basic_auth(
     namespace: &str,
     source: &PasswordSource,
-    prepared: &mut Prepared,
+    prepared: &mut CompiledAnnotationCache,
     find_secret: impl Fn(&ObjectKey) -> Option<Arc<Secret>>,
 ) -> Result<BasicAuth, String> {
     let name = source.secret.strip_prefix(&format!("{namespace}/")).unwrap_or(&source.secret);
@@ -203,22 +207,22 @@ fn basic_auth(
 fn find_decider(
     external: &AuthSettings,
     find_backend: impl FnOnce(&ObjectKey, BackendPort) -> Arc<Backend>,
-) -> Option<Decider> {
+) -> Option<ExternalAuthTarget> {
     let (scheme, authority) = external.origin()?;
     if matches!(authority, "$host" | "$http_host" | "$best_http_host") {
-        return Some(Decider::OwnHost);
+        return Some(ExternalAuthTarget::OwnHost);
     }
     let (protocol, usual_port) = match scheme {
-        "http" => (Protocol::Http1, 80),
-        "https" => (Protocol::Https, 443),
+        "http" => (BackendProtocol::Http1, 80),
+        "https" => (BackendProtocol::Https, 443),
         _ => return None,
     };
     // The client must not choose who decides.
     let authority: http::uri::Authority = authority.parse().ok().filter(|_| !authority.contains('$'))?;
     let [name, namespace, "svc", ..] = authority.host().split('.').collect::<Vec<_>>()[..] else {
-        return Some(Decider::Outside);
+        return Some(ExternalAuthTarget::Outside);
     };
     let port = PortReference { name: String::new(), number: authority.port_u16().unwrap_or(usual_port) };
     let backend = find_backend(&ObjectKey::new(namespace, name), BackendPort { port, protocol: Some(protocol) });
-    Some(Decider::Service(backend))
+    Some(ExternalAuthTarget::Service(backend))
 }

@@ -28,6 +28,7 @@ mod hosts;
 mod http2_pool;
 mod ingress_routes;
 mod ingress_rules;
+mod lenient_stream;
 mod listener;
 mod locations;
 mod metrics;
@@ -51,7 +52,6 @@ mod table;
 mod target;
 #[cfg(test)]
 mod tests;
-mod tolerant;
 mod transport;
 mod trusted_proxies;
 mod types;
@@ -70,10 +70,10 @@ use tokio::sync::watch;
 
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
-use crate::ports::Ports;
+use crate::ports::ListeningPorts;
 use crate::proxy::Proxy;
 pub use crate::ranges::parse_range;
-use crate::sync::{IngressPorts, Sync};
+use crate::sync::{IngressPorts, RouteController};
 pub use crate::trusted_proxies::TrustedProxies;
 
 const HTTP_PORT: u16 = 80;
@@ -122,11 +122,11 @@ pub async fn remove_classes(client: &Client) -> Result<(), kube::Error> {
 }
 
 async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) -> Result<(), Error> {
-    let tasks = Tasks { own: Shutdown::new(), parent: shutdown.clone() };
+    let tasks = BackgroundTasks { own: Shutdown::new(), parent: shutdown.clone() };
     let patches = start_writers(&config, &tasks.own);
     let node = config.node.clone();
     let pod_ranges = config.pod_ranges.clone();
-    let identity = dialer::Identity { node, pod_ranges, ..Default::default() };
+    let identity = dialer::SourceIdentity { node, pod_ranges, ..Default::default() };
     let proxy = Arc::new(Proxy::new(
         config.peers.clone(),
         Arc::new(identity),
@@ -135,8 +135,8 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     ));
     let recorder =
         client::Recorder::new(config.informers.client().clone(), "coracle-ingress", &config.node, &tasks.own);
-    let ports = Ports::new(config.address, proxy.clone(), tasks.own.clone());
-    let mut sync = Sync::new(config.clone(), ingress_ports, proxy.clone(), ports, patches, recorder)?;
+    let ports = ListeningPorts::new(config.address, proxy.clone(), tasks.own.clone());
+    let mut sync = RouteController::new(config.clone(), ingress_ports, proxy.clone(), ports, patches, recorder)?;
     let serving = async {
         sync.load().await?;
         if config.has_detour {
@@ -172,13 +172,13 @@ fn start_writers(config: &Config, shutdown: &Shutdown) -> watch::Sender<Patches>
 }
 
 /// The tasks of one run. They end with it, which is later than the shutdown, or earlier if it fails.
-struct Tasks {
+struct BackgroundTasks {
     own: Shutdown,
     /// Waits for them.
     parent: Shutdown,
 }
 
-impl Drop for Tasks {
+impl Drop for BackgroundTasks {
     fn drop(&mut self) {
         self.own.trigger();
         let own = self.own.clone();

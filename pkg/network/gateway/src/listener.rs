@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use component_base::http::{Activity, Answer, ConnectionSlots, Socket};
+use component_base::http::{ConnectionActivity, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
 use http::{Request, StatusCode};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -21,9 +21,9 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use crate::connection::{CONNECTION_WINDOW, HEADER_LINES_MAX, HEADERS_MAX, STREAM_WINDOW, watch_over};
-use crate::origin::Origin;
+use crate::origin::ClientConnection;
 use crate::proxy::Proxy;
-use crate::site::{Door, Doors};
+use crate::site::{ListenerHandle, ListenerHandles};
 use crate::{proxy_protocol, ranges};
 
 const STREAMS_MAX: u32 = 250;
@@ -83,9 +83,9 @@ impl Listener {
     }
 
     /// Accepts connections until `stop`. Their doors end them, and open requests go on for a while.
-    pub async fn serve(self, proxy: Arc<Proxy>, doors: Arc<ArcSwap<Doors>>, stop: Shutdown) {
+    pub async fn serve(self, proxy: Arc<Proxy>, listener_handles: Arc<ArcSwap<ListenerHandles>>, stop: Shutdown) {
         let slots = ConnectionSlots::new(CONNECTIONS_MAX);
-        let server = Arc::new(Server { proxy, doors, http1: http1(), http2: http2() });
+        let server = Arc::new(ListenerState { proxy, listener_handles, http1: http1(), http2: http2() });
         while let Some(accepted) = stop.race(self.0.accept()).await {
             match accepted.map(|(stream, client)| (stream, client, slots.take(STALL_LIMIT))) {
                 Ok((stream, client, Some(slot))) => {
@@ -124,23 +124,25 @@ fn http2() -> http2::Builder<TokioExecutor> {
 }
 
 /// Shared by the connections of a socket.
-struct Server {
+struct ListenerState {
     proxy: Arc<Proxy>,
-    doors: Arc<ArcSwap<Doors>>,
+    listener_handles: Arc<ArcSwap<ListenerHandles>>,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
 }
 
-impl Server {
-    async fn run(&self, mut stream: TcpStream, client: SocketAddr, activity: &Arc<Activity>) {
-        let Some((site, door)) = stream.local_addr().ok().and_then(|local| self.doors.load().find(local)) else {
+impl ListenerState {
+    async fn run(&self, mut stream: TcpStream, client: SocketAddr, activity: &Arc<ConnectionActivity>) {
+        let Some((site, listener_handle)) =
+            stream.local_addr().ok().and_then(|local| self.listener_handles.load().find(local))
+        else {
             return;
         };
         watch_over(&stream);
-        let mut origin = Origin::new(client.ip(), site, door.tls.is_some());
+        let mut origin = ClientConnection::new(client.ip(), site, listener_handle.tls.is_some());
         if ranges::contains(&self.proxy.trusted_proxies.by_protocol, origin.client) {
             let reading = tokio::time::timeout(HANDSHAKE_LIMIT, proxy_protocol::read(&mut stream, &mut origin));
-            let Some(Ok(outcome)) = door.stop.race(reading).await else { return };
+            let Some(Ok(outcome)) = listener_handle.stop.race(reading).await else { return };
             if let Err(error) = outcome {
                 // Health checks connect and leave.
                 if error.kind() == ErrorKind::Other && client::should_log("PROXY protocol") {
@@ -149,21 +151,30 @@ impl Server {
                 return;
             }
         }
-        let ended = match &door.tls {
+        let ended = match &listener_handle.tls {
             Some((_, config)) => {
                 let acceptor = TlsAcceptor::from(config.clone());
-                let handshake =
-                    tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(Socket::new(stream, activity.clone())));
-                let Some(Ok(Ok(stream))) = door.stop.race(handshake).await else { return };
+                let handshake = tokio::time::timeout(
+                    HANDSHAKE_LIMIT,
+                    acceptor.accept(WriteTimeoutSocket::new(stream, activity.clone())),
+                );
+                let Some(Ok(Ok(stream))) = listener_handle.stop.race(handshake).await else { return };
                 let session = stream.get_ref().1;
                 let is_http2 = session.alpn_protocol() == Some(b"h2");
                 origin.server_name = session.server_name().map(|name| name.to_ascii_lowercase().into());
-                self.serve(stream, is_http2, origin, &door, activity).await
+                self.serve(stream, is_http2, origin, &listener_handle, activity).await
             }
             None => {
                 let start = tokio::time::timeout(HEAD_LIMIT, starts_with_http2(&stream));
-                let Some(Ok(Ok(is_http2))) = door.stop.race(start).await else { return };
-                self.serve(Socket::new(stream, activity.clone()), is_http2, origin, &door, activity).await
+                let Some(Ok(Ok(is_http2))) = listener_handle.stop.race(start).await else { return };
+                self.serve(
+                    WriteTimeoutSocket::new(stream, activity.clone()),
+                    is_http2,
+                    origin,
+                    &listener_handle,
+                    activity,
+                )
+                .await
             }
         };
         if let Err(error) = ended {
@@ -175,9 +186,9 @@ impl Server {
         &self,
         stream: S,
         is_http2: bool,
-        origin: Origin,
-        door: &Door,
-        activity: &Arc<Activity>,
+        origin: ClientConnection,
+        listener_handle: &ListenerHandle,
+        activity: &Arc<ConnectionActivity>,
     ) -> hyper::Result<()>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -196,27 +207,27 @@ impl Server {
                     running.be_patient(is_upgrade);
                 }
                 let is_whole = response.body().is_end_stream();
-                Ok::<_, Infallible>(response.map(|body| Answer::new(body, is_whole, running)))
+                Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, is_whole, running)))
             }
         });
         let stream = TokioIo::new(stream);
         if is_http2 {
             let connection = pin!(self.http2.serve_connection(stream, service));
-            door.drive(connection, http2::Connection::graceful_shutdown, activity).await
+            listener_handle.drive(connection, http2::Connection::graceful_shutdown, activity).await
         } else {
             let connection = pin!(self.http1.serve_connection(stream, service).with_upgrades());
-            door.drive(connection, http1::UpgradeableConnection::graceful_shutdown, activity).await
+            listener_handle.drive(connection, http1::UpgradeableConnection::graceful_shutdown, activity).await
         }
     }
 }
 
-impl Door {
+impl ListenerHandle {
     /// Serves requests until the client disconnects or is idle, or the door closes, after which running requests may finish.
     async fn drive<C: Future<Output = hyper::Result<()>> + Send>(
         &self,
         connection: Pin<&mut C>,
         finish: impl Fn(Pin<&mut C>),
-        activity: &Activity,
+        activity: &ConnectionActivity,
     ) -> hyper::Result<()> {
         let drained = async {
             self.stop.triggered().await;

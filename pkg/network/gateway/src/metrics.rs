@@ -13,7 +13,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 #[derive(Clone, Debug, Eq, EncodeLabelSet, Hash, PartialEq)]
-struct Labels {
+struct RouteLabels {
     kind: &'static str,
     namespace: String,
     name: String,
@@ -30,18 +30,18 @@ struct CodeLabels {
 static REQUESTS: LazyLock<Family<CodeLabels, Counter>> = LazyLock::new(|| {
     register("coracle_gateway_requests", "Requests by route and status of the response", Family::default())
 });
-static SECONDS: LazyLock<Family<Labels, Histogram>> = LazyLock::new(|| {
+static SECONDS: LazyLock<Family<RouteLabels, Histogram>> = LazyLock::new(|| {
     let help = "Time from a request to the head of its response";
     let create: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 2.0, 16));
     register("coracle_gateway_request_duration_seconds", help, Family::new_with_constructor(create))
 });
 /// Those that routes have. New routes of the same object go on counting.
-static KNOWN: LazyLock<Mutex<HashMap<Labels, Weak<RouteMetrics>>>> = LazyLock::new(Mutex::default);
+static KNOWN: LazyLock<Mutex<HashMap<RouteLabels, Weak<RouteMetrics>>>> = LazyLock::new(Mutex::default);
 
 /// The metrics of an Ingress or route, which exist as long as it does.
 #[derive(Debug)]
 pub struct RouteMetrics {
-    labels: Labels,
+    labels: RouteLabels,
     seconds: Histogram,
     /// There are only a few different ones.
     codes: RwLock<Vec<(StatusCode, Counter)>>,
@@ -49,7 +49,7 @@ pub struct RouteMetrics {
 
 impl RouteMetrics {
     pub fn of(kind: &'static str, namespace: &str, name: &str) -> Arc<Self> {
-        let labels = Labels { kind, namespace: namespace.to_owned(), name: name.to_owned() };
+        let labels = RouteLabels { kind, namespace: namespace.to_owned(), name: name.to_owned() };
         let mut known = KNOWN.lock();
         if let Some(metrics) = known.get(&labels).and_then(Weak::upgrade) {
             return metrics;
@@ -72,7 +72,7 @@ impl RouteMetrics {
     }
 }
 
-impl Labels {
+impl RouteLabels {
     fn with(&self, code: StatusCode) -> CodeLabels {
         let Self { kind, namespace, name } = self.clone();
         CodeLabels { kind, namespace, name, code: code.as_u16() }

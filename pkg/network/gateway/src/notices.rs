@@ -14,7 +14,7 @@ const REPEAT_AFTER: Duration = Duration::from_mins(30);
 
 /// Something that the owner of an object should know.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Notice {
+pub enum EventNotice {
     /// All routes of the Ingress answer 503.
     Closed(String),
     /// One path does.
@@ -27,24 +27,24 @@ pub enum Notice {
 }
 
 /// By the UID and the name of the object.
-type ByObject = HashMap<(String, String), (ObjectReference, Vec<Notice>)>;
+type ByObject = HashMap<(String, String), (ObjectReference, Vec<EventNotice>)>;
 
 /// The notices of one update.
 #[derive(Default)]
-pub struct Findings(ByObject);
+pub struct PendingNotices(ByObject);
 
-impl Findings {
-    pub fn add(&mut self, ingress: &Ingress, notices: impl IntoIterator<Item = Notice>) {
+impl PendingNotices {
+    pub fn add(&mut self, ingress: &Ingress, notices: impl IntoIterator<Item = EventNotice>) {
         notices
             .into_iter()
             .for_each(|notice| self.insert("networking.k8s.io/v1", "Ingress", &ingress.metadata, notice));
     }
 
-    pub fn add_for_service(&mut self, service: &Service, notices: impl Iterator<Item = Notice>) {
+    pub fn add_for_service(&mut self, service: &Service, notices: impl Iterator<Item = EventNotice>) {
         notices.for_each(|notice| self.insert("v1", "Service", &service.metadata, notice));
     }
 
-    fn insert(&mut self, api_version: &str, kind: &str, metadata: &DetailedMeta, notice: Notice) {
+    fn insert(&mut self, api_version: &str, kind: &str, metadata: &DetailedMeta, notice: EventNotice) {
         let regarding = ObjectReference {
             api_version: Some(api_version.to_owned()),
             kind: Some(kind.to_owned()),
@@ -61,25 +61,25 @@ impl Findings {
     }
 }
 
-pub struct Notices {
+pub struct NoticeRecorder {
     recorder: Recorder,
     told: ByObject,
     repeat_at: Instant,
 }
 
-impl Notices {
+impl NoticeRecorder {
     pub fn new(recorder: Recorder) -> Self {
         Self { recorder, told: HashMap::new(), repeat_at: Instant::now() }
     }
 
     /// Replaces all notices, and records the new ones.
-    pub fn set(&mut self, findings: Findings) {
+    pub fn set(&mut self, findings: PendingNotices) {
         let before = std::mem::replace(&mut self.told, findings.0);
         if before.is_empty() {
             self.repeat_at = Instant::now() + REPEAT_AFTER;
         }
         for (object, (regarding, notices)) in &self.told {
-            let is_new = |notice: &&Notice| before.get(object).is_none_or(|(_, told)| !told.contains(notice));
+            let is_new = |notice: &&EventNotice| before.get(object).is_none_or(|(_, told)| !told.contains(notice));
             notices.iter().filter(is_new).for_each(|notice| self.record(regarding, notice));
         }
     }
@@ -96,18 +96,18 @@ impl Notices {
         }
     }
 
-    fn record(&self, regarding: &ObjectReference, notice: &Notice) {
+    fn record(&self, regarding: &ObjectReference, notice: &EventNotice) {
         let (reason, message) = match notice {
-            Notice::Closed(why) => ("RouteClosed", format!("All routes of this Ingress answer 503: {why}")),
-            Notice::PathClosed(why) => ("RouteClosed", format!("A route of this Ingress answers 503: {why}")),
-            Notice::Shadowed(why) => ("PathShadowed", format!("A protection has no effect: {why}")),
-            Notice::NoBackend(why) => ("BackendNotFound", format!("A backend cannot answer: {why}")),
-            Notice::BadCertificate(why) => (
+            EventNotice::Closed(why) => ("RouteClosed", format!("All routes of this Ingress answer 503: {why}")),
+            EventNotice::PathClosed(why) => ("RouteClosed", format!("A route of this Ingress answers 503: {why}")),
+            EventNotice::Shadowed(why) => ("PathShadowed", format!("A protection has no effect: {why}")),
+            EventNotice::NoBackend(why) => ("BackendNotFound", format!("A backend cannot answer: {why}")),
+            EventNotice::BadCertificate(why) => (
                 "InvalidCertificate",
                 format!("Clients will not trust the host because of the Secret in spec.tls: {why}"),
             ),
-            Notice::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
-            Notice::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
+            EventNotice::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
+            EventNotice::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
         };
         self.recorder.event(regarding, EventType::Warning, reason, &message);
     }

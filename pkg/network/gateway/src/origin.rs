@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 
-use crate::site::Site;
+use crate::site::ListenerAddress;
 
 /// The client's connection. Behind a trusted proxy, this is its connection to that proxy.
 #[derive(Clone, Debug)]
-pub struct Origin {
+pub struct ClientConnection {
     /// Never an IPv4-mapped address.
     pub client: IpAddr,
     /// A proxy has said that it cannot name the client, so `client` is the proxy's address.
@@ -19,13 +19,13 @@ pub struct Origin {
     /// The host that the client has asked a trusted proxy for. It never chooses a route.
     pub forwarded_host: Option<HeaderValue>,
     /// Where the gateway has accepted the connection.
-    pub site: Site,
+    pub site: ListenerAddress,
     /// The host that the gateway was asked for in the TLS handshake.
     pub server_name: Option<Arc<str>>,
 }
 
-impl Origin {
-    pub fn new(peer: IpAddr, site: Site, is_tls: bool) -> Self {
+impl ClientConnection {
+    pub fn new(peer: IpAddr, site: ListenerAddress, is_tls: bool) -> Self {
         let client = peer.to_canonical();
         Self { client, is_anonymous: false, is_tls, port: site.port, forwarded_host: None, site, server_name: None }
     }

@@ -20,13 +20,13 @@ const HEADER_MAX: usize = 1024;
 const ACCEPTED_MAX: usize = 1024;
 
 #[derive(Debug, Default)]
-pub struct Passwords {
+pub struct BasicAuthPasswords {
     hashes: BTreeMap<String, String>,
     /// Digests of the headers that were right, so that only a user's first request waits for the hash.
     accepted: Mutex<HashSet<Vec<u8>>>,
 }
 
-impl Passwords {
+impl BasicAuthPasswords {
     pub fn new(hashes: BTreeMap<String, String>) -> Self {
         Self { hashes, accepted: Mutex::default() }
     }
@@ -139,7 +139,7 @@ mod tests {
             sha1:{SHA}k5A+xr53n4Lxr/w+OtkhllTIZrk=:a comment\r\n\
             plain:text\r\n\
             costly:$2y$31$abcdefghijklmnopqrstuu2GbQLdjwBFdH8CcOE866nGziodmvO8K";
-        let passwords = Passwords::from_file(file);
+        let passwords = BasicAuthPasswords::from_file(file);
         assert_eq!(passwords.count_unusable(), 2);
         let accept = async |credentials: String| {
             passwords.accept(&format!("Basic {}", STANDARD.encode(credentials)).parse().unwrap()).await

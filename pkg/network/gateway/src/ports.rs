@@ -13,34 +13,41 @@ use tokio::task::JoinHandle;
 use crate::certificates::ServerNames;
 use crate::listener::Listener;
 use crate::proxy::Proxy;
-use crate::site::{Door, Doors, Site};
+use crate::site::{ListenerAddress, ListenerHandle, ListenerHandles};
 
 /// The kernel does not tell when another program leaves a port.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// A socket that accepts connections.
-struct Socket {
+struct ListeningSocket {
     stop: Shutdown,
     accepting: JoinHandle<()>,
 }
 
-pub struct Ports {
+pub struct ListeningPorts {
     address: IpAddr,
     proxy: Arc<Proxy>,
     shutdown: Shutdown,
-    doors: Arc<ArcSwap<Doors>>,
-    open: BTreeMap<SocketAddr, Socket>,
+    listener_handles: Arc<ArcSwap<ListenerHandles>>,
+    open: BTreeMap<SocketAddr, ListeningSocket>,
     failed: BTreeMap<u16, io::Error>,
 }
 
-impl Ports {
+impl ListeningPorts {
     pub fn new(address: IpAddr, proxy: Arc<Proxy>, shutdown: Shutdown) -> Self {
-        Self { address, proxy, shutdown, doors: Arc::default(), open: BTreeMap::new(), failed: BTreeMap::new() }
+        Self {
+            address,
+            proxy,
+            shutdown,
+            listener_handles: Arc::default(),
+            open: BTreeMap::new(),
+            failed: BTreeMap::new(),
+        }
     }
 
     /// Opens and closes ports until those of the sites in `wanted` are open, for TLS if these have certificates. Open
     /// requests of a closed site may finish.
-    pub async fn set(&mut self, wanted: BTreeMap<Site, Option<ServerNames>>) -> Result<(), pki::Error> {
+    pub async fn set(&mut self, wanted: BTreeMap<ListenerAddress, Option<ServerNames>>) -> Result<(), pki::Error> {
         let sockets: BTreeSet<_> = wanted.keys().map(|site| self.socket(site)).collect();
         let unwanted: Vec<_> = self.open.extract_if(.., |address, _| !sockets.contains(address)).collect();
         for (address, socket) in unwanted {
@@ -60,30 +67,34 @@ impl Ports {
     }
 
     /// A socket for all addresses serves the sites of one port, and any other socket one site.
-    fn socket(&self, site: &Site) -> SocketAddr {
+    fn socket(&self, site: &ListenerAddress) -> SocketAddr {
         let own = site.own.filter(|_| !self.address.is_unspecified());
         SocketAddr::new(own.unwrap_or(self.address), site.port)
     }
 
     /// Connections stay open unless TLS begins or ends at their site.
-    fn replace_doors(&self, wanted: BTreeMap<Site, Option<ServerNames>>) -> Result<(), pki::Error> {
-        let old = self.doors.load_full();
-        let mut doors = HashMap::new();
+    fn replace_doors(&self, wanted: BTreeMap<ListenerAddress, Option<ServerNames>>) -> Result<(), pki::Error> {
+        let old = self.listener_handles.load_full();
+        let mut listener_handles = HashMap::new();
         for (site, names) in wanted {
-            let kept = old.get(&site).filter(|door| door.tls.is_some() == names.is_some());
-            let door = match kept {
-                Some(door) => door.clone(),
-                None => Arc::new(Door::new(names.is_some(), self.shutdown.child())?),
+            let kept = old.get(&site).filter(|listener_handle| listener_handle.tls.is_some() == names.is_some());
+            let listener_handle = match kept {
+                Some(listener_handle) => listener_handle.clone(),
+                None => Arc::new(ListenerHandle::new(names.is_some(), self.shutdown.child())?),
             };
-            if let (Some((certificates, _)), Some(names)) = (&door.tls, names) {
+            if let (Some((certificates, _)), Some(names)) = (&listener_handle.tls, names) {
                 certificates.set(names);
             }
-            doors.insert(site, door);
+            listener_handles.insert(site, listener_handle);
         }
-        let new = Arc::new(Doors::new(doors));
-        self.doors.store(new.clone());
-        let is_kept = |site: &Site, door| new.get(site).is_some_and(|kept| Arc::ptr_eq(kept, door));
-        old.iter().filter(|(site, door)| !is_kept(site, door)).for_each(|(_, door)| door.stop.trigger());
+        let new = Arc::new(ListenerHandles::new(listener_handles));
+        self.listener_handles.store(new.clone());
+        let is_kept = |site: &ListenerAddress, listener_handle| {
+            new.get(site).is_some_and(|kept| Arc::ptr_eq(kept, listener_handle))
+        };
+        old.iter()
+            .filter(|(site, listener_handle)| !is_kept(site, listener_handle))
+            .for_each(|(_, listener_handle)| listener_handle.stop.trigger());
         Ok(())
     }
 
@@ -112,8 +123,9 @@ impl Ports {
         };
         self.failed.remove(&port);
         let stop = self.shutdown.child();
-        let accepting = self.shutdown.spawn(listener.serve(self.proxy.clone(), self.doors.clone(), stop.clone()));
-        self.open.insert(address, Socket { stop, accepting });
+        let accepting =
+            self.shutdown.spawn(listener.serve(self.proxy.clone(), self.listener_handles.clone(), stop.clone()));
+        self.open.insert(address, ListeningSocket { stop, accepting });
     }
 
     /// Waits until it is time to try again to open ports that are in use.
@@ -125,9 +137,13 @@ impl Ports {
     }
 
     /// The sites that accept connections.
-    pub fn open_sites(&self) -> Vec<Site> {
-        let doors = self.doors.load();
-        doors.iter().map(|(site, _)| *site).filter(|site| self.open.contains_key(&self.socket(site))).collect()
+    pub fn open_sites(&self) -> Vec<ListenerAddress> {
+        let listener_handles = self.listener_handles.load();
+        listener_handles
+            .iter()
+            .map(|(site, _)| *site)
+            .filter(|site| self.open.contains_key(&self.socket(site)))
+            .collect()
     }
 
     /// The ports that cannot be opened.
@@ -137,9 +153,9 @@ impl Ports {
 }
 
 /// The next start of the gateway needs the same ports.
-impl Drop for Ports {
+impl Drop for ListeningPorts {
     fn drop(&mut self) {
         self.open.values().for_each(|socket| socket.stop.trigger());
-        self.doors.load().iter().for_each(|(_, door)| door.stop.trigger());
+        self.listener_handles.load().iter().for_each(|(_, listener_handle)| listener_handle.stop.trigger());
     }
 }

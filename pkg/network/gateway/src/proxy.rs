@@ -19,20 +19,20 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use reachability::Peers;
 
-use crate::backend::{Backend, Protocol};
-use crate::body::{RequestBody, ResponseBody, Silence};
-use crate::dialer::{CONNECT_LIMIT, Dialer, Identity};
+use crate::backend::{Backend, BackendProtocol};
+use crate::body::{BodyIdleTimer, RequestBody, ResponseBody};
+use crate::dialer::{CONNECT_LIMIT, Dialer, SourceIdentity};
 use crate::filters::Mirror;
 use crate::headers::{is_grpc, remove_hop_by_hop, rewrite, wanted_upgrade};
-use crate::origin::Origin;
-use crate::refusal::Refusal;
-use crate::routes::{Found, Routes};
-use crate::rule::{Rule, Target, part_of};
+use crate::origin::ClientConnection;
+use crate::refusal::RequestRefusal;
+use crate::routes::{MatchedRule, Routes};
+use crate::rule::{Rule, WeightedBackend, part_of};
 use crate::table::host_name;
 use crate::target::{AMBIGUOUS_PATH, host_of, leads_upwards, normalize};
-use crate::transport::{RESPONSE_LIMIT, SendError, Transport};
+use crate::transport::{BackendTransport, RESPONSE_LIMIT, SendError};
 use crate::trusted_proxies::TrustedProxies;
-use crate::variables::Variables;
+use crate::variables::RequestVariables;
 
 /// How often a request is sent at most, each time to the next endpoint.
 const ATTEMPTS_MAX: usize = 3;
@@ -43,23 +43,23 @@ const MIRROR_LIMIT: Duration = Duration::from_secs(60);
 const BODY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What is known about a request besides its rule.
-struct Asked<'a> {
+struct RequestInfo<'a> {
     host: Option<&'a HeaderValue>,
     /// The host without its port.
     name: &'a str,
     /// The length of the matched part of the path.
     prefix: usize,
-    origin: &'a Origin,
+    origin: &'a ClientConnection,
 }
 
-impl Asked<'_> {
-    fn variables<'a>(&'a self, request: &'a Parts, rule: &'a Rule) -> Variables<'a> {
+impl RequestInfo<'_> {
+    fn variables<'a>(&'a self, request: &'a Parts, rule: &'a Rule) -> RequestVariables<'a> {
         let host = self.host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-        Variables { origin: self.origin, host, name: self.name, request, route: &rule.variables }
+        RequestVariables { origin: self.origin, host, name: self.name, request, route: &rule.variables }
     }
 
     /// Applies the rewrites of an Ingress and the filters of a route.
-    fn change(&self, request: &mut Parts, rule: &Rule, target: &Target) -> Result<(), Refusal> {
+    fn change(&self, request: &mut Parts, rule: &Rule, target: &WeightedBackend) -> Result<(), RequestRefusal> {
         rule.rewrites.evaluate(&self.variables(request, rule))?.apply(request);
         for filters in [&rule.filters, &target.filters] {
             filters.change(request, self.prefix);
@@ -70,23 +70,28 @@ impl Asked<'_> {
     }
 }
 
-type Outcome = Result<Response<ResponseBody>, Refusal>;
+type Outcome = Result<Response<ResponseBody>, RequestRefusal>;
 
 pub struct Proxy {
-    pub identity: Arc<Identity>,
+    pub identity: Arc<SourceIdentity>,
     pub trusted_proxies: TrustedProxies,
     routes: ArcSwap<Routes>,
-    transport: Arc<Transport>,
+    transport: Arc<BackendTransport>,
     peers: Peers,
     is_leaving: AtomicBool,
     shutdown: Shutdown,
 }
 
 impl Proxy {
-    pub fn new(peers: Peers, identity: Arc<Identity>, trusted_proxies: TrustedProxies, shutdown: Shutdown) -> Self {
+    pub fn new(
+        peers: Peers,
+        identity: Arc<SourceIdentity>,
+        trusted_proxies: TrustedProxies,
+        shutdown: Shutdown,
+    ) -> Self {
         Self {
             routes: ArcSwap::default(),
-            transport: Arc::new(Transport::new(Dialer::Endpoints(identity.clone()))),
+            transport: Arc::new(BackendTransport::new(Dialer::Endpoints(identity.clone()))),
             identity,
             trusted_proxies,
             peers,
@@ -105,17 +110,17 @@ impl Proxy {
         self.routes.store(Arc::new(routes));
     }
 
-    pub async fn handle(&self, request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
+    pub async fn handle(&self, request: Request<Incoming>, origin: &ClientConnection) -> Response<ResponseBody> {
         let is_head = component_base::http::needs_empty_body(&request);
         let response = self.respond(request, origin).await;
         if is_head { response.map(|_| ResponseBody::default()) } else { response }
     }
 
-    async fn respond(&self, mut request: Request<Incoming>, origin: &Origin) -> Response<ResponseBody> {
+    async fn respond(&self, mut request: Request<Incoming>, origin: &ClientConnection) -> Response<ResponseBody> {
         let started = Instant::now();
         let is_grpc = is_grpc(request.headers());
         if request.method() == Method::CONNECT {
-            return Refusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported").response(is_grpc);
+            return RequestRefusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported").response(is_grpc);
         }
         let host = match host_of(&request).and_then(|host| normalize(request.uri_mut()).map(|()| host)) {
             Ok(host) => host,
@@ -127,11 +132,11 @@ impl Proxy {
         };
         let name = host_name(host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default());
         let found = self.routes.load().find(origin, &name, &request);
-        let Found { rule, prefix, metrics } = match found {
+        let MatchedRule { rule, prefix, metrics } = match found {
             Ok(found) => found,
             Err(refusal) => return refusal.response(is_grpc),
         };
-        let asked = Asked { host: host.as_ref(), name: &name, prefix, origin };
+        let asked = RequestInfo { host: host.as_ref(), name: &name, prefix, origin };
         let is_http1 = request.version() < Version::HTTP_2;
         let mut cookies = HeaderMap::new();
         let served = self.serve(request, &rule, asked, &mut cookies).await;
@@ -151,21 +156,21 @@ impl Proxy {
         &self,
         mut request: Request<Incoming>,
         rule: &Rule,
-        asked: Asked<'_>,
+        asked: RequestInfo<'_>,
         cookies: &mut HeaderMap,
     ) -> Outcome {
-        let Asked { host, name, prefix, origin } = asked;
+        let RequestInfo { host, name, prefix, origin } = asked;
         if let Some(redirect) = &rule.filters.redirect {
             return redirected(redirect.status, redirect.location(name, request.uri(), prefix, origin));
         }
         let Some(target) = rule.next_target() else {
-            return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route has no backend"));
+            return Err(RequestRefusal(StatusCode::INTERNAL_SERVER_ERROR, "the route has no backend"));
         };
         if let Some(redirect) = &target.filters.redirect {
             return redirected(redirect.status, redirect.location(name, request.uri(), prefix, origin));
         }
         let Some(backend) = &target.backend else {
-            return Err(Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route's backend is invalid"));
+            return Err(RequestRefusal(StatusCode::INTERNAL_SERVER_ERROR, "the route's backend is invalid"));
         };
         let upgrade = wanted_upgrade(request.headers(), request.version());
         let client = upgrade.is_some().then(|| hyper::upgrade::on(&mut request));
@@ -187,9 +192,9 @@ impl Proxy {
         }
         asked.change(&mut parts, rule, target)?;
         if rule.limits.body_size.is_some_and(|limit| body.size_hint().lower() > limit) {
-            return Err(Refusal::TOO_LARGE);
+            return Err(RequestRefusal::TOO_LARGE);
         }
-        let is_stream = matches!(backend.endpoints().protocol, Protocol::Http2 | Protocol::Http2Tls);
+        let is_stream = matches!(backend.endpoints().protocol, BackendProtocol::Http2 | BackendProtocol::Http2Tls);
         let body = RequestBody::new(body, rule.limits.body_size, (!is_stream).then_some(BODY_SILENCE_MAX));
         if let Some(protocol) = upgrade {
             parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -200,14 +205,14 @@ impl Proxy {
         let forwarded = self.forward(backend, parts, body, rule);
         let response = match rule.request_limit {
             None => forwarded.await?,
-            Some(limit) => tokio::time::timeout(limit, forwarded).await.unwrap_or(Err(Refusal::SLOW))?,
+            Some(limit) => tokio::time::timeout(limit, forwarded).await.unwrap_or(Err(RequestRefusal::SLOW))?,
         };
         let mut response = self.pass_on(response, client)?;
         for filters in [&rule.filters, &target.filters] {
             filters.response_headers.apply(response.headers_mut());
         }
         if rule.limits.read.is_some() {
-            response = response.map(|body| ResponseBody::Watched(Box::new(body), Silence::new(rule.limits.read)));
+            response = response.map(|body| ResponseBody::Watched(Box::new(body), BodyIdleTimer::new(rule.limits.read)));
         }
         Ok(response)
     }
@@ -219,7 +224,7 @@ impl Proxy {
         let limits = rule.limits;
         let first = backend.next();
         let may_repeat = parts.method.is_idempotent();
-        let mut outcome = Refusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
+        let mut outcome = RequestRefusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
         let mut tried = Vec::new();
         let mut unreachable = self.peers.subscribe();
         while tried.len() < ATTEMPTS_MAX {
@@ -247,8 +252,8 @@ impl Proxy {
                 tracing::warn!(%address, node = endpoints.nodes.get(&address), %error, "an endpoint did not respond");
             }
             outcome = match error {
-                SendError::Slow => Refusal::SLOW,
-                _ => Refusal(StatusCode::BAD_GATEWAY, "the endpoint did not respond"),
+                SendError::Slow => RequestRefusal::SLOW,
+                _ => RequestRefusal(StatusCode::BAD_GATEWAY, "the endpoint did not respond"),
             };
             let is_unseen = matches!(error, SendError::Unreachable(_));
             let is_harmless = matches!(error, SendError::Interrupted(_)) && may_repeat;
@@ -295,7 +300,7 @@ impl Proxy {
         }
         let Some(client) = client else {
             let text = "the endpoint switched to another protocol without request";
-            return Err(Refusal(StatusCode::BAD_GATEWAY, text));
+            return Err(RequestRefusal(StatusCode::BAD_GATEWAY, text));
         };
         let backend = hyper::upgrade::on(&mut response);
         let shutdown = self.shutdown.clone();
@@ -312,7 +317,7 @@ impl Proxy {
 fn redirected(status: StatusCode, location: String) -> Outcome {
     let mut headers = HeaderMap::new();
     let location = HeaderValue::try_from(location);
-    headers.insert(LOCATION, location.map_err(|_| Refusal(StatusCode::BAD_REQUEST, "the host is not valid"))?);
+    headers.insert(LOCATION, location.map_err(|_| RequestRefusal(StatusCode::BAD_REQUEST, "the host is not valid"))?);
     let mut response = Response::new(ResponseBody::default());
     *response.status_mut() = status;
     *response.headers_mut() = headers;

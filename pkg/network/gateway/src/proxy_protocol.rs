@@ -7,7 +7,7 @@ use ppp::{v1, v2};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::HTTPS_PORT;
-use crate::origin::Origin;
+use crate::origin::ClientConnection;
 
 /// The longest line of version 1 (section 2.1 of the specification).
 const LINE_MAX: usize = 107;
@@ -18,7 +18,7 @@ const CLIENT_HAS_TLS: u8 = 1;
 type Client = Option<(IpAddr, u16)>;
 
 /// Reads the header and nothing after it, and changes `origin` to what it says.
-pub async fn read(stream: &mut (impl AsyncRead + Unpin), origin: &mut Origin) -> io::Result<()> {
+pub async fn read(stream: &mut (impl AsyncRead + Unpin), origin: &mut ClientConnection) -> io::Result<()> {
     let mut header = vec![0; v2::PROTOCOL_PREFIX.len()];
     stream.read_exact(&mut header).await?;
     let (client, has_tls) = if header == v2::PROTOCOL_PREFIX {
@@ -67,7 +67,7 @@ async fn read_binary(stream: &mut (impl AsyncRead + Unpin), mut bytes: Vec<u8>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::site::Site;
+    use crate::site::ListenerAddress;
 
     #[tokio::test]
     async fn a_header_names_the_client_and_leaves_the_request_unread() {
@@ -88,7 +88,7 @@ mod tests {
         ] {
             let sent = [&header[..], b"GET / HTTP/1.1"].concat();
             let mut stream = &sent[..];
-            let mut origin = Origin::new([10, 0, 0, 1].into(), Site::shared(80), false);
+            let mut origin = ClientConnection::new([10, 0, 0, 1].into(), ListenerAddress::shared(80), false);
             let found = match read(&mut stream, &mut origin).await {
                 Err(_) => "refused".to_owned(),
                 Ok(()) if origin.is_anonymous => "anonymous".to_owned(),

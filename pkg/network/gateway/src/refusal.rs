@@ -9,9 +9,9 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The reason why a request is not forwarded, or why there is no response to it.
 #[derive(Clone, Copy, Debug)]
-pub struct Refusal(pub StatusCode, pub &'static str);
+pub struct RequestRefusal(pub StatusCode, pub &'static str);
 
-impl Refusal {
+impl RequestRefusal {
     pub const UNAUTHORIZED: Self = Self(StatusCode::UNAUTHORIZED, "this route needs authentication");
     pub const TOO_LARGE: Self = Self(StatusCode::PAYLOAD_TOO_LARGE, "the body is larger than this route allows");
     pub const STALLED: Self = Self(StatusCode::REQUEST_TIMEOUT, "the body of the request did not arrive in time");

@@ -5,16 +5,16 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, StatusCode};
 
-use crate::refusal::Refusal;
-use crate::variables::{Template, Variables};
+use crate::refusal::RequestRefusal;
+use crate::variables::{RequestVariables, VariableTemplate};
 
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-const UNFIT: Refusal = Refusal(StatusCode::BAD_REQUEST, "the rewritten request is not valid");
+const UNFIT: RequestRefusal = RequestRefusal(StatusCode::BAD_REQUEST, "the rewritten request is not valid");
 
 #[derive(Clone, Debug)]
 pub struct RewriteTarget {
     pub text: String,
-    pub template: Template,
+    pub template: VariableTemplate,
 }
 
 impl RewriteTarget {
@@ -27,20 +27,20 @@ impl RewriteTarget {
 #[derive(Clone, Debug, Default)]
 pub struct Rewrites {
     pub target: Option<RewriteTarget>,
-    pub host: Option<Template>,
-    pub forwarded_prefix: Option<Template>,
-    pub redirect: Option<(StatusCode, Template)>,
+    pub host: Option<VariableTemplate>,
+    pub forwarded_prefix: Option<VariableTemplate>,
+    pub redirect: Option<(StatusCode, VariableTemplate)>,
 }
 
 /// The new parts of one request.
-pub struct Rewritten {
+pub struct RewrittenRequest {
     target: Option<PathAndQuery>,
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl Rewrites {
     /// The status and the location, if the backend does not get the request.
-    pub fn redirect(&self, variables: &Variables<'_>) -> Option<(StatusCode, String)> {
+    pub fn redirect(&self, variables: &RequestVariables<'_>) -> Option<(StatusCode, String)> {
         if let Some((status, location)) = &self.redirect {
             return Some((*status, location.url(variables)));
         }
@@ -48,7 +48,7 @@ impl Rewrites {
         Some((StatusCode::FOUND, target.template.rewritten(variables, true)))
     }
 
-    pub fn evaluate(&self, variables: &Variables<'_>) -> Result<Rewritten, Refusal> {
+    pub fn evaluate(&self, variables: &RequestVariables<'_>) -> Result<RewrittenRequest, RequestRefusal> {
         let mut headers = Vec::new();
         for (name, template) in [(HOST, &self.host), (FORWARDED_PREFIX, &self.forwarded_prefix)] {
             if let Some(text) = template.as_ref().map(|value| value.text(variables)).filter(|text| !text.is_empty()) {
@@ -59,11 +59,11 @@ impl Rewrites {
             let text = target.template.rewritten(variables, false);
             PathAndQuery::try_from(if text.starts_with('/') { text } else { format!("/{text}") })
         });
-        Ok(Rewritten { target: target.transpose().map_err(|_| UNFIT)?, headers })
+        Ok(RewrittenRequest { target: target.transpose().map_err(|_| UNFIT)?, headers })
     }
 }
 
-impl Rewritten {
+impl RewrittenRequest {
     pub fn apply(self, request: &mut Parts) {
         for (name, value) in self.headers {
             request.headers.insert(name, value);

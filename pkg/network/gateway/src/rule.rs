@@ -8,15 +8,15 @@ use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request};
 
 use crate::backend::Backend;
-use crate::filters::Filters;
-use crate::guard::Guard;
+use crate::filters::RouteFilters;
+use crate::guard::AccessGuard;
 use crate::metrics::RouteMetrics;
 use crate::rewrites::Rewrites;
 use crate::variables::RouteVariables;
 
 /// Conditions besides host and path.
 #[derive(Debug, Default)]
-pub struct Conditions {
+pub struct MatchConditions {
     pub method: Option<Method>,
     /// The last element of the path, for routes to a method of any gRPC service.
     pub grpc_method: Option<String>,
@@ -24,7 +24,7 @@ pub struct Conditions {
     pub query: Vec<(String, String)>,
 }
 
-impl Conditions {
+impl MatchConditions {
     pub fn are_met_by<B>(&self, request: &Request<B>) -> bool {
         self.method.as_ref().is_none_or(|method| method == request.method())
             && self.grpc_method.as_ref().is_none_or(|method| request.uri().path().rsplit('/').next() == Some(method))
@@ -50,7 +50,7 @@ impl Conditions {
 /// A match of a rule, for one path.
 #[derive(Debug)]
 pub struct Route {
-    pub conditions: Arc<Conditions>,
+    pub conditions: Arc<MatchConditions>,
     /// The length of the part of the path that filters replace as its prefix.
     pub prefix: usize,
     pub rule: Arc<Rule>,
@@ -59,16 +59,16 @@ pub struct Route {
 
 /// A backend and its share of the requests.
 #[derive(Debug, Default)]
-pub struct Target {
+pub struct WeightedBackend {
     /// `None` if the reference is invalid: its share is answered with an error.
     pub backend: Option<Arc<Backend>>,
     pub weight: u32,
-    pub filters: Filters,
+    pub filters: RouteFilters,
 }
 
 /// The limits that an Ingress sets. The times mean the same as in nginx.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Limits {
+pub struct RequestLimits {
     pub body_size: Option<u64>,
     pub connect: Option<Duration>,
     /// How long an endpoint may stop reading the request.
@@ -79,12 +79,12 @@ pub struct Limits {
 
 #[derive(Debug, Default)]
 pub struct Rule {
-    pub guard: Option<Guard>,
-    pub limits: Limits,
+    pub guard: Option<AccessGuard>,
+    pub limits: RequestLimits,
     pub rewrites: Rewrites,
     pub variables: RouteVariables,
-    pub filters: Filters,
-    pub targets: Vec<Target>,
+    pub filters: RouteFilters,
+    pub targets: Vec<WeightedBackend>,
     /// The time for the whole request, up to the head of the response.
     pub request_limit: Option<Duration>,
     /// The time for each attempt to get a response from an endpoint.
@@ -94,12 +94,12 @@ pub struct Rule {
 impl Rule {
     /// A rule that only forwards.
     pub fn to(backend: Arc<Backend>) -> Self {
-        let target = Target { backend: Some(backend), weight: 1, filters: Filters::default() };
+        let target = WeightedBackend { backend: Some(backend), weight: 1, filters: RouteFilters::default() };
         Self { targets: vec![target], ..Self::default() }
     }
 
     /// Returns the target of the next request, unless all weights are zero.
-    pub fn next_target(&self) -> Option<&Target> {
+    pub fn next_target(&self) -> Option<&WeightedBackend> {
         if let [target] = &self.targets[..] {
             return Some(target).filter(|target| target.weight > 0);
         }
@@ -131,7 +131,7 @@ mod tests {
     fn requests_are_shared_by_weight() {
         let cases: [&[u32]; 5] = [&[1], &[1, 1], &[7, 0, 3], &[1_000_000, 1], &[0, 5]];
         for weights in cases {
-            let target = |weight: &u32| Target { weight: *weight, ..Target::default() };
+            let target = |weight: &u32| WeightedBackend { weight: *weight, ..WeightedBackend::default() };
             let rule = Rule { targets: weights.iter().map(target).collect(), ..Rule::default() };
             let mut counts = vec![0_u32; weights.len()];
             for _ in 0..100 {
@@ -145,17 +145,17 @@ mod tests {
             }
         }
         assert!(Rule::default().next_target().is_none());
-        let idle = Rule { targets: vec![Target::default(), Target::default()], ..Rule::default() };
+        let idle = Rule { targets: vec![WeightedBackend::default(), WeightedBackend::default()], ..Rule::default() };
         assert!(idle.next_target().is_none());
     }
 
     #[test]
     fn conditions_compare_headers_and_parameters() {
-        let conditions = Conditions {
+        let conditions = MatchConditions {
             method: Some(Method::GET),
             headers: vec![(HeaderName::from_static("version"), HeaderValue::from_static("two"))],
             query: vec![("animal".into(), "a whale".into())],
-            ..Conditions::default()
+            ..MatchConditions::default()
         };
         let cases = [
             ("GET", "two", "/?animal=a+whale", true),

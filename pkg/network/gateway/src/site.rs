@@ -11,27 +11,27 @@ use crate::certificates::Certificates;
 
 /// A port of the nodes' addresses, which Ingresses and Gateways share, or of an address that one Gateway has alone.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Site {
+pub struct ListenerAddress {
     /// `None` for the addresses of the nodes.
     pub own: Option<IpAddr>,
     pub port: u16,
 }
 
-impl Site {
+impl ListenerAddress {
     pub fn shared(port: u16) -> Self {
         Self { own: None, port }
     }
 }
 
 /// The connections of a site.
-pub struct Door {
+pub struct ListenerHandle {
     /// `None` for HTTP without TLS.
     pub tls: Option<(Arc<Certificates>, Arc<ServerConfig>)>,
     /// Ends the connections.
     pub stop: Shutdown,
 }
 
-impl Door {
+impl ListenerHandle {
     pub fn new(is_tls: bool, stop: Shutdown) -> Result<Self, pki::Error> {
         if !is_tls {
             return Ok(Self { tls: None, stop });
@@ -44,30 +44,30 @@ impl Door {
 
 /// The doors of all sites. The whole is replaced at once.
 #[derive(Default)]
-pub struct Doors {
-    by_site: HashMap<Site, Arc<Door>>,
+pub struct ListenerHandles {
+    by_site: HashMap<ListenerAddress, Arc<ListenerHandle>>,
     /// The addresses that belong to one Gateway each.
     own: HashSet<IpAddr>,
 }
 
-impl Doors {
-    pub fn new(by_site: HashMap<Site, Arc<Door>>) -> Self {
+impl ListenerHandles {
+    pub fn new(by_site: HashMap<ListenerAddress, Arc<ListenerHandle>>) -> Self {
         let own = by_site.keys().filter_map(|site| site.own).collect();
         Self { by_site, own }
     }
 
-    pub fn get(&self, site: &Site) -> Option<&Arc<Door>> {
+    pub fn get(&self, site: &ListenerAddress) -> Option<&Arc<ListenerHandle>> {
         self.by_site.get(site)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Site, &Arc<Door>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&ListenerAddress, &Arc<ListenerHandle>)> {
         self.by_site.iter()
     }
 
     /// Returns the site of a connection to this address of the machine, if anything is served there.
-    pub fn find(&self, local: SocketAddr) -> Option<(Site, Arc<Door>)> {
+    pub fn find(&self, local: SocketAddr) -> Option<(ListenerAddress, Arc<ListenerHandle>)> {
         let address = local.ip().to_canonical();
-        let site = Site { own: self.own.contains(&address).then_some(address), port: local.port() };
+        let site = ListenerAddress { own: self.own.contains(&address).then_some(address), port: local.port() };
         Some((site, self.get(&site)?.clone()))
     }
 }
@@ -79,9 +79,10 @@ mod tests {
     #[test]
     fn own_addresses_have_none_of_the_shared_ports() {
         let own: IpAddr = [192, 0, 2, 100].into();
-        let sites = [Site::shared(80), Site::shared(443), Site { own: Some(own), port: 443 }];
-        let door = || Arc::new(Door::new(false, Shutdown::new()).unwrap());
-        let doors = Doors::new(sites.into_iter().map(|site| (site, door())).collect());
+        let sites =
+            [ListenerAddress::shared(80), ListenerAddress::shared(443), ListenerAddress { own: Some(own), port: 443 }];
+        let listener_handle = || Arc::new(ListenerHandle::new(false, Shutdown::new()).unwrap());
+        let listener_handles = ListenerHandles::new(sites.into_iter().map(|site| (site, listener_handle())).collect());
         for (local, expected) in [
             ("192.0.2.1:80", Some(sites[0])),
             ("[::ffff:192.0.2.1]:443", Some(sites[1])),
@@ -90,7 +91,7 @@ mod tests {
             ("192.0.2.100:80", None),
             ("192.0.2.1:8080", None),
         ] {
-            assert_eq!(doors.find(local.parse().unwrap()).map(|(site, _)| site), expected, "{local}");
+            assert_eq!(listener_handles.find(local.parse().unwrap()).map(|(site, _)| site), expected, "{local}");
         }
     }
 }

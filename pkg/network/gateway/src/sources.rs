@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use client::{Handler, Index, Informers, ObjectKey, Scope, Store};
+use client::{Handler, Index, Informers, ObjectKey, Store, WatchScope};
 use component_helpers::services::EndpointSlice;
 
 use crate::backend::{BackendPort, Endpoints, alias_of, annotated_protocol, external_endpoints, find_endpoints};
-use crate::changes::{Pending, on_change};
+use crate::changes::{PendingChanges, on_change};
 use crate::gateway_api::{PortUse, UsedPorts};
-use crate::notices::{Findings, Notice};
+use crate::notices::{EventNotice, PendingNotices};
 use crate::types::{PortReference, Secret, Service};
 
 /// The objects behind Ingresses, followed only while there are any to serve.
-pub struct Sources {
+pub struct IngressSources {
     pub services: Store<Service>,
     slices: Index<EndpointSlice>,
     /// ExternalName Services, by the Service of this cluster that they name.
@@ -23,11 +23,11 @@ pub struct Sources {
     _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>),
 }
 
-impl Sources {
-    pub async fn new(informers: &Informers, pending: &Arc<Pending>, cluster_domain: &str) -> Self {
-        let services = informers.get::<Service>(Scope::all());
-        let slices = informers.get::<EndpointSlice>(Scope::all());
-        let secrets = informers.get::<Secret>(Scope::all());
+impl IngressSources {
+    pub async fn new(informers: &Informers, pending: &Arc<PendingChanges>, cluster_domain: &str) -> Self {
+        let services = informers.get::<Service>(WatchScope::all());
+        let slices = informers.get::<EndpointSlice>(WatchScope::all());
+        let secrets = informers.get::<Secret>(WatchScope::all());
         tokio::join!(services.synced(), slices.synced(), secrets.synced());
         let by_service = slices.store().index("service", |slice: &EndpointSlice| {
             slice.service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
@@ -103,12 +103,12 @@ impl Sources {
         (!has_port).then(|| format!("the Service {key} has no TCP port {port}"))
     }
 
-    pub fn report_annotations(&self, key: &ObjectKey, findings: &mut Findings) {
+    pub fn report_annotations(&self, key: &ObjectKey, findings: &mut PendingNotices) {
         let Some(service) = self.services.get_key(key) else { return };
         let ignored =
             service.metadata.annotations.iter().filter(|(key, value)| annotated_protocol(key, value).is_none());
         let notices =
-            ignored.map(|(key, _)| Notice::Ignored(format!("the gateway does not apply the annotation {key}")));
+            ignored.map(|(key, _)| EventNotice::Ignored(format!("the gateway does not apply the annotation {key}")));
         findings.add_for_service(&service, notices);
     }
 

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::{Client, Informer, Informers, Scope};
+use client::{Client, Informer, Informers, WatchScope};
 use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use k8s_openapi::api::networking::v1::Ingress as ApiIngress;
@@ -21,11 +21,11 @@ const MANAGER: &str = "coracle-ingress";
 
 /// Keeps the status of all own Ingresses up to date.
 pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Result<(), Infallible> {
-    let ingresses = informers.get::<Ingress>(Scope::all());
-    let classes = informers.get::<IngressClass>(Scope::all());
+    let ingresses = informers.get::<Ingress>(WatchScope::all());
+    let classes = informers.get::<IngressClass>(WatchScope::all());
     tokio::join!(ingresses.synced(), classes.synced());
     wait_for_own(&ingresses, &classes).await;
-    let nodes = informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
+    let nodes = informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE));
     let mut changes = (ingresses.subscribe(), classes.subscribe(), nodes.subscribe());
     nodes.synced().await;
     let mut writes = StatusWrites::default();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Change, Handler, Informer, Informers, ObjectKey, Scope};
+use client::{Handler, Informer, Informers, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
@@ -13,18 +13,18 @@ use crate::Config;
 use crate::backend::{Backend, BackendPort};
 use crate::backends::Backends;
 use crate::certificates::{SecretCache, ServerNames, self_signed};
-use crate::changes::{Pending, on_change};
+use crate::changes::{PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::{find_tls_hosts, sort_by_age};
-use crate::gateway_api::{self, GatewayApi, Patches, Plan, PortUse, Snapshot, Surroundings};
+use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
 use crate::ingress_routes::IngressRoutes;
-use crate::ingress_rules::Prepared;
-use crate::notices::{Findings, Notice, Notices};
-use crate::ports::Ports;
+use crate::ingress_rules::CompiledAnnotationCache;
+use crate::notices::{EventNotice, NoticeRecorder, PendingNotices};
+use crate::ports::ListeningPorts;
 use crate::proxy::Proxy;
 use crate::routes::{PortRoutes, Routes};
-use crate::site::Site;
-use crate::sources::Sources;
+use crate::site::ListenerAddress;
+use crate::sources::IngressSources;
 use crate::types::{Ingress, IngressClass, Service};
 
 /// The shortest and the longest interval between two updates.
@@ -40,18 +40,18 @@ pub struct IngressPorts {
     pub https: u16,
 }
 
-pub struct Sync {
+pub struct RouteController {
     informers: Informers,
     ingress_ports: IngressPorts,
     ingresses: Informer<Ingress>,
     classes: Informer<IngressClass>,
     _handlers: (Handler<Ingress>, Handler<IngressClass>),
-    pending: Arc<Pending>,
-    sources: Option<Sources>,
+    pending: Arc<PendingChanges>,
+    sources: Option<IngressSources>,
     backends: Backends,
     certificates: SecretCache,
-    prepared: Prepared,
-    notices: Notices,
+    prepared: CompiledAnnotationCache,
+    notices: NoticeRecorder,
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
@@ -59,23 +59,23 @@ pub struct Sync {
     pub has_address_lists: bool,
     cluster_domain: String,
     proxy: Arc<Proxy>,
-    ports: Ports,
+    ports: ListeningPorts,
 }
 
-impl Sync {
+impl RouteController {
     pub fn new(
         config: Config,
         ingress_ports: IngressPorts,
         proxy: Arc<Proxy>,
-        ports: Ports,
+        ports: ListeningPorts,
         patches: watch::Sender<Patches>,
         recorder: client::Recorder,
     ) -> Result<Self, pki::Error> {
         let informers = config.informers.clone();
         let cluster_domain = config.cluster_domain.clone();
-        let ingresses = informers.get::<Ingress>(Scope::all());
-        let classes = informers.get(Scope::all());
-        let pending = Arc::new(Pending::default());
+        let ingresses = informers.get::<Ingress>(WatchScope::all());
+        let classes = informers.get(WatchScope::all());
+        let pending = Arc::new(PendingChanges::default());
         // The first update replaces the routes in any case.
         pending.add(|changes| changes.routes = true);
         let handlers = (
@@ -96,8 +96,8 @@ impl Sync {
             sources: None,
             backends: Backends::default(),
             certificates: SecretCache::default(),
-            prepared: Prepared::default(),
-            notices: Notices::new(recorder),
+            prepared: CompiledAnnotationCache::default(),
+            notices: NoticeRecorder::new(recorder),
             self_signed: self_signed()?,
             proxy,
             ports,
@@ -111,7 +111,7 @@ impl Sync {
         self.update().await
     }
 
-    pub fn open_sites(&self) -> Vec<Site> {
+    pub fn open_sites(&self) -> Vec<ListenerAddress> {
         self.ports.open_sites()
     }
 
@@ -157,12 +157,12 @@ impl Sync {
             self.ingresses.store().list().into_iter().partition(|ingress| own.include(ingress));
         sort_by_age(&mut ingresses);
         let snapshot = self.gateway_api.refresh().await;
-        self.has_gateways = snapshot.as_ref().is_some_and(Snapshot::has_own_gateways);
+        self.has_gateways = snapshot.as_ref().is_some_and(GatewayApiSnapshot::has_own_gateways);
         if ingresses.is_empty() && !self.has_gateways {
             self.sources = None;
         } else if self.sources.is_none() {
-            let servers = self.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
-            let sources = Sources::new(&self.informers, &self.pending, &self.cluster_domain);
+            let servers = self.informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE));
+            let sources = IngressSources::new(&self.informers, &self.pending, &self.cluster_domain);
             self.sources = Some(tokio::join!(sources, servers.synced()).0);
             self.proxy.identity.servers.get_or_init(|| servers.store());
         }
@@ -171,10 +171,10 @@ impl Sync {
         self.backends.begin();
         self.certificates.begin();
         self.prepared.begin();
-        let mut findings = Findings::default();
+        let mut findings = PendingNotices::default();
         self.add_ingresses(&ingresses, &mut routes, &mut sites, &mut findings);
         for ingress in &others {
-            findings.add(ingress, find_missing_class(ingress, &classes).map(Notice::NotServed));
+            findings.add(ingress, find_missing_class(ingress, &classes).map(EventNotice::NotServed));
         }
         let plan = snapshot.as_ref().map(|snapshot| self.plan(snapshot, &sites));
         if let Some(plan) = &plan {
@@ -198,14 +198,14 @@ impl Sync {
     fn add_ingresses(
         &mut self,
         ingresses: &[Arc<Ingress>],
-        routes: &mut HashMap<Site, PortRoutes>,
-        sites: &mut BTreeMap<Site, Option<ServerNames>>,
-        findings: &mut Findings,
+        routes: &mut HashMap<ListenerAddress, PortRoutes>,
+        sites: &mut BTreeMap<ListenerAddress, Option<ServerNames>>,
+        findings: &mut PendingNotices,
     ) {
         self.has_address_lists = false;
         let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else { return };
         let IngressPorts { http, https } = self.ingress_ports;
-        let [http, https] = [http, https].map(Site::shared);
+        let [http, https] = [http, https].map(ListenerAddress::shared);
         let IngressRoutes { table, has_address_lists } =
             IngressRoutes::new(ingresses, sources, &mut self.backends, &mut self.prepared, findings);
         self.has_address_lists = has_address_lists;
@@ -220,12 +220,16 @@ impl Sync {
         for ingress in ingresses {
             let hosts = find_tls_hosts(std::slice::from_ref(ingress));
             let faults = hosts.iter().filter_map(|(host, secret)| self.certificates.find_fault(secret, host));
-            findings.add(ingress, faults.map(Notice::BadCertificate));
+            findings.add(ingress, faults.map(EventNotice::BadCertificate));
         }
     }
 
     /// Plans the Gateways beside the Ingresses, which have `sites`.
-    fn plan<'a>(&mut self, snapshot: &'a Snapshot, sites: &BTreeMap<Site, Option<ServerNames>>) -> Plan<'a> {
+    fn plan<'a>(
+        &mut self,
+        snapshot: &'a GatewayApiSnapshot,
+        sites: &BTreeMap<ListenerAddress, Option<ServerNames>>,
+    ) -> GatewayPlan<'a> {
         let sources = self.sources.as_ref();
         let addresses = self.gateway_api.addresses();
         let of_ingresses = sites
@@ -237,9 +241,9 @@ impl Sync {
         used_ports.extend(of_ingresses);
         let certificates = &mut self.certificates;
         let gateway_api = &self.gateway_api;
-        Plan::new(
+        GatewayPlan::new(
             snapshot,
-            Surroundings {
+            GatewayPlanInputs {
                 addresses: &addresses,
                 used_ports,
                 node_ports: &node_ports,
@@ -255,11 +259,11 @@ impl Sync {
 
 /// The backends of Gateways' routes.
 struct RouteBackends<'a> {
-    sources: Option<&'a Sources>,
+    sources: Option<&'a IngressSources>,
     backends: &'a mut Backends,
 }
 
-impl gateway_api::Backends for RouteBackends<'_> {
+impl gateway_api::RouteBackends for RouteBackends<'_> {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
         self.sources?.services.get_key(key)
     }
@@ -271,7 +275,7 @@ impl gateway_api::Backends for RouteBackends<'_> {
 }
 
 /// Whether more than the status has changed.
-fn affects_routes(change: &Change<Ingress>) -> bool {
+fn affects_routes(change: &ObjectChange<Ingress>) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
     old.spec != new.spec || old.metadata.annotations != new.metadata.annotations
 }

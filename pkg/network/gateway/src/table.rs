@@ -20,7 +20,7 @@ pub enum PathMatch<'a> {
 
 /// The routes of one host.
 #[derive(Debug)]
-struct Paths<R> {
+struct HostPaths<R> {
     exact: HashMap<String, R>,
     /// Without the slash at the end.
     prefixes: HashMap<String, R>,
@@ -32,13 +32,13 @@ struct Paths<R> {
     default: Option<R>,
 }
 
-impl<R> Default for Paths<R> {
+impl<R> Default for HostPaths<R> {
     fn default() -> Self {
         Self { exact: HashMap::new(), prefixes: HashMap::new(), depth: 0, locations: None, default: None }
     }
 }
 
-impl<R> Paths<R> {
+impl<R> HostPaths<R> {
     fn entry(&mut self, path: PathMatch<'_>) -> Entry<'_, String, R> {
         match path {
             PathMatch::Exact(path) => self.exact.entry(path.to_owned()),
@@ -71,7 +71,7 @@ impl<R> Paths<R> {
 
 /// The routes of several hosts.
 #[derive(Debug)]
-pub struct RoutingTable<R>(ByHost<Paths<R>>);
+pub struct RoutingTable<R>(ByHost<HostPaths<R>>);
 
 impl<R> RoutingTable<R> {
     pub fn of_ingresses() -> Self {
@@ -84,16 +84,16 @@ impl<R> RoutingTable<R> {
 
     /// The place of a route. An empty host means all hosts, and `*.` at the start is a wildcard.
     pub fn entry(&mut self, host: &str, path: PathMatch<'_>) -> Entry<'_, String, R> {
-        self.0.entry(host, Paths::default).entry(path)
+        self.0.entry(host, HostPaths::default).entry(path)
     }
 
     pub fn set_locations(&mut self, host: &str, locations: Locations<R>) {
-        self.0.entry(host, Paths::default).locations = Some(locations);
+        self.0.entry(host, HostPaths::default).locations = Some(locations);
     }
 
     /// Sets the route for requests to `host` that no other route of any host matches, unless there is one already.
     pub fn add_default(&mut self, host: &str, route: R) {
-        self.0.entry(host, Paths::default).default.get_or_insert(route);
+        self.0.entry(host, HostPaths::default).default.get_or_insert(route);
     }
 
     /// Returns the first result of `choose` for the routes that match, and how precisely their host does. The more
@@ -105,7 +105,7 @@ impl<R> RoutingTable<R> {
         mut choose: impl FnMut(&'a R) -> Option<F>,
     ) -> Option<(Rank, F)> {
         let found = self.0.find(host).find_map(|(rank, paths)| Some((rank, paths.find(path, &mut choose)?)));
-        let mut default = |(rank, paths): (Rank, &'a Paths<R>)| Some((rank, choose(paths.default.as_ref()?)?));
+        let mut default = |(rank, paths): (Rank, &'a HostPaths<R>)| Some((rank, choose(paths.default.as_ref()?)?));
         found.or_else(|| self.0.find(host).find_map(&mut default))
     }
 }

@@ -8,14 +8,16 @@ use http::uri::{Authority, PathAndQuery};
 use http::{HeaderValue, Request, StatusCode, Uri, Version};
 use percent_encoding::percent_decode_str;
 
-use crate::refusal::Refusal;
+use crate::refusal::RequestRefusal;
 
-const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request needs exactly one valid Host header");
-const BAD_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "the path has an invalid percent-encoding");
-pub const AMBIGUOUS_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "a backend could read this path as another one");
+const BAD_HOST: RequestRefusal =
+    RequestRefusal(StatusCode::BAD_REQUEST, "the request needs exactly one valid Host header");
+const BAD_PATH: RequestRefusal = RequestRefusal(StatusCode::BAD_REQUEST, "the path has an invalid percent-encoding");
+pub const AMBIGUOUS_PATH: RequestRefusal =
+    RequestRefusal(StatusCode::BAD_REQUEST, "a backend could read this path as another one");
 
 /// The host that a client asks for: in HTTP/2 and requests to proxies it is a part of the target.
-pub fn host_of<B>(request: &Request<B>) -> Result<Option<HeaderValue>, Refusal> {
+pub fn host_of<B>(request: &Request<B>) -> Result<Option<HeaderValue>, RequestRefusal> {
     let mut headers = request.headers().get_all(HOST).iter();
     let header = headers.next();
     let second = headers.next();
@@ -47,7 +49,7 @@ pub fn is_unreserved(byte: u8) -> bool {
 }
 
 /// Decodes unreserved characters and resolves dot segments (RFC 3986, section 6.2.2). The backend gets this path.
-pub fn normalize(uri: &mut Uri) -> Result<(), Refusal> {
+pub fn normalize(uri: &mut Uri) -> Result<(), RequestRefusal> {
     let path = uri.path();
     if !path.contains('%') && !path.contains("/.") {
         return Ok(());

@@ -14,12 +14,12 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::Connect;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-use crate::backend::Protocol;
+use crate::backend::BackendProtocol;
 use crate::body::{BoxError, RequestBody, ResponseBody};
 use crate::connection::HEADER_LINES_MAX;
 use crate::dialer::{Dialer, connect_limit};
 use crate::http2_pool::Http2Pool;
-use crate::tolerant::TolerantConnector;
+use crate::lenient_stream::TolerantConnector;
 
 /// Time from the start of a request to the head of its response. Large uploads and long polls fit.
 pub const RESPONSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
@@ -41,7 +41,7 @@ pub enum SendError {
 type Http1Client<C> = Client<TolerantConnector<C>, RequestBody>;
 type HttpsClient = Http1Client<HttpsConnector<Dialer>>;
 
-pub struct Transport {
+pub struct BackendTransport {
     dialer: Dialer,
     http1: Http1Client<Dialer>,
     /// Created for the first request with TLS.
@@ -68,7 +68,7 @@ where
         .build(TolerantConnector(connector))
 }
 
-impl Transport {
+impl BackendTransport {
     pub fn new(dialer: Dialer) -> Self {
         let http1 = http1_client(dialer.clone());
         let http2 = Http2Pool::new(dialer.clone());
@@ -106,16 +106,16 @@ impl Transport {
     pub async fn send(
         &self,
         address: SocketAddr,
-        protocol: Protocol,
+        protocol: BackendProtocol,
         request: Request<RequestBody>,
         limit: Duration,
     ) -> Result<Response<ResponseBody>, SendError> {
         let sending = async {
             match protocol {
-                Protocol::Http1 => send_http1(&self.http1, Scheme::HTTP, address, request).await,
-                Protocol::Https => send_http1(self.https()?, Scheme::HTTPS, address, request).await,
-                Protocol::Http2 => self.send_http2(Scheme::HTTP, address, request).await,
-                Protocol::Http2Tls => self.send_http2(Scheme::HTTPS, address, request).await,
+                BackendProtocol::Http1 => send_http1(&self.http1, Scheme::HTTP, address, request).await,
+                BackendProtocol::Https => send_http1(self.https()?, Scheme::HTTPS, address, request).await,
+                BackendProtocol::Http2 => self.send_http2(Scheme::HTTP, address, request).await,
+                BackendProtocol::Http2Tls => self.send_http2(Scheme::HTTPS, address, request).await,
             }
         };
         tokio::time::timeout(limit, sending).await.unwrap_or(Err(SendError::Slow))

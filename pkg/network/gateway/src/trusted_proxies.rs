@@ -9,16 +9,20 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use ipnet::IpNet;
 
 use crate::headers::{FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PORT, FORWARDED_PROTO, REAL_IP};
-use crate::origin::Origin;
+use crate::origin::ClientConnection;
 use crate::ranges::contains;
-use crate::refusal::Refusal;
+use crate::refusal::RequestRefusal;
 use crate::target::is_host;
 use crate::{HTTP_PORT, HTTPS_PORT};
 
-const GARBLED: Refusal =
-    Refusal(StatusCode::BAD_REQUEST, "a trusted proxy sent an invalid address, scheme, host or port of its client");
-const OTHER_HEADER: Refusal =
-    Refusal(StatusCode::BAD_REQUEST, "a trusted proxy did not name its client in the header of --trusted-proxy-header");
+const GARBLED: RequestRefusal = RequestRefusal(
+    StatusCode::BAD_REQUEST,
+    "a trusted proxy sent an invalid address, scheme, host or port of its client",
+);
+const OTHER_HEADER: RequestRefusal = RequestRefusal(
+    StatusCode::BAD_REQUEST,
+    "a trusted proxy did not name its client in the header of --trusted-proxy-header",
+);
 
 #[derive(Clone, Debug)]
 pub struct TrustedProxies {
@@ -45,10 +49,10 @@ impl TrustedProxies {
     /// own address may be one that a route or a backend admits.
     pub(crate) fn origin<'a>(
         &self,
-        connection: &'a Origin,
+        connection: &'a ClientConnection,
         host: Option<&HeaderValue>,
         headers: &HeaderMap,
-    ) -> Result<Cow<'a, Origin>, Refusal> {
+    ) -> Result<Cow<'a, ClientConnection>, RequestRefusal> {
         if connection.is_anonymous || !contains(&self.by_headers, connection.client) {
             return Ok(Cow::Borrowed(connection));
         }
@@ -70,9 +74,9 @@ impl TrustedProxies {
         let outermost = |name| from_right(headers, &name).take(hops.max(1)).last();
         let stated = if is_rfc_7239 {
             let element = outermost(FORWARDED).unwrap_or_default();
-            Stated { scheme: parameter(element, "proto"), host: parameter(element, "host"), port: None }
+            ForwardedUrl { scheme: parameter(element, "proto"), host: parameter(element, "host"), port: None }
         } else {
-            Stated {
+            ForwardedUrl {
                 scheme: outermost(FORWARDED_PROTO),
                 host: outermost(FORWARDED_HOST),
                 port: outermost(FORWARDED_PORT),
@@ -83,14 +87,14 @@ impl TrustedProxies {
 }
 
 /// What the outermost trusted proxy says about the client's URL.
-struct Stated<'a> {
+struct ForwardedUrl<'a> {
     scheme: Option<&'a str>,
     host: Option<&'a str>,
     port: Option<&'a str>,
 }
 
-impl Stated<'_> {
-    fn apply(&self, mut origin: Origin, host: Option<&HeaderValue>) -> Option<Origin> {
+impl ForwardedUrl<'_> {
+    fn apply(&self, mut origin: ClientConnection, host: Option<&HeaderValue>) -> Option<ClientConnection> {
         if let Some(host) = self.host {
             origin.forwarded_host = Some(host.parse().ok().filter(|_| !host.is_empty() && is_host(host.as_bytes()))?);
         }
@@ -137,7 +141,7 @@ fn address_of(node: &str) -> Option<IpAddr> {
 mod tests {
     use super::*;
     use crate::ranges::parse_range;
-    use crate::site::Site;
+    use crate::site::ListenerAddress;
 
     fn seen(client_header: HeaderName, peer: &str, lines: &str) -> String {
         let by_headers = ["::ffff:10.0.0.0/120", "fd00::1"].map(|range| parse_range(range).unwrap()).into();
@@ -145,7 +149,7 @@ mod tests {
         let lines = lines.replace("xf-", "x-forwarded-");
         let pairs = lines.split('|').filter_map(|line| line.split_once(": "));
         let headers = pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
-        let connection = Origin::new(peer.parse().unwrap(), Site::shared(80), false);
+        let connection = ClientConnection::new(peer.parse().unwrap(), ListenerAddress::shared(80), false);
         let origin = proxies.origin(&connection, None, &headers);
         origin.map_or("400".to_owned(), |origin| format!("{} {} {}", origin.client, origin.scheme(), origin.port))
     }

@@ -9,7 +9,7 @@ use http::uri::PathAndQuery;
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode};
 use regex::bytes::Regex;
 
-use crate::origin::Origin;
+use crate::origin::ClientConnection;
 use crate::target::decoded;
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -30,8 +30,8 @@ pub struct RouteVariables {
 }
 
 /// The client's request, before any rewrite.
-pub struct Variables<'a> {
-    pub origin: &'a Origin,
+pub struct RequestVariables<'a> {
+    pub origin: &'a ClientConnection,
     /// With the port, if the client named one.
     pub host: &'a str,
     pub name: &'a str,
@@ -39,7 +39,7 @@ pub struct Variables<'a> {
     pub route: &'a RouteVariables,
 }
 
-impl Variables<'_> {
+impl RequestVariables<'_> {
     pub fn request_uri(&self) -> &str {
         self.request.uri.path_and_query().map_or("/", PathAndQuery::as_str)
     }
@@ -67,16 +67,16 @@ impl Variables<'_> {
 }
 
 #[derive(Clone, Debug)]
-enum Piece {
+enum TemplatePiece {
     Text(String),
     Group(usize),
     Header(HeaderName),
     Cookie(String),
     Argument(String),
-    Computed(fn(&Variables<'_>) -> String),
+    Computed(fn(&RequestVariables<'_>) -> String),
 }
 
-impl Piece {
+impl TemplatePiece {
     fn variable(name: &str) -> Option<Self> {
         Some(Self::Computed(match name {
             "scheme" | "pass_access_scheme" => |v| v.origin.scheme().to_owned(),
@@ -106,7 +106,7 @@ impl Piece {
         }))
     }
 
-    fn value(&self, variables: &Variables<'_>) -> String {
+    fn value(&self, variables: &RequestVariables<'_>) -> String {
         let find = |list: &str, separator, wanted: &str| {
             let mut pairs = list.split(separator).filter_map(|pair: &str| pair.trim().split_once('='));
             pairs.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).unwrap_or_default().1.to_owned()
@@ -136,9 +136,9 @@ pub enum TemplateError {
 }
 
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Piece>);
+pub struct VariableTemplate(Vec<TemplatePiece>);
 
-impl Template {
+impl VariableTemplate {
     /// Reads `$name`, `${name}` and groups. These have one digit: `$1x` is the first group and an x.
     pub fn new(text: &str) -> Result<Self, TemplateError> {
         if text.contains(char::is_control) {
@@ -148,7 +148,7 @@ impl Template {
             return Err(TemplateError::TooManyVariables);
         }
         let mut parts = text.split('$');
-        let mut pieces = vec![Piece::Text(parts.next().unwrap_or_default().to_owned())];
+        let mut pieces = vec![TemplatePiece::Text(parts.next().unwrap_or_default().to_owned())];
         for part in parts {
             let (name, rest) = match part.strip_prefix('{').and_then(|part| part.split_once('}')) {
                 Some(braced) => braced,
@@ -157,39 +157,39 @@ impl Template {
                     part.split_at(part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len()))
                 }
             };
-            let variable = Piece::variable(&name.to_ascii_lowercase());
+            let variable = TemplatePiece::variable(&name.to_ascii_lowercase());
             pieces.push(variable.ok_or_else(|| TemplateError::UnknownVariable(name.to_owned()))?);
-            pieces.push(Piece::Text(rest.to_owned()));
+            pieces.push(TemplatePiece::Text(rest.to_owned()));
         }
         Ok(Self(pieces))
     }
 
-    pub fn text(&self, variables: &Variables<'_>) -> String {
+    pub fn text(&self, variables: &RequestVariables<'_>) -> String {
         self.0.iter().map(|piece| piece.value(variables)).collect()
     }
 
     /// Encodes the characters of the variables that a URL cannot contain.
-    pub fn url(&self, variables: &Variables<'_>) -> String {
-        let value = |piece: &Piece| match piece {
-            Piece::Text(text) => text.clone(),
+    pub fn url(&self, variables: &RequestVariables<'_>) -> String {
+        let value = |piece: &TemplatePiece| match piece {
+            TemplatePiece::Text(text) => text.clone(),
             variable => percent_encode(variable.value(variables).as_bytes(), NOT_IN_URL).to_string(),
         };
         self.0.iter().map(value).collect()
     }
 
     /// As `rewrite` of nginx: only a written `?` begins the query, and one at the end drops the client's query.
-    pub fn rewritten(&self, variables: &Variables<'_>, is_redirect: bool) -> String {
+    pub fn rewritten(&self, variables: &RequestVariables<'_>, is_redirect: bool) -> String {
         let mut target = String::new();
         for piece in &self.0 {
             let unfit = match piece {
-                Piece::Text(_) if is_redirect => CONTROLS,
-                Piece::Text(_) => NOT_IN_URL,
+                TemplatePiece::Text(_) if is_redirect => CONTROLS,
+                TemplatePiece::Text(_) => NOT_IN_URL,
                 _ if is_redirect || target.contains('?') => NOT_IN_URL,
                 _ => NOT_IN_PATH,
             };
             target.extend(percent_encode(piece.value(variables).as_bytes(), unfit));
         }
-        if matches!(self.0.last(), Some(Piece::Text(text)) if text.ends_with('?')) {
+        if matches!(self.0.last(), Some(TemplatePiece::Text(text)) if text.ends_with('?')) {
             target.pop();
         } else if let Some(query) = variables.request.uri.query() {
             target.push(if target.contains('?') { '&' } else { '?' });
@@ -202,13 +202,13 @@ impl Template {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::site::Site;
+    use crate::site::ListenerAddress;
 
     #[test]
     fn variables_have_the_values_of_the_request() {
         let request = http::Request::get("/%40a/b%20c?x=1").header("cookie", "a=1; Id=7").header("x-team", "a b?");
-        let variables = Variables {
-            origin: &Origin::new([192, 0, 2, 1].into(), Site::shared(443), true),
+        let variables = RequestVariables {
+            origin: &ClientConnection::new([192, 0, 2, 1].into(), ListenerAddress::shared(443), true),
             host: "a.example:443",
             name: "a.example",
             request: &request.body(()).unwrap().into_parts().0,
@@ -220,10 +220,10 @@ mod tests {
             ("/${host}_$scheme?from=$remote_addr", "/a.example_https?from=192.0.2.1&x=1"),
             ("/$http_x_team/$cookie_id/$arg_x$arg_y?", "/a%20b%3F/7/1"),
         ] {
-            assert_eq!(Template::new(text).unwrap().rewritten(&variables, false), expected);
+            assert_eq!(VariableTemplate::new(text).unwrap().rewritten(&variables, false), expected);
         }
         for text in ["/$nonsense", "/$", "/${uri", "/$0", "a\nb"] {
-            assert!(Template::new(text).is_err(), "{text}");
+            assert!(VariableTemplate::new(text).is_err(), "{text}");
         }
     }
 }

@@ -28,9 +28,9 @@ fn report(what: &str, error: &kube::Error) {
 
 /// Writes statuses. Servers of different versions, or with different flags, would undo each other's at full speed.
 #[derive(Default)]
-pub struct StatusWrites(HashMap<String, Written>);
+pub struct StatusWrites(HashMap<String, WrittenStatus>);
 
-struct Written {
+struct WrittenStatus {
     status: Value,
     times: u32,
     at: Instant,
@@ -55,7 +55,7 @@ impl StatusWrites {
         }
         match patch.await {
             Ok(_) => {
-                let written = Written { status: status.clone(), times: times + 1, at: Instant::now() };
+                let written = WrittenStatus { status: status.clone(), times: times + 1, at: Instant::now() };
                 self.0.insert(object.to_owned(), written);
                 true
             }

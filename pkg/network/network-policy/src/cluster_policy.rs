@@ -8,7 +8,7 @@ use component_helpers::meta::LabelledMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::policy::{Direction, Namespaces, Peer, PeerPods, Port, Rule, selector};
+use crate::policy::{Direction, Peer, PeerNamespaces, PeerPods, Port, Rule, selector};
 use crate::types::Protocol;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -36,7 +36,7 @@ pub enum Action {
 
 /// A rule, and the fate of the connections that match it.
 #[derive(Clone, Debug)]
-pub struct Decision {
+pub struct ClusterPolicyRule {
     pub action: Action,
     pub rule: Rule,
 }
@@ -48,8 +48,8 @@ pub struct ClusterPolicy {
     pub priority: u32,
     pub name: String,
     pub subject: PeerPods,
-    pub ingress: Vec<Decision>,
-    pub egress: Vec<Decision>,
+    pub ingress: Vec<ClusterPolicyRule>,
+    pub egress: Vec<ClusterPolicyRule>,
 }
 
 impl ClusterPolicy {
@@ -66,7 +66,7 @@ impl ClusterPolicy {
         })
     }
 
-    pub fn decisions(&self, direction: Direction) -> &[Decision] {
+    pub fn decisions(&self, direction: Direction) -> &[ClusterPolicyRule] {
         match direction {
             Direction::Ingress => &self.ingress,
             Direction::Egress => &self.egress,
@@ -76,7 +76,7 @@ impl ClusterPolicy {
 
 /// Peers and protocols that this version does not know fail closed, as the API demands: the rule then accepts nothing, or
 /// denies everything.
-fn decision(rule: &ClusterRule) -> Option<Decision> {
+fn decision(rule: &ClusterRule) -> Option<ClusterPolicyRule> {
     let action = match rule.action.as_str() {
         "Accept" => Action::Accept,
         "Pass" => Action::Pass,
@@ -87,10 +87,13 @@ fn decision(rule: &ClusterRule) -> Option<Decision> {
     match (peers, ports) {
         (Some(peers), Some(ports)) => {
             let ports = if ports.is_empty() { vec![Port::Any] } else { ports.concat() };
-            Some(Decision { action, rule: Rule { peers: peers.concat(), ports } })
+            Some(ClusterPolicyRule { action, rule: Rule { peers: peers.concat(), ports } })
         }
         _ if action == Action::Accept => None,
-        _ => Some(Decision { action: Action::Deny, rule: Rule { peers: vec![Peer::Any], ports: vec![Port::Any] } }),
+        _ => Some(ClusterPolicyRule {
+            action: Action::Deny,
+            rule: Rule { peers: vec![Peer::Any], ports: vec![Port::Any] },
+        }),
     }
 }
 
@@ -106,11 +109,11 @@ fn peers(peer: &ClusterPeer) -> Option<Vec<Peer>> {
 fn pods_of(peer: &ClusterPeer) -> Result<Option<PeerPods>, SelectorError> {
     Ok(match (&peer.namespaces, &peer.pods) {
         (Some(namespaces), _) => Some(PeerPods {
-            namespaces: Namespaces::Selected(selector(Some(namespaces))?),
+            namespaces: PeerNamespaces::Selected(selector(Some(namespaces))?),
             pods: LabelSelector::everything(),
         }),
         (None, Some(pods)) => Some(PeerPods {
-            namespaces: Namespaces::Selected(selector(Some(&pods.namespace_selector))?),
+            namespaces: PeerNamespaces::Selected(selector(Some(&pods.namespace_selector))?),
             pods: selector(Some(&pods.pod_selector))?,
         }),
         (None, None) => None,
@@ -119,7 +122,7 @@ fn pods_of(peer: &ClusterPeer) -> Result<Option<PeerPods>, SelectorError> {
 
 /// No namespace has an empty name.
 fn nobody() -> PeerPods {
-    PeerPods { namespaces: Namespaces::One(String::new()), pods: LabelSelector::everything() }
+    PeerPods { namespaces: PeerNamespaces::One(String::new()), pods: LabelSelector::everything() }
 }
 
 fn ports(protocol: &ClusterProtocol) -> Option<Vec<Port>> {

@@ -10,21 +10,21 @@ use crate::cluster_policy::{Action, ClusterPolicy, Tier};
 use crate::policy::{Direction, Peer, PeerPods, Policy, Port, Rule};
 use crate::types::Protocol;
 
-pub type Contents = nft::Contents<String>;
+pub type Contents = nft::TableContents<String>;
 
 /// Maximum length of readable names; nft allows more.
 const NAME_MAX: usize = 110;
 
 /// The members of a set.
 #[derive(Clone, Debug)]
-pub enum Members {
+pub enum SetMembers {
     /// The addresses of these pods.
     Pods(PeerPods),
     /// Address, protocol and number of every port with this name.
     Ports(Protocol, String),
 }
 
-impl Members {
+impl SetMembers {
     fn text(&self) -> String {
         match self {
             Self::Pods(peer) => peer.text(),
@@ -43,12 +43,12 @@ impl Members {
 
 /// Names for sets and chains: a number for each text. Texts themselves can be too long, and hashes could collide.
 #[derive(Debug, Default)]
-struct Names {
+struct NftNames {
     numbers: HashMap<String, u64>,
     next: u64,
 }
 
-impl Names {
+impl NftNames {
     fn number(&mut self, text: &str) -> u64 {
         if let Some(number) = self.numbers.get(text) {
             return *number;
@@ -60,7 +60,7 @@ impl Names {
 }
 
 /// An address of a pod of this node, with the policies that select the pod.
-pub struct Isolated<'a> {
+pub struct IsolatedAddress<'a> {
     pub address: IpAddr,
     pub policies: Vec<&'a Policy>,
     /// In the order of their precedence.
@@ -71,23 +71,23 @@ pub struct Isolated<'a> {
 #[derive(Debug)]
 pub struct Compiler {
     family: Family,
-    names: Names,
+    names: NftNames,
 }
 
 /// The result: chains, sets without their elements, and the members of each set.
 #[derive(Debug, Default)]
-pub struct Compiled {
+pub struct CompiledRuleset {
     pub contents: Contents,
-    pub members: BTreeMap<String, Members>,
+    pub members: BTreeMap<String, SetMembers>,
 }
 
 impl Compiler {
     pub fn new(family: Family) -> Self {
-        Self { family, names: Names::default() }
+        Self { family, names: NftNames::default() }
     }
 
-    pub fn compile(&mut self, pods: &[Isolated<'_>]) -> Compiled {
-        let mut compiled = Compiled::default();
+    pub fn compile(&mut self, pods: &[IsolatedAddress<'_>]) -> CompiledRuleset {
+        let mut compiled = CompiledRuleset::default();
         for pod in pods {
             for direction in Direction::BOTH {
                 self.isolate(pod, direction, &mut compiled);
@@ -102,7 +102,7 @@ impl Compiler {
 
     /// Creates the chain for the connections of a pod in one direction. NetworkPolicies drop all that they do not accept, and
     /// only without them is the last tier asked.
-    fn isolate(&mut self, pod: &Isolated<'_>, direction: Direction, compiled: &mut Compiled) {
+    fn isolate(&mut self, pod: &IsolatedAddress<'_>, direction: Direction, compiled: &mut CompiledRuleset) {
         let mut rules = Vec::new();
         for policy in &pod.policies {
             if let Some(allowed) = policy.rules(direction) {
@@ -136,9 +136,9 @@ impl Compiler {
     fn tier_chain(
         &mut self,
         tier: Tier,
-        pod: &Isolated<'_>,
+        pod: &IsolatedAddress<'_>,
         direction: Direction,
-        compiled: &mut Compiled,
+        compiled: &mut CompiledRuleset,
     ) -> Option<String> {
         let has_rules = |policy: &&&ClusterPolicy| policy.tier == tier && !policy.decisions(direction).is_empty();
         let policies: Vec<&ClusterPolicy> = pod.cluster_policies.iter().filter(has_rules).copied().collect();
@@ -172,7 +172,7 @@ impl Compiler {
         policy: &Policy,
         direction: Direction,
         allowed: &[Rule],
-        compiled: &mut Compiled,
+        compiled: &mut CompiledRuleset,
     ) -> String {
         let text = format!("{}/{}", policy.namespace, policy.name);
         let number = self.names.number(&format!("{} {text}", direction.as_str()));
@@ -188,14 +188,14 @@ impl Compiler {
     }
 
     /// One condition for each combination of a peer and a port.
-    fn conditions(&mut self, rule: &Rule, direction: Direction, compiled: &mut Compiled) -> Vec<String> {
+    fn conditions(&mut self, rule: &Rule, direction: Direction, compiled: &mut CompiledRuleset) -> Vec<String> {
         let peers: Vec<String> = rule.peers.iter().filter_map(|peer| self.peer(peer, direction, compiled)).collect();
         let ports: Vec<String> = rule.ports.iter().map(|port| self.port(port, compiled)).collect();
         peers.iter().flat_map(|peer| ports.iter().map(move |port| format!("{peer}{port}"))).collect()
     }
 
     /// The condition for a peer; `None` if it has no addresses of this family.
-    fn peer(&mut self, peer: &Peer, direction: Direction, compiled: &mut Compiled) -> Option<String> {
+    fn peer(&mut self, peer: &Peer, direction: Direction, compiled: &mut CompiledRuleset) -> Option<String> {
         let ip = nft::prefix(self.family);
         let field = match direction {
             Direction::Ingress => format!("{ip} saddr"),
@@ -203,7 +203,7 @@ impl Compiler {
         };
         match peer {
             Peer::Any => Some(String::new()),
-            Peer::Pods(pods) => Some(format!("{field} @{} ", self.set(Members::Pods(pods.clone()), compiled))),
+            Peer::Pods(pods) => Some(format!("{field} @{} ", self.set(SetMembers::Pods(pods.clone()), compiled))),
             Peer::Block { cidr, except } => {
                 let is_ours = |cidr: &&IpNet| self.family.includes(cidr.addr());
                 let except = except.iter().filter(is_ours).map(|cidr| format!("{field} != {} ", cidr.trunc()));
@@ -212,7 +212,7 @@ impl Compiler {
         }
     }
 
-    fn port(&mut self, port: &Port, compiled: &mut Compiled) -> String {
+    fn port(&mut self, port: &Port, compiled: &mut CompiledRuleset) -> String {
         match port {
             Port::Any => String::new(),
             Port::Protocol(protocol) => format!("meta l4proto {} ", protocol.as_str()),
@@ -221,17 +221,17 @@ impl Compiler {
                 format!("meta l4proto {} th dport {range} ", protocol.as_str())
             }
             Port::Named(protocol, name) => {
-                let set = self.set(Members::Ports(*protocol, name.clone()), compiled);
+                let set = self.set(SetMembers::Ports(*protocol, name.clone()), compiled);
                 format!("{} daddr . meta l4proto . th dport @{set} ", nft::prefix(self.family))
             }
         }
     }
 
     /// Returns the set with these members, which all policies share.
-    fn set(&mut self, members: Members, compiled: &mut Compiled) -> String {
+    fn set(&mut self, members: SetMembers, compiled: &mut CompiledRuleset) -> String {
         let kind = match members {
-            Members::Pods(_) => "pods",
-            Members::Ports(..) => "ports",
+            SetMembers::Pods(_) => "pods",
+            SetMembers::Ports(..) => "ports",
         };
         let name = format!("{kind}-{}", self.names.number(&members.text()));
         compiled.contents.sets.entry(name.clone()).or_insert_with(|| members.declaration(self.family));

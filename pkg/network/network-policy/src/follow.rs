@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{Cached, Change, Informer, Informers, Scope, Source, Subscription};
+use client::{Cached, Informer, Informers, ListWatchSource, ObjectChange, Subscription, WatchScope};
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::namespaces::Namespace;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
@@ -11,44 +11,49 @@ use crate::cluster_policy::ClusterNetworkPolicy;
 use crate::types::Pod;
 
 /// All objects of a kind, with their changes.
-pub struct Followed<T: Cached> {
+pub struct FollowedInformer<T: Cached> {
     pub informer: Informer<T>,
     pub changes: Subscription<T>,
 }
 
-impl<T: Cached> Followed<T> {
+impl<T: Cached> FollowedInformer<T> {
     pub fn new(informers: &Informers) -> Self {
-        Self::at(informers, Source::of::<T>(&Scope::all()))
+        Self::at(informers, ListWatchSource::of::<T>(&WatchScope::all()))
     }
 
-    fn at(informers: &Informers, source: Source) -> Self {
+    fn at(informers: &Informers, source: ListWatchSource) -> Self {
         let informer = informers.get_at::<T>(source);
         Self { changes: informer.subscribe(), informer }
     }
 }
 
 /// The possible peers of policies. Nodes follow them only while there are policies.
-pub struct Peers {
-    pub pods: Followed<Pod>,
-    pub namespaces: Followed<Namespace>,
-    pub servers: Followed<Node>,
+pub struct PeerWatches {
+    pub pods: FollowedInformer<Pod>,
+    pub namespaces: FollowedInformer<Namespace>,
+    pub servers: FollowedInformer<Node>,
     /// Whether the state has the complete lists.
     pub is_known: bool,
 }
 
-pub enum Event {
+pub enum WatchEvent {
     /// The lists of all peers are complete.
     Peers,
-    Pod(Change<Pod>),
-    Namespace(Change<Namespace>),
-    Server(Change<Node>),
+    Pod(ObjectChange<Pod>),
+    Namespace(ObjectChange<Namespace>),
+    Server(ObjectChange<Node>),
 }
 
-impl Peers {
+impl PeerWatches {
     pub fn new(informers: &Informers) -> Self {
-        let servers = Source::of::<Node>(&Scope::all().labels(CONTROL_PLANE));
-        let servers = Followed::at(informers, servers);
-        Self { pods: Followed::new(informers), namespaces: Followed::new(informers), servers, is_known: false }
+        let servers = ListWatchSource::of::<Node>(&WatchScope::all().labels(CONTROL_PLANE));
+        let servers = FollowedInformer::at(informers, servers);
+        Self {
+            pods: FollowedInformer::new(informers),
+            namespaces: FollowedInformer::new(informers),
+            servers,
+            is_known: false,
+        }
     }
 
     /// All pods, with those that represent the gateways.
@@ -57,7 +62,7 @@ impl Peers {
         self.pods.informer.store().list().into_iter().chain(gateways)
     }
 
-    pub async fn next(peers: &mut Option<Self>) -> Event {
+    pub async fn next(peers: &mut Option<Self>) -> WatchEvent {
         let Some(peers) = peers else { return std::future::pending().await };
         let is_known = peers.is_known;
         let synced = async {
@@ -70,11 +75,11 @@ impl Peers {
         tokio::select! {
             () = synced, if !is_known => {
                 peers.is_known = true;
-                Event::Peers
+                WatchEvent::Peers
             }
-            Some(change) = peers.pods.changes.next() => Event::Pod(change),
-            Some(change) = peers.namespaces.changes.next() => Event::Namespace(change),
-            Some(change) = peers.servers.changes.next() => Event::Server(change),
+            Some(change) = peers.pods.changes.next() => WatchEvent::Pod(change),
+            Some(change) = peers.namespaces.changes.next() => WatchEvent::Namespace(change),
+            Some(change) = peers.servers.changes.next() => WatchEvent::Server(change),
             // The informers have stopped.
             else => std::future::pending().await,
         }
@@ -88,19 +93,19 @@ const VERSIONS: [&str; 2] = ["v1beta1", "v1alpha2"];
 /// The ClusterNetworkPolicies, while the cluster has their definition.
 pub struct ClusterPolicies {
     informers: Informers,
-    definition: Followed<CustomResourceDefinition>,
+    definition: FollowedInformer<CustomResourceDefinition>,
     version: Option<&'static str>,
-    policies: Option<Followed<ClusterNetworkPolicy>>,
+    policies: Option<FollowedInformer<ClusterNetworkPolicy>>,
     /// Whether the caller has learnt the complete list.
     is_known: bool,
 }
 
 impl ClusterPolicies {
     pub fn new(informers: &Informers) -> Self {
-        let definition = Source::of::<CustomResourceDefinition>(&Scope::object("", DEFINITION));
+        let definition = ListWatchSource::of::<CustomResourceDefinition>(&WatchScope::object("", DEFINITION));
         Self {
             informers: informers.clone(),
-            definition: Followed::at(informers, definition),
+            definition: FollowedInformer::at(informers, definition),
             version: None,
             policies: None,
             is_known: false,
@@ -158,8 +163,8 @@ impl ClusterPolicies {
         self.version = version;
         self.is_known = false;
         self.policies = version.map(|version| {
-            let source = Source::at(ClusterNetworkPolicy::GROUP, version, ClusterNetworkPolicy::PLURAL, None);
-            Followed::at(&self.informers, source)
+            let source = ListWatchSource::at(ClusterNetworkPolicy::GROUP, version, ClusterNetworkPolicy::PLURAL, None);
+            FollowedInformer::at(&self.informers, source)
         });
     }
 

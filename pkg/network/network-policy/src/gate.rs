@@ -24,24 +24,24 @@ pub enum GateError {
 
 /// This node's pods with their addresses. Clones share them.
 #[derive(Clone, Default)]
-pub struct Gate(Arc<Inner>);
+pub struct LocalPodAddresses(Arc<SharedLocalPods>);
 
 #[derive(Default)]
-struct Inner {
-    pods: Mutex<Pods>,
+struct SharedLocalPods {
+    pods: Mutex<LocalPods>,
     changed: Notify,
     /// The version whose rules are in force.
     in_force: watch::Sender<u64>,
 }
 
 #[derive(Default)]
-struct Pods {
+struct LocalPods {
     by_uid: BTreeMap<String, Arc<Pod>>,
     /// Increases with every change.
     version: u64,
 }
 
-impl Gate {
+impl LocalPodAddresses {
     /// Registers a pod that has just got its addresses, and waits until its policies are in force.
     pub async fn enter(&self, pod: Value, addresses: &[IpAddr]) -> Result<(), GateError> {
         let mut pod: Pod = serde_json::from_value(pod)?;

@@ -1,6 +1,6 @@
 //! Enforces NetworkPolicies and ClusterNetworkPolicies on a node with nftables.
 //!
-//! It must not know how pods get their network, nor the kubelet: that tells it about its pods through [`Gate`] and waits
+//! It must not know how pods get their network, nor the kubelet: that tells it about its pods through [`LocalPodAddresses`] and waits
 //! until their rules are in force. Start reading at [`sync`], then [`state`] (pure: objects → scripts) and [`table`].
 //!
 //! Sets hold the addresses of the pods that a policy names, so a new pod changes elements and no rules. Chains exist only
@@ -27,7 +27,7 @@ use client::Informers;
 use component_base::Shutdown;
 use families::Family;
 
-pub use gate::Gate;
+pub use gate::LocalPodAddresses;
 pub use nft::Error;
 pub use table::trial_script;
 
@@ -42,7 +42,7 @@ pub struct Config {
     pub dns: Vec<SocketAddr>,
     /// A file for the policies, so that they apply after a reboot without a server.
     pub file: PathBuf,
-    pub gate: Gate,
+    pub gate: LocalPodAddresses,
 }
 
 /// Keeps the node's rules equal to the cluster's policies until `shutdown`.

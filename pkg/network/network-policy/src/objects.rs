@@ -7,20 +7,20 @@ use std::sync::Arc;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
-use crate::compile::{Contents, Isolated, Members};
+use crate::compile::{Contents, IsolatedAddress, SetMembers};
 use crate::policy::Policy;
 use crate::types::{Labels, Pod};
 
 /// A pod, from the API and from this node's kubelet. The kubelet knows the address first.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct PodEntry {
     pub listed: Option<Arc<Pod>>,
     pub announced: Option<Arc<Pod>>,
     /// Increases with each announcement: an address belongs to the pod that got it last.
     pub order: u64,
 }
 
-impl Known {
+impl PodEntry {
     pub fn pod(&self) -> Option<&Arc<Pod>> {
         self.listed.as_ref().or(self.announced.as_ref())
     }
@@ -33,9 +33,9 @@ impl Known {
 }
 
 #[derive(Debug, Default)]
-pub struct Objects {
+pub struct ClusterObjects {
     /// By UID.
-    pub pods: HashMap<String, Known>,
+    pub pods: HashMap<String, PodEntry>,
     pub by_address: HashMap<IpAddr, BTreeSet<String>>,
     /// The UIDs of this node's pods.
     pub local: BTreeSet<String>,
@@ -45,10 +45,10 @@ pub struct Objects {
     pub cluster_policies: Vec<ClusterPolicy>,
 }
 
-impl Objects {
+impl ClusterObjects {
     /// This node's addresses of one family that policies select.
-    pub fn isolated(&self, family: Family) -> Vec<Isolated<'_>> {
-        let mut by_address: BTreeMap<IpAddr, &Known> = BTreeMap::new();
+    pub fn isolated(&self, family: Family) -> Vec<IsolatedAddress<'_>> {
+        let mut by_address: BTreeMap<IpAddr, &PodEntry> = BTreeMap::new();
         for known in self.local.iter().filter_map(|uid| self.pods.get(uid)) {
             for address in known.addresses().into_iter().filter(|address| family.includes(*address)) {
                 let owner = by_address.entry(address).or_insert(known);
@@ -68,26 +68,26 @@ impl Objects {
             let is_subject = |policy: &&ClusterPolicy| policy.subject.matches(namespace, labels, &pod.metadata.labels);
             let cluster_policies: Vec<&ClusterPolicy> = self.cluster_policies.iter().filter(is_subject).collect();
             if !selecting.is_empty() || !cluster_policies.is_empty() {
-                isolated.push(Isolated { address, policies: selecting, cluster_policies });
+                isolated.push(IsolatedAddress { address, policies: selecting, cluster_policies });
             }
         }
         isolated
     }
 
     /// The elements of an address in sets with these members.
-    pub fn elements_of(&self, address: IpAddr, sets: &BTreeMap<String, Members>) -> Contents {
+    pub fn elements_of(&self, address: IpAddr, sets: &BTreeMap<String, SetMembers>) -> Contents {
         let mut elements = Contents::default();
         let uids = self.by_address.get(&address).into_iter().flatten();
         for pod in uids.filter_map(|uid| self.pods.get(uid)?.pod()) {
             let namespace = &pod.metadata.namespace;
             for (set, members) in sets {
                 match members {
-                    Members::Pods(peer) => {
+                    SetMembers::Pods(peer) => {
                         if peer.matches(namespace, self.namespaces.get(namespace), &pod.metadata.labels) {
                             elements.insert(set.clone(), address.to_string(), String::new());
                         }
                     }
-                    Members::Ports(protocol, name) => {
+                    SetMembers::Ports(protocol, name) => {
                         for port in pod.ports(name, *protocol) {
                             let key = format!("{address} . {} . {port}", protocol.as_str());
                             elements.insert(set.clone(), key, String::new());

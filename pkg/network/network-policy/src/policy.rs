@@ -52,12 +52,12 @@ pub enum Peer {
 /// Pods of one or several namespaces.
 #[derive(Clone, Debug)]
 pub struct PeerPods {
-    pub namespaces: Namespaces,
+    pub namespaces: PeerNamespaces,
     pub pods: LabelSelector,
 }
 
 #[derive(Clone, Debug)]
-pub enum Namespaces {
+pub enum PeerNamespaces {
     One(String),
     Selected(LabelSelector),
 }
@@ -74,15 +74,15 @@ impl PeerPods {
     /// Identifies pods by the meaning of the selectors, so that equal ones share a set.
     pub fn text(&self) -> String {
         match &self.namespaces {
-            Namespaces::One(name) => format!("{name}: {}", self.pods),
-            Namespaces::Selected(selector) => format!("({selector}): {}", self.pods),
+            PeerNamespaces::One(name) => format!("{name}: {}", self.pods),
+            PeerNamespaces::Selected(selector) => format!("({selector}): {}", self.pods),
         }
     }
 
     pub fn matches(&self, namespace: &str, namespace_labels: Option<&Labels>, pod: &Labels) -> bool {
         let is_included = match &self.namespaces {
-            Namespaces::One(name) => name == namespace,
-            Namespaces::Selected(selector) => namespace_labels.is_some_and(|labels| matches(selector, labels)),
+            PeerNamespaces::One(name) => name == namespace,
+            PeerNamespaces::Selected(selector) => namespace_labels.is_some_and(|labels| matches(selector, labels)),
         };
         is_included && matches(&self.pods, pod)
     }
@@ -158,8 +158,8 @@ fn peer(namespace: &str, peer: &PolicyPeer) -> Result<Option<Peer>, SelectorErro
         return Ok(cidr.parse().ok().map(|cidr| Peer::Block { cidr, except }));
     }
     let namespaces = match &peer.namespace_selector {
-        Some(labels) => Namespaces::Selected(selector(Some(labels))?),
-        None => Namespaces::One(namespace.to_owned()),
+        Some(labels) => PeerNamespaces::Selected(selector(Some(labels))?),
+        None => PeerNamespaces::One(namespace.to_owned()),
     };
     Ok(Some(Peer::Pods(PeerPods { namespaces, pods: selector(peer.pod_selector.as_ref())? })))
 }

@@ -13,7 +13,7 @@ use crate::types::{NetworkPolicy, Pod};
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Saved {
+pub struct SavedPolicies {
     pub policies: Vec<NetworkPolicy>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cluster_policies: Vec<ClusterNetworkPolicy>,
@@ -23,18 +23,18 @@ pub struct Saved {
 }
 
 /// Writes the file so that a power cut leaves the old or the new contents.
-pub async fn write(path: &Path, saved: &Saved) -> io::Result<()> {
+pub async fn write(path: &Path, saved: &SavedPolicies) -> io::Result<()> {
     let path = path.to_owned();
     let bytes = serde_json::to_vec(saved)?;
     tokio::task::spawn_blocking(move || durable::write_private(&path, &bytes)).await?.map_err(io::Error::other)
 }
 
 /// Returns nothing if there is no readable file: then no policy was known.
-pub fn read(path: &Path) -> Saved {
-    let Ok(bytes) = std::fs::read(path) else { return Saved::default() };
+pub fn read(path: &Path) -> SavedPolicies {
+    let Ok(bytes) = std::fs::read(path) else { return SavedPolicies::default() };
     serde_json::from_slice(&bytes).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %path.display(), "cannot read the saved network policies; waiting for a server");
-        Saved::default()
+        SavedPolicies::default()
     })
 }
 

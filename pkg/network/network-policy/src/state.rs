@@ -10,28 +10,28 @@ use std::sync::Arc;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
-use crate::objects::{Known, Objects};
+use crate::objects::{ClusterObjects, PodEntry};
 use crate::policy::Policy;
-use crate::table::Table;
+use crate::table::NftTable;
 use crate::types::{Labels, Pod};
 
 #[derive(Debug)]
-pub struct State {
+pub struct EnforcerState {
     node: String,
     announcements: u64,
-    objects: Objects,
+    objects: ClusterObjects,
     /// One for each address family of the pods.
-    tables: Vec<Table>,
+    tables: Vec<NftTable>,
 }
 
-impl State {
+impl EnforcerState {
     /// `dns` has the addresses of the cluster's DNS server, if this node runs it.
     pub fn new(families: &[Family], node: &str, dns: &[SocketAddr]) -> Self {
-        let table = |family: &Family| Table::new(*family, dns.iter().copied().find(|dns| family.includes(dns.ip())));
+        let table = |family: &Family| NftTable::new(*family, dns.iter().copied().find(|dns| family.includes(dns.ip())));
         let mut state = Self {
             node: node.to_owned(),
             announcements: 0,
-            objects: Objects::default(),
+            objects: ClusterObjects::default(),
             tables: families.iter().map(table).collect(),
         };
         if !dns.is_empty() {
@@ -60,7 +60,7 @@ impl State {
         });
     }
 
-    fn set(&mut self, uid: &str, change: impl FnOnce(&mut Known)) {
+    fn set(&mut self, uid: &str, change: impl FnOnce(&mut PodEntry)) {
         let mut known = self.objects.pods.remove(uid).unwrap_or_default();
         let before = known.addresses();
         for address in &before {
@@ -117,9 +117,9 @@ impl State {
             None => self.objects.namespaces.remove(name),
         };
         // Rare, so it may look at all pods.
-        let is_inside = |known: &&Known| known.pod().is_some_and(|pod| pod.metadata.namespace == name);
+        let is_inside = |known: &&PodEntry| known.pod().is_some_and(|pod| pod.metadata.namespace == name);
         let pods = self.objects.pods.values().filter(is_inside);
-        let addresses: Vec<IpAddr> = pods.flat_map(Known::addresses).collect();
+        let addresses: Vec<IpAddr> = pods.flat_map(PodEntry::addresses).collect();
         self.mark_changed(addresses);
         // They select pods by the labels of namespaces.
         if !self.objects.cluster_policies.is_empty() {
@@ -153,7 +153,7 @@ impl State {
 
     /// The UIDs of the pods that are in a set or on this node.
     pub fn peers(&self) -> BTreeSet<&str> {
-        let addresses = self.tables.iter().flat_map(Table::peers);
+        let addresses = self.tables.iter().flat_map(NftTable::peers);
         let in_sets = addresses.filter_map(|address| self.objects.by_address.get(address)).flatten();
         in_sets.chain(&self.objects.local).map(String::as_str).collect()
     }

@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, Store};
+use client::{ObjectChange, Store};
 use component_base::Shutdown;
 use families::Family;
 use nft::Error;
 use tokio::time::Instant;
 
 use crate::cluster_policy::{ClusterNetworkPolicy, ClusterPolicy};
-use crate::follow::{ClusterPolicies, Event, Followed, Peers};
+use crate::follow::{ClusterPolicies, FollowedInformer, PeerWatches, WatchEvent};
 use crate::policy::Policy;
-use crate::saved::{self, Saved};
-use crate::state::State;
+use crate::saved::{self, SavedPolicies};
+use crate::state::EnforcerState;
 use crate::types::{NetworkPolicy, Pod};
-use crate::{Config, Gate, table};
+use crate::{Config, LocalPodAddresses, table};
 
 /// Time to collect further changes after the first. A pod that waits at the gate is not delayed.
 const COALESCE: Duration = Duration::from_millis(20);
@@ -29,15 +29,15 @@ const SAVE_POLICY_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    let mut policies = Followed::<NetworkPolicy>::new(&config.informers);
+    let mut policies = FollowedInformer::<NetworkPolicy>::new(&config.informers);
     // The cluster may have had another family before.
     for family in Family::BOTH.into_iter().filter(|family| !config.families.contains(family)) {
         nft::remove(&table::name(family)).await;
     }
     let mut cluster_policies = ClusterPolicies::new(&config.informers);
-    let mut peers: Option<Peers> = None;
+    let mut peers: Option<PeerWatches> = None;
     let mut enforcer = Enforcer::new(&config);
-    let tables = nft::Watch::open(config.families.iter().copied().map(table::name))?;
+    let tables = nft::RulesetWatch::open(config.families.iter().copied().map(table::name))?;
     let mut patience = Instant::now() + PATIENCE;
     let mut due = Some(patience);
     loop {
@@ -47,7 +47,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             () = policies.informer.synced(), if !enforcer.has_policies => enforcer.learn_policies(&policies.informer.store()),
             Some(change) = policies.changes.next() => enforcer.change_policy(&change, &policies.informer.store()),
             all = cluster_policies.next() => enforcer.learn_cluster_policies(all),
-            event = Peers::next(&mut peers) => if let Some(peers) = &peers { enforcer.change_peers(&event, peers) },
+            event = PeerWatches::next(&mut peers) => if let Some(peers) = &peers { enforcer.change_peers(&event, peers) },
             () = tables.removed() => enforcer.state.forget_applied(),
             () = config.gate.changed() => {
                 enforcer.announce();
@@ -66,7 +66,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
             }
         }
         if enforcer.state.has_policies() && peers.is_none() {
-            peers = Some(Peers::new(&config.informers));
+            peers = Some(PeerWatches::new(&config.informers));
             // With a part of the peers, the rules would refuse allowed connections.
             patience = Instant::now() + PATIENCE;
         }
@@ -76,8 +76,8 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 }
 
 struct Enforcer {
-    state: State,
-    gate: Gate,
+    state: EnforcerState,
+    gate: LocalPodAddresses,
     /// The version of the gate's pods that the state has.
     version: u64,
     announced: BTreeSet<String>,
@@ -94,8 +94,8 @@ struct Enforcer {
 
 impl Enforcer {
     fn new(config: &Config) -> Self {
-        let mut state = State::new(&config.families, &config.node_name, &config.dns);
-        let Saved { policies, cluster_policies, namespaces, pods } = saved::read(&config.file);
+        let mut state = EnforcerState::new(&config.families, &config.node_name, &config.dns);
+        let SavedPolicies { policies, cluster_policies, namespaces, pods } = saved::read(&config.file);
         policies.iter().for_each(|policy| set_policy(&mut state, policy));
         namespaces.into_iter().for_each(|one| state.set_namespace(&one.metadata.name, Some(one.metadata.labels)));
         let mut restored = BTreeSet::new();
@@ -133,7 +133,7 @@ impl Enforcer {
     }
 
     /// Uses the newest version of the object, which can be newer than the change.
-    fn change_policy(&mut self, change: &Change<NetworkPolicy>, store: &Store<NetworkPolicy>) {
+    fn change_policy(&mut self, change: &ObjectChange<NetworkPolicy>, store: &Store<NetworkPolicy>) {
         self.must_save = true;
         self.save_interval = SAVE_POLICY_INTERVAL;
         match store.get_key(&change.key) {
@@ -156,12 +156,12 @@ impl Enforcer {
         self.cluster_policies = all;
     }
 
-    fn change_peers(&mut self, event: &Event, peers: &Peers) {
+    fn change_peers(&mut self, event: &WatchEvent, peers: &PeerWatches) {
         self.must_save = true;
         let pods = peers.pods.informer.store();
         let namespaces = peers.namespaces.informer.store();
         match event {
-            Event::Peers => {
+            WatchEvent::Peers => {
                 for namespace in namespaces.list() {
                     self.state.set_namespace(&namespace.metadata.name, Some(namespace.metadata.labels.clone()));
                 }
@@ -172,7 +172,7 @@ impl Enforcer {
                 }
                 gone.iter().for_each(|uid| self.state.set_listed(uid, None));
             }
-            Event::Pod(change) => {
+            WatchEvent::Pod(change) => {
                 let current = pods.get_key(&change.key);
                 let is_gone = |old: &&Arc<Pod>| current.as_ref().is_none_or(|pod| pod.metadata.uid != old.metadata.uid);
                 if let Some(old) = change.old.as_ref().filter(is_gone) {
@@ -182,7 +182,7 @@ impl Enforcer {
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(pod));
                 }
             }
-            Event::Server(change) => {
+            WatchEvent::Server(change) => {
                 if let Some(old) = &change.old {
                     self.state.set_listed(&Pod::of_gateway(old).metadata.uid, None);
                 }
@@ -192,7 +192,7 @@ impl Enforcer {
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(Arc::new(pod)));
                 }
             }
-            Event::Namespace(change) => {
+            WatchEvent::Namespace(change) => {
                 let labels = namespaces.get_key(&change.key).map(|namespace| namespace.metadata.labels.clone());
                 self.state.set_namespace(&change.key.name, labels);
             }
@@ -230,7 +230,11 @@ impl Enforcer {
 
     /// Saves the policies and their peers, at most every few seconds. Returns the time of the next attempt if something is
     /// left to save.
-    async fn save(&mut self, policies: &Followed<NetworkPolicy>, peers: Option<&Peers>) -> Option<Instant> {
+    async fn save(
+        &mut self,
+        policies: &FollowedInformer<NetworkPolicy>,
+        peers: Option<&PeerWatches>,
+    ) -> Option<Instant> {
         let is_known = self.has_policies && peers.is_none_or(|peers| peers.is_known);
         if !self.must_save || !is_known {
             return None;
@@ -241,7 +245,7 @@ impl Enforcer {
         self.save_interval = SAVE_INTERVAL;
         let peer_uids = self.state.peers();
         let is_peer = |pod: &Arc<Pod>| peer_uids.contains(pod.metadata.uid.as_str());
-        let saved = Saved {
+        let saved = SavedPolicies {
             policies: saved::copies(&policies.informer.store().list()),
             cluster_policies: self.cluster_policies.clone(),
             namespaces: peers.map(|p| saved::copies(&p.namespaces.informer.store().list())).unwrap_or_default(),
@@ -259,7 +263,7 @@ impl Enforcer {
 }
 
 /// A policy that cannot be read isolates its pods without allowing anything.
-fn set_policy(state: &mut State, policy: &NetworkPolicy) {
+fn set_policy(state: &mut EnforcerState, policy: &NetworkPolicy) {
     let metadata = &policy.metadata;
     let read = Policy::read(policy).unwrap_or_else(|error| {
         tracing::warn!(%error, namespace = metadata.namespace, name = metadata.name, "unreadable network policy; allowing nothing");

@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use families::Family;
 
-use crate::compile::{Compiled, Compiler, Contents};
-use crate::objects::Objects;
+use crate::compile::{CompiledRuleset, Compiler, Contents};
+use crate::objects::ClusterObjects;
 
 /// Accepts what IPv6 needs on every link. Where the kernel filters bridged packets too, those between pods of one node pass
 /// our chains. The hop limit and the scope of the address tell them from routed ones.
@@ -19,12 +19,12 @@ const LINK_MESSAGES: &str = "
 
 /// The rules of one address family.
 #[derive(Debug)]
-pub struct Table {
+pub struct NftTable {
     pub family: Family,
     /// The address of the cluster's DNS server, if this node runs it.
     dns: Option<SocketAddr>,
     compiler: Compiler,
-    compiled: Compiled,
+    compiled: CompiledRuleset,
     /// The elements that each address has in the sets.
     elements: HashMap<IpAddr, Contents>,
     /// Whether the kernel has the current contents, apart from the changes below.
@@ -33,13 +33,13 @@ pub struct Table {
     pub changed: HashSet<IpAddr>,
 }
 
-impl Table {
+impl NftTable {
     pub fn new(family: Family, dns: Option<SocketAddr>) -> Self {
         Self {
             family,
             dns,
             compiler: Compiler::new(family),
-            compiled: Compiled::default(),
+            compiled: CompiledRuleset::default(),
             elements: HashMap::new(),
             is_applied: false,
             must_compile: true,
@@ -53,7 +53,7 @@ impl Table {
     }
 
     /// Returns the script with all changes since the last call, or `None` if there are none.
-    pub fn take_script(&mut self, objects: &Objects) -> Option<String> {
+    pub fn take_script(&mut self, objects: &ClusterObjects) -> Option<String> {
         let mut old = Contents::default();
         let mut new = Contents::default();
         if std::mem::take(&mut self.must_compile) {

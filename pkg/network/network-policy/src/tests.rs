@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use self::kernel::{Kernel, Packet};
 use crate::cluster_policy::{ClusterNetworkPolicy, ClusterPolicy};
 use crate::policy::Policy;
-use crate::state::State;
+use crate::state::EnforcerState;
 use crate::types::{Labels, NetworkPolicy, Pod};
 
 const NODE: &str = "here";
@@ -297,7 +297,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Applies a step to the objects and to the state under test.
-fn change(world: &mut World, state: &mut State, step: Step) {
+fn change(world: &mut World, state: &mut EnforcerState, step: Step) {
     match step {
         Step::Pod(number, pod) => {
             let typed = pod.clone().map(|pod| Arc::new(serde_json::from_value::<Pod>(pod).expect("a pod")));
@@ -343,7 +343,7 @@ proptest! {
 
     #[test]
     fn rules_allow_what_the_specification_allows(steps in prop::collection::vec(step(), 1..16)) {
-        let (mut world, mut state, mut kernel) = (World::default(), State::new(&Family::BOTH, NODE, &[]), Kernel::default());
+        let (mut world, mut state, mut kernel) = (World::default(), EnforcerState::new(&Family::BOTH, NODE, &[]), Kernel::default());
         for name in ["one", "two", "three"] {
             change(&mut world, &mut state, Step::Namespace(name.to_owned(), json!({})));
         }
@@ -369,7 +369,7 @@ proptest! {
 
 #[test]
 fn a_new_pod_changes_elements_and_no_rules() {
-    let mut state = State::new(&[Family::V4], NODE, &[format!("{DNS}:10053").parse().expect("an address")]);
+    let mut state = EnforcerState::new(&[Family::V4], NODE, &[format!("{DNS}:10053").parse().expect("an address")]);
     let mut world = World::default();
     let policy = json!({
         "metadata": {"name": "n0", "namespace": "one"},
@@ -395,7 +395,7 @@ fn a_new_pod_changes_elements_and_no_rules() {
 
 #[test]
 fn the_kubelet_knows_an_address_before_the_api() {
-    let mut state = State::new(&[Family::V4], NODE, &[]);
+    let mut state = EnforcerState::new(&[Family::V4], NODE, &[]);
     let mut world = World::default();
     let policy =
         json!({"metadata": {"name": "n0", "namespace": "one"}, "spec": {"podSelector": {}, "policyTypes": ["Egress"]}});
@@ -426,7 +426,7 @@ fn rules_of_a_newer_api_fail_closed() {
         ])
     };
     for (action, expected) in [("Accept", ""), ("Deny", "drop drop"), ("Pass", "drop drop")] {
-        let mut state = State::new(&[Family::V4], NODE, &[]);
+        let mut state = EnforcerState::new(&[Family::V4], NODE, &[]);
         let mut world = World::default();
         change(&mut world, &mut state, Step::Namespace("one".to_owned(), json!({})));
         let pod = json!({

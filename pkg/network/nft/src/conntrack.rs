@@ -35,7 +35,7 @@ const DESTINATION: [u16; 3] = [2, 4, 3];
 
 /// An entry: the ends of its first packet, before and after their translation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Flow {
+pub struct ConntrackFlow {
     pub protocol: Protocol,
     pub source: SocketAddr,
     pub destination: SocketAddr,
@@ -45,7 +45,7 @@ pub struct Flow {
 
 /// The entries that [`remove`] considers. An established TCP connection is never among them, nor is an entry in a zone.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Among {
+pub enum ConntrackScope {
     /// Those without a reply. On a busy machine, the kernel lists them much faster.
     Unanswered,
     /// Also the answered flows of UDP and SCTP.
@@ -53,15 +53,15 @@ pub enum Among {
 }
 
 /// Removes the stale entries of the calling thread's network namespace. Blocks while the kernel lists its table.
-pub fn remove(among: Among, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
+pub fn remove(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow) -> bool) -> io::Result<()> {
     let list = message::socket(0)?;
     let deletions = message::socket(0)?;
     // Kernels before 5.15 ignore the filter.
     let filter = match among {
-        Among::Unanswered => {
+        ConntrackScope::Unanswered => {
             [attribute(CTA_STATUS, &[0; 4]), attribute(CTA_STATUS_MASK, &IPS_SEEN_REPLY.to_be_bytes())].concat()
         }
-        Among::All => Vec::new(),
+        ConntrackScope::All => Vec::new(),
     };
     net::send(&list, &message::list_request(GET, NFPROTO_UNSPEC, &filter), SendFlags::empty())?;
     let mut datagram = [0; DATAGRAM_MAX];
@@ -81,16 +81,16 @@ pub fn remove(among: Among, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> 
     }
 }
 
-fn decode(entry: &[u8], among: Among) -> Option<Flow> {
+fn decode(entry: &[u8], among: ConntrackScope) -> Option<ConntrackFlow> {
     let original = find(entry, CTA_TUPLE_ORIG)?;
     let reply = find(entry, CTA_TUPLE_REPLY)?;
     let protocol = Protocol::from_number(*find(find(original, CTA_TUPLE_PROTO)?, CTA_PROTO_NUM)?.first()?)?;
     let is_answered = u32::from_be_bytes(*find(entry, CTA_STATUS)?.first_chunk()?) & IPS_SEEN_REPLY != 0;
     let has_zone = find(entry, CTA_ZONE).or(find(original, CTA_TUPLE_ZONE)).is_some();
-    if has_zone || is_answered && (protocol == Protocol::Tcp || among == Among::Unanswered) {
+    if has_zone || is_answered && (protocol == Protocol::Tcp || among == ConntrackScope::Unanswered) {
         return None;
     }
-    Some(Flow {
+    Some(ConntrackFlow {
         protocol,
         source: end(original, SOURCE)?,
         destination: end(original, DESTINATION)?,
@@ -109,7 +109,7 @@ fn end(tuple: &[u8], [ipv4, ipv6, port]: [u16; 3]) -> Option<SocketAddr> {
 }
 
 /// The request that deletes this entry. The id spares a newer one with the same tuple.
-fn deletion(flow: &Flow, entry: &[u8]) -> Option<Vec<u8>> {
+fn deletion(flow: &ConntrackFlow, entry: &[u8]) -> Option<Vec<u8>> {
     let family = if flow.source.is_ipv4() { NFPROTO_IPV4 } else { NFPROTO_IPV6 };
     let tuple = attribute(NESTED | CTA_TUPLE_ORIG, find(entry, CTA_TUPLE_ORIG)?);
     Some(message::message(DELETE, family, &[tuple, attribute(CTA_ID, find(entry, CTA_ID)?)].concat()))
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     /// Removes the entries and returns their destination ports.
-    fn take(among: Among) -> Vec<u16> {
+    fn take(among: ConntrackScope) -> Vec<u16> {
         let ports = RefCell::new(Vec::new());
         remove(among, |flow| {
             ports.borrow_mut().push(flow.destination.port());
@@ -160,9 +160,9 @@ mod tests {
                 for (socket, port) in [(&client, 3), (&answering, 2), (&client, 4)] {
                     socket.send_to(b"x", (address, port)).unwrap();
                 }
-                assert_eq!(take(Among::Unanswered), [4]);
-                assert_eq!(take(Among::All), [3]);
-                assert!(take(Among::All).is_empty());
+                assert_eq!(take(ConntrackScope::Unanswered), [4]);
+                assert_eq!(take(ConntrackScope::All), [3]);
+                assert!(take(ConntrackScope::All).is_empty());
             }
         });
     }

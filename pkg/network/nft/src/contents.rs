@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 /// Chains, sets and elements of a table. `S` names the sets and maps that have elements: a `String`, or an enum where all
 /// of them are known.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Contents<S> {
+pub struct TableContents<S> {
     /// Chain → its rules.
     pub chains: BTreeMap<String, Vec<String>>,
     /// Set → its declaration, such as `type ipv4_addr;`. Sets that always exist are not listed.
@@ -15,13 +15,13 @@ pub struct Contents<S> {
     pub elements: BTreeMap<S, BTreeMap<String, String>>,
 }
 
-impl<S> Default for Contents<S> {
+impl<S> Default for TableContents<S> {
     fn default() -> Self {
         Self { chains: BTreeMap::new(), sets: BTreeMap::new(), elements: BTreeMap::new() }
     }
 }
 
-impl<S: AsRef<str> + Clone + Ord> Contents<S> {
+impl<S: AsRef<str> + Clone + Ord> TableContents<S> {
     /// Adds the contents of `other`. If both have an element, the existing one stays.
     pub fn merge(&mut self, other: &Self) {
         self.chains.extend(other.chains.iter().map(|(name, rules)| (name.clone(), rules.clone())));
@@ -135,8 +135,8 @@ fn write_elements<'a>(
 mod tests {
     use super::*;
 
-    fn contents(chains: &[(&str, &str)], sets: &[&str], elements: &[(&str, &str)]) -> Contents<String> {
-        let mut all = Contents::default();
+    fn contents(chains: &[(&str, &str)], sets: &[&str], elements: &[(&str, &str)]) -> TableContents<String> {
+        let mut all = TableContents::default();
         for (name, rule) in chains {
             all.chains.insert((*name).to_owned(), vec![(*rule).to_owned()]);
         }

@@ -1,6 +1,6 @@
 //! nftables: the contents of a table as a value, scripts that change one value into another, and their execution.
 //!
-//! It must not know Services, policies or pods. Start reading at [`Contents`].
+//! It must not know Services, policies or pods. Start reading at [`TableContents`].
 
 mod apply;
 pub mod conntrack;
@@ -12,11 +12,11 @@ mod timer;
 mod watch;
 
 pub use apply::{Error, apply, remove};
-pub use contents::Contents;
+pub use contents::TableContents;
 pub use family::{address_type, prefix};
 pub use protocol::Protocol;
-pub use timer::Timer;
-pub use watch::{TABLE_PREFIX, Watch, has_rules};
+pub use timer::KernelTimer;
+pub use watch::{RulesetWatch, TABLE_PREFIX, has_rules};
 
 /// The bit in the mark of packets that the gateway sends to pods. Network policies judge them, unlike others of the node.
 pub const GATEWAY_MARK: u32 = 0x1000;

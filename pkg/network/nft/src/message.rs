@@ -55,7 +55,7 @@ pub fn list_request(kind: u16, family: u8, attributes: &[u8]) -> Vec<u8> {
 }
 
 /// A message from the kernel.
-pub struct Received<'a> {
+pub struct ReceivedMessage<'a> {
     pub kind: u16,
     /// The error number, if the kind is [`NLMSG_ERROR`].
     pub error: i32,
@@ -63,13 +63,13 @@ pub struct Received<'a> {
 }
 
 /// The messages of a datagram.
-pub fn received(mut rest: &[u8]) -> impl Iterator<Item = Received<'_>> {
+pub fn received(mut rest: &[u8]) -> impl Iterator<Item = ReceivedMessage<'_>> {
     std::iter::from_fn(move || {
         let length = u32::from_ne_bytes(*rest.first_chunk()?) as usize;
         let (head, attributes) = rest.get(..length)?.split_first_chunk::<20>()?;
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
         let error = i32::from_ne_bytes(*head.last_chunk()?).saturating_neg();
-        Some(Received { kind: u16::from_ne_bytes([head[4], head[5]]), error, attributes })
+        Some(ReceivedMessage { kind: u16::from_ne_bytes([head[4], head[5]]), error, attributes })
     })
 }
 

@@ -25,12 +25,12 @@ const DELETE_ELEMENTS: u16 = NFTABLES << 8 | 14;
 const NFPROTO_INET: u8 = 1;
 
 /// The timer in a table of the family `inet`, in the network namespace of the thread that opened it.
-pub struct Timer {
+pub struct KernelTimer {
     socket: OwnedFd,
     table: &'static str,
 }
 
-impl Timer {
+impl KernelTimer {
     /// The script that creates the table. A new timer has run out.
     pub fn script(table: &str, length: Duration) -> String {
         let seconds = length.as_secs();
@@ -116,9 +116,9 @@ mod tests {
         space.ip_lines("link set out up\nlink set in up");
         space.block_on(async || {
             let sends = |to: &str| UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"x", (to, 9)).is_ok();
-            let timer = Timer::open("test").unwrap();
+            let timer = KernelTimer::open("test").unwrap();
             assert!(!timer.prime().unwrap(), "there is no table");
-            apply(&Timer::script("test", Duration::from_secs(60))).await.unwrap();
+            apply(&KernelTimer::script("test", Duration::from_secs(60))).await.unwrap();
             assert!(!timer.renew().unwrap() && !sends("192.0.2.2") && sends("127.0.0.1"));
             assert!(timer.prime().unwrap() && !sends("192.0.2.2"));
             assert!(timer.renew().unwrap() && timer.renew().unwrap() && sends("192.0.2.2"));

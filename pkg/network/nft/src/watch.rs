@@ -24,12 +24,12 @@ const TABLE: u16 = 1;
 const CHAIN: u16 = 2;
 
 /// Watches the rules of the calling thread's network namespace.
-pub struct Watch {
+pub struct RulesetWatch {
     events: AsyncFd<OwnedFd>,
     places: Vec<String>,
 }
 
-impl Watch {
+impl RulesetWatch {
     /// Each place is a table or a chain, as for [`has_rules`].
     #[allow(deprecated, reason = "the `unsafe` replacement asks for what an `OwnedFd` guarantees")]
     pub fn open(places: impl IntoIterator<Item = String>) -> Result<Self, Error> {
@@ -49,7 +49,7 @@ impl Watch {
 
     /// Returns when the chains or rules in a table of another program may have changed. Safe to cancel.
     pub async fn foreign_change(&self) {
-        let is_foreign = |event: message::Received<'_>| {
+        let is_foreign = |event: message::ReceivedMessage<'_>| {
             (NEW_TABLE..=DELETE_RULE).contains(&event.kind)
                 && message::find(event.attributes, TABLE).is_some_and(|name| !name.starts_with(TABLE_PREFIX.as_bytes()))
         };
@@ -123,7 +123,7 @@ mod tests {
             return;
         }
         netns::Space::new("watch").block_on(async || {
-            let watch = Watch::open(["ip coracle_one b", "ip6 coracle_two"].map(str::to_owned)).unwrap();
+            let watch = RulesetWatch::open(["ip coracle_one b", "ip6 coracle_two"].map(str::to_owned)).unwrap();
             for removal in [
                 "flush ruleset",
                 "delete table ip6 coracle_two",
@@ -144,7 +144,7 @@ mod tests {
             return;
         }
         netns::Space::new("foreign").block_on(async || {
-            let watch = Watch::open([]).unwrap();
+            let watch = RulesetWatch::open([]).unwrap();
             apply(RULES).await.unwrap();
             assert!(timeout(Duration::ZERO, watch.foreign_change()).await.is_err());
             apply("add table inet filter").await.unwrap();

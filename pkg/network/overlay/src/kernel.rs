@@ -8,25 +8,25 @@ use ipnet::IpNet;
 use netlink::{Mac, Netlink, Vxlan};
 
 use crate::peer::Peer;
-use crate::tables::{Step, Tables};
+use crate::tables::{ForwardingTables, TableChange};
 use crate::{Backend, DEVICE, DEVICE_V6, Error, IPV6_MTU, PORT, PROTOCOL, Uplink, VNI, find_uplink};
 
 /// The network namespace that holds the node's routes.
-pub struct Kernel {
+pub struct KernelRoutes {
     netlink: Netlink,
     backend: Backend,
 }
 
 /// This node's own endpoint of one family.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct End {
+pub struct LocalEndpoint {
     pub address: IpAddr,
     /// The hardware address of the VXLAN device.
     pub mac: Option<Mac>,
     device: Option<u32>,
 }
 
-impl Kernel {
+impl KernelRoutes {
     /// Opens the network namespace of the calling thread.
     pub fn open(backend: Backend) -> Result<Self, Error> {
         Ok(Self { netlink: Netlink::open()?, backend })
@@ -34,7 +34,7 @@ impl Kernel {
 
     /// Sets up this node's own endpoint for the pod range `range`. `None` on a machine whose only address is loopback:
     /// it cannot reach other nodes.
-    pub async fn ensure_end(&self, uplink: &Uplink, range: IpNet) -> Result<Option<End>, Error> {
+    pub async fn ensure_end(&self, uplink: &Uplink, range: IpNet) -> Result<Option<LocalEndpoint>, Error> {
         let family = range.family();
         let Some((link, address)) = find_uplink(&self.netlink, uplink, family).await? else { return Ok(None) };
         let name = match family {
@@ -43,7 +43,7 @@ impl Kernel {
         };
         if self.backend == Backend::HostGateway {
             self.netlink.delete(name).await?;
-            return Ok(Some(End { address, mac: None, device: None }));
+            return Ok(Some(LocalEndpoint { address, mac: None, device: None }));
         }
         let mtu = link.mtu.saturating_sub(self.backend.overhead(family));
         if family == Family::V6 && mtu < IPV6_MTU {
@@ -61,13 +61,13 @@ impl Kernel {
             enable_ipv6(name);
         }
         self.netlink.only_address(device.index, own_address(range).into()).await?;
-        Ok(Some(End { address, mac: Some(mac), device: Some(device.index) }))
+        Ok(Some(LocalEndpoint { address, mac: Some(mac), device: Some(device.index) }))
     }
 
     /// The desired tables, and the peers that cannot be reached.
-    pub async fn wanted(&self, end: &End, peers: &[Peer]) -> Result<(Tables, Vec<String>), Error> {
+    pub async fn wanted(&self, end: &LocalEndpoint, peers: &[Peer]) -> Result<(ForwardingTables, Vec<String>), Error> {
         if let Some(device) = end.device {
-            return Ok((Tables::of_vxlan(peers, device), Vec::new()));
+            return Ok((ForwardingTables::of_vxlan(peers, device), Vec::new()));
         }
         let mut links = BTreeMap::new();
         for peer in peers {
@@ -75,14 +75,14 @@ impl Kernel {
                 links.insert(peer.address, link);
             }
         }
-        Ok(Tables::of_host_gateway(peers, &links))
+        Ok(ForwardingTables::of_host_gateway(peers, &links))
     }
 
     /// The current tables.
-    pub async fn present(&self, end: &End) -> Result<Tables, Error> {
+    pub async fn present(&self, end: &LocalEndpoint) -> Result<ForwardingTables, Error> {
         let family = end.address.family();
         let routes = self.netlink.routes_of(PROTOCOL, family).await?;
-        let mut tables = Tables::default();
+        let mut tables = ForwardingTables::default();
         tables.routes.extend(routes.into_iter().map(|route| (route.range, route)));
         if let Some(device) = end.device {
             tables.neighbours = self.netlink.neighbours(device, family).await?;
@@ -92,7 +92,7 @@ impl Kernel {
     }
 
     /// Runs all steps, even after one fails: a bad peer must not make the others unreachable.
-    pub async fn apply(&self, end: &End, steps: &[Step]) -> Result<(), Error> {
+    pub async fn apply(&self, end: &LocalEndpoint, steps: &[TableChange]) -> Result<(), Error> {
         let mut failed = 0;
         let mut first = None;
         for step in steps {
@@ -107,15 +107,15 @@ impl Kernel {
         }
     }
 
-    async fn take(&self, device: u32, step: &Step) -> Result<(), netlink::Error> {
+    async fn take(&self, device: u32, step: &TableChange) -> Result<(), netlink::Error> {
         let netlink = &self.netlink;
         match step {
-            Step::DeleteRoute(route) => netlink.delete_route(route, PROTOCOL).await,
-            Step::DeleteNeighbour(address) => netlink.delete_neighbour(device, *address).await,
-            Step::DeleteForwarding(mac) => netlink.delete_forwarding(device, *mac).await,
-            Step::SetForwarding(mac, machine) => netlink.set_forwarding(device, *mac, *machine).await,
-            Step::SetNeighbour(address, mac) => netlink.set_neighbour(device, *address, *mac).await,
-            Step::AddRoute(route) => netlink.add_route(route, PROTOCOL).await,
+            TableChange::DeleteRoute(route) => netlink.delete_route(route, PROTOCOL).await,
+            TableChange::DeleteNeighbour(address) => netlink.delete_neighbour(device, *address).await,
+            TableChange::DeleteForwarding(mac) => netlink.delete_forwarding(device, *mac).await,
+            TableChange::SetForwarding(mac, machine) => netlink.set_forwarding(device, *mac, *machine).await,
+            TableChange::SetNeighbour(address, mac) => netlink.set_neighbour(device, *address, *mac).await,
+            TableChange::AddRoute(route) => netlink.add_route(route, PROTOCOL).await,
         }
     }
 }

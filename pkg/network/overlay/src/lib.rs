@@ -28,7 +28,7 @@ use component_base::Shutdown;
 use families::{Family, PerFamily};
 use netlink::{Link, Netlink};
 
-pub use kernel::Kernel;
+pub use kernel::KernelRoutes;
 
 /// The names of the VXLAN devices for IPv4 and for IPv6.
 pub const DEVICE: &str = "coracle.1";

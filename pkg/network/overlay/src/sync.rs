@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, EventType, ObjectReference, Scope, Store};
+use client::{EventType, ObjectChange, ObjectReference, Store, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use ipnet::IpNet;
@@ -13,7 +13,7 @@ use netlink::{Event, Watch};
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::kernel::{End, Kernel};
+use crate::kernel::{KernelRoutes, LocalEndpoint};
 use crate::peer::{Node, announcement, news, peers_of};
 use crate::{Config, Error, PROTOCOL, metrics};
 
@@ -27,14 +27,14 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 const ANNOUNCE_LIMIT: Duration = Duration::from_secs(5);
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    let nodes = config.informers.get::<Node>(Scope::all());
+    let nodes = config.informers.get::<Node>(WatchScope::all());
     let mut changes = nodes.subscribe();
     let mut events = Watch::open(matters)?;
     // Wait for the complete list of Nodes first: the routes of an earlier run are better than half of the new ones.
     if shutdown.race(nodes.synced()).await.is_none() {
         return Ok(());
     }
-    let mut overlay = Overlay::new(config, nodes.store())?;
+    let mut overlay = OverlayController::new(config, nodes.store())?;
     let mut due = Some(Instant::now());
     let mut rest_until = Instant::now();
     loop {
@@ -64,27 +64,27 @@ fn matters(event: &Event) -> bool {
     }
 }
 
-fn is_news(change: &Change<Node>) -> bool {
+fn is_news(change: &ObjectChange<Node>) -> bool {
     match (&change.old, &change.new) {
         (Some(old), Some(new)) => !old.is_like(new),
         _ => true,
     }
 }
 
-struct Overlay {
+struct OverlayController {
     config: Config,
     nodes: Store<Node>,
-    kernel: Kernel,
+    kernel: KernelRoutes,
     /// The last reported problems of unreachable nodes.
     problems: BTreeSet<String>,
     /// This node's own endpoints, as last logged.
-    told: Vec<End>,
+    told: Vec<LocalEndpoint>,
     backoff: Backoff,
 }
 
-impl Overlay {
+impl OverlayController {
     fn new(config: Config, nodes: Store<Node>) -> Result<Self, Error> {
-        let kernel = Kernel::open(config.backend)?;
+        let kernel = KernelRoutes::open(config.backend)?;
         Ok(Self {
             config,
             nodes,
@@ -138,7 +138,7 @@ impl Overlay {
         &self,
         own: &Node,
         range: IpNet,
-        ends: &mut Vec<End>,
+        ends: &mut Vec<LocalEndpoint>,
         problems: &mut Vec<String>,
     ) -> Result<(), Error> {
         let Some(end) = self.kernel.ensure_end(&self.config.uplink, range).await? else { return Ok(()) };
@@ -171,7 +171,7 @@ impl Overlay {
         self.problems = problems;
     }
 
-    async fn announce(&mut self, own: &Arc<Node>, ends: Vec<End>) -> Result<(), Error> {
+    async fn announce(&mut self, own: &Arc<Node>, ends: Vec<LocalEndpoint>) -> Result<(), Error> {
         let backend = self.config.backend;
         for end in ends.iter().filter(|end| !self.told.contains(end)) {
             tracing::info!(backend = backend.as_str(), address = %end.address, "pods of other nodes are reachable");

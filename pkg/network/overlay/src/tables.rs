@@ -10,7 +10,7 @@ use crate::peer::Peer;
 
 /// The routes to other nodes' pods and, with VXLAN, the addresses of their endpoints.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Tables {
+pub struct ForwardingTables {
     pub routes: BTreeMap<IpNet, Route>,
     /// The gateway's IP address → its hardware address.
     pub neighbours: BTreeMap<IpAddr, Mac>,
@@ -20,7 +20,7 @@ pub struct Tables {
 
 /// One change of a table.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Step {
+pub enum TableChange {
     DeleteRoute(Route),
     DeleteNeighbour(IpAddr),
     DeleteForwarding(Mac),
@@ -29,7 +29,7 @@ pub enum Step {
     AddRoute(Route),
 }
 
-impl Tables {
+impl ForwardingTables {
     /// Tables that send everything through the VXLAN device with index `device`. The gateway of an IPv4 range is its first
     /// address, which its node gives to its own device. That of an IPv6 range is the device's link-local address: the
     /// kernel refuses others to which this machine has a route, such as one for all private addresses.
@@ -68,16 +68,20 @@ impl Tables {
 
     /// The steps from these tables to `wanted`. Routes are removed first and added last, so that no packet is routed to
     /// a missing neighbour.
-    pub fn steps_to(&self, wanted: &Self) -> Vec<Step> {
+    pub fn steps_to(&self, wanted: &Self) -> Vec<TableChange> {
         let mut steps = Vec::new();
-        steps.extend(missing(&self.routes, &wanted.routes).map(|(_, route)| Step::DeleteRoute(route.clone())));
+        steps.extend(missing(&self.routes, &wanted.routes).map(|(_, route)| TableChange::DeleteRoute(route.clone())));
         let gone = self.neighbours.keys().filter(|address| !wanted.neighbours.contains_key(*address));
-        steps.extend(gone.map(|address| Step::DeleteNeighbour(*address)));
+        steps.extend(gone.map(|address| TableChange::DeleteNeighbour(*address)));
         let gone = self.forwarding.keys().filter(|mac| !wanted.forwarding.contains_key(*mac));
-        steps.extend(gone.map(|mac| Step::DeleteForwarding(*mac)));
-        steps.extend(missing(&wanted.forwarding, &self.forwarding).map(|(mac, ip)| Step::SetForwarding(*mac, *ip)));
-        steps.extend(missing(&wanted.neighbours, &self.neighbours).map(|(ip, mac)| Step::SetNeighbour(*ip, *mac)));
-        steps.extend(missing(&wanted.routes, &self.routes).map(|(_, route)| Step::AddRoute(route.clone())));
+        steps.extend(gone.map(|mac| TableChange::DeleteForwarding(*mac)));
+        steps.extend(
+            missing(&wanted.forwarding, &self.forwarding).map(|(mac, ip)| TableChange::SetForwarding(*mac, *ip)),
+        );
+        steps.extend(
+            missing(&wanted.neighbours, &self.neighbours).map(|(ip, mac)| TableChange::SetNeighbour(*ip, *mac)),
+        );
+        steps.extend(missing(&wanted.routes, &self.routes).map(|(_, route)| TableChange::AddRoute(route.clone())));
         steps
     }
 }

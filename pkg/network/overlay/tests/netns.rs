@@ -11,7 +11,7 @@ use netlink::Mac;
 use netns::{Space, ip, privileged};
 use overlay::Backend::{HostGateway, Vxlan};
 use overlay::peer::Peer;
-use overlay::{Backend, DEVICE, DEVICE_V6, Kernel, PROTOCOL, Uplink};
+use overlay::{Backend, DEVICE, DEVICE_V6, KernelRoutes, PROTOCOL, Uplink};
 
 /// The client address that a server in `server` sees when `client` connects to `address`; `None` if the connection
 /// fails.
@@ -89,7 +89,7 @@ impl Node {
     /// Syncs once with these peers; returns the number of steps, and the problems of unreachable peers.
     fn sync(&self, backend: Backend, family: Family, peers: &[Peer]) -> (usize, Vec<String>) {
         self.space.block_on(async || {
-            let kernel = Kernel::open(backend).unwrap();
+            let kernel = KernelRoutes::open(backend).unwrap();
             let uplink = Uplink::Addresses(machine(family, self.number).into());
             let end = kernel.ensure_end(&uplink, range(family, self.number)).await.unwrap().unwrap();
             let (wanted, problems) = kernel.wanted(&end, peers).await.unwrap();
@@ -191,7 +191,7 @@ fn a_peer_that_moves_is_followed_and_what_others_made_stays() {
         b.space.ip(&format!("addr del {}/{length} dev eth0", machine(family, 2)));
         b.space.ip(&format!("addr add {moved}/{length} dev eth0"));
         let taken = b.space.block_on(async || {
-            let kernel = Kernel::open(Vxlan).unwrap();
+            let kernel = KernelRoutes::open(Vxlan).unwrap();
             let uplink = Uplink::Interface("eth0".into());
             let end = kernel.ensure_end(&uplink, range(family, 2)).await.unwrap().unwrap();
             assert_eq!(end.address, moved);
@@ -236,7 +236,7 @@ fn what_cannot_be_reached_or_made_is_said_clearly() {
     let own = |family| Uplink::Addresses(machine(family, 1).into());
     let error = |uplink: Uplink, family| {
         a.space.block_on(async || {
-            let kernel = Kernel::open(Vxlan).unwrap();
+            let kernel = KernelRoutes::open(Vxlan).unwrap();
             kernel.ensure_end(&uplink, range(family, 1)).await.expect_err("refused").to_string()
         })
     };
@@ -250,7 +250,7 @@ fn what_cannot_be_reached_or_made_is_said_clearly() {
     a.space.ip("link set eth0 mtu 1300");
     assert!(error(own(Family::V6), Family::V6).contains("the MTU of eth0 is 1300; IPv6 pods need at least 1350"));
     let alone = a.space.block_on(async || {
-        let kernel = Kernel::open(Vxlan).unwrap();
+        let kernel = KernelRoutes::open(Vxlan).unwrap();
         let uplink = Uplink::Addresses(IpAddr::from(Ipv4Addr::LOCALHOST).into());
         let [v4, v6] = Family::BOTH.map(|family| kernel.ensure_end(&uplink, range(family, 1)));
         v4.await.unwrap().or(v6.await.unwrap())

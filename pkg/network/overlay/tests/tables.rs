@@ -10,7 +10,7 @@ use families::Family;
 use netlink::{Mac, Route};
 use overlay::Backend::{HostGateway, Vxlan};
 use overlay::peer::{Node, Peer, announcement, news, peer_of, peers_of};
-use overlay::tables::{Step, Tables};
+use overlay::tables::{ForwardingTables, TableChange};
 use serde_json::json;
 
 /// A Node with one pod range, or with two and a comma.
@@ -148,20 +148,20 @@ fn peers_that_would_harm_others_are_left_out_and_told_of() {
     }
 }
 
-fn vxlan(peers: &[(&str, &str)]) -> Tables {
+fn vxlan(peers: &[(&str, &str)]) -> ForwardingTables {
     let peers: Vec<Peer> = peers.iter().map(|(range, address)| peer(range, address)).collect();
-    Tables::of_vxlan(&peers, 7)
+    ForwardingTables::of_vxlan(&peers, 7)
 }
 
 /// A short form of the steps: the operation, the table and the keys.
-fn show(steps: &[Step]) -> Vec<String> {
-    let show = |step: &Step| match step {
-        Step::DeleteRoute(route) => format!("-route {} via {}", route.range, route.gateway),
-        Step::DeleteNeighbour(address) => format!("-neighbour {address}"),
-        Step::DeleteForwarding(mac) => format!("-forwarding {mac}"),
-        Step::SetForwarding(mac, machine) => format!("forwarding {mac} {machine}"),
-        Step::SetNeighbour(address, mac) => format!("neighbour {address} {mac}"),
-        Step::AddRoute(route) => format!("+route {} via {}", route.range, route.gateway),
+fn show(steps: &[TableChange]) -> Vec<String> {
+    let show = |step: &TableChange| match step {
+        TableChange::DeleteRoute(route) => format!("-route {} via {}", route.range, route.gateway),
+        TableChange::DeleteNeighbour(address) => format!("-neighbour {address}"),
+        TableChange::DeleteForwarding(mac) => format!("-forwarding {mac}"),
+        TableChange::SetForwarding(mac, machine) => format!("forwarding {mac} {machine}"),
+        TableChange::SetNeighbour(address, mac) => format!("neighbour {address} {mac}"),
+        TableChange::AddRoute(route) => format!("+route {} via {}", route.range, route.gateway),
     };
     steps.iter().map(show).collect()
 }
@@ -185,7 +185,7 @@ fn tables_change_by_what_differs_and_lead_nowhere_in_between() {
         "neighbour 10.42.2.0 0a:58:0a:2a:02:00",
         "+route 10.42.2.0/24 via 10.42.2.0",
     ];
-    let cases: &[(Tables, Tables, &[&str])] = &[
+    let cases: &[(ForwardingTables, ForwardingTables, &[&str])] = &[
         (vxlan(&[]), vxlan(&[a]), &join),
         (vxlan(&[a]), vxlan(&[a]), &[]),
         (vxlan(&[a]), vxlan(&[]), &leave),
@@ -202,7 +202,7 @@ fn host_gateway_routes_lead_to_neighbours_only() {
     let peers = [peer("10.42.1.0/24", "192.0.2.1"), peer("10.42.2.0/24", "198.51.100.1")];
     let gateway: IpAddr = "192.0.2.1".parse().unwrap();
     let links = BTreeMap::from([(gateway, 3)]);
-    let (tables, problems) = Tables::of_host_gateway(&peers, &links);
+    let (tables, problems) = ForwardingTables::of_host_gateway(&peers, &links);
     let route = Route { range: "10.42.1.0/24".parse().unwrap(), gateway, link: 3, onlink: false };
     assert_eq!(tables.routes.values().collect::<Vec<_>>(), [&route]);
     assert!(tables.neighbours.is_empty() && tables.forwarding.is_empty());

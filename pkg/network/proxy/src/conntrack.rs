@@ -7,9 +7,9 @@ use std::net::IpAddr;
 
 use families::HasFamily as _;
 use ipnet::IpNet;
-use nft::conntrack::{Among, Flow};
+use nft::conntrack::{ConntrackFlow, ConntrackScope};
 
-use crate::model::{PortRules, Protocol, Target};
+use crate::model::{EndpointTarget, PortRules, Protocol};
 
 /// A place at which clients reach a Service.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -22,13 +22,13 @@ struct Frontend {
 
 /// The endpoints of a frontend.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-struct Endpoints {
+struct FrontendEndpoints {
     /// For pods and the node itself.
-    inside: Vec<Target>,
-    outside: Vec<Target>,
+    inside: Vec<EndpointTarget>,
+    outside: Vec<EndpointTarget>,
 }
 
-impl Endpoints {
+impl FrontendEndpoints {
     /// Whether all flows that were right for `before` still are.
     fn extends(&self, before: &Self) -> bool {
         [(&before.inside, &self.inside), (&before.outside, &self.outside)].into_iter().all(|(was, is)| {
@@ -37,7 +37,7 @@ impl Endpoints {
     }
 }
 
-fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, Endpoints> {
+fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, FrontendEndpoints> {
     let mut all = BTreeMap::new();
     for port in ports {
         let targets = |is_local: bool| {
@@ -46,11 +46,12 @@ fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, Endpoints> {
             targets
         };
         let at = |address| Frontend { protocol: port.protocol, address, port: port.port };
-        let internal = Endpoints { inside: targets(port.internal_local), outside: targets(port.internal_local) };
-        let external = Endpoints { inside: targets(false), outside: targets(port.external_local) };
+        let internal =
+            FrontendEndpoints { inside: targets(port.internal_local), outside: targets(port.internal_local) };
+        let external = FrontendEndpoints { inside: targets(false), outside: targets(port.external_local) };
         if let Some(exceptions) = &port.on_node_except {
             all.insert(at(None), external.clone());
-            all.extend(exceptions.iter().map(|address| (at(Some(*address)), Endpoints::default())));
+            all.extend(exceptions.iter().map(|address| (at(Some(*address)), FrontendEndpoints::default())));
         }
         all.extend(port.cluster_ips.iter().map(|address| (at(Some(*address)), internal.clone())));
         let addresses = port.external_ips.iter().chain(&port.load_balancer_ips);
@@ -62,15 +63,15 @@ fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, Endpoints> {
 
 /// The frontends of one address family that may have stale entries, with their present endpoints.
 #[derive(Debug, Default)]
-pub struct Suspects(BTreeMap<Frontend, Endpoints>);
+pub struct StaleFrontends(BTreeMap<Frontend, FrontendEndpoints>);
 
-impl Suspects {
+impl StaleFrontends {
     /// Adds the frontends that are affected when a Service's ports change from `old` to `new`.
     pub fn add(&mut self, old: &[PortRules], new: &[PortRules]) {
         let old = frontends(old);
         let new = frontends(new);
-        let none = Endpoints::default();
-        let endpoints = |all: &'_ BTreeMap<Frontend, Endpoints>, frontend: &Frontend| {
+        let none = FrontendEndpoints::default();
+        let endpoints = |all: &'_ BTreeMap<Frontend, FrontendEndpoints>, frontend: &Frontend| {
             all.get(frontend).or(all.get(&Frontend { address: None, ..*frontend })).unwrap_or(&none).clone()
         };
         if old.keys().chain(new.keys()).all(|frontend| endpoints(&new, frontend).extends(&endpoints(&old, frontend))) {
@@ -83,7 +84,7 @@ impl Suspects {
         self.0.extend(new);
     }
 
-    fn is_stale(&self, flow: &Flow, pods: IpNet, is_local: impl Fn(IpAddr) -> bool) -> bool {
+    fn is_stale(&self, flow: &ConntrackFlow, pods: IpNet, is_local: impl Fn(IpAddr) -> bool) -> bool {
         let at = |address| self.0.get(&Frontend { protocol: flow.protocol, address, port: flow.destination.port() });
         let address = flow.destination.ip();
         let on_node = || at(None).filter(|_| pods.family().includes(address) && is_local(address));
@@ -94,7 +95,7 @@ impl Suspects {
         if targets.is_empty() {
             return actual != flow.destination;
         }
-        targets.binary_search(&Target { address: actual.ip(), port: actual.port() }).is_err()
+        targets.binary_search(&EndpointTarget { address: actual.ip(), port: actual.port() }).is_err()
     }
 
     /// Removes the stale entries. The new rules must be in force.
@@ -103,7 +104,7 @@ impl Suspects {
             return;
         }
         let is_only_tcp = self.0.keys().all(|frontend| frontend.protocol == Protocol::Tcp);
-        let among = if is_only_tcp { Among::Unanswered } else { Among::All };
+        let among = if is_only_tcp { ConntrackScope::Unanswered } else { ConntrackScope::All };
         let removal = tokio::task::spawn_blocking(move || {
             let is_local = netlink::address::local_test().map_err(std::io::Error::other)?;
             nft::conntrack::remove(among, |flow| self.is_stale(flow, pods, &is_local))
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     fn port(endpoints: &[&str]) -> PortRules {
-        let target = |text: &&str| Target { address: text.parse().expect("an address"), port: 53 };
+        let target = |text: &&str| EndpointTarget { address: text.parse().expect("an address"), port: 53 };
         PortRules {
             namespace: "ns".into(),
             service: "dns".into(),
@@ -165,10 +166,10 @@ mod tests {
 
     /// Whether the change removes the entry of an outside client that sent to `to` and reached `actual`.
     fn removes(old: &[PortRules], new: &[PortRules], to: &str, actual: &str) -> bool {
-        let mut suspects = Suspects::default();
+        let mut suspects = StaleFrontends::default();
         suspects.add(old, new);
         let source = "192.0.2.9:4000".parse().unwrap();
-        let flow = Flow {
+        let flow = ConntrackFlow {
             protocol: Protocol::Udp,
             source,
             destination: to.parse().unwrap(),
@@ -211,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_further_endpoint_costs_no_search() {
-        let mut suspects = Suspects::default();
+        let mut suspects = StaleFrontends::default();
         suspects.add(&[port(&["10.42.0.1"])], &[port(&["10.42.0.2", "10.42.0.1"])]);
         assert!(suspects.0.is_empty());
     }

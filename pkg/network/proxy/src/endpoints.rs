@@ -8,35 +8,35 @@ use std::sync::Arc;
 use component_helpers::services::{Endpoint, EndpointSlice, HintedFor};
 use families::Family;
 use nft::Protocol;
-use reachability::Quality;
+use reachability::LinkQuality;
 
 use crate::node::ThisNode;
 
 /// An endpoint of a connection.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Target {
+pub struct EndpointTarget {
     pub address: IpAddr,
     pub port: u16,
 }
 
 #[derive(Clone, Copy, Default)]
-struct State {
+struct EndpointState {
     ready: bool,
     serving_terminating: bool,
     local: bool,
-    quality: Quality,
-    node: Hint,
-    zone: Hint,
+    quality: LinkQuality,
+    node: TopologyHint,
+    zone: TopologyHint,
 }
 
 /// Whether an endpoint is meant for certain nodes or zones, and whether this node is among them.
 #[derive(Clone, Copy, Default)]
-struct Hint {
+struct TopologyHint {
     given: bool,
     here: bool,
 }
 
-impl Hint {
+impl TopologyHint {
     fn new(names: &[HintedFor], own: &str) -> Self {
         Self { given: !names.is_empty(), here: names.iter().any(|hint| hint.name == own) }
     }
@@ -47,7 +47,7 @@ impl Hint {
     }
 }
 
-impl State {
+impl EndpointState {
     /// An endpoint may be in two slices for a moment: the better state counts.
     fn merge(&mut self, endpoint: &Endpoint, address: IpAddr, node: &ThisNode) {
         let conditions = &endpoint.conditions;
@@ -56,8 +56,8 @@ impl State {
         self.serving_terminating |= conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
         self.local |= !node.name.is_empty() && endpoint.node_name == node.name;
         self.quality = node.unreachable.quality(&endpoint.node_name, address);
-        self.node.merge(Hint::new(&endpoint.hints.for_nodes, &node.name));
-        self.zone.merge(Hint::new(&endpoint.hints.for_zones, &node.zone));
+        self.node.merge(TopologyHint::new(&endpoint.hints.for_nodes, &node.name));
+        self.zone.merge(TopologyHint::new(&endpoint.hints.for_zones, &node.zone));
     }
 }
 
@@ -71,25 +71,25 @@ pub fn choose(
     port_name: &str,
     protocol: Protocol,
     node: &ThisNode,
-) -> (Vec<Target>, Vec<Target>) {
-    let mut states: BTreeMap<Target, State> = BTreeMap::new();
+) -> (Vec<EndpointTarget>, Vec<EndpointTarget>) {
+    let mut states: BTreeMap<EndpointTarget, EndpointState> = BTreeMap::new();
     for slice in slices.iter().filter(|slice| slice.address_type == family.name()) {
         let ports =
             slice.ports.iter().filter(|p| p.name == port_name && Protocol::parse(&p.protocol) == Some(protocol));
         for port in ports.filter_map(|p| p.port) {
             for endpoint in &slice.endpoints {
                 let Some(address) = endpoint.address() else { continue };
-                states.entry(Target { address, port }).or_default().merge(endpoint, address, node);
+                states.entry(EndpointTarget { address, port }).or_default().merge(endpoint, address, node);
             }
         }
     }
-    if states.values().any(|state| state.quality == Quality::Good && state.ready) {
-        states.retain(|_, state| state.quality == Quality::Good);
-    } else if states.values().any(|s| s.quality != Quality::Unreachable && (s.ready || s.serving_terminating)) {
-        states.retain(|_, state| state.quality != Quality::Unreachable);
+    if states.values().any(|state| state.quality == LinkQuality::Good && state.ready) {
+        states.retain(|_, state| state.quality == LinkQuality::Good);
+    } else if states.values().any(|s| s.quality != LinkQuality::Unreachable && (s.ready || s.serving_terminating)) {
+        states.retain(|_, state| state.quality != LinkQuality::Unreachable);
     }
-    let usable = |ready: &dyn Fn(&State) -> bool, terminating: &dyn Fn(&State) -> bool| {
-        let pick = |good: &dyn Fn(&State) -> bool| {
+    let usable = |ready: &dyn Fn(&EndpointState) -> bool, terminating: &dyn Fn(&EndpointState) -> bool| {
+        let pick = |good: &dyn Fn(&EndpointState) -> bool| {
             states.iter().filter(|(_, state)| good(state)).map(|(target, _)| *target).collect::<Vec<_>>()
         };
         let found = pick(&|s| s.ready && ready(s));
@@ -113,8 +113,8 @@ pub fn count_ready_on(node: &str, slices: &[Arc<EndpointSlice>]) -> usize {
 
 /// The hints to follow, those for nodes before those for zones: every ready endpoint must have one, and at least one
 /// must name this node. `None` means that any endpoint will do.
-fn decisive_hint(states: &BTreeMap<Target, State>) -> Option<fn(&State) -> Hint> {
-    let kinds: [fn(&State) -> Hint; 2] = [|state| state.node, |state| state.zone];
+fn decisive_hint(states: &BTreeMap<EndpointTarget, EndpointState>) -> Option<fn(&EndpointState) -> TopologyHint> {
+    let kinds: [fn(&EndpointState) -> TopologyHint; 2] = [|state| state.node, |state| state.zone];
     kinds.into_iter().find(|hint| {
         let mut hints = states.values().filter(|state| state.ready).map(hint);
         hints.clone().all(|hint| hint.given) && hints.any(|hint| hint.here)

@@ -36,7 +36,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The longest head of a request. hyper accepts no lower limit.
 const HEAD_MAX: usize = 8192;
 
-struct Served {
+struct HealthCheckPort {
     service: ObjectKey,
     local_endpoints: Arc<AtomicUsize>,
     stop: Shutdown,
@@ -45,7 +45,7 @@ struct Served {
 /// The open health check ports.
 #[derive(Default)]
 pub struct HealthPorts {
-    served: BTreeMap<u16, Served>,
+    served: BTreeMap<u16, HealthCheckPort>,
 }
 
 impl HealthPorts {
@@ -60,8 +60,11 @@ impl HealthPorts {
         });
         for (port, (service, count)) in wanted {
             let served = self.served.entry(*port).or_insert_with(|| {
-                let served =
-                    Served { service: service.clone(), local_endpoints: Arc::default(), stop: shutdown.child() };
+                let served = HealthCheckPort {
+                    service: service.clone(),
+                    local_endpoints: Arc::default(),
+                    stop: shutdown.child(),
+                };
                 let router = service_router(service.clone(), served.local_endpoints.clone());
                 let serving = serve((Ipv4Addr::UNSPECIFIED, *port).into(), router);
                 let stop = served.stop.clone();

@@ -27,7 +27,7 @@ pub mod types;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use client::{Informers, Scope};
+use client::{Informers, WatchScope};
 use component_base::Shutdown;
 use families::{Family, PerFamily};
 use ipnet::IpNet;
@@ -74,7 +74,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let health = config.health.clone();
     // The ports are closed when this attempt ends, so that the next one can have them.
     let attempt = shutdown.child();
-    let nodes = config.informers.get(Scope::object("", &config.node_name));
+    let nodes = config.informers.get(WatchScope::object("", &config.node_name));
     health::serve_own(health.subscribe(), nodes.store(), config.node_name.clone(), &attempt);
     let outcome = sync::run(config, attempt.clone()).await;
     attempt.trigger();

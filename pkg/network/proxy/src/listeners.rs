@@ -13,9 +13,9 @@ const LISTENING: &str = "0A";
 const UNCONNECTED: &str = "07";
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Listeners(pub BTreeSet<(Protocol, SocketAddr)>);
+pub struct HostListeners(pub BTreeSet<(Protocol, SocketAddr)>);
 
-impl Listeners {
+impl HostListeners {
     /// Reads those of the calling thread's network namespace.
     pub fn read() -> Self {
         let tcp = ["tcp", "tcp6"].into_iter().flat_map(|file| {
@@ -69,7 +69,7 @@ mod tests {
         let listeners = netns::Space::new("listeners").within(|| {
             let _tcp = ["127.0.0.1:1", "[::1]:1", "0.0.0.0:2", "[::]:3"].map(|at| TcpListener::bind(at).unwrap());
             let _udp = UdpSocket::bind("127.0.0.53:4").unwrap();
-            Listeners::read()
+            HostListeners::read()
         });
         for (protocol, port, expected) in [
             (Protocol::Tcp, 1, "[Some([127.0.0.1]), Some([::1])]"),

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 pub use nft::Protocol;
 
 use crate::endpoints;
-pub use crate::endpoints::Target;
+pub use crate::endpoints::EndpointTarget;
 use crate::node::ThisNode;
 
 /// A Service with this label is served by another proxy.
@@ -41,8 +41,8 @@ pub struct PortRules {
     pub internal_local: bool,
     pub external_local: bool,
     /// The usable endpoints in the cluster, and those on this node.
-    pub cluster: Vec<Target>,
-    pub local: Vec<Target>,
+    pub cluster: Vec<EndpointTarget>,
+    pub local: Vec<EndpointTarget>,
 }
 
 /// The ports of a Service that the proxy serves in one address family; none for headless and ExternalName Services, and

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use families::Family;
-use reachability::Unreachable;
+use reachability::UnreachablePeers;
 
-use crate::listeners::Listeners;
+use crate::listeners::HostListeners;
 use crate::types::Node;
 
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -18,8 +18,8 @@ pub struct ThisNode {
     pub internal_ips: Vec<IpAddr>,
     pub external_ips: Vec<IpAddr>,
     /// The machines that it cannot reach.
-    pub unreachable: Unreachable,
-    pub listeners: Listeners,
+    pub unreachable: UnreachablePeers,
+    pub listeners: HostListeners,
 }
 
 impl ThisNode {
@@ -34,8 +34,8 @@ impl ThisNode {
             zone: node.and_then(|node| node.metadata.labels.get(ZONE)).cloned().unwrap_or_default(),
             internal_ips: addresses("InternalIP"),
             external_ips: addresses("ExternalIP"),
-            unreachable: Unreachable::default(),
-            listeners: Listeners::default(),
+            unreachable: UnreachablePeers::default(),
+            listeners: HostListeners::default(),
         }
     }
 

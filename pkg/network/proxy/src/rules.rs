@@ -14,8 +14,8 @@ use component_base::hash::fnv32a;
 use families::HasFamily as _;
 use ipnet::IpNet;
 
-use crate::model::{PortRules, Target};
-use crate::ruleset::{Map, Ruleset};
+use crate::model::{EndpointTarget, PortRules};
+use crate::ruleset::{NftMap, Ruleset};
 
 /// nft allows longer names, but these should be readable.
 const NAME_MAX: usize = 110;
@@ -27,12 +27,12 @@ const FEW: usize = 8;
 pub fn compute_ruleset(ports: &[PortRules], cluster_cidr: IpNet) -> Ruleset {
     let mut ruleset = Ruleset::default();
     for port in ports {
-        Port::new(port, cluster_cidr, &mut ruleset).compute();
+        PortRuleBuilder::new(port, cluster_cidr, &mut ruleset).compute();
     }
     ruleset
 }
 
-struct Port<'a> {
+struct PortRuleBuilder<'a> {
     port: &'a PortRules,
     cluster_cidr: IpNet,
     /// The prefix of address fields.
@@ -42,7 +42,7 @@ struct Port<'a> {
     out: &'a mut Ruleset,
 }
 
-impl<'a> Port<'a> {
+impl<'a> PortRuleBuilder<'a> {
     fn new(port: &'a PortRules, cluster_cidr: IpNet, out: &'a mut Ruleset) -> Self {
         let readable = format!("{}/{}/{}/{}", port.namespace, port.service, port.protocol.as_str(), port.port_name);
         let mut name = format!("{:08x}-{readable}", fnv32a(readable.as_bytes()));
@@ -77,13 +77,13 @@ impl<'a> Port<'a> {
         let port = self.port;
         let targets = if port.internal_local { &port.local } else { &port.cluster };
         for address in &port.cluster_ips {
-            self.out.insert(Map::ClusterIps, address.to_string(), String::new());
+            self.out.insert(NftMap::ClusterIps, address.to_string(), String::new());
             let key = self.key(address);
             if targets.is_empty() {
-                self.out.insert(Map::UnusableServiceIps, key, self.refusal());
+                self.out.insert(NftMap::UnusableServiceIps, key, self.refusal());
             } else {
                 let chain = if port.internal_local { "local" } else { "service" };
-                self.out.insert(Map::ServiceIps, key, format!("goto {chain}-{}", self.name));
+                self.out.insert(NftMap::ServiceIps, key, format!("goto {chain}-{}", self.name));
             }
         }
     }
@@ -96,17 +96,17 @@ impl<'a> Port<'a> {
         }
         if port.cluster.is_empty() {
             for address in addresses {
-                self.out.insert(Map::UnusableServiceIps, self.key(address), self.refusal());
+                self.out.insert(NftMap::UnusableServiceIps, self.key(address), self.refusal());
             }
             if let Some(node_port) = port.node_port {
                 let key = format!("{} . {node_port}", port.protocol.as_str());
-                self.out.insert(Map::UnusableNodePorts, key, self.refusal());
+                self.out.insert(NftMap::UnusableNodePorts, key, self.refusal());
             }
             return;
         }
         let external = self.external_chain();
         for address in &port.external_ips {
-            self.out.insert(Map::ServiceIps, self.key(address), format!("goto {external}"));
+            self.out.insert(NftMap::ServiceIps, self.key(address), format!("goto {external}"));
         }
         let load_balancer = match &port.source_ranges {
             Some(ranges) if !port.load_balancer_ips.is_empty() => {
@@ -119,18 +119,18 @@ impl<'a> Port<'a> {
             _ => external.clone(),
         };
         for address in &port.load_balancer_ips {
-            self.out.insert(Map::ServiceIps, self.key(address), format!("goto {load_balancer}"));
+            self.out.insert(NftMap::ServiceIps, self.key(address), format!("goto {load_balancer}"));
         }
         if let Some(exceptions) = &port.on_node_except {
             let spared = exceptions.iter().map(|address| format!("{} daddr {address} accept", self.ip));
             let rules = spared.chain([format!("goto {load_balancer}")]).collect();
             let chain = self.chain("on-node", rules);
             let key = format!("{} . {}", port.protocol.as_str(), port.port);
-            self.out.insert(Map::LoadBalancerPorts, key, format!("goto {chain}"));
+            self.out.insert(NftMap::LoadBalancerPorts, key, format!("goto {chain}"));
         }
         if let Some(node_port) = port.node_port {
             let key = format!("{} . {node_port}", port.protocol.as_str());
-            self.out.insert(Map::NodePorts, key, format!("goto {external}"));
+            self.out.insert(NftMap::NodePorts, key, format!("goto {external}"));
         }
     }
 
@@ -163,11 +163,11 @@ impl<'a> Port<'a> {
         }
         for target in port.cluster.iter().chain(&port.local) {
             let address = target.address;
-            self.out.insert(Map::Hairpin, format!("{address} . {address}"), String::new());
+            self.out.insert(NftMap::Hairpin, format!("{address} . {address}"), String::new());
         }
     }
 
-    fn choice(&mut self, kind: &str, targets: &[Target]) {
+    fn choice(&mut self, kind: &str, targets: &[EndpointTarget]) {
         let mut rules = Vec::new();
         // Replies to clients that are not pods must return through this node.
         for address in &self.port.cluster_ips {
@@ -182,7 +182,7 @@ impl<'a> Port<'a> {
         self.chain(kind, rules);
     }
 
-    fn translate(&self, targets: &[Target]) -> Vec<String> {
+    fn translate(&self, targets: &[EndpointTarget]) -> Vec<String> {
         if targets.len() <= FEW {
             return choose_by_rules(targets.iter().map(|target| self.translate_to(target)).collect());
         }
@@ -198,13 +198,13 @@ impl<'a> Port<'a> {
         vec![format!("meta l4proto {protocol} dnat {ip} to numgen random mod {count} map {{ {map} }}")]
     }
 
-    fn translate_to(&self, target: &Target) -> String {
+    fn translate_to(&self, target: &EndpointTarget) -> String {
         let to = SocketAddr::new(target.address, target.port);
         format!("meta l4proto {} dnat {} to {to}", self.port.protocol.as_str(), self.ip)
     }
 
     /// Session affinity: each endpoint has a set of its clients.
-    fn stay(&mut self, targets: &[Target], seconds: u32, rules: &mut Vec<String>) {
+    fn stay(&mut self, targets: &[EndpointTarget], seconds: u32, rules: &mut Vec<String>) {
         let mut choices = Vec::new();
         let mut stays = Vec::new();
         for target in targets {
@@ -241,7 +241,8 @@ fn choose_by_rules(statements: Vec<String>) -> Vec<String> {
 /// A table with every kind of rule, to try nft and the kernel.
 pub fn trial_script(cluster_cidr: IpNet) -> String {
     let address = |position| families::address_at(&cluster_cidr, position);
-    let targets: Vec<Target> = (1..).take(FEW + 1).map(|port| Target { address: address(1), port }).collect();
+    let targets: Vec<EndpointTarget> =
+        (1..).take(FEW + 1).map(|port| EndpointTarget { address: address(1), port }).collect();
     let ports = [(80, None), (81, Some(60))].map(|(port, affinity)| PortRules {
         namespace: "default".into(),
         service: "trial".into(),

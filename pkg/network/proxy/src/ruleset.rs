@@ -14,7 +14,7 @@ pub const MASQUERADE_MARK: u32 = 0x4000;
 
 /// A named set or map of the table. Its elements change most often.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Map {
+pub enum NftMap {
     /// address . protocol . port → the chain for connections to it
     ServiceIps,
     /// protocol . port → the same, for every address of the node
@@ -30,7 +30,7 @@ pub enum Map {
     Hairpin,
 }
 
-impl Map {
+impl NftMap {
     pub const ALL: [Self; 7] = [
         Self::ServiceIps,
         Self::NodePorts,
@@ -69,14 +69,14 @@ impl Map {
     }
 }
 
-impl AsRef<str> for Map {
+impl AsRef<str> for NftMap {
     fn as_ref(&self) -> &str {
         self.name()
     }
 }
 
 /// The part of the table that depends on Services.
-pub type Ruleset = nft::Contents<Map>;
+pub type Ruleset = nft::TableContents<NftMap>;
 
 /// The script that recreates the table with these contents.
 pub fn to_script(ruleset: &Ruleset, cluster_cidr: IpNet) -> String {
@@ -93,7 +93,7 @@ fn base(cluster_cidr: IpNet) -> String {
     let family = cluster_cidr.family();
     let table = table(family);
     let ip = nft::prefix(family);
-    let maps: String = Map::ALL.iter().map(|map| format!("    {}\n", map.declaration(family))).collect();
+    let maps: String = NftMap::ALL.iter().map(|map| format!("    {}\n", map.declaration(family))).collect();
     let (own, refuse, guard) = match family {
         Family::V4 => ("fib daddr type local", "reject", nft::LOOPBACK_GUARD),
         // Packets from ::1 cannot leave the node. And where client and rule are on one machine, the kernel loses ICMPv6

@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use client::{Change, Index, ObjectKey, Scope, Store};
+use client::{Index, ObjectChange, ObjectKey, Store, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use nft::Error;
-use reachability::Unreachable;
+use reachability::UnreachablePeers;
 use tokio::time::Instant;
 
 use crate::Config;
 use crate::conntrack;
 use crate::health::HealthPorts;
-use crate::listeners::Listeners;
+use crate::listeners::HostListeners;
 use crate::loopback;
 use crate::metrics;
 use crate::model::compute_ports;
 use crate::node::ThisNode;
 use crate::ruleset;
-use crate::table::Table;
+use crate::table::NftTable;
 use crate::types::Node;
 
 /// How long to wait for more changes after the first, and the shortest interval between two transactions.
@@ -36,14 +36,14 @@ const RETRY_MAX: Duration = Duration::from_secs(8);
 const HOST_INTERVAL: Duration = Duration::from_secs(5);
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    let services = config.informers.get::<Service>(Scope::all());
-    let slices = config.informers.get::<EndpointSlice>(Scope::all());
-    let nodes = config.informers.get::<Node>(Scope::object("", &config.node_name));
+    let services = config.informers.get::<Service>(WatchScope::all());
+    let slices = config.informers.get::<EndpointSlice>(WatchScope::all());
+    let nodes = config.informers.get::<Node>(WatchScope::object("", &config.node_name));
     let mut service_changes = services.subscribe();
     let mut slice_changes = slices.subscribe();
     let mut node_changes = nodes.subscribe();
     let guard = config.cluster_cidr.get(Family::V4).map(|_| loopback::GUARD.to_owned());
-    let tables = nft::Watch::open(config.cluster_cidr.families().map(ruleset::table).chain(guard))?;
+    let tables = nft::RulesetWatch::open(config.cluster_cidr.families().map(ruleset::table).chain(guard))?;
     // Wait for the complete lists first: the rules of an earlier run are better than half of the new ones.
     loop {
         follow_guard(&config);
@@ -98,7 +98,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 }
 
 /// The Services affected by a change of a slice: two if its label changed.
-fn services_of(change: &Change<EndpointSlice>) -> Vec<ObjectKey> {
+fn services_of(change: &ObjectChange<EndpointSlice>) -> Vec<ObjectKey> {
     let slices = change.old.iter().chain(&change.new);
     slices.filter_map(|s| Some(ObjectKey::new(&s.metadata.namespace, s.proxied_service()?))).collect()
 }
@@ -122,7 +122,7 @@ struct Proxy {
     slices: Index<EndpointSlice>,
     dirty: HashSet<ObjectKey>,
     /// One for each address family of the cluster.
-    tables: Vec<Table>,
+    tables: Vec<NftTable>,
     /// The Services with an address of a load balancer, whose rules depend on the listening sockets.
     load_balancers: HashSet<ObjectKey>,
     health: HealthPorts,
@@ -134,7 +134,7 @@ struct Proxy {
 impl Proxy {
     fn new(config: Config, node: ThisNode, services: Store<Service>, slices: Index<EndpointSlice>) -> Self {
         let dirty = services.list().iter().map(|service| ObjectKey::of(service.as_ref())).collect();
-        let tables: Vec<Table> = config.cluster_cidr.iter().map(|cidr| Table::new(*cidr)).collect();
+        let tables: Vec<NftTable> = config.cluster_cidr.iter().map(|cidr| NftTable::new(*cidr)).collect();
         Self {
             config,
             node,
@@ -150,7 +150,7 @@ impl Proxy {
     }
 
     fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty() || !self.tables.iter().all(Table::is_applied)
+        !self.dirty.is_empty() || !self.tables.iter().all(NftTable::is_applied)
     }
 
     /// Returns the Services that a change of this node affects: all, if its zone or its addresses changed.
@@ -169,7 +169,7 @@ impl Proxy {
 
     /// Returns the Services with endpoints on machines that are reached better or worse than before.
     fn on_peers(&mut self, slices: &Store<EndpointSlice>) -> Vec<ObjectKey> {
-        let before: Unreachable = std::mem::replace(&mut self.node.unreachable, self.config.peers.unreachable());
+        let before: UnreachablePeers = std::mem::replace(&mut self.node.unreachable, self.config.peers.unreachable());
         let mut affected = Vec::new();
         for slice in slices.list() {
             for endpoint in &slice.endpoints {
@@ -186,10 +186,10 @@ impl Proxy {
 
     fn on_rules_removed(&mut self) {
         follow_guard(&self.config);
-        if self.tables.iter().all(Table::is_applied) {
+        if self.tables.iter().all(NftTable::is_applied) {
             tracing::warn!("another program removed the rules of Services; restoring them");
         }
-        self.tables.iter_mut().for_each(Table::forget_applied);
+        self.tables.iter_mut().for_each(NftTable::forget_applied);
     }
 
     /// Returns the load balancers if the machine's listening sockets changed.
@@ -197,7 +197,7 @@ impl Proxy {
         if self.load_balancers.is_empty() {
             return Vec::new();
         }
-        match tokio::task::spawn_blocking(Listeners::read).await {
+        match tokio::task::spawn_blocking(HostListeners::read).await {
             Ok(listeners) if listeners != self.node.listeners => {
                 self.node.listeners = listeners;
                 self.load_balancers.iter().cloned().collect()
@@ -234,7 +234,7 @@ impl Proxy {
         let dirty = self.take_dirty().await;
         let changed = dirty.len();
         dirty.iter().for_each(|key| self.compute(key));
-        let script: String = self.tables.iter_mut().filter_map(Table::take_script).collect();
+        let script: String = self.tables.iter_mut().filter_map(NftTable::take_script).collect();
         if !script.is_empty() {
             if let Err(error) = nft::apply(&script).await {
                 let text = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
@@ -242,7 +242,7 @@ impl Proxy {
                     tracing::error!(%error, cause = text, "cannot update the rules of Services on this node; retrying");
                 }
                 metrics::FAILURES.inc();
-                self.tables.iter_mut().for_each(Table::forget_applied);
+                self.tables.iter_mut().for_each(NftTable::forget_applied);
                 return self.backoff.next_delay();
             }
             self.backoff.reset();

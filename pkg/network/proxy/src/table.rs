@@ -9,12 +9,12 @@ use client::ObjectKey;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 
-use crate::conntrack::Suspects;
+use crate::conntrack::StaleFrontends;
 use crate::model::PortRules;
 use crate::rules::compute_ruleset;
-use crate::ruleset::{self, Map, Ruleset};
+use crate::ruleset::{self, NftMap, Ruleset};
 
-struct Computed {
+struct ComputedRules {
     ports: Vec<PortRules>,
     rules: Ruleset,
 }
@@ -22,19 +22,19 @@ struct Computed {
 /// The rules that Services had at the last script.
 type Before = BTreeMap<Arc<ObjectKey>, Ruleset>;
 
-pub struct Table {
+pub struct NftTable {
     cluster_cidr: IpNet,
-    computed: HashMap<Arc<ObjectKey>, Computed>,
+    computed: HashMap<Arc<ObjectKey>, ComputedRules>,
     /// The Services changed since the last script.
     changed: Before,
     /// Elements with the Services that had them at the last script. Several may want the same: the first by name gets it.
-    claims: BTreeSet<(Map, String, Arc<ObjectKey>)>,
+    claims: BTreeSet<(NftMap, String, Arc<ObjectKey>)>,
     /// Whether the kernel has the rules of the last script.
     is_applied: bool,
-    suspects: Suspects,
+    suspects: StaleFrontends,
 }
 
-impl Table {
+impl NftTable {
     pub fn new(cluster_cidr: IpNet) -> Self {
         Self {
             cluster_cidr,
@@ -42,7 +42,7 @@ impl Table {
             changed: Before::new(),
             claims: BTreeSet::new(),
             is_applied: false,
-            suspects: Suspects::default(),
+            suspects: StaleFrontends::default(),
         }
     }
 
@@ -74,7 +74,7 @@ impl Table {
         self.changed.entry(key.clone()).or_insert_with(|| old.map(|computed| computed.rules).unwrap_or_default());
         if !ports.is_empty() {
             let rules = compute_ruleset(&ports, self.cluster_cidr);
-            self.computed.insert(key, Computed { ports, rules });
+            self.computed.insert(key, ComputedRules { ports, rules });
         }
     }
 
@@ -107,14 +107,14 @@ impl Table {
     }
 
     /// The elements that differ between the earlier and the current rules.
-    fn touched(&self, changed: &Before) -> BTreeSet<(Map, String)> {
+    fn touched(&self, changed: &Before) -> BTreeSet<(NftMap, String)> {
         let none = Ruleset::default();
         let mut touched = BTreeSet::new();
         for (service, old) in changed {
             let new = self.computed.get(service).map_or(&none, |computed| &computed.rules);
             for (one, other) in [(old, new), (new, old)] {
                 let differs =
-                    |map: &Map, key: &String, value| other.elements.get(map).and_then(|m| m.get(key)) != Some(value);
+                    |map: &NftMap, key: &String, value| other.elements.get(map).and_then(|m| m.get(key)) != Some(value);
                 for (map, elements) in &one.elements {
                     let keys = elements.iter().filter(|(key, value)| differs(map, key, value)).map(|(key, _)| key);
                     touched.extend(keys.map(|key| (*map, key.clone())));
@@ -125,7 +125,7 @@ impl Table {
     }
 
     /// The elements with the values of their owners, whose rules come first from `before`.
-    fn effective(&self, before: &Before, elements: &BTreeSet<(Map, String)>) -> Ruleset {
+    fn effective(&self, before: &Before, elements: &BTreeSet<(NftMap, String)>) -> Ruleset {
         let mut ruleset = Ruleset::default();
         for (map, key) in elements {
             let Some(owner) = self.owner(*map, key) else { continue };
@@ -137,7 +137,7 @@ impl Table {
         ruleset
     }
 
-    fn owner(&self, map: Map, key: &str) -> Option<&Arc<ObjectKey>> {
+    fn owner(&self, map: NftMap, key: &str) -> Option<&Arc<ObjectKey>> {
         let first = (map, key.to_owned(), Arc::default());
         self.claims.range(first..).next().filter(|claim| claim.0 == map && claim.1 == key).map(|claim| &claim.2)
     }
@@ -153,7 +153,7 @@ impl Table {
     }
 
     fn all(&self) -> Ruleset {
-        let ordered: BTreeMap<&Arc<ObjectKey>, &Computed> = self.computed.iter().collect();
+        let ordered: BTreeMap<&Arc<ObjectKey>, &ComputedRules> = self.computed.iter().collect();
         let mut all = Ruleset::default();
         ordered.values().for_each(|computed| all.merge(&computed.rules));
         all
@@ -164,7 +164,7 @@ impl Table {
     }
 }
 
-fn claims(service: &Arc<ObjectKey>, rules: &Ruleset) -> impl Iterator<Item = (Map, String, Arc<ObjectKey>)> {
+fn claims(service: &Arc<ObjectKey>, rules: &Ruleset) -> impl Iterator<Item = (NftMap, String, Arc<ObjectKey>)> {
     let keys = rules.elements.iter().flat_map(|(map, elements)| elements.keys().map(|key| (*map, key)));
     keys.map(|(map, key)| (map, key.clone(), service.clone()))
 }
@@ -176,7 +176,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::model::{Protocol, Target};
+    use crate::model::{EndpointTarget, Protocol};
 
     /// Services share addresses, endpoints and node ports.
     fn ports() -> impl Strategy<Value = Vec<PortRules>> {
@@ -197,7 +197,7 @@ mod tests {
             affinity: sticky.then_some(60),
             internal_local: false,
             external_local: false,
-            cluster: targets.into_iter().map(|last| Target { address: address(last), port: 8080 }).collect(),
+            cluster: targets.into_iter().map(|last| EndpointTarget { address: address(last), port: 8080 }).collect(),
             local: Vec::new(),
         });
         prop::collection::vec(port, 0..2)
@@ -210,7 +210,7 @@ mod tests {
         fn scripts_contain_exactly_the_difference(
             batches in prop::collection::vec(prop::collection::vec((0..4_u8, ports()), 0..4), 1..6),
         ) {
-            let mut table = Table::new("10.42.0.0/16".parse().expect("valid"));
+            let mut table = NftTable::new("10.42.0.0/16".parse().expect("valid"));
             table.take_script();
             for batch in batches {
                 let before = table.all();

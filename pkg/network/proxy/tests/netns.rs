@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use families::Family;
 use ipnet::{IpNet, Ipv4Net};
 use netns::{ip, privileged_with_nftables, run};
-use proxy::model::{PortRules, Protocol, Target};
+use proxy::model::{EndpointTarget, PortRules, Protocol};
 use proxy::rules::compute_ruleset;
 use proxy::ruleset::{Ruleset, table, to_script};
 use rustix::net::{AddressFamily, SocketType, ipproto};
@@ -61,7 +61,7 @@ impl Net {
     }
 
     fn port(self, targets: &[&str]) -> PortRules {
-        let cluster: Vec<_> = targets.iter().map(|t| Target { address: self.address(t), port: 8080 }).collect();
+        let cluster: Vec<_> = targets.iter().map(|t| EndpointTarget { address: self.address(t), port: 8080 }).collect();
         PortRules {
             namespace: "ns".into(),
             service: "web".into(),

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use proxy::model::{PortRules, compute_ports};
 use proxy::node::ThisNode;
 use proxy::rules::compute_ruleset;
-use proxy::ruleset::{Map, Ruleset, table};
+use proxy::ruleset::{NftMap, Ruleset, table};
 use proxy::types::Node;
 use serde_json::{Value, json};
 
@@ -86,7 +86,7 @@ fn chain(ruleset: &Ruleset, kind: &str) -> Option<String> {
 
 #[test]
 fn endpoints_on_unreachable_machines_are_the_last_resort() {
-    let unreachable = reachability::Unreachable::new(["dead".to_owned()], ["172.21.0.9".parse().unwrap()]);
+    let unreachable = reachability::UnreachablePeers::new(["dead".to_owned()], ["172.21.0.9".parse().unwrap()]);
     let node = ThisNode { unreachable: unreachable.with_lossy(["lossy".to_owned()], []), ..here() };
     for (endpoints, expected) in [
         (["10.42.0.1@dead", "10.42.0.2@there"], "10.42.0.2"),
@@ -107,7 +107,7 @@ fn endpoints_on_unreachable_machines_are_the_last_resort() {
 fn endpoints_are_chosen_by_state_and_place() {
     let addresses = |endpoints: &[&str]| {
         let port = &ports(json!({}), endpoints)[0];
-        let show = |targets: &[proxy::model::Target]| {
+        let show = |targets: &[proxy::model::EndpointTarget]| {
             targets.iter().map(|t| t.address.to_string()).collect::<Vec<_>>().join(",")
         };
         (show(&port.cluster), show(&port.local))
@@ -200,14 +200,14 @@ fn services_without_rules() {
 #[test]
 fn a_cluster_ip_leads_to_any_endpoint() {
     let rules = ruleset(json!({}), &["10.42.0.1@here", "10.42.1.1@there"]);
-    let elements = &rules.elements[&Map::ServiceIps];
+    let elements = &rules.elements[&NftMap::ServiceIps];
     assert!(elements["10.43.0.9 . tcp . 80"].starts_with("goto service-"));
     let service = chain(&rules, "service").unwrap();
     let choice =
         "numgen random mod 2 0 meta l4proto tcp dnat ip to 10.42.0.1:8080\nmeta l4proto tcp dnat ip to 10.42.1.1:8080";
     assert!(service.contains(choice), "{service}");
     assert!(service.contains("ip daddr 10.43.0.9 ip saddr != 10.42.0.0/16 jump mark-for-masquerade"), "{service}");
-    assert!(rules.elements[&Map::Hairpin].contains_key("10.42.0.1 . 10.42.0.1"));
+    assert!(rules.elements[&NftMap::Hairpin].contains_key("10.42.0.1 . 10.42.0.1"));
     assert_eq!(chain(&rules, "external"), None);
     assert_eq!(chain(&rules, "local"), None);
     let many: Vec<String> = (1..=9).map(|last| format!("10.42.0.{last}@here")).collect();
@@ -220,11 +220,11 @@ fn a_cluster_ip_leads_to_any_endpoint() {
 fn nothing_to_connect_to_is_refused_and_nothing_here_is_dropped() {
     let node_port = json!({ "ports": [{ "name": "http", "port": 80, "nodePort": 30080 }] });
     let rules = ruleset(node_port, &[]);
-    assert_eq!(rules.elements[&Map::UnusableServiceIps]["10.43.0.9 . tcp . 80"], "goto reject-chain");
-    assert_eq!(rules.elements[&Map::UnusableNodePorts]["tcp . 30080"], "goto reject-chain");
-    assert!(!rules.elements.contains_key(&Map::ServiceIps) && rules.chains.is_empty());
+    assert_eq!(rules.elements[&NftMap::UnusableServiceIps]["10.43.0.9 . tcp . 80"], "goto reject-chain");
+    assert_eq!(rules.elements[&NftMap::UnusableNodePorts]["tcp . 30080"], "goto reject-chain");
+    assert!(!rules.elements.contains_key(&NftMap::ServiceIps) && rules.chains.is_empty());
     let rules = ruleset(json!({ "internalTrafficPolicy": "Local" }), &["10.42.1.1@there"]);
-    assert_eq!(rules.elements[&Map::UnusableServiceIps]["10.43.0.9 . tcp . 80"], "drop");
+    assert_eq!(rules.elements[&NftMap::UnusableServiceIps]["10.43.0.9 . tcp . 80"], "drop");
 }
 
 #[test]
@@ -236,8 +236,8 @@ fn external_traffic_is_masqueraded_unless_it_stays_local() {
         })
     };
     let rules = ruleset(spec("Cluster"), &["10.42.0.1@here", "10.42.1.1@there"]);
-    assert!(rules.elements[&Map::NodePorts]["tcp . 30080"].starts_with("goto external-"));
-    assert!(rules.elements[&Map::ServiceIps]["192.0.2.7 . tcp . 80"].starts_with("goto external-"));
+    assert!(rules.elements[&NftMap::NodePorts]["tcp . 30080"].starts_with("goto external-"));
+    assert!(rules.elements[&NftMap::ServiceIps]["192.0.2.7 . tcp . 80"].starts_with("goto external-"));
     assert!(chain(&rules, "external").unwrap().starts_with("jump mark-for-masquerade\ngoto service-"));
 
     let rules = ruleset(spec("Local"), &["10.42.0.1@here", "10.42.1.1@there"]);
@@ -257,8 +257,8 @@ fn load_balancer_addresses_can_be_fenced() {
     .unwrap();
     let ports = compute_ports(Family::V4, &service, &[slice(&["10.42.0.1@here"])], &here(), &BTreeSet::new());
     let rules = compute_ruleset(&ports, cidr(Family::V4));
-    assert!(rules.elements[&Map::ServiceIps]["192.0.2.8 . tcp . 80"].starts_with("goto firewall-"));
-    assert!(!rules.elements[&Map::ServiceIps].contains_key("192.0.2.9 . tcp . 80"));
+    assert!(rules.elements[&NftMap::ServiceIps]["192.0.2.8 . tcp . 80"].starts_with("goto firewall-"));
+    assert!(!rules.elements[&NftMap::ServiceIps].contains_key("192.0.2.9 . tcp . 80"));
     assert!(chain(&rules, "firewall").unwrap().starts_with("ip saddr != { 198.51.100.0/24 } drop\n"));
 }
 
@@ -292,9 +292,12 @@ fn each_family_has_its_own_rules() {
     });
     let keys = |rules: &Ruleset, map| rules.elements[&map].keys().cloned().collect::<Vec<_>>();
     let [v4, v6] = rules;
-    assert_eq!(keys(&v4, Map::ServiceIps), ["10.43.0.9 . tcp . 80", "192.0.2.7 . tcp . 80", "192.0.2.8 . tcp . 80"]);
-    assert_eq!(keys(&v6, Map::ServiceIps), ["2001:db8::7 . tcp . 80", "2001:db8::8 . tcp . 80", "fd43::9 . tcp . 80"]);
-    assert_eq!(keys(&v4, Map::NodePorts), keys(&v6, Map::NodePorts));
+    assert_eq!(keys(&v4, NftMap::ServiceIps), ["10.43.0.9 . tcp . 80", "192.0.2.7 . tcp . 80", "192.0.2.8 . tcp . 80"]);
+    assert_eq!(
+        keys(&v6, NftMap::ServiceIps),
+        ["2001:db8::7 . tcp . 80", "2001:db8::8 . tcp . 80", "fd43::9 . tcp . 80"]
+    );
+    assert_eq!(keys(&v4, NftMap::NodePorts), keys(&v6, NftMap::NodePorts));
     assert!(chain(&v4, "endpoint").unwrap().ends_with("dnat ip to 10.42.0.1:8080"));
     assert!(chain(&v6, "endpoint").unwrap().ends_with("dnat ip6 to [fd42::1]:8080"));
     // Ranges of only one family keep out all clients of the other.

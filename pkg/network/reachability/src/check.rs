@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use client::{Informers, Scope};
+use client::{Informers, WatchScope};
 use component_helpers::nodes::Node;
 use component_helpers::services::EndpointSlice;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::detector::{Detector, ROUND, State, Verdicts};
-use crate::loss::Bursts;
-use crate::network::Network;
+use crate::detector::{FailureDetector, PeerState, ROUND, Verdicts};
+use crate::loss::BurstTargets;
+use crate::network::NodeNetwork;
 use crate::peers::Peers;
 use crate::pinger::{Error, Pinger};
-use crate::silence::{Silence, SilentNodes};
+use crate::silence::{ReplyGaps, SilentNodes};
 use crate::targets::{self, Machine};
 use crate::{metrics, saved};
 
@@ -23,7 +23,7 @@ pub struct Config {
     /// Reads Nodes, and the endpoints of the API servers.
     pub informers: Informers,
     pub node_name: String,
-    pub network: Network,
+    pub network: NodeNetwork,
     /// A file for the verdicts.
     pub file: PathBuf,
     /// Receives the result.
@@ -45,13 +45,13 @@ pub async fn run(config: Config) -> Result<(), Error> {
 }
 
 async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<(), Error> {
-    let nodes = config.informers.get::<Node>(Scope::all());
-    let servers = config.informers.get::<EndpointSlice>(Scope::object("default", "kubernetes"));
+    let nodes = config.informers.get::<Node>(WatchScope::all());
+    let servers = config.informers.get::<EndpointSlice>(WatchScope::object("default", "kubernetes"));
     let mut node_changes = nodes.subscribe();
     let mut server_changes = servers.subscribe();
-    let mut detector = Detector::new(verdicts.borrow().clone(), rand::random::<u16>().into());
-    let mut silence = Silence::new(&verdicts.borrow());
-    let mut pinger = Pinger::new(Bursts::ToDoubtful);
+    let mut detector = FailureDetector::new(verdicts.borrow().clone(), rand::random::<u16>().into());
+    let mut silence = ReplyGaps::new(&verdicts.borrow());
+    let mut pinger = Pinger::new(BurstTargets::ToDoubtful);
     let mut lossy = Vec::new();
     let mut asked = pinger.ask(detector.begin_round())?;
     publish(&detector, &lossy, &config.peers, verdicts);
@@ -89,7 +89,7 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
 }
 
 /// Replaces the lossy peers. Returns whether they have changed.
-fn follow_losses(lossy: &mut Vec<IpAddr>, now: Vec<IpAddr>, detector: &Detector) -> bool {
+fn follow_losses(lossy: &mut Vec<IpAddr>, now: Vec<IpAddr>, detector: &FailureDetector) -> bool {
     let only_in = |these: &[IpAddr], those: &[IpAddr]| -> Vec<_> {
         these
             .iter()
@@ -106,12 +106,12 @@ fn follow_losses(lossy: &mut Vec<IpAddr>, now: Vec<IpAddr>, detector: &Detector)
     std::mem::replace(lossy, now) != *lossy
 }
 
-fn publish(detector: &Detector, lossy: &[IpAddr], peers: &Peers, verdicts: &watch::Sender<Verdicts>) {
+fn publish(detector: &FailureDetector, lossy: &[IpAddr], peers: &Peers, verdicts: &watch::Sender<Verdicts>) {
     let machines = || lossy.iter().filter_map(|address| detector.machine(*address));
     let addresses = machines().flat_map(|machine| &machine.addresses).copied();
     peers.set(detector.unreachable().with_lossy(machines().filter_map(|machine| machine.node.clone()), addresses));
     metrics::LOSSY.set(lossy.len() as i64);
     verdicts.send_if_modified(|saved| std::mem::replace(saved, detector.verdicts()) != *saved);
-    metrics::UNREACHABLE.set(detector.machines(State::Unreachable).count() as i64);
-    metrics::UNCHECKED.set(detector.machines(State::Unknown).count() as i64);
+    metrics::UNREACHABLE.set(detector.machines(PeerState::Unreachable).count() as i64);
+    metrics::UNCHECKED.set(detector.machines(PeerState::Unknown).count() as i64);
 }

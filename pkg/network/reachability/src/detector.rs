@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::peers::Unreachable;
+use crate::peers::UnreachablePeers;
 use crate::targets::{Machine, Targets};
 
 /// The shortest duration of a round.
@@ -24,7 +24,7 @@ const MEMORY: u64 = 1000;
 const PER_ROUND: usize = 128;
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum State {
+pub enum PeerState {
     /// It has never answered. A firewall may block the check, so the peer stays in use.
     Unknown,
     Reachable,
@@ -33,15 +33,15 @@ pub enum State {
 
 /// What a node remembers about a peer across restarts.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Verdict {
+pub struct PeerVerdict {
     pub machine: Machine,
-    pub state: State,
+    pub state: PeerState,
 }
 
-pub type Verdicts = BTreeMap<IpAddr, Verdict>;
+pub type Verdicts = BTreeMap<IpAddr, PeerVerdict>;
 
 struct Peer {
-    verdict: Verdict,
+    verdict: PeerVerdict,
     /// The number of checks in a row that contradict the state.
     doubts: u32,
     answers_needed: u32,
@@ -50,20 +50,20 @@ struct Peer {
 }
 
 impl Peer {
-    fn new(verdict: Verdict) -> Self {
+    fn new(verdict: PeerVerdict) -> Self {
         Self { verdict, doubts: 0, answers_needed: ANSWERS_MIN, returned: None }
     }
 
     /// Counts a check. Returns whether the state changed.
     fn count(&mut self, has_answered: bool, round: u64) -> bool {
-        let agrees = has_answered == (self.verdict.state == State::Reachable);
+        let agrees = has_answered == (self.verdict.state == PeerState::Reachable);
         self.doubts = if agrees { 0 } else { self.doubts + 1 };
-        let Verdict { machine, state } = &mut self.verdict;
+        let PeerVerdict { machine, state } = &mut self.verdict;
         let node = machine.node.as_deref();
         let addresses = &machine.addresses;
         *state = match state {
-            State::Unknown if has_answered => State::Reachable,
-            State::Reachable if self.doubts >= MISSES => {
+            PeerState::Unknown if has_answered => PeerState::Reachable,
+            PeerState::Reachable if self.doubts >= MISSES => {
                 tracing::warn!(
                     node,
                     ?addresses,
@@ -71,12 +71,12 @@ impl Peer {
                 );
                 let flaps = self.returned.is_some_and(|returned| round - returned < MEMORY);
                 self.answers_needed = if flaps { ANSWERS_MAX.min(self.answers_needed * 2) } else { ANSWERS_MIN };
-                State::Unreachable
+                PeerState::Unreachable
             }
-            State::Unreachable if self.doubts >= self.answers_needed => {
+            PeerState::Unreachable if self.doubts >= self.answers_needed => {
                 tracing::info!(node, ?addresses, "a peer answers again; this node uses its endpoints");
                 self.returned = Some(round);
-                State::Reachable
+                PeerState::Reachable
             }
             _ => return false,
         };
@@ -85,14 +85,14 @@ impl Peer {
     }
 }
 
-pub struct Detector {
+pub struct FailureDetector {
     peers: BTreeMap<IpAddr, Peer>,
     round: u64,
     /// The position of the next peer in turn.
     turn: usize,
 }
 
-impl Detector {
+impl FailureDetector {
     /// Nodes start at different `turn`s, so that they do not all ask the same peer at once.
     pub fn new(saved: Verdicts, turn: usize) -> Self {
         let peers = saved.into_iter().map(|(address, verdict)| (address, Peer::new(verdict))).collect();
@@ -108,8 +108,8 @@ impl Detector {
         let mut before = std::mem::take(&mut self.peers);
         for (address, machine) in targets {
             let peer = match before.remove(&address).filter(|peer| peer.verdict.machine.node == machine.node) {
-                Some(peer) => Peer { verdict: Verdict { machine, state: peer.verdict.state }, ..peer },
-                None => Peer::new(Verdict { machine, state: State::Unknown }),
+                Some(peer) => Peer { verdict: PeerVerdict { machine, state: peer.verdict.state }, ..peer },
+                None => Peer::new(PeerVerdict { machine, state: PeerState::Unknown }),
             };
             self.peers.insert(address, peer);
         }
@@ -144,14 +144,14 @@ impl Detector {
         self.peers.get(&address).map(|peer| &peer.verdict.machine)
     }
 
-    pub fn machines(&self, state: State) -> impl Iterator<Item = &Machine> {
+    pub fn machines(&self, state: PeerState) -> impl Iterator<Item = &Machine> {
         self.peers.values().filter(move |peer| peer.verdict.state == state).map(|peer| &peer.verdict.machine)
     }
 
-    pub fn unreachable(&self) -> Unreachable {
-        let machines = || self.machines(State::Unreachable);
+    pub fn unreachable(&self) -> UnreachablePeers {
+        let machines = || self.machines(PeerState::Unreachable);
         let addresses = machines().flat_map(|machine| &machine.addresses).copied();
-        Unreachable::new(machines().filter_map(|machine| machine.node.clone()), addresses)
+        UnreachablePeers::new(machines().filter_map(|machine| machine.node.clone()), addresses)
     }
 }
 
@@ -168,14 +168,14 @@ mod tests {
         (0..count).map(|number| (address(number), machine(number))).collect()
     }
 
-    fn detector(count: u32) -> Detector {
-        let mut detector = Detector::new(Verdicts::new(), 0);
+    fn detector(count: u32) -> FailureDetector {
+        let mut detector = FailureDetector::new(Verdicts::new(), 0);
         detector.set_targets(targets("n", count));
         detector
     }
 
     /// Plays a round in which all peers answer, except perhaps the first. Returns whether that one is in use.
-    fn play(detector: &mut Detector, answers: bool) -> bool {
+    fn play(detector: &mut FailureDetector, answers: bool) -> bool {
         let asked = detector.begin_round();
         assert!(asked.len() <= 2 * PER_ROUND);
         let answered = asked.iter().copied().filter(|asked| answers || *asked != address(0)).collect();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     /// The number of rounds until the verdict follows the peer.
-    fn rounds(detector: &mut Detector, answers: bool) -> Option<u32> {
+    fn rounds(detector: &mut FailureDetector, answers: bool) -> Option<u32> {
         (1..100).find(|_| play(detector, answers) == answers)
     }
 
@@ -212,11 +212,11 @@ mod tests {
     fn verdicts_outlive_a_restart_but_not_their_node() {
         let mut first = detector(2);
         play(&mut first, true);
-        let mut second = Detector::new(first.verdicts(), 0);
+        let mut second = FailureDetector::new(first.verdicts(), 0);
         assert_eq!(rounds(&mut second, false), Some(MISSES), "it died while this node was off");
-        let mut third = Detector::new(second.verdicts(), 0);
+        let mut third = FailureDetector::new(second.verdicts(), 0);
         third.set_targets(targets("n", 2));
-        assert_eq!(third.unreachable().quality("", address(0)), crate::Quality::Unreachable);
+        assert_eq!(third.unreachable().quality("", address(0)), crate::LinkQuality::Unreachable);
         third.set_targets(targets("other", 2));
         assert!(third.unreachable().is_empty());
     }

@@ -13,7 +13,7 @@ use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, Socket
 const BUFFER: usize = 1 << 20;
 const OVERHEAD: usize = 1024;
 
-pub struct Echo {
+pub struct EchoSocket {
     socket: OwnedFd,
     family: Family,
     /// Type, code and checksum, then random bytes that tell our answers from those for other programs. Each
@@ -23,7 +23,7 @@ pub struct Echo {
     capacity: usize,
 }
 
-impl Echo {
+impl EchoSocket {
     pub fn open(family: Family) -> io::Result<Self> {
         let (domain, protocol, kind) = match family {
             Family::V4 => (AddressFamily::INET, ipproto::ICMP, 8),
@@ -99,8 +99,8 @@ mod tests {
         }
         netns::Space::new("echo").within(|| {
             for (family, address) in [(Family::V4, "127.0.0.1"), (Family::V6, "::1")] {
-                let ours = Echo::open(family).unwrap();
-                let other = Echo::open(family).unwrap();
+                let ours = EchoSocket::open(family).unwrap();
+                let other = EchoSocket::open(family).unwrap();
                 let address = address.parse().unwrap();
                 let mut answered = Vec::new();
                 assert!(other.ask(address, 7) && ours.collect(&mut answered) && answered.is_empty());

@@ -24,8 +24,8 @@ mod targets;
 
 pub use check::{Config, run};
 pub use component_helpers::nodes::Node;
-pub use network::Network;
-pub use peers::{Peers, Quality, Unreachable};
+pub use network::NodeNetwork;
+pub use peers::{LinkQuality, Peers, UnreachablePeers};
 pub use pinger::Error;
 pub use silence::SilentNodes;
-pub use standing::{Judgement, OtherServers, Standing, judge_servers};
+pub use standing::{ConnectivityRank, LinkAssessment, OtherServers, judge_servers};

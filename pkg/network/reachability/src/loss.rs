@@ -27,7 +27,7 @@ const OUTAGE: u32 = 5;
 
 /// The recent past of the link to one peer.
 #[derive(Clone, Copy, Default)]
-pub struct Link {
+pub struct LinkHistory {
     /// A bit for each round of the window, set if it lost a ping.
     history: u32,
     /// The latest rounds without any answer, which are not in the history yet; `None` before the first answer.
@@ -38,8 +38,8 @@ pub struct Link {
     hold: u32,
 }
 
-impl Link {
-    fn count(&mut self, Tally { sent, answered }: Tally) {
+impl LinkHistory {
+    fn count(&mut self, PingTally { sent, answered }: PingTally) {
         if answered == 0 {
             self.unanswered = self.unanswered.map(|rounds| rounds.saturating_add(1));
             return;
@@ -86,31 +86,31 @@ impl Link {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Tally {
+struct PingTally {
     sent: u8,
     answered: u8,
 }
 
 /// Who gets bursts while a link is in doubt.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub enum Bursts {
+pub enum BurstTargets {
     /// The peer of that link.
     ToDoubtful,
     /// Every peer that answers, to compare the links.
     ToAll,
 }
 
-pub struct Meter {
-    bursts: Bursts,
-    links: BTreeMap<IpAddr, Link>,
+pub struct LossMeter {
+    bursts: BurstTargets,
+    links: BTreeMap<IpAddr, LinkHistory>,
     /// The number of the newest round, which its pings carry.
     round: u16,
     /// The rounds whose answers may still come, the newest first.
-    open: VecDeque<BTreeMap<IpAddr, Tally>>,
+    open: VecDeque<BTreeMap<IpAddr, PingTally>>,
 }
 
-impl Meter {
-    pub fn new(bursts: Bursts) -> Self {
+impl LossMeter {
+    pub fn new(bursts: BurstTargets) -> Self {
         Self { bursts, links: BTreeMap::new(), round: 0, open: VecDeque::new() }
     }
 
@@ -118,7 +118,7 @@ impl Meter {
         self.links = peers.into_iter().map(|address| (address, self.link(address))).collect();
     }
 
-    pub fn link(&self, address: IpAddr) -> Link {
+    pub fn link(&self, address: IpAddr) -> LinkHistory {
         self.links.get(&address).copied().unwrap_or_default()
     }
 
@@ -131,7 +131,7 @@ impl Meter {
         }
         self.open.push_front(BTreeMap::new());
         self.round = self.round.wrapping_add(1);
-        let to_all = self.bursts == Bursts::ToAll && self.links.values().any(|link| link.is_in_doubt());
+        let to_all = self.bursts == BurstTargets::ToAll && self.links.values().any(|link| link.is_in_doubt());
         let chosen = self.links.iter().filter(|(_, link)| link.is_in_doubt() || (to_all && link.answers()));
         let mut pings: BTreeMap<IpAddr, u8> = in_turn.into_iter().map(|address| (address, 1)).collect();
         pings.extend(chosen.take(BURSTS_MAX).map(|(address, _)| (*address, BURST)));
@@ -186,7 +186,7 @@ pub(crate) mod tests {
 
     /// Plays a round. `loss` is the share of the frames that the link to a peer loses in each direction. Returns the
     /// number of pings, and who answered.
-    pub fn play(meter: &mut Meter, random: &mut StdRng, loss: impl Fn(IpAddr) -> f64) -> (usize, HashSet<IpAddr>) {
+    pub fn play(meter: &mut LossMeter, random: &mut StdRng, loss: impl Fn(IpAddr) -> f64) -> (usize, HashSet<IpAddr>) {
         let (round, pings) = meter.begin_round(meter.links.keys().copied().collect());
         let mut sent = 0;
         let mut answered = HashSet::new();
@@ -202,11 +202,11 @@ pub(crate) mod tests {
     }
 
     /// A node with peers that have all answered.
-    struct Node(Meter, StdRng);
+    struct Node(LossMeter, StdRng);
 
     impl Node {
         fn new(peers: u8, seed: u64) -> Self {
-            let mut node = Self(Meter::new(Bursts::ToDoubtful), StdRng::seed_from_u64(seed));
+            let mut node = Self(LossMeter::new(BurstTargets::ToDoubtful), StdRng::seed_from_u64(seed));
             node.0.set_peers((0..peers).map(address));
             node.avoids(3, 0.0);
             node
@@ -273,7 +273,7 @@ pub(crate) mod tests {
 
     #[test]
     fn late_answers_are_no_losses() {
-        let mut meter = Meter { round: u16::MAX - 10, ..Meter::new(Bursts::ToDoubtful) };
+        let mut meter = LossMeter { round: u16::MAX - 10, ..LossMeter::new(BurstTargets::ToDoubtful) };
         meter.set_peers([address(0)]);
         for _ in 0..WINDOW {
             let (round, pings) = meter.begin_round([address(0)].into());

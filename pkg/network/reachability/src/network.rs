@@ -7,14 +7,14 @@ use families::{Family, HasFamily as _, address_at};
 
 /// The network over which nodes talk to each other.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Network {
+pub enum NodeNetwork {
     /// Coracle's pod network, where each node has the address of its pods' gateway. Firewalls let it through already.
     Pods,
     /// The nodes' own addresses, if another plugin runs the pod network.
     Nodes,
 }
 
-impl Network {
+impl NodeNetwork {
     /// A node's address in this network. Without an own address of the family, it has no pod network of it either.
     pub fn address_of(self, node: &Node, family: Family) -> Option<IpAddr> {
         let own = node.internal_addresses().find(|own| family.includes(*own))?;

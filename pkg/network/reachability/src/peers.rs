@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 /// How well a node reaches a machine. A smaller one is better.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Quality {
+pub enum LinkQuality {
     #[default]
     Good,
     Lossy,
@@ -16,12 +16,12 @@ pub enum Quality {
 }
 
 #[derive(Debug, Default, Eq, PartialEq)]
-struct Machines {
+struct MachineSet {
     names: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
 }
 
-impl Machines {
+impl MachineSet {
     fn new(names: impl IntoIterator<Item = String>, addresses: impl IntoIterator<Item = IpAddr>) -> Arc<Self> {
         Arc::new(Self { names: names.into_iter().collect(), addresses: addresses.into_iter().collect() })
     }
@@ -33,14 +33,14 @@ impl Machines {
 
 /// The machines that this node cannot reach at one moment, or only with losses. Cheap to clone.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Unreachable {
-    silent: Arc<Machines>,
-    lossy: Arc<Machines>,
+pub struct UnreachablePeers {
+    silent: Arc<MachineSet>,
+    lossy: Arc<MachineSet>,
 }
 
-impl Unreachable {
+impl UnreachablePeers {
     pub fn new(names: impl IntoIterator<Item = String>, addresses: impl IntoIterator<Item = IpAddr>) -> Self {
-        Self { silent: Machines::new(names, addresses), lossy: Arc::default() }
+        Self { silent: MachineSet::new(names, addresses), lossy: Arc::default() }
     }
 
     /// Sets the machines that answer, but lose packets.
@@ -50,7 +50,7 @@ impl Unreachable {
         names: impl IntoIterator<Item = String>,
         addresses: impl IntoIterator<Item = IpAddr>,
     ) -> Self {
-        Self { lossy: Machines::new(names, addresses), ..self }
+        Self { lossy: MachineSet::new(names, addresses), ..self }
     }
 
     /// Whether all machines are reached well.
@@ -64,33 +64,33 @@ impl Unreachable {
     }
 
     /// How well an endpoint's machine is reached. Some endpoints name no node, such as those of the API servers.
-    pub fn quality(&self, node_name: &str, address: IpAddr) -> Quality {
+    pub fn quality(&self, node_name: &str, address: IpAddr) -> LinkQuality {
         if self.silent.includes(node_name, address) {
-            Quality::Unreachable
+            LinkQuality::Unreachable
         } else if self.lossy.includes(node_name, address) {
-            Quality::Lossy
+            LinkQuality::Lossy
         } else {
-            Quality::Good
+            LinkQuality::Good
         }
     }
 }
 
 /// A handle to the newest result. Clones share it. Without checks, all machines count as reachable.
 #[derive(Clone, Debug, Default)]
-pub struct Peers(watch::Sender<Unreachable>);
+pub struct Peers(watch::Sender<UnreachablePeers>);
 
 impl Peers {
-    pub fn unreachable(&self) -> Unreachable {
+    pub fn unreachable(&self) -> UnreachablePeers {
         self.0.borrow().clone()
     }
 
     /// The receiver works as long as a clone of this handle exists.
-    pub fn subscribe(&self) -> watch::Receiver<Unreachable> {
+    pub fn subscribe(&self) -> watch::Receiver<UnreachablePeers> {
         self.0.subscribe()
     }
 
     /// Wakes the subscribers if the result is new.
-    pub fn set(&self, unreachable: Unreachable) {
+    pub fn set(&self, unreachable: UnreachablePeers) {
         self.0.send_if_modified(|current| std::mem::replace(current, unreachable) != *current);
     }
 }

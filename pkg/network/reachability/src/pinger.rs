@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use families::{Family, HasFamily as _};
 
-use crate::echo::Echo;
-use crate::loss::{Bursts, Meter};
+use crate::echo::EchoSocket;
+use crate::loss::{BurstTargets, LossMeter};
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot open an ICMP socket to check other nodes: {0}; allow CAP_NET_RAW, or set --disable peer-checks")]
@@ -15,13 +15,13 @@ pub struct Error(std::io::Error);
 
 pub struct Pinger {
     /// A socket for each family in use.
-    sockets: BTreeMap<Family, Echo>,
-    pub meter: Meter,
+    sockets: BTreeMap<Family, EchoSocket>,
+    pub meter: LossMeter,
 }
 
 impl Pinger {
-    pub fn new(bursts: Bursts) -> Self {
-        Self { sockets: BTreeMap::new(), meter: Meter::new(bursts) }
+    pub fn new(bursts: BurstTargets) -> Self {
+        Self { sockets: BTreeMap::new(), meter: LossMeter::new(bursts) }
     }
 
     /// Asks these peers, and those whose links are in doubt. Returns the addresses from which an answer is due.
@@ -31,7 +31,7 @@ impl Pinger {
         for (address, count) in pings {
             let echo = match self.sockets.entry(address.family()) {
                 Entry::Occupied(open) => open.into_mut(),
-                Entry::Vacant(missing) => missing.insert(Echo::open(address.family()).map_err(Error)?),
+                Entry::Vacant(missing) => missing.insert(EchoSocket::open(address.family()).map_err(Error)?),
             };
             for _ in (0..count).filter(|_| echo.ask(address, round)) {
                 self.meter.sent(address);

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use tokio::sync::watch;
 
-use crate::detector::{State, Verdicts};
+use crate::detector::{PeerState, Verdicts};
 
 /// With the time until the first lost ping, so many rounds last five seconds.
 const ROUNDS: u64 = 16;
@@ -32,20 +32,20 @@ impl SilentNodes {
 
 /// The time since a peer's last answer.
 #[derive(Default)]
-struct Gap {
+struct ReplyGap {
     node: String,
     rounds: u64,
     misses: u32,
 }
 
-pub struct Silence(HashMap<IpAddr, Gap>);
+pub struct ReplyGaps(HashMap<IpAddr, ReplyGap>);
 
-impl Silence {
+impl ReplyGaps {
     /// A node that was unreachable before a restart stays silent until it answers.
     pub fn new(saved: &Verdicts) -> Self {
-        let unreachable = saved.iter().filter(|(_, verdict)| verdict.state == State::Unreachable);
+        let unreachable = saved.iter().filter(|(_, verdict)| verdict.state == PeerState::Unreachable);
         let gaps = unreachable.filter_map(|(address, verdict)| {
-            Some((*address, Gap { node: verdict.machine.node.clone()?, rounds: ROUNDS, misses: MISSES }))
+            Some((*address, ReplyGap { node: verdict.machine.node.clone()?, rounds: ROUNDS, misses: MISSES }))
         });
         Self(gaps.collect())
     }
@@ -58,12 +58,12 @@ impl Silence {
         verdicts: &Verdicts,
     ) -> BTreeSet<String> {
         let node_at = |address: &IpAddr| {
-            verdicts.get(address).filter(|verdict| verdict.state != State::Unknown)?.machine.node.as_ref()
+            verdicts.get(address).filter(|verdict| verdict.state != PeerState::Unknown)?.machine.node.as_ref()
         };
         self.0.retain(|address, gap| !answered.contains(address) && node_at(address) == Some(&gap.node));
         for address in asked.difference(answered) {
             let Some(node) = node_at(address) else { continue };
-            let gap = self.0.entry(*address).or_insert_with(|| Gap { node: node.clone(), ..Gap::default() });
+            let gap = self.0.entry(*address).or_insert_with(|| ReplyGap { node: node.clone(), ..ReplyGap::default() });
             gap.misses = gap.misses.saturating_add(1);
         }
         self.0.values_mut().for_each(|gap| gap.rounds += 1);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     /// Plays a round for each sign: `+` is an answer, `-` a miss, and `.` asks others. Returns whether the peer is silent.
-    fn play(silence: &mut Silence, state: &str, rounds: &str) -> bool {
+    fn play(silence: &mut ReplyGaps, state: &str, rounds: &str) -> bool {
         let peer_if = |is_in: bool| is_in.then_some(PEER).into_iter().collect();
         let outcomes = rounds
             .chars()
@@ -109,15 +109,15 @@ mod tests {
             ("Reachable", misses(1) + &".".repeat(40), false),
             ("Unreachable", misses(5) + &".".repeat(11), true),
         ] {
-            assert_eq!(play(&mut Silence::new(&Verdicts::new()), state, &rounds), wanted, "{state} {rounds}");
+            assert_eq!(play(&mut ReplyGaps::new(&Verdicts::new()), state, &rounds), wanted, "{state} {rounds}");
         }
     }
 
     #[test]
     fn a_restart_does_not_end_the_silence_of_a_node() {
-        let mut silence = Silence::new(&verdicts("Unreachable"));
+        let mut silence = ReplyGaps::new(&verdicts("Unreachable"));
         assert!(play(&mut silence, "Unreachable", "-"));
         assert!(!play(&mut silence, "Unreachable", "+"));
-        assert!(!play(&mut Silence::new(&verdicts("Reachable")), "Reachable", "-"));
+        assert!(!play(&mut ReplyGaps::new(&verdicts("Reachable")), "Reachable", "-"));
     }
 }

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use tokio::sync::watch;
 
 use crate::detector::ROUND;
-use crate::loss::{Bursts, Link, Meter};
+use crate::loss::{BurstTargets, LinkHistory, LossMeter};
 use crate::pinger::{Error, Pinger};
 
 /// The other servers, by their identities in the store.
@@ -18,7 +18,7 @@ pub type OtherServers = BTreeMap<u64, IpAddr>;
 
 /// A greater one is better.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Standing {
+pub enum ConnectivityRank {
     /// Its way to every quorum loses packets.
     Lossy,
     /// No link is in doubt, or it is too early to say.
@@ -30,40 +30,42 @@ pub enum Standing {
 
 /// What a server knows about its links to the others.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Judgement {
-    pub standing: Standing,
+pub struct LinkAssessment {
+    pub standing: ConnectivityRank,
     /// The servers with a lossy link, if this one is sound.
     pub shunned: BTreeSet<u64>,
     /// The servers that live behind a troubled link, unless this one is sound. The fault may be its own.
     pub excused: BTreeSet<u64>,
 }
 
-fn judge(meter: &Meter, others: &OtherServers) -> Judgement {
-    let those = |holds: fn(Link) -> bool| -> BTreeSet<u64> {
+fn judge(meter: &LossMeter, others: &OtherServers) -> LinkAssessment {
+    let those = |holds: fn(LinkHistory) -> bool| -> BTreeSet<u64> {
         others.iter().filter(|(_, address)| holds(meter.link(**address))).map(|(id, _)| *id).collect()
     };
     // With this server, so many others are a quorum.
     let needed = others.len().div_ceil(2);
     let losing = those(|link| link.is_lossy() && link.is_troubled());
-    if needed > 0 && those(Link::is_proven).len() >= needed {
-        return Judgement { standing: Standing::Sound, shunned: losing, excused: BTreeSet::new() };
+    if needed > 0 && those(LinkHistory::is_proven).len() >= needed {
+        return LinkAssessment { standing: ConnectivityRank::Sound, shunned: losing, excused: BTreeSet::new() };
     }
-    let is_lossy = !losing.is_empty() && those(Link::answers).len() - losing.len() < needed;
-    let standing = if is_lossy { Standing::Lossy } else { Standing::Unproven };
-    Judgement { standing, shunned: BTreeSet::new(), excused: those(Link::is_troubled) }
+    let is_lossy = !losing.is_empty() && those(LinkHistory::answers).len() - losing.len() < needed;
+    let standing = if is_lossy { ConnectivityRank::Lossy } else { ConnectivityRank::Unproven };
+    LinkAssessment { standing, shunned: BTreeSet::new(), excused: those(LinkHistory::is_troubled) }
 }
 
 /// Pings the other servers and keeps `judgement` current, until `servers` closes. A single server has no timer.
 pub async fn judge_servers(
     mut servers: watch::Receiver<OtherServers>,
-    judgement: &watch::Sender<Judgement>,
+    judgement: &watch::Sender<LinkAssessment>,
 ) -> Result<(), Error> {
-    let mut pinger = Pinger::new(Bursts::ToAll);
+    let mut pinger = Pinger::new(BurstTargets::ToAll);
     while servers.has_changed().is_ok() {
         let others = servers.borrow_and_update().clone();
         pinger.meter.set_peers(others.values().copied());
         pinger.collect();
-        pinger.ask(others.values().copied().collect()).inspect_err(|_| publish(judgement, Judgement::default()))?;
+        pinger
+            .ask(others.values().copied().collect())
+            .inspect_err(|_| publish(judgement, LinkAssessment::default()))?;
         publish(judgement, judge(&pinger.meter, &others));
         if !others.is_empty() {
             tokio::time::sleep(ROUND).await;
@@ -74,9 +76,9 @@ pub async fn judge_servers(
     Ok(())
 }
 
-fn publish(judgement: &watch::Sender<Judgement>, new: Judgement) {
-    let is_lossy = new.standing == Standing::Lossy;
-    if is_lossy && judgement.borrow().standing != Standing::Lossy && client::should_log("lossy server") {
+fn publish(judgement: &watch::Sender<LinkAssessment>, new: LinkAssessment) {
+    let is_lossy = new.standing == ConnectivityRank::Lossy;
+    if is_lossy && judgement.borrow().standing != ConnectivityRank::Lossy && client::should_log("lossy server") {
         tracing::warn!("the links to the other servers lose packets; check this machine's cable and the network");
     }
     crate::metrics::SERVER_IS_LOSSY.set(is_lossy.into());
@@ -91,14 +93,14 @@ mod tests {
     use super::*;
     use crate::loss::tests::{address, play, rounds};
 
-    struct Servers(Vec<(Meter, OtherServers)>, StdRng);
+    struct Servers(Vec<(LossMeter, OtherServers)>, StdRng);
 
     impl Servers {
         fn new(count: u8, seed: u64) -> Self {
             let server = |own| {
                 let others = (0..count).filter(|other| *other != own);
                 let others: OtherServers = others.map(|other| (other.into(), address(other))).collect();
-                let mut meter = Meter::new(Bursts::ToAll);
+                let mut meter = LossMeter::new(BurstTargets::ToAll);
                 meter.set_peers(others.values().copied());
                 (meter, others)
             };
@@ -108,9 +110,9 @@ mod tests {
         }
 
         /// `loss` gets the two ends of a link. Returns the judgements of all servers in each round.
-        fn run(&mut self, seconds: u32, loss: impl Fn([IpAddr; 2]) -> f64) -> Vec<Vec<Judgement>> {
+        fn run(&mut self, seconds: u32, loss: impl Fn([IpAddr; 2]) -> f64) -> Vec<Vec<LinkAssessment>> {
             let round = |_| {
-                let one = |(own, (meter, others)): (u8, &mut (Meter, OtherServers))| {
+                let one = |(own, (meter, others)): (u8, &mut (LossMeter, OtherServers))| {
                     play(meter, &mut self.1, |other| loss([address(own), other]));
                     judge(meter, others)
                 };
@@ -121,13 +123,13 @@ mod tests {
     }
 
     /// Whether a server would lose the virtual addresses, and whether it would lose the leadership.
-    fn loses_roles(all: &[Judgement], server: usize) -> [bool; 2] {
-        let has_successor = all.iter().any(|one| one.standing == Standing::Sound);
+    fn loses_roles(all: &[LinkAssessment], server: usize) -> [bool; 2] {
+        let has_successor = all.iter().any(|one| one.standing == ConnectivityRank::Sound);
         let opponents = all.iter().filter(|one| one.shunned.contains(&(server as u64))).count();
-        [all[server].standing == Standing::Lossy && has_successor, opponents > all.len() / 2]
+        [all[server].standing == ConnectivityRank::Lossy && has_successor, opponents > all.len() / 2]
     }
 
-    fn moves_nothing(all: &[Judgement]) -> bool {
+    fn moves_nothing(all: &[LinkAssessment]) -> bool {
         (0..all.len()).all(|server| loses_roles(all, server) == [false; 2])
     }
 
@@ -153,7 +155,7 @@ mod tests {
                 let mut servers = Servers::new(3, seed);
                 let played = [servers.run(300, |_| loss), servers.run(60, |_| 0.0)].concat();
                 assert!(played.iter().all(|all| moves_nothing(all)), "seed {seed}, loss {loss}");
-                assert_eq!(played.last(), Some(&vec![Judgement::default(); 3]), "seed {seed}, loss {loss}");
+                assert_eq!(played.last(), Some(&vec![LinkAssessment::default(); 3]), "seed {seed}, loss {loss}");
             }
         }
     }
@@ -173,6 +175,6 @@ mod tests {
         assert_eq!(excused(6, 0.3), [1, 2].into());
         assert_eq!(excused(3, 1.0), [].into());
         let power_cut = Servers::new(3, 0).run(10, |ends| if ends.contains(&address(0)) { 1.0 } else { 0.0 });
-        assert!(power_cut.concat().iter().all(|one| *one == Judgement::default()));
+        assert!(power_cut.concat().iter().all(|one| *one == LinkAssessment::default()));
     }
 }

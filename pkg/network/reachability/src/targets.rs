@@ -10,7 +10,7 @@ use component_helpers::services::EndpointSlice;
 use families::Family;
 use serde::{Deserialize, Serialize};
 
-use crate::network::Network;
+use crate::network::NodeNetwork;
 
 /// A machine as endpoints name it.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -24,7 +24,7 @@ pub struct Machine {
 pub type Targets = BTreeMap<IpAddr, Machine>;
 
 /// `servers` is the slice of the Service `kubernetes`.
-pub fn compute(own: &Node, nodes: &[Arc<Node>], servers: Option<&EndpointSlice>, network: Network) -> Targets {
+pub fn compute(own: &Node, nodes: &[Arc<Node>], servers: Option<&EndpointSlice>, network: NodeNetwork) -> Targets {
     let families = Family::BOTH.into_iter().filter(|family| network.address_of(own, *family).is_some());
     let families: Vec<Family> = families.collect();
     let mut targets = Targets::new();
@@ -69,10 +69,10 @@ mod tests {
             compute(&nodes[0], nodes, Some(&servers), network).keys().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(
-            targets(&nodes, &["192.0.2.2", "192.0.2.9"], Network::Pods),
+            targets(&nodes, &["192.0.2.2", "192.0.2.9"], NodeNetwork::Pods),
             ["10.42.2.1", "192.0.2.9", "fd42:3::1"]
         );
-        assert_eq!(targets(&nodes, &[], Network::Nodes), ["192.0.2.2", "fd00::3"]);
-        assert!(targets(&nodes[..1], &["192.0.2.9"], Network::Pods).is_empty(), "a single node stays idle");
+        assert_eq!(targets(&nodes, &[], NodeNetwork::Nodes), ["192.0.2.2", "fd00::3"]);
+        assert!(targets(&nodes[..1], &["192.0.2.9"], NodeNetwork::Pods).is_empty(), "a single node stays idle");
     }
 }

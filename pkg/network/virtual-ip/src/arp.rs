@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use netlink::Mac;
 
-use crate::heard::Heard;
+use crate::heard::NeighborMessage;
 
 pub const LENGTH: usize = 42;
 const BROADCAST: Mac = Mac([0xff; 6]);
@@ -62,7 +62,7 @@ fn frame(to: Mac, operation: u8, sender: (Mac, Ipv4Addr), target: (Mac, Ipv4Addr
 }
 
 /// Reads a frame.
-pub fn read(frame: &[u8]) -> Option<Heard> {
+pub fn read(frame: &[u8]) -> Option<NeighborMessage> {
     let frame: &Frame = frame.get(..LENGTH)?.try_into().ok()?;
     if frame[12..14] != ETHERTYPE || frame[14..20] != HEADER {
         return None;
@@ -70,7 +70,7 @@ pub fn read(frame: &[u8]) -> Option<Heard> {
     let address = |at: usize| Ipv4Addr::from([frame[at], frame[at + 1], frame[at + 2], frame[at + 3]]);
     let sender = address(28);
     let target = address(38);
-    Some(Heard {
+    Some(NeighborMessage {
         by: Mac::from_bytes(&frame[22..28])?,
         sender: (!sender.is_unspecified()).then_some(sender.into()),
         question: (frame[21] == REQUEST && sender != target).then_some(target.into()),
@@ -116,7 +116,8 @@ mod tests {
             (probe(OTHER, VIRTUAL), None, Some(VIRTUAL)),
             (frame(BROADCAST, REQUEST, (OTHER, ASKER), (UNKNOWN, VIRTUAL)), Some(ASKER), Some(VIRTUAL)),
         ] {
-            let heard = Heard { by: OTHER, sender: sender.map(Into::into), question: question.map(Into::into) };
+            let heard =
+                NeighborMessage { by: OTHER, sender: sender.map(Into::into), question: question.map(Into::into) };
             assert_eq!(read(&frame), Some(heard));
         }
         let mut other = request;

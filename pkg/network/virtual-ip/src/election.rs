@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use netlink::Mac;
-use reachability::Standing;
+use reachability::ConnectivityRank;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
@@ -87,7 +87,7 @@ impl Election {
         let is_next = best == Some(self.own.from) && !self.own.fitness.is_leaving;
         let is_fitter = holder.is_some_and(|holder| holder.fitness.rank() < self.own.fitness.rank());
         self.fitter_since = is_fitter.then(|| self.fitter_since.unwrap_or(now));
-        let patience = if self.own.fitness.standing == Standing::Lossy { PATIENCE_WITH_LOSS } else { PATIENCE };
+        let patience = if self.own.fitness.standing == ConnectivityRank::Lossy { PATIENCE_WITH_LOSS } else { PATIENCE };
         let is_due = holder.is_none_or(|holder| holder.fitness.is_leaving || self.relieves(&holder))
             || self.fitter_since.is_some_and(|since| now >= since + patience);
         let holder = holder.map(|holder| holder.from);
@@ -107,8 +107,8 @@ impl Election {
 
     /// Whether the holder loses packets, and this server is proven not to.
     pub fn relieves(&self, holder: &Heartbeat) -> bool {
-        holder.fitness.standing == Standing::Lossy
-            && self.own.fitness.standing == Standing::Sound
+        holder.fitness.standing == ConnectivityRank::Lossy
+            && self.own.fitness.standing == ConnectivityRank::Sound
             && self.all_know_standings()
     }
 
@@ -195,7 +195,7 @@ mod tests {
             (0..beats).map(beat).collect()
         }
 
-        fn set_standings(&mut self, standings: [Standing; 3]) {
+        fn set_standings(&mut self, standings: [ConnectivityRank; 3]) {
             self.0.iter_mut().zip(standings).for_each(|(server, standing)| server.own.fitness.standing = standing);
         }
     }
@@ -205,11 +205,11 @@ mod tests {
         for seed in 0..20 {
             let mut link = Link::new();
             let loss = |ends: [usize; 2]| if ends.contains(&0) { 0.3 } else { 0.0 };
-            link.set_standings([Standing::Lossy, Standing::Unproven, Standing::Unproven]);
+            link.set_standings([ConnectivityRank::Lossy, ConnectivityRank::Unproven, ConnectivityRank::Unproven]);
             assert_eq!(link.run(ALL, 50), [0], "nobody is proven to be better");
-            link.set_standings([Standing::Lossy, Standing::Sound, Standing::Unproven]);
+            link.set_standings([ConnectivityRank::Lossy, ConnectivityRank::Sound, ConnectivityRank::Unproven]);
             assert!(link.run_lossy(seed, 1500, loss)[15..].iter().all(|holders| *holders == [1]), "seed {seed}");
-            link.set_standings([Standing::Sound, Standing::Unproven, Standing::Sound]);
+            link.set_standings([ConnectivityRank::Sound, ConnectivityRank::Unproven, ConnectivityRank::Sound]);
             assert_eq!(link.run(ALL, 50), [1]);
         }
     }
@@ -218,7 +218,7 @@ mod tests {
     fn loss_on_every_link_leaves_the_addresses_where_they_are() {
         for seed in 0..20 {
             let mut link = Link::new();
-            link.set_standings([Standing::Lossy; 3]);
+            link.set_standings([ConnectivityRank::Lossy; 3]);
             // The first heartbeats to be lost cannot be told from a failure.
             let holders = link.run_lossy(seed, 25, |_| 0.1).pop().unwrap();
             assert!(link.run_lossy(seed, 3000, |_| 0.3).iter().all(|now| *now == holders), "seed {seed}");
@@ -231,9 +231,9 @@ mod tests {
     fn standings_do_not_count_beside_an_earlier_version() {
         let mut link = Link::new();
         link.0[1].own.number = None;
-        link.set_standings([Standing::Lossy, Standing::Unproven, Standing::Sound]);
+        link.set_standings([ConnectivityRank::Lossy, ConnectivityRank::Unproven, ConnectivityRank::Sound]);
         assert_eq!(link.run(ALL, 50), [0]);
-        link.set_standings([Standing::Unproven, Standing::Unproven, Standing::Lossy]);
+        link.set_standings([ConnectivityRank::Unproven, ConnectivityRank::Unproven, ConnectivityRank::Lossy]);
         assert_eq!(link.run(&[&[1, 2]], 10), [2], "the earlier version expects that");
     }
 

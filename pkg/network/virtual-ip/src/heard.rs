@@ -6,7 +6,7 @@ use netlink::Mac;
 
 /// What a neighbour sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Heard {
+pub struct NeighborMessage {
     pub by: Mac,
     /// An address that the neighbour has, as it says.
     pub sender: Option<IpAddr>,

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use netlink::Mac;
-use reachability::Standing;
+use reachability::ConnectivityRank;
 
 /// IEEE 802 leaves this type to local use.
 pub const ETHERTYPE: u16 = 0x88b5;
@@ -14,7 +14,7 @@ const NOBODY: Mac = Mac([0; 6]);
 
 /// What a server can do for the clients of the addresses.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Fitness {
+pub struct HolderEligibility {
     /// Its gateway has its routes.
     pub has_routes: bool,
     /// Its API server is ready, which needs a quorum.
@@ -22,10 +22,10 @@ pub struct Fitness {
     /// It stops, and only finishes the connections that it has.
     pub is_leaving: bool,
     /// The state of its links to the other servers.
-    pub standing: Standing,
+    pub standing: ConnectivityRank,
 }
 
-impl Fitness {
+impl HolderEligibility {
     /// A greater one is better. The standing is no part of it, as servers of earlier versions do not know it.
     pub(crate) fn rank(self) -> impl Ord {
         (!self.is_leaving, self.has_api, self.has_routes)
@@ -39,7 +39,7 @@ pub struct Heartbeat {
     pub group: IpAddr,
     /// The server that has the addresses, as the sender sees it.
     pub holder: Option<Mac>,
-    pub fitness: Fitness,
+    pub fitness: HolderEligibility,
     /// Whether the sender leads the store.
     pub leads: bool,
     /// Whether the sender, as the holder, leaves an address to another machine.
@@ -56,7 +56,7 @@ impl Heartbeat {
             from,
             group,
             holder: None,
-            fitness: Fitness::default(),
+            fitness: HolderEligibility::default(),
             leads: false,
             defers: false,
             addresses: [None; 2],
@@ -75,7 +75,7 @@ impl Heartbeat {
     }
 
     pub fn frame(&self) -> Vec<u8> {
-        let Fitness { has_routes, has_api, is_leaving, standing } = self.fitness;
+        let HolderEligibility { has_routes, has_api, is_leaving, standing } = self.fitness;
         let flags = [has_routes, has_api, is_leaving, self.leads, self.defers].map(u8::from);
         let addresses = [Some(self.group), self.addresses[0], self.addresses[1]].map(|address| match address {
             Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
@@ -85,9 +85,9 @@ impl Heartbeat {
         let kind = ETHERTYPE.to_be_bytes();
         let holder = self.holder.unwrap_or(NOBODY);
         let standing = match standing {
-            Standing::Unproven => 0,
-            Standing::Lossy => 1,
-            Standing::Sound => 2,
+            ConnectivityRank::Unproven => 0,
+            ConnectivityRank::Lossy => 1,
+            ConnectivityRank::Sound => 2,
         };
         let links = self.number.map_or_else(Vec::new, |number| vec![number, standing]);
         [&[0xff; 6][..], &self.from.0, &kind, MAGIC, &holder.0, &flags, addresses.as_flattened(), &links].concat()
@@ -105,15 +105,15 @@ impl Heartbeat {
             .map(|octets| Some(Ipv6Addr::from(octets).to_canonical()).filter(|address| !address.is_unspecified()));
         let links = rest.get(3 * 16..).and_then(<[u8]>::first_chunk);
         let standing = match links {
-            Some([_, 1]) => Standing::Lossy,
-            Some([_, 2]) => Standing::Sound,
-            _ => Standing::Unproven,
+            Some([_, 1]) => ConnectivityRank::Lossy,
+            Some([_, 2]) => ConnectivityRank::Sound,
+            _ => ConnectivityRank::Unproven,
         };
         Some(Self {
             from: Mac(*from),
             group: group?,
             holder: Some(Mac(*holder)).filter(|holder| *holder != NOBODY),
-            fitness: Fitness { has_routes, has_api, is_leaving, standing },
+            fitness: HolderEligibility { has_routes, has_api, is_leaving, standing },
             leads,
             defers,
             addresses: [v4, v6],
@@ -130,12 +130,13 @@ mod tests {
     fn only_whole_frames_are_read() {
         let plain = Heartbeat::new(Mac([2; 6]), [192, 0, 2, 10].into());
         let addresses = ["192.0.2.1", "fd00::1"].map(|text| text.parse().ok());
-        let fitness = Fitness { has_api: true, standing: Standing::Lossy, ..Fitness::default() };
+        let fitness =
+            HolderEligibility { has_api: true, standing: ConnectivityRank::Lossy, ..HolderEligibility::default() };
         for beat in [plain, Heartbeat { holder: Some(Mac([4; 6])), fitness, defers: true, addresses, ..plain }] {
             let frame = beat.frame();
             assert_eq!(Heartbeat::read(&frame), Some(beat));
             assert_eq!(Heartbeat::read(&[&frame[..], b"later"].concat()), Some(beat));
-            let fitness = Fitness { standing: Standing::Unproven, ..beat.fitness };
+            let fitness = HolderEligibility { standing: ConnectivityRank::Unproven, ..beat.fitness };
             let earlier = Heartbeat { number: None, fitness, ..beat };
             assert!(frame.starts_with(&earlier.frame()), "earlier versions read it");
             assert_eq!(Heartbeat::read(&earlier.frame()), Some(earlier));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::{Change, Handler, Informer, Informers, Scope, null_as_empty};
+use client::{Handler, Informer, Informers, ObjectChange, WatchScope, null_as_empty};
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::gateways::Gateway;
 use component_helpers::meta::{Condition, ObjectMeta};
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use tokio::sync::Notify;
 
 use crate::AddressRange;
-use crate::schedule::Answers;
+use crate::schedule::ArpResponder;
 
 /// A second view of Services: it needs no spec, and in the shared view its conditions would wake the gateway.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -46,39 +46,39 @@ impl Service {
 }
 
 /// An object with addresses in its status that a server answers for.
-trait Holder: client::Cached {
+trait AddressOwner: client::Cached {
     fn addresses(&self) -> impl Iterator<Item = IpAddr>;
 }
 
-impl Holder for Service {
+impl AddressOwner for Service {
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let is_local = self.local_addresses().next().is_some();
         self.status.load_balancer.addresses().flatten().filter(move |_| !is_local)
     }
 }
 
-impl Holder for Gateway {
+impl AddressOwner for Gateway {
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.assigned_addresses().flatten()
     }
 }
 
-fn in_pool(pool: &[AddressRange], holder: &impl Holder) -> BTreeSet<IpAddr> {
+fn in_pool(pool: &[AddressRange], holder: &impl AddressOwner) -> BTreeSet<IpAddr> {
     holder.addresses().filter(|address| pool.iter().any(|range| range.contains(address))).collect()
 }
 
 /// The objects of one kind.
-struct Followed<T> {
+struct FollowedInformer<T> {
     informer: Informer<T>,
     _handler: Handler<T>,
 }
 
-impl<T: Holder> Followed<T> {
+impl<T: AddressOwner> FollowedInformer<T> {
     fn new(informers: &Informers, pool: &Arc<[AddressRange]>, changed: &Arc<Notify>) -> Self {
-        let informer = informers.get::<T>(Scope::all());
+        let informer = informers.get::<T>(WatchScope::all());
         let pool = pool.clone();
         let changed = changed.clone();
-        let handler = informer.handle(move |change: &Change<T>| {
+        let handler = informer.handle(move |change: &ObjectChange<T>| {
             let [old, new] =
                 [&change.old, &change.new].map(|side| side.as_ref().map(|holder| in_pool(&pool, &**holder)));
             if old.unwrap_or_default() != new.unwrap_or_default() {
@@ -90,35 +90,35 @@ impl<T: Holder> Followed<T> {
 }
 
 /// Follows the kinds whose objects have addresses of the pool.
-pub struct Holders {
+pub struct AddressOwners {
     pool: Arc<[AddressRange]>,
-    services: Followed<Service>,
+    services: FollowedInformer<Service>,
     /// Only while the kind is defined: users install the Gateway API at any time, or never.
-    gateways: Arc<Mutex<Option<Followed<Gateway>>>>,
+    gateways: Arc<Mutex<Option<FollowedInformer<Gateway>>>>,
     changed: Arc<Notify>,
     _definition: Handler<CustomResourceDefinition>,
 }
 
-impl Holders {
+impl AddressOwners {
     pub fn new(informers: &Informers, pool: &[AddressRange]) -> Self {
         let pool: Arc<[_]> = pool.into();
         let changed = Arc::new(Notify::new());
         let gateways = Arc::new(Mutex::new(None));
-        let definition = informers.get(Scope::object("", "gateways.gateway.networking.k8s.io")).handle({
+        let definition = informers.get(WatchScope::object("", "gateways.gateway.networking.k8s.io")).handle({
             let informers = informers.clone();
             let pool = pool.clone();
             let changed = changed.clone();
             let gateways = gateways.clone();
-            move |change: &Change<CustomResourceDefinition>| {
+            move |change: &ObjectChange<CustomResourceDefinition>| {
                 let mut gateways = gateways.lock();
                 match change.new {
-                    Some(_) => drop(gateways.get_or_insert_with(|| Followed::new(&informers, &pool, &changed))),
+                    Some(_) => drop(gateways.get_or_insert_with(|| FollowedInformer::new(&informers, &pool, &changed))),
                     None => *gateways = None,
                 }
                 changed.notify_one();
             }
         });
-        let services = Followed::new(informers, &pool, &changed);
+        let services = FollowedInformer::new(informers, &pool, &changed);
         Self { pool, services, gateways, changed, _definition: definition }
     }
 
@@ -129,13 +129,13 @@ impl Holders {
 
     /// The addresses that somebody has, and who answers questions about them. The rules of the proxy take the packets
     /// for a Service. A Gateway's connections end on this machine, so its address must be on the interface.
-    pub fn addresses(&self) -> BTreeMap<IpAddr, Answers> {
+    pub fn addresses(&self) -> BTreeMap<IpAddr, ArpResponder> {
         let gateways = self.gateways.lock().as_ref().map(|gateways| gateways.informer.store().list());
         let of_gateways = gateways.iter().flatten().flat_map(|gateway| in_pool(&self.pool, &**gateway));
         let services = self.services.informer.store().list();
         // Behind a Gateway of another controller there is a Service with the same address, which comes later here.
         let of_services = services.iter().flat_map(|service| in_pool(&self.pool, &**service));
-        let all = of_gateways.map(|address| (address, Answers::Kernel));
-        all.chain(of_services.map(|address| (address, Answers::Us))).collect()
+        let all = of_gateways.map(|address| (address, ArpResponder::Kernel));
+        all.chain(of_services.map(|address| (address, ArpResponder::Us))).collect()
     }
 }

@@ -13,6 +13,7 @@
 //! It must not know the store, nor who gets an address of the pool. Start reading at `election` (pure: who the holder
 //! is), then `speaker` (the loop), `schedule` (pure: when to tell the neighbours) and `neighbours` (the packets).
 
+mod announcer;
 mod arp;
 mod election;
 mod handover;
@@ -22,7 +23,6 @@ mod holders;
 mod local;
 mod ndp;
 mod neighbours;
-mod office;
 mod place;
 mod schedule;
 mod speaker;
@@ -38,13 +38,13 @@ use netlink::Netlink;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::announcer::VipAnnouncer;
 use crate::election::Election;
-pub use crate::heartbeat::Fitness;
 use crate::heartbeat::Heartbeat;
-use crate::holders::Holders;
+pub use crate::heartbeat::HolderEligibility;
+use crate::holders::AddressOwners;
 pub use crate::local::{LocalConfig, run_local};
-use crate::neighbours::Neighbours;
-use crate::office::Office;
+use crate::neighbours::NeighborSockets;
 pub use crate::place::find_link;
 use crate::speaker::Speaker;
 
@@ -53,7 +53,7 @@ pub type AddressRange = RangeInclusive<IpAddr>;
 
 #[derive(Clone)]
 pub struct Config {
-    pub fitness: watch::Receiver<Fitness>,
+    pub fitness: watch::Receiver<HolderEligibility>,
     /// Is told whether this server has the addresses while another one could take them.
     pub can_hand_over: watch::Sender<bool>,
     /// Whether the cluster has other servers, for which this one listens at its start.
@@ -104,21 +104,21 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let link = find_link(&netlink, first, config.interface.as_deref()).await?;
     let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
     let failed = |source| Error::Packets { interface: link.name.clone(), source };
-    let neighbours = Neighbours::open(&link, mac).map_err(failed)?;
+    let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
     let own = Heartbeat { addresses: place::own_addresses(&netlink, &link).await?, ..Heartbeat::new(mac, first) };
     let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
         let forwards = spread::forward(address);
         forwards.inspect_err(|error| tracing::error!(%error, "cannot forward packets; ignoring --vip-spread")).ok()?;
-        Some(spread::Spread::new(address, port))
+        Some(spread::ApiBalancer::new(address, port))
     });
     let speaker = Speaker {
         spread,
         link: &link,
         neighbours: &neighbours,
         // Every server reads them, so that a successor knows them at once.
-        holders: (!config.pool.is_empty()).then(|| Holders::new(&config.informers, &config.pool)),
+        holders: (!config.pool.is_empty()).then(|| AddressOwners::new(&config.informers, &config.pool)),
         election: Election::new(own, config.has_others, Instant::now()),
-        office: Office::new(&netlink, &link, &neighbours),
+        announcer: VipAnnouncer::new(&netlink, &link, &neighbours),
         config,
     };
     speaker.run(&shutdown).await.map_err(failed)

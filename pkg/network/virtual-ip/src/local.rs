@@ -7,19 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::{Change, Informers, Scope};
+use client::{Informers, ObjectChange, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use component_helpers::services::EndpointSlice;
 use netlink::Netlink;
-use reachability::{Peers, Unreachable};
+use reachability::{Peers, UnreachablePeers};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use crate::announcer::VipAnnouncer;
 use crate::holders::Service;
-use crate::neighbours::{Message, Neighbours};
-use crate::office::Office;
-use crate::schedule::Answers;
+use crate::neighbours::{LinkMessage, NeighborSockets};
+use crate::schedule::ArpResponder;
 use crate::{Error, place};
 
 #[derive(Clone)]
@@ -34,17 +34,17 @@ pub struct LocalConfig {
 
 /// Answers for the addresses of this node's pods until `shutdown`.
 pub async fn run_local(config: LocalConfig, shutdown: Shutdown) {
-    let services = config.informers.get::<Service>(Scope::all().fields("spec.type=LoadBalancer"));
-    let slices = config.informers.get::<EndpointSlice>(Scope::all());
+    let services = config.informers.get::<Service>(WatchScope::all().fields("spec.type=LoadBalancer"));
+    let slices = config.informers.get::<EndpointSlice>(WatchScope::all());
     let changed = Arc::new(Notify::new());
     let _services = services.handle({
         let changed = changed.clone();
-        move |_: &Change<Service>| changed.notify_one()
+        move |_: &ObjectChange<Service>| changed.notify_one()
     });
     let _slices = slices.handle({
         let changed = changed.clone();
         let services = services.store();
-        move |change: &Change<EndpointSlice>| {
+        move |change: &ObjectChange<EndpointSlice>| {
             let mut names = change.old.iter().chain(&change.new).filter_map(|slice| slice.service());
             if names.any(|name| services.get(&change.key.namespace, name).is_some()) {
                 changed.notify_one();
@@ -79,7 +79,11 @@ pub async fn run_local(config: LocalConfig, shutdown: Shutdown) {
 }
 
 /// The nodes that could serve the Service's clients.
-fn find_candidates(service: &Service, slices: &[Arc<EndpointSlice>], unreachable: &Unreachable) -> BTreeSet<String> {
+fn find_candidates(
+    service: &Service,
+    slices: &[Arc<EndpointSlice>],
+    unreachable: &UnreachablePeers,
+) -> BTreeSet<String> {
     let own = slices.iter().filter(|slice| {
         slice.metadata.namespace == service.metadata.namespace && slice.service() == Some(&service.metadata.name)
     });
@@ -93,16 +97,16 @@ async fn answer_for(address: IpAddr, node_address: IpAddr) -> Result<(), Error> 
     let link = place::find_link_of_node(&netlink, address, node_address).await?;
     let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
     let failed = |source| Error::Packets { interface: link.name.clone(), source };
-    let neighbours = Neighbours::open(&link, mac).map_err(failed)?;
-    let mut office = Office::new(&netlink, &link, &neighbours);
-    office.set([(address, Answers::Us)].into(), |_| true).await;
+    let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
+    let mut announcer = VipAnnouncer::new(&netlink, &link, &neighbours);
+    announcer.set([(address, ArpResponder::Us)].into(), |_| true).await;
     loop {
-        office.announce_due().await;
-        let next = office.schedule.next();
+        announcer.announce_due().await;
+        let next = announcer.schedule.next();
         tokio::select! {
             () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
-            message = neighbours.next() => if let Message::Neighbour(heard) = message.map_err(failed)? {
-                office.respond(&heard, false).await;
+            message = neighbours.next() => if let LinkMessage::Neighbour(heard) = message.map_err(failed)? {
+                announcer.respond(&heard, false).await;
             },
         }
     }
@@ -128,7 +132,7 @@ mod tests {
             let endpoint = json!({ "nodeName": node, "conditions": { "ready": ready } });
             Arc::new(from_value(json!({ "metadata": metadata, "endpoints": [endpoint] })).unwrap())
         });
-        let unreachable = Unreachable::new(["c".to_owned()], []);
+        let unreachable = UnreachablePeers::new(["c".to_owned()], []);
         assert_eq!(Vec::from_iter(find_candidates(&service, &slices, &unreachable)), ["d"]);
     }
 }

@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 
 use netlink::Mac;
 
-use crate::heard::Heard;
+use crate::heard::NeighborMessage;
 
 pub const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// The message without its option, and the option with a hardware address.
@@ -55,7 +55,7 @@ fn message(start: [u8; 5], address: Ipv6Addr, option: u8, own: Mac) -> Message {
 }
 
 /// Reads a message that came from this address. Without a hardware address it says too little.
-pub fn read(message: &[u8], from: Ipv6Addr) -> Option<Heard> {
+pub fn read(message: &[u8], from: Ipv6Addr) -> Option<NeighborMessage> {
     let (head, options) = message.split_at_checked(HEAD)?;
     let address = Ipv6Addr::from(<[u8; 16]>::try_from(&head[8..]).ok()?);
     let (sender, question) = match head[0] {
@@ -65,7 +65,7 @@ pub fn read(message: &[u8], from: Ipv6Addr) -> Option<Heard> {
     };
     // A machine that wants the address itself asks without a sender and without the option.
     let by = hardware_address(options).or_else(|| sender.is_none().then_some(Mac([0; 6])))?;
-    Some(Heard { by, sender: sender.map(Into::into), question: question.map(Into::into) })
+    Some(NeighborMessage { by, sender: sender.map(Into::into), question: question.map(Into::into) })
 }
 
 fn hardware_address(mut options: &[u8]) -> Option<Mac> {
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn senders_and_questions_are_read() {
         let heard = |by: Mac, sender: Option<Ipv6Addr>, question: Option<Ipv6Addr>| {
-            Some(Heard { by, sender: sender.map(Into::into), question: question.map(Into::into) })
+            Some(NeighborMessage { by, sender: sender.map(Into::into), question: question.map(Into::into) })
         };
         let question = question(OWN, VIRTUAL);
         // With a nonce before the address, as some systems send it.

@@ -9,20 +9,20 @@ use netlink::{Link, Mac};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, ipproto, socket_with, sockopt};
 use tokio::net::UdpSocket;
 
-use crate::heard::Heard;
+use crate::heard::NeighborMessage;
 use crate::heartbeat::{ETHERTYPE, Heartbeat};
 use crate::{arp, ndp};
 
 /// Longer than any message that is read.
 const BUFFER: usize = 256;
 
-pub enum Message {
-    Neighbour(Heard),
+pub enum LinkMessage {
+    Neighbour(NeighborMessage),
     Heartbeat(Heartbeat),
 }
 
 /// The sockets of one link. What arrives before they are open is not read later.
-pub struct Neighbours {
+pub struct NeighborSockets {
     link: u32,
     own: Mac,
     arp: UdpSocket,
@@ -31,7 +31,7 @@ pub struct Neighbours {
     ndp: Option<UdpSocket>,
 }
 
-impl Neighbours {
+impl NeighborSockets {
     pub fn open(link: &Link, own: Mac) -> io::Result<Self> {
         let ndp = match open_ndp() {
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::AFNOSUPPORT.raw_os_error()) => None,
@@ -68,7 +68,7 @@ impl Neighbours {
     }
 
     /// Answers a question about `address`.
-    pub async fn answer(&self, address: IpAddr, heard: &Heard) -> io::Result<()> {
+    pub async fn answer(&self, address: IpAddr, heard: &NeighborMessage) -> io::Result<()> {
         match (address, heard.sender) {
             (IpAddr::V4(address), sender) => {
                 let sender = if let Some(IpAddr::V4(sender)) = sender { sender } else { Ipv4Addr::UNSPECIFIED };
@@ -91,7 +91,7 @@ impl Neighbours {
     }
 
     /// The next message of another machine.
-    pub async fn next(&self) -> io::Result<Message> {
+    pub async fn next(&self) -> io::Result<LinkMessage> {
         loop {
             match self.read().await {
                 Ok(Some(message)) => return Ok(message),
@@ -102,11 +102,11 @@ impl Neighbours {
         }
     }
 
-    async fn read(&self) -> io::Result<Option<Message>> {
+    async fn read(&self) -> io::Result<Option<LinkMessage>> {
         let [mut beat, mut frame, mut message] = [[0; BUFFER]; 3];
         let heard = tokio::select! {
             length = self.heartbeats.recv(&mut beat) => {
-                return Ok(Heartbeat::read(&beat[..length?]).map(Message::Heartbeat));
+                return Ok(Heartbeat::read(&beat[..length?]).map(LinkMessage::Heartbeat));
             }
             length = self.arp.recv(&mut frame) => arp::read(&frame[..length?]),
             received = receive(self.ndp.as_ref(), &mut message) => {
@@ -114,7 +114,7 @@ impl Neighbours {
                 ndp::read(&message[..length], from)
             }
         };
-        Ok(heard.filter(|heard| heard.by != self.own).map(Message::Neighbour))
+        Ok(heard.filter(|heard| heard.by != self.own).map(LinkMessage::Neighbour))
     }
 
     async fn send(&self, message: &ndp::Message, to: Ipv6Addr) -> io::Result<()> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::heard::Heard;
+use crate::heard::NeighborMessage;
 
 /// After this time the kernel removes the servers' address from the interface of a holder that was killed.
 pub const LIFETIME: Duration = Duration::from_secs(3);
@@ -24,7 +24,7 @@ const DEFENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Who answers questions about an address.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Answers {
+pub enum ArpResponder {
     /// The kernel, as the address is on the interface.
     Kernel,
     Us,
@@ -32,7 +32,7 @@ pub enum Answers {
 
 /// The reaction to a message of a neighbour.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Reaction {
+pub enum NeighborReaction {
     Answer(IpAddr),
     Announce(IpAddr),
     /// A machine that is no other server keeps claiming the address: announce it, and tell the user.
@@ -40,8 +40,8 @@ pub enum Reaction {
 }
 
 #[derive(Debug)]
-struct Held {
-    answers: Answers,
+struct HeldAddress {
+    answers: ArpResponder,
     /// The number of announcements so far, and the time of the next; `None` after the last.
     told: usize,
     next: Option<Instant>,
@@ -50,20 +50,20 @@ struct Held {
 
 /// The addresses that this machine has.
 #[derive(Debug, Default)]
-pub struct Schedule(BTreeMap<IpAddr, Held>);
+pub struct AnnouncementSchedule(BTreeMap<IpAddr, HeldAddress>);
 
-impl Schedule {
+impl AnnouncementSchedule {
     /// Adds an address, to be announced at once. Returns false if it is there already.
-    pub fn add(&mut self, address: IpAddr, answers: Answers, now: Instant) -> bool {
+    pub fn add(&mut self, address: IpAddr, answers: ArpResponder, now: Instant) -> bool {
         let is_new = !self.0.contains_key(&address);
         if is_new {
-            self.0.insert(address, Held { answers, told: 0, next: Some(now), defended: None });
+            self.0.insert(address, HeldAddress { answers, told: 0, next: Some(now), defended: None });
         }
         is_new
     }
 
     /// Starts the announcements of some addresses again, after the first pause.
-    pub fn repeat(&mut self, is_chosen: impl Fn(Answers) -> bool, now: Instant) {
+    pub fn repeat(&mut self, is_chosen: impl Fn(ArpResponder) -> bool, now: Instant) {
         let soon = now + PAUSES[0];
         for held in self.0.values_mut().filter(|held| is_chosen(held.answers)) {
             (held.told, held.next) = (1, Some(held.next.map_or(soon, |next| next.min(soon))));
@@ -90,7 +90,7 @@ impl Schedule {
         .collect()
     }
 
-    pub fn react(&mut self, heard: &Heard, now: Instant) -> Option<Reaction> {
+    pub fn react(&mut self, heard: &NeighborMessage, now: Instant) -> Option<NeighborReaction> {
         if let Some((address, held)) = heard.sender.and_then(|sender| Some((sender, self.0.get_mut(&sender)?))) {
             if held.defended.is_some_and(|last| now < last + DEFENCE_INTERVAL) {
                 return None;
@@ -99,14 +99,18 @@ impl Schedule {
             // is none.
             let is_repeated = held.defended.replace(now).is_some();
             let is_rival = is_repeated && held.next.is_none();
-            return Some(if is_rival { Reaction::Defend(address) } else { Reaction::Announce(address) });
+            return Some(if is_rival {
+                NeighborReaction::Defend(address)
+            } else {
+                NeighborReaction::Announce(address)
+            });
         }
         let address = heard.question?;
         match self.0.get(&address)? {
-            Held { answers: Answers::Us, .. } => Some(Reaction::Answer(address)),
+            HeldAddress { answers: ArpResponder::Us, .. } => Some(NeighborReaction::Answer(address)),
             // An earlier holder's kernel may answer as well. An announcement counts more than its answer.
-            Held { next: Some(_), .. } => Some(Reaction::Announce(address)),
-            Held { next: None, .. } => None,
+            HeldAddress { next: Some(_), .. } => Some(NeighborReaction::Announce(address)),
+            HeldAddress { next: None, .. } => None,
         }
     }
 }
@@ -121,9 +125,9 @@ mod tests {
     const SERVICE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 20));
     const OTHER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 30));
 
-    fn schedule(now: Instant) -> Schedule {
-        let mut schedule = Schedule::default();
-        assert!(schedule.add(SERVER, Answers::Kernel, now) && schedule.add(SERVICE, Answers::Us, now));
+    fn schedule(now: Instant) -> AnnouncementSchedule {
+        let mut schedule = AnnouncementSchedule::default();
+        assert!(schedule.add(SERVER, ArpResponder::Kernel, now) && schedule.add(SERVICE, ArpResponder::Us, now));
         schedule
     }
 
@@ -141,8 +145,8 @@ mod tests {
         assert!(Duration::from_millis(3500) > LIFETIME);
 
         let later = start + Duration::from_secs(60);
-        assert!(!schedule.add(SERVER, Answers::Kernel, later), "it is known");
-        assert!(schedule.add(OTHER, Answers::Us, later));
+        assert!(!schedule.add(SERVER, ArpResponder::Kernel, later), "it is known");
+        assert!(schedule.add(OTHER, ArpResponder::Us, later));
         assert_eq!(schedule.due(later), [OTHER]);
         schedule.remove(OTHER);
         assert_eq!(schedule.next(), None);
@@ -150,14 +154,14 @@ mod tests {
 
     #[test]
     fn neighbours_get_answers_and_rivals_a_contradiction() {
-        let asks = |address| Heard { by: Mac([2; 6]), sender: Some(OTHER), question: Some(address) };
-        let claims = |address| Heard { by: Mac([2; 6]), sender: Some(address), question: Some(OTHER) };
+        let asks = |address| NeighborMessage { by: Mac([2; 6]), sender: Some(OTHER), question: Some(address) };
+        let claims = |address| NeighborMessage { by: Mac([2; 6]), sender: Some(address), question: Some(OTHER) };
         for (heard, early, late) in [
-            (asks(SERVER), Some(Reaction::Announce(SERVER)), None),
-            (asks(SERVICE), Some(Reaction::Answer(SERVICE)), Some(Reaction::Answer(SERVICE))),
+            (asks(SERVER), Some(NeighborReaction::Announce(SERVER)), None),
+            (asks(SERVICE), Some(NeighborReaction::Answer(SERVICE)), Some(NeighborReaction::Answer(SERVICE))),
             (asks(OTHER), None, None),
-            (claims(SERVER), Some(Reaction::Announce(SERVER)), Some(Reaction::Defend(SERVER))),
-            (claims(SERVICE), Some(Reaction::Announce(SERVICE)), Some(Reaction::Defend(SERVICE))),
+            (claims(SERVER), Some(NeighborReaction::Announce(SERVER)), Some(NeighborReaction::Defend(SERVER))),
+            (claims(SERVICE), Some(NeighborReaction::Announce(SERVICE)), Some(NeighborReaction::Defend(SERVICE))),
             (claims(OTHER), None, None),
         ] {
             let mut now = Instant::now();
@@ -179,9 +183,9 @@ mod tests {
             now = next;
             schedule.due(now);
         }
-        let claim = Heard { by: Mac([2; 6]), sender: Some(SERVER), question: None };
-        let first = Some(Reaction::Announce(SERVER));
-        let later = Some(Reaction::Defend(SERVER));
+        let claim = NeighborMessage { by: Mac([2; 6]), sender: Some(SERVER), question: None };
+        let first = Some(NeighborReaction::Announce(SERVER));
+        let later = Some(NeighborReaction::Defend(SERVER));
         for (after, expected) in [(0, first), (1, None), (999, None), (1000, later), (1001, None), (2500, later)] {
             assert_eq!(schedule.react(&claim, now + Duration::from_millis(after)), expected, "after {after} ms");
         }

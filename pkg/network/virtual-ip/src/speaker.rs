@@ -10,22 +10,22 @@ use netlink::Link;
 use rustix::io::Errno;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
+use crate::announcer::VipAnnouncer;
 use crate::election::{Election, INTERVAL};
-use crate::holders::Holders;
-use crate::neighbours::{Message, Neighbours};
-use crate::office::Office;
-use crate::schedule::{Answers, LIFETIME};
-use crate::spread::Spread;
+use crate::holders::AddressOwners;
+use crate::neighbours::{LinkMessage, NeighborSockets};
+use crate::schedule::{ArpResponder, LIFETIME};
+use crate::spread::ApiBalancer;
 use crate::{Config, handover};
 
 const RENEWAL: Duration = Duration::from_secs(1);
 /// How long the kernel keeps the addresses of a server that stops without a successor, for its next start.
 const RESTART: Duration = Duration::from_secs(10);
 
-enum Event {
+enum SpeakerEvent {
     Beat,
     Renewal,
-    Message(Message),
+    Message(LinkMessage),
     /// Services or Gateways have other addresses.
     Addresses,
     /// An announcement is due, or the own heartbeat has changed.
@@ -35,11 +35,11 @@ enum Event {
 pub struct Speaker<'a> {
     pub config: Config,
     pub link: &'a Link,
-    pub neighbours: &'a Neighbours,
-    pub holders: Option<Holders>,
+    pub neighbours: &'a NeighborSockets,
+    pub holders: Option<AddressOwners>,
     pub election: Election,
-    pub office: Office<'a>,
-    pub spread: Option<Spread>,
+    pub announcer: VipAnnouncer<'a>,
+    pub spread: Option<ApiBalancer>,
 }
 
 impl Speaker<'_> {
@@ -52,41 +52,41 @@ impl Speaker<'_> {
         let mut is_informed = false;
         loop {
             let speaks = is_informed && self.election.own.holds();
-            let next = self.office.schedule.next().filter(|_| speaks);
+            let next = self.announcer.schedule.next().filter(|_| speaks);
             let event = tokio::select! {
                 biased;
                 () = shutdown.triggered() => break,
-                _ = beat.tick() => Event::Beat,
-                _ = renewal.tick() => Event::Renewal,
-                Ok(()) = self.config.fitness.changed() => Event::Other,
-                Ok(()) = self.config.leads.changed() => Event::Other,
-                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => Event::Other,
-                () = changed(self.holders.as_ref()), if speaks => Event::Addresses,
-                message = self.neighbours.next() => Event::Message(message?),
+                _ = beat.tick() => SpeakerEvent::Beat,
+                _ = renewal.tick() => SpeakerEvent::Renewal,
+                Ok(()) = self.config.fitness.changed() => SpeakerEvent::Other,
+                Ok(()) = self.config.leads.changed() => SpeakerEvent::Other,
+                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => SpeakerEvent::Other,
+                () = changed(self.holders.as_ref()), if speaks => SpeakerEvent::Addresses,
+                message = self.neighbours.next() => SpeakerEvent::Message(message?),
             };
             is_informed = self.handle(&event).await?;
         }
         // Otherwise the addresses expire soon, after the kernel has sent the rest of the last responses.
         if self.election.own.holds() && !self.election.can_hand_over() {
-            self.office.renew(RESTART).await;
+            self.announcer.renew(RESTART).await;
         }
         Ok(())
     }
 
     /// Returns whether this server knows who the holder is.
-    async fn handle(&mut self, event: &Event) -> io::Result<bool> {
+    async fn handle(&mut self, event: &SpeakerEvent) -> io::Result<bool> {
         let now = Instant::now();
         let before = self.election.own;
-        if let Event::Message(Message::Heartbeat(beat)) = event
+        if let SpeakerEvent::Message(LinkMessage::Heartbeat(beat)) = event
             && self.election.hear(*beat, now)
         {
             // Neighbours may have believed a second holder, or the kernel of a server that finishes its connections.
-            let is_contested = |answers| beat.holds() || (beat.fitness.is_leaving && answers == Answers::Kernel);
-            self.office.schedule.repeat(is_contested, now);
+            let is_contested = |answers| beat.holds() || (beat.fitness.is_leaving && answers == ArpResponder::Kernel);
+            self.announcer.schedule.repeat(is_contested, now);
         }
         let own = &mut self.election.own;
         (own.fitness, own.leads) = (*self.config.fitness.borrow(), *self.config.leads.borrow());
-        own.defers = self.office.defers();
+        own.defers = self.announcer.defers();
         let is_informed = self.election.decide(now);
         let own = self.election.own;
         match (before.holds(), own.holds()) {
@@ -95,15 +95,15 @@ impl Speaker<'_> {
             _ => {}
         }
         match event {
-            Event::Renewal => self.office.renew(LIFETIME).await,
-            Event::Addresses if own.holds() => self.follow(false).await,
+            SpeakerEvent::Renewal => self.announcer.renew(LIFETIME).await,
+            SpeakerEvent::Addresses if own.holds() => self.follow(false).await,
             _ => {}
         }
         if is_informed && own.holds() {
             self.speak(event).await;
         }
         // After the announcements: a predecessor closes its ports when it hears of its successor.
-        if (own != before || matches!(event, Event::Beat))
+        if (own != before || matches!(event, SpeakerEvent::Beat))
             && let Err(error) = self.neighbours.beat(&self.election.own.next_frame()).await
         {
             // The interface was removed. The next run looks for its replacement.
@@ -121,16 +121,16 @@ impl Speaker<'_> {
         Ok(is_informed)
     }
 
-    async fn speak(&mut self, event: &Event) {
+    async fn speak(&mut self, event: &SpeakerEvent) {
         if self.election.has_leader() {
-            self.office.succeed_leader().await;
+            self.announcer.succeed_leader().await;
         }
         match event {
-            Event::Beat => self.office.ask().await,
-            Event::Message(Message::Neighbour(heard)) => self.office.react(heard, &self.election).await,
+            SpeakerEvent::Beat => self.announcer.ask().await,
+            SpeakerEvent::Message(LinkMessage::Neighbour(heard)) => self.announcer.react(heard, &self.election).await,
             _ => {}
         }
-        self.office.announce_due().await;
+        self.announcer.announce_due().await;
     }
 
     async fn begin(&mut self) {
@@ -159,7 +159,7 @@ impl Speaker<'_> {
         tracing::info!("another server has taken the virtual addresses");
         // A server that stops needs them on its interface to finish its connections.
         if !self.election.own.fitness.is_leaving {
-            self.office.set(BTreeMap::new(), |_| false).await;
+            self.announcer.set(BTreeMap::new(), |_| false).await;
         }
     }
 
@@ -167,16 +167,16 @@ impl Speaker<'_> {
     async fn follow(&mut self, is_successor: bool) {
         let server = self.config.server;
         let has_leader = self.election.has_leader();
-        self.office.set(self.wanted(), |address| is_successor || (has_leader && Some(address) != server)).await;
+        self.announcer.set(self.wanted(), |address| is_successor || (has_leader && Some(address) != server)).await;
     }
 
-    fn wanted(&self) -> BTreeMap<IpAddr, Answers> {
-        let of_pool = self.holders.iter().flat_map(Holders::addresses);
-        of_pool.chain(self.config.server.map(|address| (address, Answers::Kernel))).collect()
+    fn wanted(&self) -> BTreeMap<IpAddr, ArpResponder> {
+        let of_pool = self.holders.iter().flat_map(AddressOwners::addresses);
+        of_pool.chain(self.config.server.map(|address| (address, ArpResponder::Kernel))).collect()
     }
 }
 
-async fn changed(holders: Option<&Holders>) {
+async fn changed(holders: Option<&AddressOwners>) {
     match holders {
         Some(holders) => holders.changed().await,
         None => std::future::pending().await,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use families::HasFamily as _;
-use reachability::Standing;
+use reachability::ConnectivityRank;
 use tokio::time::Instant;
 
 use crate::heartbeat::Heartbeat;
@@ -14,14 +14,14 @@ use crate::heartbeat::Heartbeat;
 /// How often the rules are written again, in case another program has removed them.
 const REFRESH: Duration = Duration::from_secs(30);
 
-pub struct Spread {
+pub struct ApiBalancer {
     address: IpAddr,
     port: u16,
     /// The last script, and its time.
     applied: Option<(String, Instant)>,
 }
 
-impl Spread {
+impl ApiBalancer {
     pub fn new(address: IpAddr, port: u16) -> Self {
         Self { address, port, applied: None }
     }
@@ -47,8 +47,9 @@ impl Spread {
             false => beat.addresses.into_iter().flatten().find(|one| one.family() == self.address.family()),
         };
         let ready = living.filter(|beat| beat.fitness.has_api && !beat.fitness.is_leaving);
-        let is_shunned =
-            |beat: &Heartbeat| own.fitness.standing == Standing::Sound && beat.fitness.standing == Standing::Lossy;
+        let is_shunned = |beat: &Heartbeat| {
+            own.fitness.standing == ConnectivityRank::Sound && beat.fitness.standing == ConnectivityRank::Lossy
+        };
         let mut targets: Vec<IpAddr> = ready.filter(|beat| !is_shunned(beat)).filter_map(address_of).collect();
         targets.sort();
         targets

@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
-use virtual_ip::{AddressRange, Config, Fitness};
+use virtual_ip::{AddressRange, Config, HolderEligibility};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The virtual addresses of the servers, and those of a Service and of a Gateway.
@@ -49,7 +49,7 @@ fn switch() -> Space {
 /// A server on a machine. To TCP clients it says its name, one letter, and then repeats what they say.
 struct Server {
     leads: watch::Sender<bool>,
-    fitness: watch::Sender<Fitness>,
+    fitness: watch::Sender<HolderEligibility>,
     shutdown: Shutdown,
     killer: oneshot::Sender<()>,
     thread: JoinHandle<()>,
@@ -58,7 +58,7 @@ struct Server {
 impl Server {
     fn start(space: &Arc<Space>, name: &'static str, address: Option<&str>, leads: bool) -> Self {
         let (leads, receiver) = watch::channel(leads);
-        let (fitness, told) = watch::channel(Fitness::default());
+        let (fitness, told) = watch::channel(HolderEligibility::default());
         let shutdown = Shutdown::new();
         let (killer, killed) = oneshot::channel::<()>();
         let space = space.clone();

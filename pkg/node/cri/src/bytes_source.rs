@@ -18,12 +18,12 @@ const CHUNK_BYTES: u64 = 1 << 20;
 pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
 /// The bytes of a blob. Nothing is read unless the blob is written.
-pub struct Source {
+pub struct BlobSource {
     pub size: u64,
     pub chunks: Chunks,
 }
 
-impl Source {
+impl BlobSource {
     pub fn memory(data: Vec<u8>) -> Self {
         let data = Bytes::from(data);
         Self::ranges(data.len() as u64, move |at, length| Ok(data.slice(at as usize..).slice(..length)))
@@ -50,7 +50,7 @@ impl Source {
 pub(crate) fn requests(
     reference: String,
     digest: String,
-    source: Source,
+    source: BlobSource,
     labels: BTreeMap<String, String>,
     failure: oneshot::Sender<io::Error>,
 ) -> impl Stream<Item = WriteContentRequest> + Send + 'static {

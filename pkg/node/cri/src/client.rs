@@ -23,12 +23,12 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// CRI over a unix socket. Clones share one HTTP/2 connection, opened on first use and reopened when lost.
 #[derive(Clone, Debug)]
-pub struct Remote {
+pub struct RemoteRuntime {
     channel: Channel,
     socket: PathBuf,
 }
 
-impl Remote {
+impl RemoteRuntime {
     /// `endpoint` is `unix:///path` or a plain path.
     pub fn new(endpoint: &str) -> Result<Self> {
         let bad = |reason: &str| Error::Endpoint { endpoint: endpoint.to_owned(), reason: reason.to_owned() };
@@ -100,7 +100,7 @@ fn missing(what: &str) -> Error {
 }
 
 #[async_trait]
-impl RuntimeService for Remote {
+impl RuntimeService for RemoteRuntime {
     async fn version(&self) -> Result<v1::VersionResponse> {
         call("version", CALL_TIMEOUT, self.runtime().version(v1::VersionRequest { version: "0.1.0".into() })).await
     }
@@ -236,7 +236,7 @@ impl RuntimeService for Remote {
 }
 
 #[async_trait]
-impl ImageService for Remote {
+impl ImageService for RemoteRuntime {
     async fn list_images(&self) -> Result<Vec<v1::Image>> {
         Ok(call("list_images", CALL_TIMEOUT, self.images().list_images(v1::ListImagesRequest { filter: None }))
             .await?
@@ -282,17 +282,17 @@ mod tests {
     #[tokio::test]
     async fn endpoints_are_absolute_unix_paths() {
         for good in ["unix:///run/x.sock", "/run/x.sock"] {
-            assert_eq!(Remote::new(good).expect(good).socket(), Path::new("/run/x.sock"));
+            assert_eq!(RemoteRuntime::new(good).expect(good).socket(), Path::new("/run/x.sock"));
         }
         for bad in ["tcp://1.2.3.4:1", "x.sock", "unix://x.sock"] {
-            assert!(matches!(Remote::new(bad), Err(Error::Endpoint { .. })), "{bad}");
+            assert!(matches!(RemoteRuntime::new(bad), Err(Error::Endpoint { .. })), "{bad}");
         }
     }
 
     #[tokio::test]
     async fn a_missing_socket_is_unavailable() {
         let directory = std::env::temp_dir().join("coracle-no-such-folder").join("x.sock");
-        let remote = Remote::new(&directory.display().to_string()).expect("a well-formed endpoint");
+        let remote = RemoteRuntime::new(&directory.display().to_string()).expect("a well-formed endpoint");
         assert!(matches!(remote.version().await, Err(Error::Unavailable(_))));
     }
 }

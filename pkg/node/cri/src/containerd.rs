@@ -36,7 +36,7 @@ pub struct Lease(String);
 
 /// What the calls with one lease have written or found.
 #[derive(Clone, Debug)]
-pub struct Leased {
+pub struct LeasedContent {
     /// The digests of complete blobs.
     pub blobs: Vec<String>,
     pub snapshots: usize,
@@ -72,14 +72,14 @@ impl Containerd {
         Ok(all.into_iter().filter(|lease| lease.id.starts_with(prefix)).map(|lease| Lease(lease.id)).collect())
     }
 
-    pub async fn leased(&self, lease: &Lease) -> Result<Leased> {
+    pub async fn leased(&self, lease: &Lease) -> Result<LeasedContent> {
         let mut client = leases::leases_client::LeasesClient::new(self.channel.clone());
         let request = leases::ListResourcesRequest { id: lease.0.clone() };
         let all = client.list_resources(in_namespace(request, None)?).await?.into_inner().resources;
         let snapshots = all.iter().filter(|resource| resource.r#type.starts_with("snapshots/")).count();
         let blobs =
             all.into_iter().filter(|resource| resource.r#type == "content").map(|resource| resource.id).collect();
-        Ok(Leased { blobs, snapshots })
+        Ok(LeasedContent { blobs, snapshots })
     }
 
     /// Puts a blob under the lease if it exists. Otherwise that of a removed image could be collected at any moment.
@@ -130,7 +130,7 @@ impl Containerd {
         &self,
         lease: &Lease,
         digest: &str,
-        data: bytes_source::Source,
+        data: bytes_source::BlobSource,
         labels: BTreeMap<String, String>,
     ) -> Result<()> {
         if self.hold_blob(lease, digest).await? {

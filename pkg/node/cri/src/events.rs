@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 
 use crate::containerd::{Containerd, in_namespace};
 use crate::containerd_proto::events as wire;
-use crate::service::{Event, EventKind, EventStream, Result};
+use crate::service::{ContainerEvent, EventKind, EventStream, Result};
 use crate::{Error, v1};
 
 /// The time limit for subscribing to containerd's events.
@@ -34,14 +34,14 @@ pub(crate) async fn from_cri(
     Ok(events.map_ok(from_cri_event).map_err(Into::into).boxed())
 }
 
-fn from_cri_event(event: v1::ContainerEventResponse) -> Event {
+fn from_cri_event(event: v1::ContainerEventResponse) -> ContainerEvent {
     let kind = match event.container_event_type() {
         v1::ContainerEventType::ContainerCreatedEvent => EventKind::Created,
         v1::ContainerEventType::ContainerStartedEvent => EventKind::Started,
         v1::ContainerEventType::ContainerStoppedEvent => EventKind::Exited,
         v1::ContainerEventType::ContainerDeletedEvent => EventKind::Deleted,
     };
-    Event { container_id: event.container_id, kind }
+    ContainerEvent { container_id: event.container_id, kind }
 }
 
 /// containerd's event service. Its response begins with the first event, which may come long after the subscription or
@@ -96,20 +96,20 @@ async fn send_marks(channel: Channel) -> Error {
     }
 }
 
-fn from_envelope(envelope: &wire::Envelope) -> Option<Event> {
+fn from_envelope(envelope: &wire::Envelope) -> Option<ContainerEvent> {
     let payload = &envelope.event.as_ref()?.value;
     let kind = match envelope.topic.as_str() {
         "/tasks/exit" => {
             let exit = wire::TaskExit::decode(payload.as_slice()).ok()?;
             // The exit of an exec has an id of its own; the container is still running.
             return (exit.id == exit.container_id)
-                .then_some(Event { container_id: exit.container_id, kind: EventKind::Exited });
+                .then_some(ContainerEvent { container_id: exit.container_id, kind: EventKind::Exited });
         }
         "/tasks/oom" => EventKind::OutOfMemory,
         _ => return None,
     };
     let event = wire::TaskEvent::decode(payload.as_slice()).ok()?;
-    Some(Event { container_id: event.container_id, kind })
+    Some(ContainerEvent { container_id: event.container_id, kind })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use tokio::net::UnixListener;
 use tokio::sync::broadcast;
 
 use super::*;
-use crate::{Remote, RuntimeService as _};
+use crate::{RemoteRuntime, RuntimeService as _};
 
 fn envelope(topic: &str, payload: Vec<u8>) -> wire::Envelope {
     let event = Some(wire::Any { type_url: String::new(), value: payload });
@@ -22,7 +22,7 @@ fn envelope(topic: &str, payload: Vec<u8>) -> wire::Envelope {
 fn an_execs_exit_is_not_the_containers() {
     let mut exit = wire::TaskExit { container_id: "c".into(), id: "c".into(), ..Default::default() };
     let own = from_envelope(&envelope("/tasks/exit", exit.encode_to_vec()));
-    assert_eq!(own, Some(Event { container_id: "c".into(), kind: EventKind::Exited }));
+    assert_eq!(own, Some(ContainerEvent { container_id: "c".into(), kind: EventKind::Exited }));
     exit.id = "exec-1".into();
     assert_eq!(from_envelope(&envelope("/tasks/exit", exit.encode_to_vec())), None);
 }
@@ -113,13 +113,13 @@ async fn what_happens_after_the_answer_is_told() {
     for (is_containerd, message) in [(true, of_containerd), (false, of_cri.encode_to_vec())] {
         let socket = directory.path().join(format!("{is_containerd}.sock"));
         let runtime = Runtime::start(&socket, is_containerd);
-        let remote = Remote::new(&socket.display().to_string()).expect("an endpoint");
+        let remote = RemoteRuntime::new(&socket.display().to_string()).expect("an endpoint");
         let told = async {
             let mut events = remote.events().await.expect("a subscription");
             runtime.events.send(message).expect("somebody listens");
             events.next().await.expect("an event").expect("no error")
         };
         let event = tokio::time::timeout(Duration::from_secs(5), told).await.expect("told in time");
-        assert_eq!(event, Event { container_id: "c".into(), kind: EventKind::Exited });
+        assert_eq!(event, ContainerEvent { container_id: "c".into(), kind: EventKind::Exited });
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
 use crate::service::{EventStream, ExecOutput, ImageService, Result, RuntimeService};
-use crate::{Error, Event, EventKind, v1};
+use crate::{ContainerEvent, Error, EventKind, v1};
 
 /// How long a question to a fake that hangs waits.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -18,7 +18,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub struct Fake {
     state: Mutex<State>,
-    events: broadcast::Sender<Event>,
+    events: broadcast::Sender<ContainerEvent>,
     hangs: watch::Sender<bool>,
     /// Containers wait for this lock to start.
     pub starts: tokio::sync::Mutex<()>,
@@ -121,7 +121,7 @@ impl Fake {
 
     fn emit(&self, id: &str, kind: EventKind) {
         // There may be no listener.
-        let _ = self.events.send(Event { container_id: id.to_owned(), kind });
+        let _ = self.events.send(ContainerEvent { container_id: id.to_owned(), kind });
     }
 
     fn record(&self, call: &str, argument: &str) -> Result<()> {

@@ -13,9 +13,9 @@ pub mod metrics;
 mod service;
 pub mod setup;
 
-pub use client::Remote;
+pub use client::RemoteRuntime;
 pub use error::Error;
-pub use service::{Event, EventKind, EventStream, ImageService, RuntimeService};
+pub use service::{ContainerEvent, EventKind, EventStream, ImageService, RuntimeService};
 
 /// The messages of CRI v1, generated from `api/cri/runtime.proto`.
 #[allow(clippy::all, rust_2018_idioms, missing_docs)]

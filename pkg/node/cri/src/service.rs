@@ -21,13 +21,13 @@ pub enum EventKind {
 
 /// An event of a container or sandbox (the runtime does not say which).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct ContainerEvent {
     pub container_id: String,
     pub kind: EventKind,
 }
 
 /// Live events. After an error the stream ends; the caller then subscribes again and checks everything once.
-pub type EventStream = BoxStream<'static, Result<Event>>;
+pub type EventStream = BoxStream<'static, Result<ContainerEvent>>;
 
 /// The result of an exec.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

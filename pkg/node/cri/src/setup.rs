@@ -7,13 +7,13 @@ use serde_json::Value;
 
 use crate::client::call;
 use crate::service::Result;
-use crate::{Remote, v1};
+use crate::{RemoteRuntime, v1};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// The reported settings; `None` where the runtime does not say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Setup {
+pub struct RuntimeSetup {
     /// Whether systemd manages the containers' cgroups.
     pub systemd_cgroups: Option<bool>,
     /// Where the runtime looks for network plugins, and for their configuration.
@@ -21,10 +21,10 @@ pub struct Setup {
     pub cni_conf_dir: Option<PathBuf>,
 }
 
-impl Remote {
+impl RemoteRuntime {
     /// Prefers CRI's `RuntimeConfig`, which containerd has since 2.0, and takes the rest from containerd's own
     /// configuration.
-    pub async fn setup(&self) -> Result<Setup> {
+    pub async fn setup(&self) -> Result<RuntimeSetup> {
         let answer = call("status", LIMIT, self.runtime().status(v1::StatusRequest { verbose: true })).await?;
         let mut setup = answer.info.get("config").map(|text| of_containerd(text)).unwrap_or_default();
         // Older versions answer that the call is unknown.
@@ -37,7 +37,7 @@ impl Remote {
 }
 
 /// Parses the JSON in which containerd reports the configuration of its CRI plugin.
-fn of_containerd(text: &str) -> Setup {
+fn of_containerd(text: &str) -> RuntimeSetup {
     let config: Value = serde_json::from_str(text).unwrap_or_default();
     let directory = |value: &Value| value.as_str().filter(|text| text.starts_with('/')).map(PathBuf::from);
     let containerd = &config["containerd"];
@@ -45,7 +45,7 @@ fn of_containerd(text: &str) -> Setup {
     let runtime = &containerd["runtimes"][default];
     // A missing option means off.
     let systemd = runtime.is_object().then(|| runtime["options"]["SystemdCgroup"].as_bool().unwrap_or(false));
-    Setup {
+    RuntimeSetup {
         systemd_cgroups: systemd,
         // Later versions have a list of directories.
         cni_bin_dir: directory(&config["cni"]["binDirs"][0]).or_else(|| directory(&config["cni"]["binDir"])),
@@ -62,7 +62,7 @@ mod tests {
         let debian = r#"{"containerd": {"defaultRuntimeName": "runc", "runtimes": {
             "runc": {"runtimeType": "io.containerd.runc.v2", "options": {"BinaryName": "", "SystemdCgroup": true}}}},
             "cni": {"binDir": "/usr/lib/cni", "confDir": "/etc/cni/net.d", "maxConfNum": 1}}"#;
-        let expected = Setup {
+        let expected = RuntimeSetup {
             systemd_cgroups: Some(true),
             cni_bin_dir: Some("/usr/lib/cni".into()),
             cni_conf_dir: Some("/etc/cni/net.d".into()),
@@ -72,7 +72,7 @@ mod tests {
         let plain = of_containerd(plain);
         assert_eq!((plain.systemd_cgroups, plain.cni_bin_dir), (Some(false), Some("/a".into())));
         for other in ["", "{}", "[1]", "no JSON"] {
-            assert_eq!(of_containerd(other), Setup::default(), "{other}");
+            assert_eq!(of_containerd(other), RuntimeSetup::default(), "{other}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The node side of the Container Storage Interface 1.x, and the registration of plugins, both over unix sockets.
 //!
-//! It must not know pods and volumes as API objects. Start reading at [`Node`]. The server side of both protocols is
+//! It must not know pods and volumes as API objects. Start reading at [`NodeServiceClient`]. The server side of both protocols is
 //! generated too, for the drivers that tests run.
 
 mod error;
@@ -10,7 +10,7 @@ mod socket;
 
 pub use error::Error;
 pub use names::{attachment, attachment_of, in_use};
-pub use node::{Capabilities, Node};
+pub use node::{Capabilities, NodeServiceClient};
 pub use socket::{call, connect};
 
 /// The messages of CSI, generated from `api/csi/csi.proto`.

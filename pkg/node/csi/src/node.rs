@@ -46,9 +46,9 @@ impl Capabilities {
 
 /// A client; clones share one connection.
 #[derive(Clone, Debug)]
-pub struct Node(NodeClient<Channel>);
+pub struct NodeServiceClient(NodeClient<Channel>);
 
-impl Node {
+impl NodeServiceClient {
     pub fn new(socket: &Path) -> Self {
         Self(NodeClient::new(connect(socket)))
     }

@@ -1,6 +1,6 @@
-//! Replaces `:CA` in a client's HTTP/2 requests.
+//! Replaces `:authority` in a client's HTTP/2 requests.
 //!
-//! Plugins that dial a socket by its bare path, as NVIDIA's does, send that path as the CA. Go's server ignores
+//! Plugins that dial a socket by its bare path, as NVIDIA's does, send that path as the authority. Go's server ignores
 //! it, but hyper refuses the request.
 
 use std::io;

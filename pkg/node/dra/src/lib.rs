@@ -1,11 +1,11 @@
 //! The protocol of drivers for dynamic resources: the kubelet's side and, for the driver that tests run, the other one.
 //!
-//! It must not know pods and claims as API objects. Start reading at [`Plugin`]. Drivers register like those of CSI,
+//! It must not know pods and claims as API objects. Start reading at [`PluginClient`]. Drivers register like those of CSI,
 //! with the names of their services as versions.
 
 mod plugin;
 
-pub use plugin::{Health, Plugin, SERVICES};
+pub use plugin::{HealthClient, PluginClient, SERVICES};
 
 /// The messages, and the newest service for claims, generated from `api/dra/v1.proto`.
 #[allow(clippy::all, rust_2018_idioms, missing_docs)]

@@ -15,12 +15,12 @@ pub const SERVICES: [&str; 2] = ["v1.DRAPlugin", "v1beta1.DRAPlugin"];
 
 /// A client; clones share one connection.
 #[derive(Clone, Debug)]
-pub enum Plugin {
+pub enum PluginClient {
     V1(DraPluginClient<Channel>),
     V1beta1(EarlierClient<Channel>),
 }
 
-impl Plugin {
+impl PluginClient {
     /// Uses the newest of the driver's `services`. `None` if the kubelet knows none of them.
     pub fn new(channel: Channel, services: &[String]) -> Option<Self> {
         let chosen = SERVICES.into_iter().find(|known| services.iter().any(|service| service == known))?;
@@ -53,12 +53,12 @@ impl Plugin {
 
 /// A client of the optional service that reports the health of devices.
 #[derive(Clone, Debug)]
-pub enum Health {
+pub enum HealthClient {
     V1(DraResourceHealthClient<Channel>),
     V1alpha1(EarlierHealthClient<Channel>),
 }
 
-impl Health {
+impl HealthClient {
     /// `None` if the driver does not report the health of its devices.
     pub fn new(channel: Channel, services: &[String]) -> Option<Self> {
         let has = |name: &str| services.iter().any(|service| service == name);
@@ -98,14 +98,14 @@ mod tests {
             (vec!["v2.DRAPlugin", "v1.DRAResourceHealth", "v1alpha1.DRAResourceHealth"], None, Some("v1")),
             (vec![], None, None),
         ] {
-            let found = Plugin::new(channel(), &services(&names)).map(|plugin| match plugin {
-                Plugin::V1(_) => "v1",
-                Plugin::V1beta1(_) => "v1beta1",
+            let found = PluginClient::new(channel(), &services(&names)).map(|plugin| match plugin {
+                PluginClient::V1(_) => "v1",
+                PluginClient::V1beta1(_) => "v1beta1",
             });
             assert_eq!(found, claims, "{names:?}");
-            let found = Health::new(channel(), &services(&names)).map(|health| match health {
-                Health::V1(_) => "v1",
-                Health::V1alpha1(_) => "v1alpha1",
+            let found = HealthClient::new(channel(), &services(&names)).map(|health| match health {
+                HealthClient::V1(_) => "v1",
+                HealthClient::V1alpha1(_) => "v1alpha1",
             });
             assert_eq!(found, health, "{names:?}");
         }

@@ -12,7 +12,7 @@ use rustix::process::{Flock, FlockType, Signal, fcntl_getlk, kill_process};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::messages::Order;
+use crate::messages::FencingOrder;
 use crate::mounts::FileSystems;
 
 const SETTINGS: &str = "settings.json";
@@ -34,17 +34,17 @@ pub struct Settings {
 
 /// What a guard leaves to its successor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Saved {
+pub(crate) struct SavedState {
     /// The times in permits count from this boot.
     boot: String,
-    pub pods: BTreeMap<String, Covered>,
+    pub pods: BTreeMap<String, CoveredPod>,
     /// The watchdog may be running.
     pub uses_watchdog: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Covered {
-    pub order: Order,
+pub(crate) struct CoveredPod {
+    pub order: FencingOrder,
     pub permit: Permit,
     /// The kubelet may mount or start something without asking again.
     pub is_starting: bool,
@@ -75,17 +75,17 @@ impl Directory {
         self.read(SETTINGS)
     }
 
-    pub(crate) fn load(&self) -> io::Result<Saved> {
+    pub(crate) fn load(&self) -> io::Result<SavedState> {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        match self.read::<Saved>(PODS) {
+        match self.read::<SavedState>(PODS) {
             Ok(saved) if saved.boot == boot => Ok(saved),
             // A directory on a disk may have half a file after a power cut.
             Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => Err(error),
-            _ => Ok(Saved { boot, ..Saved::default() }),
+            _ => Ok(SavedState { boot, ..SavedState::default() }),
         }
     }
 
-    pub(crate) fn save(&self, saved: &Saved) -> io::Result<()> {
+    pub(crate) fn save(&self, saved: &SavedState) -> io::Result<()> {
         self.write(PODS, saved)
     }
 
@@ -123,10 +123,10 @@ mod tests {
     fn what_a_guard_saved_counts_until_a_reboot() {
         let dir = tempfile::tempdir().unwrap();
         let directory = Directory(dir.path().to_owned());
-        let saved = Saved { uses_watchdog: true, ..directory.load().unwrap() };
+        let saved = SavedState { uses_watchdog: true, ..directory.load().unwrap() };
         directory.save(&saved).unwrap();
         assert_eq!(directory.load().unwrap(), saved);
-        directory.save(&Saved { boot: "earlier".into(), ..saved }).unwrap();
+        directory.save(&SavedState { boot: "earlier".into(), ..saved }).unwrap();
         assert!(!directory.load().unwrap().uses_watchdog);
     }
 }

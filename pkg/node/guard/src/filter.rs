@@ -7,7 +7,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 
 use failover::permit::protocol::TIMER;
-use nft::Timer;
+use nft::KernelTimer;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 const TABLE: &str = "coracle_permit";
@@ -22,19 +22,19 @@ pub enum Error {
     Stuck,
 }
 
-pub struct Filter {
+pub struct NetworkFence {
     namespace: File,
-    timer: Timer,
+    timer: KernelTimer,
 }
 
-impl Filter {
+impl NetworkFence {
     /// Checks that this machine can have such rules. They never apply here.
     pub async fn check() -> Result<(), nft::Error> {
-        nft::apply(&format!("{}delete table inet {TABLE}\n", Timer::script(TABLE, TIMER))).await
+        nft::apply(&format!("{}delete table inet {TABLE}\n", KernelTimer::script(TABLE, TIMER))).await
     }
 
     pub fn open(namespace: File) -> Result<Self, Error> {
-        let timer = within(&namespace, || Ok(Timer::open(TABLE)?))?;
+        let timer = within(&namespace, || Ok(KernelTimer::open(TABLE)?))?;
         Ok(Self { namespace, timer })
     }
 
@@ -50,7 +50,7 @@ impl Filter {
                 return Ok(());
             }
             if !self.timer.prime()? {
-                self.apply(&Timer::script(TABLE, TIMER))?;
+                self.apply(&KernelTimer::script(TABLE, TIMER))?;
             }
         }
         Err(Error::Stuck)

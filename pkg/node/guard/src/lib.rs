@@ -17,7 +17,7 @@ mod supervisor;
 mod watchdog;
 
 pub use files::{Directory, Settings};
-pub use messages::{Answer, Order, Request, Status};
+pub use messages::{CoveredPodStatus, FencingOrder, GuardVerdict, Request};
 pub use mounts::flush;
-pub use supervisor::{Supervisor, Unavailable};
+pub use supervisor::{GuardUnavailable, Supervisor};
 pub use watchdog::DEFAULT_DEVICE as DEFAULT_WATCHDOG;

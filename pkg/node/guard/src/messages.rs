@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use failover::permit::{Means, Refusal};
+use failover::permit::{FencingMethod, PermitRefusal};
 use serde::{Deserialize, Serialize};
 
 /// What the guard must know to stop a pod. Guards of later versions read it from a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Order {
+pub struct FencingOrder {
     /// For the log.
     pub name: String,
     /// The id of the record whose reads renew the permit.
     pub record: String,
-    pub means: Means,
+    pub means: FencingMethod,
     /// Whether rules in the pod's network namespace see its packets.
     pub has_own_network: bool,
     /// The directories of the pod's control group.
@@ -28,7 +28,7 @@ pub struct Order {
 pub enum Request {
     Status,
     /// Guard the pod from now on. It may run already. Until `Settle`, it counts as starting.
-    Cover(String, Order),
+    Cover(String, FencingOrder),
     /// May the kubelet mount the pod's volumes and create its sandbox?
     Prepare(String),
     /// May the kubelet start containers in the pod's sandbox?
@@ -44,24 +44,24 @@ pub enum Request {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum GuardVerdict {
     Yes,
     NoPermit,
     NotCovered,
-    Refused(Refusal),
+    Refused(PermitRefusal),
     /// Another attempt may succeed.
     Failed(String),
 }
 
 /// A covered pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct CoveredPodStatus {
     pub record: String,
     pub is_permitted: bool,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Reply {
-    pub answer: Answer,
-    pub pods: BTreeMap<String, Status>,
+    pub answer: GuardVerdict,
+    pub pods: BTreeMap<String, CoveredPodStatus>,
 }

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 
-use failover::permit::protocol::{Permit, Standing, WatchdogStep, watchdog_step};
-use failover::permit::{Means, Refusal};
+use failover::permit::protocol::{Permit, WatchdogState, WatchdogStep, watchdog_step};
+use failover::permit::{FencingMethod, PermitRefusal};
 
-use crate::files::{Covered, Directory, Saved};
-use crate::filter::{self, Filter};
-use crate::messages::{Answer, Order, Status};
+use crate::files::{CoveredPod, Directory, SavedState};
+use crate::filter::{self, NetworkFence};
+use crate::messages::{CoveredPodStatus, FencingOrder, GuardVerdict};
 use crate::mounts::{self, FileSystems, has_devices};
 use crate::processes;
 use crate::reader::now;
@@ -34,18 +34,18 @@ pub enum Error {
 
 /// How far the kubelet is with a pod; see the requests of the same names.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Progress {
+pub enum PodProgress {
     Settled,
     Released,
     Left,
 }
 
-pub struct Pods {
+pub struct CoveredPods {
     directory: Directory,
-    state: Saved,
+    state: SavedState,
     /// What a successor would find.
-    saved: Saved,
-    filters: HashMap<String, Filter>,
+    saved: SavedState,
+    filters: HashMap<String, NetworkFence>,
     watchdog: Option<Watchdog>,
     /// The pods whose end is logged.
     stopped: BTreeSet<String>,
@@ -55,7 +55,7 @@ pub struct Pods {
     is_ending: bool,
 }
 
-impl Covered {
+impl CoveredPod {
     fn is_permitted(&self, is_ending: bool) -> bool {
         !is_ending && self.permit.is_valid(now())
     }
@@ -66,17 +66,18 @@ impl Covered {
         self.file_systems.observe(&table, &self.order.volumes) || has_devices(&self.order.devices)
     }
 
-    fn standing(&mut self, is_ending: bool) -> Standing {
+    fn standing(&mut self, is_ending: bool) -> WatchdogState {
         if self.is_permitted(is_ending) {
-            return Standing::Permitted;
+            return WatchdogState::Permitted;
         }
         let is_gone = processes::list(&self.order.groups).is_ok_and(|found| found.is_empty())
-            && (self.order.means == Means::Network || !self.is_starting && !self.has_storage && !self.is_mounted());
-        if is_gone { Standing::Gone } else { Standing::Overdue }
+            && (self.order.means == FencingMethod::Network
+                || !self.is_starting && !self.has_storage && !self.is_mounted());
+        if is_gone { WatchdogState::Gone } else { WatchdogState::Overdue }
     }
 }
 
-impl Pods {
+impl CoveredPods {
     pub fn load(directory: Directory) -> io::Result<Self> {
         let saved = directory.load()?;
         Ok(Self {
@@ -95,9 +96,11 @@ impl Pods {
         self.state.pods.is_empty() && !self.state.uses_watchdog
     }
 
-    pub fn status(&self) -> BTreeMap<String, Status> {
-        let of =
-            |pod: &Covered| Status { record: pod.order.record.clone(), is_permitted: pod.is_permitted(self.is_ending) };
+    pub fn status(&self) -> BTreeMap<String, CoveredPodStatus> {
+        let of = |pod: &CoveredPod| CoveredPodStatus {
+            record: pod.order.record.clone(),
+            is_permitted: pod.is_permitted(self.is_ending),
+        };
         self.state.pods.iter().map(|(uid, pod)| (uid.clone(), of(pod))).collect()
     }
 
@@ -133,7 +136,7 @@ impl Pods {
         for uid in self.state.pods.keys().cloned().collect::<Vec<_>>() {
             errors.extend(self.tend_pod(&uid).err());
         }
-        self.state.pods.retain(|_, pod| !pod.has_left || pod.standing(is_ending) == Standing::Overdue);
+        self.state.pods.retain(|_, pod| !pod.has_left || pod.standing(is_ending) == WatchdogState::Overdue);
         self.filters.retain(|uid, _| self.state.pods.contains_key(uid));
         self.stopped.retain(|uid| self.state.pods.contains_key(uid));
         errors.extend(self.tend_watchdog().await.err());
@@ -162,13 +165,13 @@ impl Pods {
 
     /// Follows the pod to its present sandbox. Returns whether it has one.
     fn find_network(&mut self, uid: &str) -> Result<bool, filter::Error> {
-        let Some(Covered { order, .. }) = self.state.pods.get(uid) else { return Ok(false) };
+        let Some(CoveredPod { order, .. }) = self.state.pods.get(uid) else { return Ok(false) };
         if !order.has_own_network {
             return Ok(!processes::list(&order.groups)?.is_empty());
         }
         let Some(namespace) = processes::network(&order.groups)? else { return Ok(false) };
         if !self.filters.get(uid).is_some_and(|filter| filter.is_in(&namespace)) {
-            self.filters.insert(uid.to_owned(), Filter::open(namespace)?);
+            self.filters.insert(uid.to_owned(), NetworkFence::open(namespace)?);
         }
         Ok(true)
     }
@@ -179,8 +182,8 @@ impl Pods {
     }
 
     async fn tend_watchdog(&mut self) -> Result<(), Error> {
-        let needing = self.state.pods.values_mut().filter(|pod| pod.order.means == Means::Watchdog);
-        let standings: Vec<Standing> = needing.map(|pod| pod.standing(self.is_ending)).collect();
+        let needing = self.state.pods.values_mut().filter(|pod| pod.order.means == FencingMethod::Watchdog);
+        let standings: Vec<WatchdogState> = needing.map(|pod| pod.standing(self.is_ending)).collect();
         match watchdog_step(&standings) {
             WatchdogStep::Starve => Err(Error::Overdue),
             WatchdogStep::Stop if !self.state.uses_watchdog => Ok(()),
@@ -219,31 +222,33 @@ impl Pods {
 }
 
 /// The kubelet's requests.
-impl Pods {
-    pub async fn cover(&mut self, uid: String, order: Order) -> Result<Answer, Error> {
-        let Some(permit) = self.permit_for(&order.record).cloned() else { return Ok(Answer::NoPermit) };
+impl CoveredPods {
+    pub async fn cover(&mut self, uid: String, order: FencingOrder) -> Result<GuardVerdict, Error> {
+        let Some(permit) = self.permit_for(&order.record).cloned() else { return Ok(GuardVerdict::NoPermit) };
         let earlier = self.state.pods.get(&uid).map(|pod| (pod.file_systems.clone(), pod.has_storage));
         let is_new = earlier.is_none();
         if is_new
             && order.has_own_network
-            && let Err(error) = Filter::check().await
+            && let Err(error) = NetworkFence::check().await
         {
-            return Ok(Answer::Refused(Refusal::NoFilter(error.to_string())));
+            return Ok(GuardVerdict::Refused(PermitRefusal::NoFilter(error.to_string())));
         }
         let (file_systems, has_storage): (FileSystems, bool) = earlier.unwrap_or_default();
         let means = order.means;
         self.state.pods.insert(
             uid.clone(),
-            Covered { order, permit, is_starting: true, has_storage, has_left: false, file_systems },
+            CoveredPod { order, permit, is_starting: true, has_storage, has_left: false, file_systems },
         );
-        if means == Means::Watchdog
+        if means == FencingMethod::Watchdog
             && let Err(error) = self.tend_watchdog().await
         {
             if is_new {
                 self.state.pods.remove(&uid);
             }
             return match error {
-                Error::Watchdog(error) if is_new => Ok(Answer::Refused(Refusal::NoWatchdog(error.to_string()))),
+                Error::Watchdog(error) if is_new => {
+                    Ok(GuardVerdict::Refused(PermitRefusal::NoWatchdog(error.to_string())))
+                }
                 error => Err(error),
             };
         }
@@ -251,10 +256,10 @@ impl Pods {
     }
 
     /// Says yes only if the pod's timers run, and its permit was valid after they were fed.
-    pub async fn allow(&mut self, uid: &str, needs_sandbox: bool) -> Result<Answer, Error> {
-        let Some(pod) = self.state.pods.get_mut(uid) else { return Ok(Answer::NotCovered) };
+    pub async fn allow(&mut self, uid: &str, needs_sandbox: bool) -> Result<GuardVerdict, Error> {
+        let Some(pod) = self.state.pods.get_mut(uid) else { return Ok(GuardVerdict::NotCovered) };
         if !pod.is_permitted(self.is_ending) {
-            return Ok(Answer::NoPermit);
+            return Ok(GuardVerdict::NoPermit);
         }
         pod.is_starting = true;
         let means = pod.order.means;
@@ -263,31 +268,33 @@ impl Pods {
             return Err(Error::NoSandbox);
         }
         self.feed_filter(uid)?;
-        if means == Means::Watchdog {
+        if means == FencingMethod::Watchdog {
             self.tend_watchdog().await?;
         }
         let is_permitted = self.state.pods.get(uid).is_some_and(|pod| pod.is_permitted(self.is_ending));
-        Ok(if is_permitted { Answer::Yes } else { Answer::NoPermit })
+        Ok(if is_permitted { GuardVerdict::Yes } else { GuardVerdict::NoPermit })
     }
 
-    pub async fn settle(&mut self, uid: &str, progress: Progress) -> Answer {
-        if let Some(pod) = self.state.pods.get_mut(uid).filter(|pod| pod.is_starting || progress != Progress::Settled) {
+    pub async fn settle(&mut self, uid: &str, progress: PodProgress) -> GuardVerdict {
+        if let Some(pod) =
+            self.state.pods.get_mut(uid).filter(|pod| pod.is_starting || progress != PodProgress::Settled)
+        {
             pod.is_starting = false;
-            pod.has_left |= progress == Progress::Left;
+            pod.has_left |= progress == PodProgress::Left;
             // Notes the file systems while the pod's own mounts show them.
             let is_mounted = pod.is_mounted();
-            pod.has_storage = progress == Progress::Settled && (is_mounted || pod.has_storage);
+            pod.has_storage = progress == PodProgress::Settled && (is_mounted || pod.has_storage);
         }
         self.tend().await;
-        Answer::Yes
+        GuardVerdict::Yes
     }
 
-    pub async fn uncover(&mut self, uid: &str) -> Result<Answer, Error> {
+    pub async fn uncover(&mut self, uid: &str) -> Result<GuardVerdict, Error> {
         self.find_network(uid)?;
-        self.filters.get(uid).map_or(Ok(()), Filter::remove)?;
+        self.filters.get(uid).map_or(Ok(()), NetworkFence::remove)?;
         self.state.pods.remove(uid);
         self.tend().await;
-        self.save().map(|()| Answer::Yes)
+        self.save().map(|()| GuardVerdict::Yes)
     }
 }
 

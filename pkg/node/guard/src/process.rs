@@ -12,8 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 
 use crate::files::Directory;
-use crate::messages::{Answer, Reply, Request};
-use crate::pods::{Pods, Progress};
+use crate::messages::{GuardVerdict, Reply, Request};
+use crate::pods::{CoveredPods, PodProgress};
 use crate::reader;
 
 /// How long a new pod waits for a read before the kubelet has to ask again.
@@ -28,7 +28,7 @@ pub async fn run(directory: Directory) -> io::Result<()> {
     let _lock = directory.take_over()?;
     let (sender, permits) = mpsc::channel(64);
     let hurry = Notify::new();
-    let guard = Guard { pods: Pods::load(directory.clone())?, permits, hurry: &hurry };
+    let guard = Guard { pods: CoveredPods::load(directory.clone())?, permits, hurry: &hurry };
     tokio::select! {
         outcome = guard.run(UnixStream::from_std(kubelet)?) => outcome,
         () = reader::run(&directory, sender, &hurry) => Ok(()),
@@ -45,7 +45,7 @@ fn protect() {
 }
 
 struct Guard<'a> {
-    pods: Pods,
+    pods: CoveredPods,
     permits: mpsc::Receiver<Permit>,
     hurry: &'a Notify,
 }
@@ -83,14 +83,14 @@ impl Guard<'_> {
         Ok(())
     }
 
-    async fn answer(&mut self, request: Request) -> Answer {
+    async fn answer(&mut self, request: Request) -> GuardVerdict {
         let outcome = match request {
             Request::Status => {
                 // The kubelet unmounts the volumes of a pod as soon as it hears that the permit has ended.
                 if self.pods.has_newly_ended() {
                     self.pods.tend().await;
                 }
-                Ok(Answer::Yes)
+                Ok(GuardVerdict::Yes)
             }
             Request::Cover(uid, order) => {
                 let _ = tokio::time::timeout(FIRST_READ, self.read(&order.record)).await;
@@ -98,12 +98,12 @@ impl Guard<'_> {
             }
             Request::Prepare(uid) => self.pods.allow(&uid, false).await,
             Request::Start(uid) => self.pods.allow(&uid, true).await,
-            Request::Settle(uid) => Ok(self.pods.settle(&uid, Progress::Settled).await),
-            Request::Release(uid) => Ok(self.pods.settle(&uid, Progress::Released).await),
-            Request::Leave(uid) => Ok(self.pods.settle(&uid, Progress::Left).await),
+            Request::Settle(uid) => Ok(self.pods.settle(&uid, PodProgress::Settled).await),
+            Request::Release(uid) => Ok(self.pods.settle(&uid, PodProgress::Released).await),
+            Request::Leave(uid) => Ok(self.pods.settle(&uid, PodProgress::Left).await),
             Request::Uncover(uid) => self.pods.uncover(&uid).await,
         };
-        outcome.unwrap_or_else(|error| Answer::Failed(error.to_string()))
+        outcome.unwrap_or_else(|error| GuardVerdict::Failed(error.to_string()))
     }
 
     /// Waits until a read has given a permit for this record.

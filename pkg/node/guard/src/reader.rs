@@ -5,8 +5,8 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::time::Duration;
 
-use client::{Balanced, Client, Servers};
-use failover::permit::Record;
+use client::{Client, ServerBalancer, ServerList};
+use failover::permit::PermitRecord;
 use failover::permit::protocol::{Permit, READ_EVERY};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -37,19 +37,19 @@ enum Error {
 }
 
 #[derive(Clone)]
-struct Server {
+struct PermitReader {
     client: Client,
     node: String,
 }
 
-impl Server {
+impl PermitReader {
     /// A client with the newest certificate and CAs.
     fn new(address: &str, settings: &Settings) -> Result<Self, Error> {
         let roots = pki::Roots::new(pki::tls::certs_from_pem(settings.authorities.as_bytes())?)?;
         let cert = pki::tls::certs_from_pem(&std::fs::read(&settings.certificate)?)?.remove(0);
         let key = pki::KeyPair::from_pem(&std::fs::read(&settings.key)?)?;
-        let tls = pki::tls::client_config(roots, Some(&pki::Identity::new(&pki::Leaf { cert, key })?))?;
-        let client = Balanced::new(Servers::new(address, None), tls).client("coracle-guard");
+        let tls = pki::tls::client_config(roots, Some(&pki::TlsIdentity::new(&pki::Leaf { cert, key })?))?;
+        let client = ServerBalancer::new(ServerList::new(address, None), tls).client("coracle-guard");
         Ok(Self { client, node: settings.node.clone() })
     }
 
@@ -59,23 +59,23 @@ impl Server {
         let sent = now();
         let node =
             tokio::time::timeout(READ_LIMIT, nodes.get_metadata(&self.node)).await.map_err(|_| Error::Slow)??;
-        Ok(Record::of(&node.metadata).and_then(|record| Permit::from_read(&record, sent)))
+        Ok(PermitRecord::of(&node.metadata).and_then(|record| Permit::from_read(&record, sent)))
     }
 }
 
 /// The clients by address. One stays until it fails, so that a slow machine has no handshakes to make.
 #[derive(Default)]
-struct Connections(BTreeMap<String, Server>);
+struct ServerConnections(BTreeMap<String, PermitReader>);
 
-impl Connections {
+impl ServerConnections {
     /// Gives every server a client.
     fn complete(&mut self, directory: &Directory) -> Result<(), Error> {
         let settings = directory.settings()?;
-        let addresses = Servers::new(&settings.server, Some(directory.servers())).all();
+        let addresses = ServerList::new(&settings.server, Some(directory.servers())).all();
         self.0.retain(|address, _| addresses.contains(address));
         for address in addresses {
             if let Entry::Vacant(missing) = self.0.entry(address) {
-                let server = Server::new(missing.key(), &settings)?;
+                let server = PermitReader::new(missing.key(), &settings)?;
                 missing.insert(server);
             }
         }
@@ -86,7 +86,7 @@ impl Connections {
 /// Asks the server that answered first last time, and all of them if none did. `hurry` asks for a read now.
 pub async fn run(directory: &Directory, permits: mpsc::Sender<Permit>, hurry: &Notify) {
     let mut reads = FuturesUnordered::new();
-    let mut connections = Connections::default();
+    let mut connections = ServerConnections::default();
     let mut answered: Option<String> = None;
     let mut beat = tokio::time::interval(READ_EVERY);
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, watch};
 
 use crate::files::Directory;
-use crate::messages::{Answer, Reply, Request, Status};
+use crate::messages::{CoveredPodStatus, GuardVerdict, Reply, Request};
 
 /// Short enough that a successor finds the timers running.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -21,22 +21,22 @@ const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, thiserror::Error)]
 #[error("the guard does not answer: {0}")]
-pub struct Unavailable(#[from] io::Error);
+pub struct GuardUnavailable(#[from] io::Error);
 
 pub struct Supervisor {
     directory: Directory,
-    guard: Mutex<Option<Connection>>,
-    pods: watch::Sender<BTreeMap<String, Status>>,
+    guard: Mutex<Option<GuardConnection>>,
+    pods: watch::Sender<BTreeMap<String, CoveredPodStatus>>,
 }
 
 /// When it is dropped, the guard goes on while it has pods.
-struct Connection {
+struct GuardConnection {
     socket: BufReader<UnixStream>,
     limit: Duration,
     _child: Child,
 }
 
-impl Connection {
+impl GuardConnection {
     fn start(directory: &Directory) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
@@ -64,11 +64,11 @@ impl Supervisor {
     }
 
     /// The covered pods by UID, as of the last answer.
-    pub fn pods(&self) -> watch::Receiver<BTreeMap<String, Status>> {
+    pub fn pods(&self) -> watch::Receiver<BTreeMap<String, CoveredPodStatus>> {
         self.pods.subscribe()
     }
 
-    pub fn status(&self, uid: &str) -> Option<Status> {
+    pub fn status(&self, uid: &str) -> Option<CoveredPodStatus> {
         self.pods.borrow().get(uid).cloned()
     }
 
@@ -81,12 +81,12 @@ impl Supervisor {
     }
 
     /// Safe to cancel.
-    pub async fn ask(self: &Arc<Self>, request: Request) -> Result<Answer, Unavailable> {
+    pub async fn ask(self: &Arc<Self>, request: Request) -> Result<GuardVerdict, GuardUnavailable> {
         let this = self.clone();
         let exchange = tokio::spawn(async move {
             let mut guard = this.guard.lock().await;
             let reply = this.exchange(&mut guard, &request).await?;
-            if reply.pods.is_empty() && reply.answer != Answer::NoPermit {
+            if reply.pods.is_empty() && reply.answer != GuardVerdict::NoPermit {
                 *guard = None;
             }
             this.pods.send_if_modified(|pods| std::mem::replace(pods, reply.pods) != *pods);
@@ -95,7 +95,7 @@ impl Supervisor {
         exchange.await.map_err(io::Error::other)?
     }
 
-    async fn exchange(&self, guard: &mut Option<Connection>, request: &Request) -> io::Result<Reply> {
+    async fn exchange(&self, guard: &mut Option<GuardConnection>, request: &Request) -> io::Result<Reply> {
         if let Some(running) = guard {
             match running.ask(request).await {
                 Ok(reply) => return Ok(reply),
@@ -103,14 +103,14 @@ impl Supervisor {
             }
         }
         *guard = None;
-        let mut started = Connection::start(&self.directory)?;
+        let mut started = GuardConnection::start(&self.directory)?;
         let reply = started.ask(request).await?;
         *guard = Some(started);
         Ok(reply)
     }
 
     /// Replaces the guard of an earlier Coracle, if there is one. Call this first.
-    pub async fn resume(self: &Arc<Self>) -> Result<(), Unavailable> {
+    pub async fn resume(self: &Arc<Self>) -> Result<(), GuardUnavailable> {
         let saved = self.directory.load()?;
         if saved.pods.is_empty() && !saved.uses_watchdog { Ok(()) } else { self.ask(Request::Status).await.map(drop) }
     }

@@ -9,19 +9,19 @@ use parking_lot::Mutex;
 
 /// Delays that double with each failure, and start over after a long time without one.
 #[derive(Debug)]
-pub struct Backoff {
+pub struct KeyedBackoff {
     first: Duration,
     longest: Duration,
-    entries: Mutex<HashMap<String, Entry>>,
+    entries: Mutex<HashMap<String, BackoffEntry>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Entry {
+struct BackoffEntry {
     delay: Duration,
     updated: Timestamp,
 }
 
-impl Backoff {
+impl KeyedBackoff {
     /// 10 s, 20 s, … 5 min: for restarts of containers and pulls of images.
     pub fn kubernetes() -> Self {
         Self::new(Duration::from_secs(10), Duration::from_secs(300))
@@ -50,7 +50,7 @@ impl Backoff {
             Some(entry) if !self.expired(entry, now) => exponential_delay(entry.delay, self.longest, 1),
             _ => self.first,
         };
-        entries.insert(key.to_owned(), Entry { delay, updated: now });
+        entries.insert(key.to_owned(), BackoffEntry { delay, updated: now });
     }
 
     pub fn reset(&self, key: &str) {
@@ -62,7 +62,7 @@ impl Backoff {
         self.entries.lock().retain(|key, _| !key.starts_with(prefix));
     }
 
-    fn expired(&self, entry: &Entry, now: Timestamp) -> bool {
+    fn expired(&self, entry: &BackoffEntry, now: Timestamp) -> bool {
         elapsed(entry.updated, now) > self.longest * 2
     }
 }
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_five_minutes_and_start_over() {
-        let backoff = Backoff::kubernetes();
+        let backoff = KeyedBackoff::kubernetes();
         let at = |seconds: i64| Timestamp::from_second(seconds).expect("a time");
         assert_eq!(backoff.remaining("k", at(0), at(0)), None);
         let mut waits = Vec::new();
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_back_prolongs_no_wait() {
-        let backoff = Backoff::kubernetes();
+        let backoff = KeyedBackoff::kubernetes();
         let at = |seconds: i64| Timestamp::from_second(seconds).expect("a time");
         backoff.next("k", at(9000));
         assert_eq!(backoff.remaining("k", at(9001), at(100)), None);

@@ -127,8 +127,8 @@ impl Checkpoint {
     }
 
     /// The stored objects of the pod with this uid.
-    pub fn of(&self, uid: &str) -> Option<Given> {
-        is_safe_name(uid).then(|| Given {
+    pub fn of(&self, uid: &str) -> Option<PodObjectCheckpoint> {
+        is_safe_name(uid).then(|| PodObjectCheckpoint {
             directory: self.directory.join(uid),
             keeps_secrets: self.keeps_secrets,
             unsynced: self.unsynced.clone(),
@@ -138,13 +138,13 @@ impl Checkpoint {
 
 /// The objects, tokens and variables that a pod got from the server.
 #[derive(Clone, Debug)]
-pub struct Given {
+pub struct PodObjectCheckpoint {
     directory: PathBuf,
     keeps_secrets: bool,
     unsynced: Arc<UnsyncedPaths>,
 }
 
-impl Given {
+impl PodObjectCheckpoint {
     /// Stores `value` under a name that is unique for the pod. Unchanged values are not written again.
     pub fn keep<T: Serialize>(&self, name: &str, value: &T) {
         if !is_safe_name(name) || (!self.keeps_secrets && is_secret(name)) {
@@ -286,7 +286,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let open = || Checkpoint::open(directory.path().into()).unwrap();
         let names = ["secret-a", "token-1", "configmap-a"];
-        let kept = |given: &Given| names.map(|name| given.recall::<String>(name).is_some());
+        let kept = |given: &PodObjectCheckpoint| names.map(|name| given.recall::<String>(name).is_some());
         let before = open().of("pod").unwrap();
         names.iter().for_each(|name| before.keep(name, &"text"));
         assert_eq!(kept(&before), [true; 3]);

@@ -7,12 +7,12 @@ use crate::pod::PodExt as _;
 
 /// Records Events; does nothing without an API server.
 #[derive(Clone, Default)]
-pub struct Events {
+pub struct KubeletEventRecorder {
     recorder: Option<Recorder>,
     node: String,
 }
 
-impl Events {
+impl KubeletEventRecorder {
     pub fn new(recorder: Option<Recorder>, node: &str) -> Self {
         Self { recorder, node: node.to_owned() }
     }

@@ -8,7 +8,7 @@ use crate::cpu_set::CpuSet;
 
 /// Resources of a node: CPU in thousandths, the rest in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Resources {
+pub struct NodeResources {
     pub cpu_milli: i64,
     pub memory: i64,
     pub ephemeral_storage: i64,
@@ -19,7 +19,7 @@ pub struct Resources {
 pub struct NodeView {
     pub name: String,
     pub labels: BTreeMap<String, String>,
-    pub allocatable: Resources,
+    pub allocatable: NodeResources,
     pub max_pods: u32,
 }
 
@@ -33,7 +33,7 @@ pub struct FileSystem {
 
 /// Facts that are read once at startup.
 #[derive(Clone, Debug, Default)]
-pub struct Machine {
+pub struct MachineInfo {
     pub cpus: i64,
     pub memory: i64,
     pub swap: i64,
@@ -47,7 +47,7 @@ pub struct Machine {
     pub hugepages: Vec<(u64, i64)>,
 }
 
-impl Machine {
+impl MachineInfo {
     pub fn read(root_dir: &Path) -> Self {
         let text = |path: &str| fs::read_to_string(path).map(|t| t.trim().to_owned()).unwrap_or_default();
         let boot_id = text("/proc/sys/kernel/random/boot_id");
@@ -68,18 +68,18 @@ impl Machine {
         }
     }
 
-    pub fn capacity(&self) -> Resources {
-        Resources { cpu_milli: self.cpus * 1000, memory: self.memory, ephemeral_storage: self.ephemeral_storage }
+    pub fn capacity(&self) -> NodeResources {
+        NodeResources { cpu_milli: self.cpus * 1000, memory: self.memory, ephemeral_storage: self.ephemeral_storage }
     }
 
     /// The capacity without the `withheld` amounts and without huge pages, which pods request separately.
-    pub fn allocatable(&self, withheld: Resources) -> Resources {
+    pub fn allocatable(&self, withheld: NodeResources) -> NodeResources {
         let huge_pages: i64 = self.hugepages.iter().map(|(_, bytes)| bytes).sum();
-        self.capacity().without(withheld).without(Resources { memory: huge_pages, ..Resources::default() })
+        self.capacity().without(withheld).without(NodeResources { memory: huge_pages, ..NodeResources::default() })
     }
 }
 
-impl Resources {
+impl NodeResources {
     /// The difference, but not less than nothing.
     #[must_use]
     pub fn without(self, other: Self) -> Self {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::informer::Informer;
-use client::{Informers, Scope};
+use client::{Informers, WatchScope};
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EphemeralContainer, PersistentVolume, PersistentVolumeClaim, Pod, Secret,
@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::checkpoint::{Given, PATIENCE_WITH_KEPT};
+use crate::checkpoint::{PATIENCE_WITH_KEPT, PodObjectCheckpoint};
 use crate::pod::PodExt as _;
 
 /// How long a pod waits for an object before it reports a failure and retries.
@@ -38,7 +38,7 @@ pub enum ObjectError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum ObjectKind {
     ConfigMap,
     Secret,
     Claim,
@@ -48,7 +48,7 @@ pub enum Kind {
     CertificateRequest,
 }
 
-impl Kind {
+impl ObjectKind {
     /// The name in errors and in the checkpoint.
     fn as_str(self) -> &'static str {
         match self {
@@ -68,26 +68,26 @@ impl Kind {
     }
 }
 
-type Reference = (Kind, String);
+type Reference = (ObjectKind, String);
 
 /// An object's informer, whose type depends on the kind, and the task that reports its changes.
-struct Held {
+struct ObjectWatch {
     informer: Box<dyn Any + Send>,
     _task: AbortOnDropHandle<()>,
 }
 
 /// The objects of one pod. Dropping it ends the watches that no other pod needs.
-pub struct Objects {
+pub struct PodObjects {
     informers: Option<Informers>,
-    given: Option<Given>,
+    given: Option<PodObjectCheckpoint>,
     since: Instant,
     changed: Arc<Notify>,
-    held: Mutex<HashMap<Reference, Held>>,
+    held: Mutex<HashMap<Reference, ObjectWatch>>,
 }
 
-impl Objects {
+impl PodObjects {
     /// `changed` is notified when an object changes. Objects that were read are also stored in `given`.
-    pub fn new(informers: Option<Informers>, given: Option<Given>, changed: Arc<Notify>) -> Self {
+    pub fn new(informers: Option<Informers>, given: Option<PodObjectCheckpoint>, changed: Arc<Notify>) -> Self {
         Self { informers, given, since: Instant::now(), changed, held: Mutex::default() }
     }
 
@@ -95,11 +95,14 @@ impl Objects {
     pub fn prefetch(&self, pod: &Pod) {
         for (kind, name) in references(pod) {
             match kind {
-                Kind::ConfigMap => drop(self.informer::<ConfigMap>(kind, pod.namespace(), &name)),
-                Kind::Secret => drop(self.informer::<Secret>(kind, pod.namespace(), &name)),
-                Kind::Claim => drop(self.informer::<PersistentVolumeClaim>(kind, pod.namespace(), &name)),
+                ObjectKind::ConfigMap => drop(self.informer::<ConfigMap>(kind, pod.namespace(), &name)),
+                ObjectKind::Secret => drop(self.informer::<Secret>(kind, pod.namespace(), &name)),
+                ObjectKind::Claim => drop(self.informer::<PersistentVolumeClaim>(kind, pod.namespace(), &name)),
                 // Pods do not refer to these directly.
-                Kind::Volume | Kind::Attachment | Kind::TrustBundle | Kind::CertificateRequest => {}
+                ObjectKind::Volume
+                | ObjectKind::Attachment
+                | ObjectKind::TrustBundle
+                | ObjectKind::CertificateRequest => {}
             }
         }
     }
@@ -110,7 +113,7 @@ impl Objects {
         name: &str,
         optional: bool,
     ) -> Result<Option<Arc<ConfigMap>>, ObjectError> {
-        optional_or(self.read(Kind::ConfigMap, namespace, name).await, optional)
+        optional_or(self.read(ObjectKind::ConfigMap, namespace, name).await, optional)
     }
 
     pub async fn secret(
@@ -119,26 +122,26 @@ impl Objects {
         name: &str,
         optional: bool,
     ) -> Result<Option<Arc<Secret>>, ObjectError> {
-        optional_or(self.read(Kind::Secret, namespace, name).await, optional)
+        optional_or(self.read(ObjectKind::Secret, namespace, name).await, optional)
     }
 
     pub async fn claim(&self, namespace: &str, name: &str) -> Result<Arc<PersistentVolumeClaim>, ObjectError> {
-        self.read(Kind::Claim, namespace, name).await
+        self.read(ObjectKind::Claim, namespace, name).await
     }
 
     pub async fn persistent_volume(&self, name: &str) -> Result<Arc<PersistentVolume>, ObjectError> {
-        self.read(Kind::Volume, "", name).await
+        self.read(ObjectKind::Volume, "", name).await
     }
 
     /// Watches an existing attachment, so that its change wakes the pod.
     pub fn follow_attachment(&self, name: &str) {
-        drop(self.informer::<VolumeAttachment>(Kind::Attachment, "", name));
+        drop(self.informer::<VolumeAttachment>(ObjectKind::Attachment, "", name));
     }
 
     /// Returns all bundles, because a source may select them by labels.
     pub async fn trust_bundles(&self) -> Result<Vec<Arc<ClusterTrustBundle>>, ObjectError> {
-        let kind = Kind::TrustBundle.as_str();
-        let informer = self.informer_of::<ClusterTrustBundle>(Kind::TrustBundle, "", Scope::all());
+        let kind = ObjectKind::TrustBundle.as_str();
+        let informer = self.informer_of::<ClusterTrustBundle>(ObjectKind::TrustBundle, "", WatchScope::all());
         let informer = informer.ok_or_else(|| ObjectError::NoServer { kind, name: String::new() })?;
         let synced = tokio::time::timeout(FIRST_ANSWER, informer.synced()).await;
         synced.map_err(|_| ObjectError::Unavailable { kind })?;
@@ -152,9 +155,9 @@ impl Objects {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<PodCertificateRequest>>, ObjectError> {
-        let kind = Kind::CertificateRequest.as_str();
-        let scope = Scope::all().fields(&format!("spec.nodeName={node}"));
-        let informer = self.informer_of::<PodCertificateRequest>(Kind::CertificateRequest, "", scope);
+        let kind = ObjectKind::CertificateRequest.as_str();
+        let scope = WatchScope::all().fields(&format!("spec.nodeName={node}"));
+        let informer = self.informer_of::<PodCertificateRequest>(ObjectKind::CertificateRequest, "", scope);
         let informer = informer.ok_or_else(|| ObjectError::NoServer { kind, name: name.to_owned() })?;
         let synced = tokio::time::timeout(FIRST_ANSWER, informer.synced()).await;
         synced.map_err(|_| ObjectError::Unavailable { kind })?;
@@ -169,7 +172,7 @@ impl Objects {
     /// Reads an object from the server, or its stored copy if the server does not respond in time.
     async fn read<T: client::Cached + Serialize>(
         &self,
-        kind: Kind,
+        kind: ObjectKind,
         namespace: &str,
         name: &str,
     ) -> Result<Arc<T>, ObjectError> {
@@ -195,27 +198,27 @@ impl Objects {
         }
     }
 
-    fn informer<T: client::Cached>(&self, kind: Kind, namespace: &str, name: &str) -> Option<Informer<T>> {
+    fn informer<T: client::Cached>(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<Informer<T>> {
         // The API does not validate the names in volumes.
-        self.informer_of(kind, name, Scope::object(namespace, &apimachinery::fields::escape(name)))
+        self.informer_of(kind, name, WatchScope::object(namespace, &apimachinery::fields::escape(name)))
     }
 
-    fn informer_of<T: client::Cached>(&self, kind: Kind, name: &str, scope: Scope) -> Option<Informer<T>> {
+    fn informer_of<T: client::Cached>(&self, kind: ObjectKind, name: &str, scope: WatchScope) -> Option<Informer<T>> {
         let informers = self.informers.as_ref()?;
         let mut held = self.held.lock();
         let held = held.entry((kind, name.to_owned())).or_insert_with(|| {
             let informer = informers.get::<T>(scope);
             let task = notify_on_change(&informer, self.changed.clone());
-            Held { informer: Box::new(informer), _task: task }
+            ObjectWatch { informer: Box::new(informer), _task: task }
         });
         held.informer.downcast_ref::<Informer<T>>().cloned()
     }
 }
 
 /// The stored copy of the PersistentVolume to which a claim of the pod is bound.
-pub fn saved_volume(given: &Given, claim: &str) -> Option<PersistentVolume> {
-    let claim: PersistentVolumeClaim = given.recall(&Kind::Claim.file(claim))?;
-    given.recall(&Kind::Volume.file(&claim.spec?.volume_name?))
+pub fn saved_volume(given: &PodObjectCheckpoint, claim: &str) -> Option<PersistentVolume> {
+    let claim: PersistentVolumeClaim = given.recall(&ObjectKind::Claim.file(claim))?;
+    given.recall(&ObjectKind::Volume.file(&claim.spec?.volume_name?))
 }
 
 fn optional_or<T>(found: Result<Arc<T>, ObjectError>, optional: bool) -> Result<Option<Arc<T>>, ObjectError> {
@@ -240,19 +243,19 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let mut all = BTreeSet::new();
     let spec = pod.pod_spec();
     for secret in spec.image_pull_secrets.iter().flatten() {
-        all.insert((Kind::Secret, secret.name.clone()));
+        all.insert((ObjectKind::Secret, secret.name.clone()));
     }
     for volume in spec.volumes.iter().flatten() {
-        all.extend(crate::pod::claim_of(pod, volume).map(|name| (Kind::Claim, name)));
+        all.extend(crate::pod::claim_of(pod, volume).map(|name| (ObjectKind::Claim, name)));
         if let Some(map) = &volume.config_map {
-            all.insert((Kind::ConfigMap, map.name.clone()));
+            all.insert((ObjectKind::ConfigMap, map.name.clone()));
         }
         if let Some(name) = volume.secret.as_ref().and_then(|s| s.secret_name.clone()) {
-            all.insert((Kind::Secret, name));
+            all.insert((ObjectKind::Secret, name));
         }
         for source in volume.projected.iter().flat_map(|p| p.sources.iter().flatten()) {
-            all.extend(source.config_map.as_ref().map(|m| (Kind::ConfigMap, m.name.clone())));
-            all.extend(source.secret.as_ref().map(|s| (Kind::Secret, s.name.clone())));
+            all.extend(source.config_map.as_ref().map(|m| (ObjectKind::ConfigMap, m.name.clone())));
+            all.extend(source.secret.as_ref().map(|s| (ObjectKind::Secret, s.name.clone())));
         }
     }
     let ephemeral = pod.ephemeral_containers().iter().map(|e: &EphemeralContainer| crate::pod::as_container(e));
@@ -265,12 +268,12 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
 
 fn environment_references(container: &Container, all: &mut BTreeSet<Reference>) {
     for source in container.env_from.iter().flatten() {
-        all.extend(source.config_map_ref.as_ref().map(|r| (Kind::ConfigMap, r.name.clone())));
-        all.extend(source.secret_ref.as_ref().map(|r| (Kind::Secret, r.name.clone())));
+        all.extend(source.config_map_ref.as_ref().map(|r| (ObjectKind::ConfigMap, r.name.clone())));
+        all.extend(source.secret_ref.as_ref().map(|r| (ObjectKind::Secret, r.name.clone())));
     }
     for source in container.env.iter().flatten().filter_map(|v| v.value_from.as_ref()) {
-        all.extend(source.config_map_key_ref.as_ref().map(|r| (Kind::ConfigMap, r.name.clone())));
-        all.extend(source.secret_key_ref.as_ref().map(|r| (Kind::Secret, r.name.clone())));
+        all.extend(source.config_map_key_ref.as_ref().map(|r| (ObjectKind::ConfigMap, r.name.clone())));
+        all.extend(source.secret_key_ref.as_ref().map(|r| (ObjectKind::Secret, r.name.clone())));
     }
 }
 

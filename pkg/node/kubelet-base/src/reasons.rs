@@ -2,7 +2,7 @@
 
 /// The reason why a container is not running, such as `CrashLoopBackOff` or `ErrImagePull`, with a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct WaitingReason {
     pub reason: String,
     pub message: String,
 }

@@ -8,7 +8,7 @@ use cri::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-use crate::machine::Machine;
+use crate::machine::MachineInfo;
 use crate::pod::{PodExt as _, QosClass, is_sidecar};
 use crate::quantities::parse;
 pub use crate::quantities::{milli, whole};
@@ -164,7 +164,7 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 
 
 /// The kernel's optional resource controls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Kernel {
+struct KernelFeatures {
     /// Whether cgroups have version 2.
     unified: bool,
     swap: bool,
@@ -172,10 +172,10 @@ struct Kernel {
     huge_pages: Vec<String>,
 }
 
-impl Kernel {
+impl KernelFeatures {
     /// Detected once, because it cannot change while the kubelet runs.
     fn here() -> &'static Self {
-        static HERE: OnceLock<Kernel> = OnceLock::new();
+        static HERE: OnceLock<KernelFeatures> = OnceLock::new();
         HERE.get_or_init(|| {
             let unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
             Self { unified, swap: has_swap_limits(unified), huge_pages: huge_page_sizes() }
@@ -213,12 +213,12 @@ fn page_size_name(kib: u64) -> String {
 
 /// The resource settings of a container for the runtime.
 pub fn linux_resources(pod: &Pod, container: &Container, node_memory: i64) -> v1::LinuxContainerResources {
-    resources_on(Kernel::here(), pod, container, node_memory)
+    resources_on(KernelFeatures::here(), pod, container, node_memory)
 }
 
 /// The swap that a container gets with `LimitedSwap`: the share that its request has of the node's memory. Only burstable
 /// containers that may exceed their request get any, and no critical ones.
-pub fn limited_swap(pod: &Pod, container: &Container, machine: &Machine) -> i64 {
+pub fn limited_swap(pod: &Pod, container: &Container, machine: &MachineInfo) -> i64 {
     let amount = |list: List| list.get("memory").map_or(0, whole);
     let request = amount(requests(container));
     let limit = amount(limits(container));
@@ -229,7 +229,12 @@ pub fn limited_swap(pod: &Pod, container: &Container, machine: &Machine) -> i64 
     i64::try_from(i128::from(request) * i128::from(machine.swap) / i128::from(machine.memory.max(1))).unwrap_or(0)
 }
 
-fn resources_on(kernel: &Kernel, pod: &Pod, container: &Container, node_memory: i64) -> v1::LinuxContainerResources {
+fn resources_on(
+    kernel: &KernelFeatures,
+    pod: &Pod,
+    container: &Container,
+    node_memory: i64,
+) -> v1::LinuxContainerResources {
     let requests = requests(container);
     let limits = effective_limits(pod.pod_spec(), container);
     let cpu_limit = limits.get("cpu").map(milli).filter(|v| *v > 0);
@@ -259,7 +264,7 @@ fn resources_on(kernel: &Kernel, pod: &Pod, container: &Container, node_memory: 
 }
 
 /// A limit for each page size; 0 for those that the container did not request.
-fn hugepage_limits(kernel: &Kernel, limits: &List) -> Vec<v1::HugepageLimit> {
+fn hugepage_limits(kernel: &KernelFeatures, limits: &List) -> Vec<v1::HugepageLimit> {
     let asked = |size: &str| {
         // Containers request `2MB` pages as `hugepages-2Mi`.
         let name = format!("hugepages-{}i", size.trim_end_matches('B'));
@@ -311,8 +316,8 @@ mod tests {
             "resources": {"limits": {"memory": "1Mi", "hugepages-2Mi": "4Mi"}}}]}));
         let sizes = [2048, 1 << 20, 64].map(page_size_name);
         assert_eq!(sizes, ["2MB", "1GB", "64KB"]);
-        let mut kernel = Kernel { unified: true, swap: true, huge_pages: sizes.to_vec() };
-        let on = |kernel: &Kernel| resources_on(kernel, &pod, &pod.containers()[0], 1 << 30);
+        let mut kernel = KernelFeatures { unified: true, swap: true, huge_pages: sizes.to_vec() };
+        let on = |kernel: &KernelFeatures| resources_on(kernel, &pod, &pod.containers()[0], 1 << 30);
         let unified = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let told = on(&kernel);
         assert_eq!(told.unified, unified(&[("memory.oom.group", "1"), ("memory.swap.max", "0")]));
@@ -337,14 +342,15 @@ mod tests {
         let whole = json!({"requests": {"cpu": "500m", "memory": "1Gi"}, "limits": {"cpu": "1", "memory": "2Gi"}});
         let pod = pod(json!({"resources": whole, "containers": [{"name": "a"}, cpu("b", "200m")]}));
         assert_eq!((pod.qos_class(), pod_request_milli(pod.pod_spec(), "cpu")), (QosClass::Burstable, 500));
-        let told = pod.containers().iter().map(|container| resources_on(&Kernel::default(), &pod, container, 4 << 30));
+        let told =
+            pod.containers().iter().map(|container| resources_on(&KernelFeatures::default(), &pod, container, 4 << 30));
         let told: Vec<_> = told.map(|told| (told.cpu_quota, told.memory_limit_in_bytes, told.oom_score_adj)).collect();
         assert_eq!(told, [(100_000, 2 << 30, 875), (20_000, 2 << 30, 875)]);
     }
 
     #[test]
     fn swap_follows_the_request() {
-        let machine = Machine { memory: 8 << 30, swap: 2 << 30, ..Machine::default() };
+        let machine = MachineInfo { memory: 8 << 30, swap: 2 << 30, ..MachineInfo::default() };
         let swap = |resources: serde_json::Value| {
             let spec = serde_json::json!({"containers": [{"name": "a", "resources": resources}]});
             let pod: Pod = serde_json::from_value(serde_json::json!({"metadata": {}, "spec": spec})).expect("a pod");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{Change, Handler, Informer};
+use client::{Handler, Informer, ObjectChange};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::ObjectMeta;
 use tokio::sync::Notify;
@@ -23,7 +23,7 @@ pub fn follow(node: &Informer<Node>, lost: Arc<Notify>) -> Handler<Node> {
     })
 }
 
-fn is_lost(last: &ObjectMeta, change: &Change<Node>) -> bool {
+fn is_lost(last: &ObjectMeta, change: &ObjectChange<Node>) -> bool {
     match (&change.old, &change.new) {
         (_, Some(new)) => new.metadata.uid != last.uid || revision(&new.metadata) < revision(last),
         // A deletion has a revision of its own. A Node that a new list lacks keeps its last one.
@@ -42,7 +42,7 @@ mod tests {
             Arc::new(Node { metadata, ..Node::default() })
         };
         for (old, new, lost) in [(10, Some(11), false), (11, None, false), (10, Some(9), true), (10, None, true)] {
-            let change = Change { key: client::ObjectKey::default(), old: Some(node(old)), new: new.map(node) };
+            let change = ObjectChange { key: client::ObjectKey::default(), old: Some(node(old)), new: new.map(node) };
             assert_eq!(is_lost(&node(10).metadata, &change), lost, "{old} {new:?}");
         }
     }

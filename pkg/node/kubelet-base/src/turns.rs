@@ -10,9 +10,9 @@ use tokio::sync::OwnedMutexGuard;
 pub type Turn = OwnedMutexGuard<()>;
 
 #[derive(Default)]
-pub struct Turns(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
+pub struct KeyedMutex(Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
-impl Turns {
+impl KeyedMutex {
     pub async fn of(&self, what: &str) -> Turn {
         let turn = {
             let mut all = self.0.lock();

@@ -9,7 +9,7 @@ use cri::v1;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::devices::{Device, Grant, Mount};
+use crate::devices::{DeviceFile, DeviceGrant, DeviceMount};
 
 /// The directories of the files. A device in a later one counts more.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
@@ -34,23 +34,23 @@ pub fn is_unknown_to(runtime: &v1::VersionResponse) -> bool {
 /// The content of a file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Spec {
+struct CdiSpec {
     kind: String,
-    devices: Vec<Named>,
+    devices: Vec<CdiDevice>,
     /// What comes with each of the devices.
-    container_edits: Edits,
+    container_edits: ContainerEdits,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Named {
+struct CdiDevice {
     name: String,
-    container_edits: Edits,
+    container_edits: ContainerEdits,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Edits {
+struct ContainerEdits {
     env: Vec<String>,
     device_nodes: Vec<DeviceNode>,
     mounts: Vec<SpecMount>,
@@ -77,8 +77,8 @@ struct SpecMount {
 }
 
 /// Returns what a container gets with `devices`, which have names like `vendor.com/gpu=0`.
-pub fn resolve(devices: &[String], directories: &[&Path]) -> Result<Grant, CdiError> {
-    let mut known: BTreeMap<String, Vec<Edits>> = BTreeMap::new();
+pub fn resolve(devices: &[String], directories: &[&Path]) -> Result<DeviceGrant, CdiError> {
+    let mut known: BTreeMap<String, Vec<ContainerEdits>> = BTreeMap::new();
     for spec in directories.iter().flat_map(|directory| files(directory)).filter_map(|file| read(&file)) {
         for device in spec.devices {
             let edits = vec![spec.container_edits.clone(), device.container_edits];
@@ -89,7 +89,7 @@ pub fn resolve(devices: &[String], directories: &[&Path]) -> Result<Grant, CdiEr
     if !missing.is_empty() {
         return Err(CdiError::Unresolvable(missing.join(", ")));
     }
-    let mut all = Grant::default();
+    let mut all = DeviceGrant::default();
     for (device, edits) in devices.iter().filter_map(|id| Some((id, known.get(id)?))) {
         for edits in edits {
             let grant = granted(edits).map_err(|field| CdiError::TooNew { device: device.clone(), field });
@@ -100,7 +100,7 @@ pub fn resolve(devices: &[String], directories: &[&Path]) -> Result<Grant, CdiEr
 }
 
 /// The edits of a file come with each of its devices, but only once.
-fn add(all: &mut Grant, mut more: Grant) {
+fn add(all: &mut DeviceGrant, mut more: DeviceGrant) {
     more.mounts.retain(|mount| !all.mounts.contains(mount));
     more.devices.retain(|device| !all.devices.contains(device));
     all.add(more);
@@ -114,7 +114,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn read(file: &Path) -> Option<Spec> {
+fn read(file: &Path) -> Option<CdiSpec> {
     let kind = if file.extension().is_some_and(|end| end == "json") { ContentType::Json } else { ContentType::Yaml };
     // It may have been removed since.
     let text = std::fs::read(file).ok()?;
@@ -125,7 +125,7 @@ fn read(file: &Path) -> Option<Spec> {
 }
 
 /// Returns the name of a field that only a runtime can handle as the error.
-fn granted(edits: &Edits) -> Result<Grant, String> {
+fn granted(edits: &ContainerEdits) -> Result<DeviceGrant, String> {
     let is_empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
     if let Some((field, _)) = edits.others.iter().find(|(_, value)| !is_empty(value)) {
         return Err(field.clone());
@@ -135,21 +135,21 @@ fn granted(edits: &Edits) -> Result<Grant, String> {
     }
     let or = |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
     let environment = edits.env.iter().filter_map(|text| text.split_once('='));
-    let mount = |mount: &SpecMount| Mount {
+    let mount = |mount: &SpecMount| DeviceMount {
         container: mount.container_path.clone(),
         host: mount.host_path.clone(),
         is_read_only: mount.options.iter().any(|option| option == "ro"),
     };
-    let device = |node: &DeviceNode| Device {
+    let device = |node: &DeviceNode| DeviceFile {
         container: node.path.clone(),
         host: or(&node.host_path, &node.path),
         permissions: or(&node.permissions, "rwm"),
     };
-    Ok(Grant {
+    Ok(DeviceGrant {
         environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         mounts: edits.mounts.iter().map(mount).collect(),
         devices: edits.device_nodes.iter().map(device).collect(),
-        ..Grant::default()
+        ..DeviceGrant::default()
     })
 }
 

@@ -27,10 +27,10 @@ use cri::containerd::Containerd;
 use cri::{ImageService, v1};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kubelet_base::backoff::Backoff;
+use kubelet_base::backoff::KeyedBackoff;
 use kubelet_base::names::reason;
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::reasons::Waiting;
+use kubelet_base::reasons::WaitingReason;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -38,12 +38,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use self::credentials::{Keyring, docker_config_files};
 pub use self::node_images::SandboxImageError;
-pub use self::progress::Progress;
+pub use self::progress::PullProgress;
 pub use self::providers::{CredentialProviders, ProvidersError};
 pub use self::pulls::PullError;
-use self::pulls::{Pulls, Request};
-use self::records::Records;
-use crate::peers::Peers;
+use self::pulls::{ImagePullRequest, RunningPulls};
+use self::records::PullRecords;
+use crate::peers::ImagePeers;
 use crate::{containerd, names};
 
 /// A pull shows its image a moment before it ends. If it goes on for longer, the image came another way.
@@ -51,43 +51,43 @@ const PULL_END_GRACE: Duration = Duration::from_secs(2);
 
 /// The result of requesting an image.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum ImageOutcome {
     Present(v1::Image),
     /// The pull is running; the caller is notified when it ends.
     Pulling,
-    Failed(Waiting),
+    Failed(WaitingReason),
 }
 
 /// The sources of images and logins besides registries and pull secrets.
 #[derive(Default)]
-pub struct Sources {
+pub struct ImageSources {
     pub providers: Arc<CredentialProviders>,
     /// The places of the node's Docker logins.
     pub docker_config_files: Vec<PathBuf>,
-    pub peers: Option<Peers>,
+    pub peers: Option<ImagePeers>,
     pub containerd: Option<Containerd>,
     /// The settings of containerd, if it is the private one.
-    pub private: Option<containerd::Options>,
+    pub private: Option<containerd::ContainerdOptions>,
 }
 
 /// A pod's wait for an image. Dropping it gives up the pod's share in the pull.
-struct Demand {
+struct ImageDemand {
     /// The result of the pull; `None` once the pod only waits for the image to arrive another way.
     pull: Option<Arc<OnceLock<Result<(), PullError>>>>,
     _task: AbortOnDropHandle<()>,
 }
 
 /// The images of this node.
-pub struct Images {
+pub struct ImageManager {
     service: Arc<dyn ImageService>,
     /// By pod and image.
-    demands: Mutex<HashMap<String, Demand>>,
+    demands: Mutex<HashMap<String, ImageDemand>>,
     /// The last failed pull, by pod and image.
     failures: Mutex<HashMap<String, (Timestamp, String)>>,
-    backoff: Backoff,
-    pulls: Pulls,
-    records: Records,
-    sources: Sources,
+    backoff: KeyedBackoff,
+    pulls: RunningPulls,
+    records: PullRecords,
+    sources: ImageSources,
     /// Held while an image comes from a peer: containerd takes one writer for a blob.
     fetching: tokio::sync::Mutex<()>,
     /// Held while the pause image is written, for the same reason.
@@ -104,24 +104,24 @@ pub struct Images {
 /// Reports the progress of a pull in Events, and wakes the pod.
 pub trait PullObserver: Send + Sync {
     fn pulling(&self, image: &str);
-    fn progressed(&self, image: &str, progress: &Progress);
+    fn progressed(&self, image: &str, progress: &PullProgress);
     fn pulled(&self, image: &str, took: Duration, size: u64);
     fn present(&self, image: &str);
     fn failed(&self, image: &str, error: &str);
     fn backing_off(&self, image: &str);
-    /// [`Images::ensure`] has a new answer.
+    /// [`ImageManager::ensure`] has a new answer.
     fn wake(&self);
 }
 
-impl Images {
-    pub fn new(service: Arc<dyn ImageService>, root_dir: &Path, sources: Sources) -> Arc<Self> {
+impl ImageManager {
+    pub fn new(service: Arc<dyn ImageService>, root_dir: &Path, sources: ImageSources) -> Arc<Self> {
         Arc::new(Self {
             service,
             demands: Mutex::default(),
             failures: Mutex::default(),
-            backoff: Backoff::kubernetes(),
-            pulls: Pulls::default(),
-            records: Records::open(root_dir),
+            backoff: KeyedBackoff::kubernetes(),
+            pulls: RunningPulls::default(),
+            records: PullRecords::open(root_dir),
             sources,
             fetching: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
@@ -163,7 +163,7 @@ impl Images {
         keyring: &Keyring,
         sandbox: &v1::PodSandboxConfig,
         observer: &Arc<dyn PullObserver>,
-    ) -> Outcome {
+    ) -> ImageOutcome {
         self.drop_outdated_demands(pod);
         let name = container.image.as_deref().unwrap_or_default();
         let Some(image) = normalize(name) else {
@@ -174,7 +174,7 @@ impl Images {
         };
         let key = demand_key(pod, &image);
         let policy = container.image_pull_policy.as_deref().unwrap_or_else(|| default_pull_policy(name));
-        let request = Request {
+        let request = ImagePullRequest {
             credentials: keyring.credentials(&image),
             sandbox: Some(sandbox.clone()),
             needs_registry: policy == "Always" && !names::is_own(&image),
@@ -182,13 +182,13 @@ impl Images {
         };
         let pull = self.demands.lock().get(&key).and_then(|demand| demand.pull.clone());
         let outcome = match pull.as_deref().map(OnceLock::get) {
-            Some(None) => Outcome::Pulling,
+            Some(None) => ImageOutcome::Pulling,
             Some(Some(result)) => self.finished(&key, name, &request.image, result).await,
             None => match self.usable(&request).await {
                 Err(error) => inspect_failed(name, &error),
                 Ok(Some(image)) => {
                     observer.present(name);
-                    Outcome::Present(image)
+                    ImageOutcome::Present(image)
                 }
                 Ok(None) if policy == "Never" => {
                     let message = format!("Container image \"{name}\" is not present with pull policy of Never");
@@ -199,9 +199,9 @@ impl Images {
             },
         };
         match outcome {
-            Outcome::Pulling => {}
-            Outcome::Present(_) => drop(self.demands.lock().remove(&key)),
-            Outcome::Failed(_) => self.wake_at_arrival(key, request, observer.clone()),
+            ImageOutcome::Pulling => {}
+            ImageOutcome::Present(_) => drop(self.demands.lock().remove(&key)),
+            ImageOutcome::Failed(_) => self.wake_at_arrival(key, request, observer.clone()),
         }
         outcome
     }
@@ -226,13 +226,13 @@ impl Images {
     }
 
     /// The image, if the request can have it without a pull.
-    async fn usable(&self, request: &Request) -> Result<Option<v1::Image>, cri::Error> {
+    async fn usable(&self, request: &ImagePullRequest) -> Result<Option<v1::Image>, cri::Error> {
         let found = self.find(&request.image).await?;
         Ok(found.filter(|found| !request.needs_registry && self.records.allow(found, &request.credentials)))
     }
 
     /// Waits until the request can have its image without a pull.
-    async fn arrival(&self, request: &Request) {
+    async fn arrival(&self, request: &ImagePullRequest) {
         let mut changes = self.changes.subscribe();
         while !matches!(self.usable(request).await, Ok(Some(_))) {
             // Cannot fail: `self` has the sender.
@@ -240,13 +240,13 @@ impl Images {
         }
     }
 
-    fn wake_at_arrival(self: &Arc<Self>, key: String, request: Request, observer: Arc<dyn PullObserver>) {
+    fn wake_at_arrival(self: &Arc<Self>, key: String, request: ImagePullRequest, observer: Arc<dyn PullObserver>) {
         let images = self.clone();
         let task = tokio::spawn(async move {
             images.arrival(&request).await;
             observer.wake();
         });
-        self.demands.lock().insert(key, Demand { pull: None, _task: AbortOnDropHandle::new(task) });
+        self.demands.lock().insert(key, ImageDemand { pull: None, _task: AbortOnDropHandle::new(task) });
     }
 
     /// Starts or joins a pull, unless the pod's last one failed only recently.
@@ -254,9 +254,9 @@ impl Images {
         self: &Arc<Self>,
         name: &str,
         key: &str,
-        request: Request,
+        request: ImagePullRequest,
         observer: Arc<dyn PullObserver>,
-    ) -> Outcome {
+    ) -> ImageOutcome {
         let before = self.failures.lock().get(key).cloned();
         if let Some((at, error)) = before
             && self.backoff.remaining(key, at, Timestamp::now()).is_some()
@@ -274,14 +274,14 @@ impl Images {
             let _ = result.set(images.pull_for_pod(&name, &request, &*observer).await);
             observer.wake();
         });
-        self.demands.lock().insert(key.to_owned(), Demand { pull, _task: AbortOnDropHandle::new(task) });
-        Outcome::Pulling
+        self.demands.lock().insert(key.to_owned(), ImageDemand { pull, _task: AbortOnDropHandle::new(task) });
+        ImageOutcome::Pulling
     }
 
     async fn pull_for_pod(
         self: &Arc<Self>,
         name: &str,
-        request: &Request,
+        request: &ImagePullRequest,
         observer: &dyn PullObserver,
     ) -> Result<(), PullError> {
         let started = Instant::now();
@@ -306,7 +306,7 @@ impl Images {
         result
     }
 
-    async fn finished(&self, key: &str, name: &str, image: &str, result: &Result<(), PullError>) -> Outcome {
+    async fn finished(&self, key: &str, name: &str, image: &str, result: &Result<(), PullError>) -> ImageOutcome {
         if let Err(error) = result {
             let now = Timestamp::now();
             self.backoff.next(key, now);
@@ -316,7 +316,7 @@ impl Images {
         self.backoff.reset(key);
         self.failures.lock().remove(key);
         match self.find(image).await {
-            Ok(Some(image)) => Outcome::Present(image),
+            Ok(Some(image)) => ImageOutcome::Present(image),
             Ok(None) => failed("ImageInspectError", format!("image \"{name}\" is gone again after it was pulled")),
             Err(error) => inspect_failed(name, &error),
         }
@@ -331,11 +331,11 @@ impl Images {
     }
 }
 
-fn failed(reason: &str, message: String) -> Outcome {
-    Outcome::Failed(Waiting { reason: reason.to_owned(), message })
+fn failed(reason: &str, message: String) -> ImageOutcome {
+    ImageOutcome::Failed(WaitingReason { reason: reason.to_owned(), message })
 }
 
-fn inspect_failed(name: &str, error: &cri::Error) -> Outcome {
+fn inspect_failed(name: &str, error: &cri::Error) -> ImageOutcome {
     failed("ImageInspectError", format!("Failed to inspect image \"{name}\": {error}"))
 }
 

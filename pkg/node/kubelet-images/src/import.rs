@@ -2,8 +2,8 @@
 
 mod archive;
 mod compression;
-mod docker;
 pub mod directory;
+mod docker;
 pub(crate) mod oci;
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cri::ImageService;
-use cri::bytes_source::Source;
+use cri::bytes_source::BlobSource;
 use cri::containerd::{Containerd, Descriptor, LEASE_LIFETIME, Lease, cri_image_labels};
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -44,16 +44,16 @@ pub(crate) fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Err
 }
 
 /// A blob of an image, with references to other blobs that containerd's garbage collector must keep.
-pub(crate) struct Part {
+pub(crate) struct ImageBlob {
     pub digest: String,
-    pub source: Source,
+    pub source: BlobSource,
     pub references: BTreeMap<String, String>,
 }
 
 /// Writes the blobs, leaves first, and then the image names.
 async fn write(
     containerd: &Containerd,
-    parts: Vec<Part>,
+    parts: Vec<ImageBlob>,
     names: &[(String, Descriptor)],
     pinned: bool,
 ) -> Result<(), Error> {
@@ -71,7 +71,7 @@ async fn write(
 async fn write_leased(
     containerd: &Containerd,
     lease: &Lease,
-    parts: Vec<Part>,
+    parts: Vec<ImageBlob>,
     names: &[(String, Descriptor)],
     pinned: bool,
 ) -> Result<(), Error> {
@@ -118,12 +118,13 @@ pub(crate) async fn pause(
     if blobs.contains(&false) || targets.iter().any(|found| found.as_ref() != Some(&target)) {
         let _turn = turn.lock().await;
         let references = oci::manifest_references(&image.config.digest, std::slice::from_ref(&image.layer.digest));
-        let leaf = |blob: pause::Blob| Part {
+        let leaf = |blob: pause::Blob| ImageBlob {
             digest: blob.digest,
-            source: Source::memory(blob.data),
+            source: BlobSource::memory(blob.data),
             references: BTreeMap::new(),
         };
-        let manifest = Part { digest: image.manifest.digest, source: Source::memory(image.manifest.data), references };
+        let manifest =
+            ImageBlob { digest: image.manifest.digest, source: BlobSource::memory(image.manifest.data), references };
         let parts = vec![leaf(image.layer), leaf(image.config), manifest];
         write(containerd, parts, &names, true).await?;
     }
@@ -145,12 +146,12 @@ pub async fn one(
     let owned = path.to_owned();
     let scratch_dir = scratch_dir.to_owned();
     let contents = tokio::task::spawn_blocking(move || archive::read(&owned, &scratch_dir)).await;
-    let archive::Contents { parts, names, .. } = contents.map_err(|e| Error::Format(e.to_string()))??;
+    let archive::ArchiveContents { parts, names, .. } = contents.map_err(|e| Error::Format(e.to_string()))??;
     let total: u64 = parts.iter().map(|part| part.source.size).sum();
-    let observed = |part: Part| {
+    let observed = |part: ImageBlob| {
         let progress = progress.clone();
         let chunks = part.source.chunks.inspect_ok(move |chunk| progress(chunk.len() as u64, total)).boxed();
-        Part { source: Source { size: part.source.size, chunks }, ..part }
+        ImageBlob { source: BlobSource { size: part.source.size, chunks }, ..part }
     };
     add(containerd, images, parts.into_iter().map(observed).collect(), &names).await?;
     Ok(names.into_iter().map(|(name, _)| name).collect())
@@ -160,7 +161,7 @@ pub async fn one(
 pub(crate) async fn add(
     containerd: &Containerd,
     images: &dyn ImageService,
-    parts: Vec<Part>,
+    parts: Vec<ImageBlob>,
     names: &[(String, Descriptor)],
 ) -> Result<(), Error> {
     write(containerd, parts, names, false).await?;

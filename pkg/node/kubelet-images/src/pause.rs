@@ -130,13 +130,13 @@ pub fn digest(data: &[u8]) -> String {
 }
 
 /// The complete image: layer, config and manifest. The bytes are the same on every run.
-pub struct Image {
+pub struct PauseImage {
     pub layer: Blob,
     pub config: Blob,
     pub manifest: Blob,
 }
 
-pub fn image() -> std::io::Result<Image> {
+pub fn image() -> std::io::Result<PauseImage> {
     let layer = Blob::new("application/vnd.oci.image.layer.v1.tar", layer()?);
     let config = json!({
         "architecture": component_base::version::architecture(),
@@ -152,7 +152,7 @@ pub fn image() -> std::io::Result<Image> {
         "layers": [{"mediaType": layer.media_type, "digest": layer.digest, "size": layer.data.len()}],
     });
     let manifest = Blob::new("application/vnd.oci.image.manifest.v1+json", manifest.to_string().into_bytes());
-    Ok(Image { layer, config, manifest })
+    Ok(PauseImage { layer, config, manifest })
 }
 
 fn layer() -> std::io::Result<Vec<u8>> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use apimachinery::text::{SettingsError, read_settings, yaml_as_text, yaml_fault};
 use cri::v1;
 
-use self::fields::Field;
+use self::fields::YamlField;
 
 /// The name that stands for every registry without an entry of its own.
 pub const ANY: &str = "*";
@@ -25,15 +25,15 @@ pub enum Error {
 
 #[derive(Clone, Debug, Default)]
 pub struct HostConfig {
-    pub auth: Option<Login>,
-    pub tls: Option<Tls>,
+    pub auth: Option<RegistryLogin>,
+    pub tls: Option<RegistryTls>,
 }
 
 #[derive(Clone)]
-pub struct Login(v1::AuthConfig);
+pub struct RegistryLogin(v1::AuthConfig);
 
-impl Login {
-    fn read(field: &Field<'_>) -> Option<Self> {
+impl RegistryLogin {
+    fn read(field: &YamlField<'_>) -> Option<Self> {
         let fields = field.fields(["username", "password", "auth", "identity_token", "identitytoken"]);
         let [username, password, auth, token, other_token] = fields.map(|field| field.text().unwrap_or_default());
         let identity_token = if token.is_empty() { other_token } else { token };
@@ -42,7 +42,7 @@ impl Login {
     }
 }
 
-impl fmt::Debug for Login {
+impl fmt::Debug for RegistryLogin {
     /// Omits the secrets.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Login").field("username", &self.0.username).finish_non_exhaustive()
@@ -50,16 +50,16 @@ impl fmt::Debug for Login {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Tls {
+pub struct RegistryTls {
     pub ca_file: Option<PathBuf>,
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
     pub insecure_skip_verify: bool,
 }
 
-impl Tls {
+impl RegistryTls {
     /// An entry that only says `insecure_skip_verify: false` counts, because it overrides that of `*`.
-    fn read(field: &Field<'_>) -> Option<Self> {
+    fn read(field: &YamlField<'_>) -> Option<Self> {
         let [ca, certificate, key, skip] = field.fields(["ca_file", "cert_file", "key_file", "insecure_skip_verify"]);
         let [ca_file, cert_file, key_file] = [ca, certificate, key].map(|field| field.text().map(PathBuf::from));
         field.is_map().then(|| Self { ca_file, cert_file, key_file, insecure_skip_verify: skip.is_true() })
@@ -68,7 +68,7 @@ impl Tls {
 
 /// A place to pull from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct MirrorEndpoint {
     /// With the port, if it has one.
     pub host: String,
     /// With the whole path of the API: `https://mirror.example/v2`.
@@ -78,7 +78,7 @@ pub struct Endpoint {
 #[derive(Clone, Debug, Default)]
 pub struct Registries {
     /// By the registry in the names of images.
-    pub mirrors: BTreeMap<String, Vec<Endpoint>>,
+    pub mirrors: BTreeMap<String, Vec<MirrorEndpoint>>,
     /// By the host of a registry or mirror.
     pub configs: BTreeMap<String, HostConfig>,
     /// A registry with mirrors is never asked itself.
@@ -93,7 +93,7 @@ impl Registries {
     pub(crate) fn parse(text: impl std::io::Read) -> Result<Self, Error> {
         let file = yaml_as_text(&read_settings(text)?).map_err(|error| SettingsError::Yaml(yaml_fault(&error)))?;
         let problems = RefCell::default();
-        let [mirrors, configs, auths] = Field::top(&file, &problems).fields(["mirrors", "configs", "auths"]);
+        let [mirrors, configs, auths] = YamlField::top(&file, &problems).fields(["mirrors", "configs", "auths"]);
         let mut all = Self::default();
         for (name, mirror) in mirrors.entries() {
             match host_of(name).and_then(|host| Ok((host, endpoints(&mirror)?))) {
@@ -104,17 +104,18 @@ impl Registries {
         }
         // The older place of logins comes first, so that `configs` overrides it.
         for (name, login) in auths.entries() {
-            all.add_config(name, Login::read(&login), None).unwrap_or_else(|problem| login.refuse(&problem));
+            all.add_config(name, RegistryLogin::read(&login), None).unwrap_or_else(|problem| login.refuse(&problem));
         }
         for (name, config) in configs.entries() {
             let [auth, tls] = config.fields(["auth", "tls"]);
-            all.add_config(name, Login::read(&auth), Tls::read(&tls)).unwrap_or_else(|problem| config.refuse(&problem));
+            all.add_config(name, RegistryLogin::read(&auth), RegistryTls::read(&tls))
+                .unwrap_or_else(|problem| config.refuse(&problem));
         }
         let problems = problems.take();
         if problems.is_empty() { Ok(all) } else { Err(Error::Invalid(problems)) }
     }
 
-    fn add_config(&mut self, name: &str, auth: Option<Login>, tls: Option<Tls>) -> Result<(), String> {
+    fn add_config(&mut self, name: &str, auth: Option<RegistryLogin>, tls: Option<RegistryTls>) -> Result<(), String> {
         if auth.is_none() && tls.is_none() {
             return Ok(());
         }
@@ -128,11 +129,11 @@ impl Registries {
 
     /// The login for a host. containerd gives it to no other host, such as the registry behind a mirror.
     pub(crate) fn login(&self, host: &str) -> Option<v1::AuthConfig> {
-        let Login(login) = self.configs.get(real_host(host))?.auth.clone()?;
+        let RegistryLogin(login) = self.configs.get(real_host(host))?.auth.clone()?;
         Some(v1::AuthConfig { server_address: format!("https://{host}"), ..login })
     }
 
-    pub fn tls(&self, host: &str) -> Option<&Tls> {
+    pub fn tls(&self, host: &str) -> Option<&RegistryTls> {
         [host, ANY].iter().find_map(|name| self.configs.get(real_host(name))?.tls.as_ref())
     }
 
@@ -174,7 +175,7 @@ fn check_config(host: &str, config: &HostConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn endpoints(mirror: &Field<'_>) -> Result<Vec<Endpoint>, String> {
+fn endpoints(mirror: &YamlField<'_>) -> Result<Vec<MirrorEndpoint>, String> {
     let [endpoint, rewrite] = mirror.fields(["endpoint", "rewrite"]);
     let texts = endpoint.texts();
     let rewrites = rewrite
@@ -197,7 +198,7 @@ fn endpoints(mirror: &Field<'_>) -> Result<Vec<Endpoint>, String> {
         let host =
             url.authority().map(http::uri::Authority::as_str).filter(|host| !host.contains('@')).ok_or_else(wrong)?;
         let path = Some(url.path().trim_end_matches('/')).filter(|path| !path.is_empty()).unwrap_or("/v2");
-        Ok::<_, String>(Endpoint { host: host.to_owned(), url: format!("{scheme}://{host}{path}{prefix}") })
+        Ok::<_, String>(MirrorEndpoint { host: host.to_owned(), url: format!("{scheme}://{host}{path}{prefix}") })
     };
     let mut all = Vec::new();
     for endpoint in texts.iter().enumerate().map(endpoint) {

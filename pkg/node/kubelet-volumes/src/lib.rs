@@ -1,6 +1,6 @@
 //! The volumes of pods, and the CSI drivers that provide some of them. Follows `k8s.io/kubernetes/pkg/volume`.
 //!
-//! It must not know the kubelet: a pod's inputs come in a [`volumes::Context`]. Start reading at [`volumes`].
+//! It must not know the kubelet: a pod's inputs come in a [`volumes::SetUpContext`]. Start reading at [`volumes`].
 
 pub mod drivers;
 pub mod volumes;

@@ -6,19 +6,19 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use component_base::Shutdown;
-use kubelet::{Config, Runtime, containerd};
+use kubelet::{Config, RuntimeChoice, containerd};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     component_base::logging::init("info,kubelet=debug")?;
     let mut arguments = std::env::args().skip(1);
     let data = PathBuf::from(arguments.next().ok_or("usage: standalone <data dir> [<kubeconfig>]")?);
-    let mut options = containerd::Options::below(&data);
+    let mut options = containerd::ContainerdOptions::below(&data);
     options.state = data.join("run");
     if let Ok(plugins) = std::env::var("CNI_BIN_DIR") {
         options.cni_bin_dir = plugins.into();
     }
-    let mut config = Config::new("standalone", data.join("agent/kubelet"), Runtime::Private(Box::new(options)));
+    let mut config = Config::new("standalone", data.join("agent/kubelet"), RuntimeChoice::Private(Box::new(options)));
     config.node_ips = vec![IpAddr::from([127, 0, 0, 1])];
     config.images_dir = Some(data.join("agent/images"));
     config.static_pods_dir = Some(data.join("manifests"));

@@ -6,18 +6,18 @@ use std::collections::HashMap;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
-use crate::runtime::{ContainerStatus, PodRuntimeStatus, State, restarts};
+use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus, restarts};
 
 /// The latest results of a container's probes; `None` until there is a result, and for probes that are not defined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Probed {
+pub struct LatestProbeResults {
     pub startup: Option<bool>,
     pub liveness: Option<bool>,
     pub readiness: Option<bool>,
 }
 
 /// By container id, so that a new container starts without results.
-pub type ProbeResults = HashMap<String, Probed>;
+pub type ProbeResults = HashMap<String, LatestProbeResults>;
 
 /// The reason for stopping a running container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub enum KillReason {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kill {
+pub struct ContainerToKill {
     pub id: String,
     pub name: String,
     pub reason: KillReason,
@@ -45,7 +45,7 @@ pub struct PodActions {
     pub kill_pod: bool,
     /// Create a sandbox with this attempt number, after stopping everything.
     pub create_sandbox: Option<u32>,
-    pub kill: Vec<Kill>,
+    pub kill: Vec<ContainerToKill>,
     pub start_init: Vec<String>,
     pub start: Vec<String>,
     pub start_ephemeral: Vec<String>,
@@ -64,7 +64,7 @@ impl PodActions {
         let is_init = pod.init_containers().iter().any(|container| container.name == name);
         if is_init { &mut self.start_init } else { &mut self.start }.push(name.clone());
         let message = format!("Container {name} resize requires restart");
-        self.kill.push(Kill { id, name, reason: KillReason::Resize, message });
+        self.kill.push(ContainerToKill { id, name, reason: KillReason::Resize, message });
     }
 
     /// Whether this plan starts a container that `before` did not.
@@ -86,7 +86,7 @@ pub fn compute_pod_actions(
         return new_sandbox_actions(pod, status, attempt);
     }
     let round = restarts::round(pod, status);
-    let mut plan = Plan { pod, status, probes, round, hash_of: &hash_of, actions: PodActions::default() };
+    let mut plan = PodActionPlanner { pod, status, probes, round, hash_of: &hash_of, actions: PodActions::default() };
     if plan.stop_earlier_rounds() {
         return plan.actions;
     }
@@ -117,7 +117,8 @@ fn new_sandbox_actions(pod: &Pod, status: &PodRuntimeStatus, attempt: u32) -> Po
     }
     let round = restarts::round(pod, status);
     let unfinished = |c: &&Container| {
-        let exited = restarts::in_round(status, &c.name, round).filter(|found| found.state == State::Exited);
+        let exited =
+            restarts::in_round(status, &c.name, round).filter(|found| found.state == ContainerRunState::Exited);
         exited.is_none_or(|found| restarts::follows_exit(pod, c, found.exit_code))
     };
     let start: Vec<String> = pod.containers().iter().filter(unfinished).map(|c| c.name.clone()).collect();
@@ -141,14 +142,14 @@ pub fn should_restart(pod: &Pod, container: &Container, status: Option<&Containe
         return true;
     };
     match status.state {
-        State::Running => false,
+        ContainerRunState::Running => false,
         // The container was created but its start failed.
-        State::Created | State::Unknown => true,
-        State::Exited => restarts::follows_exit(pod, container, status.exit_code),
+        ContainerRunState::Created | ContainerRunState::Unknown => true,
+        ContainerRunState::Exited => restarts::follows_exit(pod, container, status.exit_code),
     }
 }
 
-struct Plan<'a, H> {
+struct PodActionPlanner<'a, H> {
     pod: &'a Pod,
     status: &'a PodRuntimeStatus,
     probes: &'a ProbeResults,
@@ -157,7 +158,7 @@ struct Plan<'a, H> {
     actions: PodActions,
 }
 
-impl<H: Fn(&Container) -> String> Plan<'_, H> {
+impl<H: Fn(&Container) -> String> PodActionPlanner<'_, H> {
     /// A container in the current sandbox; containers of earlier sandboxes do not count for initialisation.
     fn active(&self, name: &str) -> Option<&ContainerStatus> {
         let sandbox = self.status.sandboxes.first().map(|s| s.id.as_str());
@@ -170,7 +171,7 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
         let status = self.status;
         let round = self.round;
         let found = pod.all_containers().filter_map(|container| status.find(&container.name));
-        for earlier in found.filter(|found| found.round < round && found.state == State::Running) {
+        for earlier in found.filter(|found| found.round < round && found.state == ContainerRunState::Running) {
             self.kill(earlier, KillReason::RestartAll, "is stopped, because all containers of the pod restart");
         }
         !self.actions.kill.is_empty()
@@ -206,14 +207,14 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
         match status {
             None => self.start_init(container),
             Some(status) => match status.state {
-                State::Running => {}
-                State::Exited if status.exit_code == 0 => return true,
-                State::Exited if !restarts::follows_exit(self.pod, container, status.exit_code) => {
+                ContainerRunState::Running => {}
+                ContainerRunState::Exited if status.exit_code == 0 => return true,
+                ContainerRunState::Exited if !restarts::follows_exit(self.pod, container, status.exit_code) => {
                     self.actions.kill_pod = true;
                 }
-                State::Exited | State::Created => self.start_init(container),
-                State::Unknown if self.restarts_never(container) => self.actions.kill_pod = true,
-                State::Unknown => {
+                ContainerRunState::Exited | ContainerRunState::Created => self.start_init(container),
+                ContainerRunState::Unknown if self.restarts_never(container) => self.actions.kill_pod = true,
+                ContainerRunState::Unknown => {
                     self.kill(&status, KillReason::Unknown, "is in unknown state, try killing it before restart");
                     self.start_init(container);
                 }
@@ -233,8 +234,8 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
             self.start_init(container);
             return passed;
         };
-        if status.state != State::Running {
-            if status.state == State::Unknown {
+        if status.state != ContainerRunState::Running {
+            if status.state == ContainerRunState::Unknown {
                 self.kill(&status, KillReason::Unknown, "is in unknown state, try killing it before restart");
             }
             self.start_init(container);
@@ -253,9 +254,9 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
         let mut kept = 0;
         for container in self.pod.containers() {
             let status = restarts::in_round(self.status, &container.name, self.round).cloned();
-            let Some(running) = status.as_ref().filter(|s| s.state == State::Running) else {
+            let Some(running) = status.as_ref().filter(|s| s.state == ContainerRunState::Running) else {
                 if should_restart(self.pod, container, status.as_ref()) {
-                    if let Some(unknown) = status.filter(|s| s.state == State::Unknown) {
+                    if let Some(unknown) = status.filter(|s| s.state == ContainerRunState::Unknown) {
                         self.kill(&unknown, KillReason::Unknown, "is in unknown state, try killing it before restart");
                     }
                     self.actions.start.push(container.name.clone());
@@ -279,7 +280,7 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
         }
     }
 
-    fn probed(&self, status: &ContainerStatus) -> Probed {
+    fn probed(&self, status: &ContainerStatus) -> LatestProbeResults {
         self.probes.get(&status.id).copied().unwrap_or_default()
     }
 
@@ -302,7 +303,7 @@ impl<H: Fn(&Container) -> String> Plan<'_, H> {
 
     fn kill(&mut self, status: &ContainerStatus, reason: KillReason, what: &str) {
         let message = format!("Container {} {what}", status.name);
-        self.actions.kill.push(Kill { id: status.id.clone(), name: status.name.clone(), reason, message });
+        self.actions.kill.push(ContainerToKill { id: status.id.clone(), name: status.name.clone(), reason, message });
     }
 }
 

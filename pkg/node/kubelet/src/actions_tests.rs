@@ -25,10 +25,10 @@ fn sandbox(attempt: u32, ready: bool) -> SandboxStatus {
 /// `running`, `0` (exit code), `created`, `unknown`.
 fn container(name: &str, state: &str, sandbox: u32) -> ContainerStatus {
     let (state, exit_code) = match state {
-        "running" => (State::Running, 0),
-        "created" => (State::Created, 0),
-        "unknown" => (State::Unknown, 0),
-        code => (State::Exited, code.parse().expect("an exit code")),
+        "running" => (ContainerRunState::Running, 0),
+        "created" => (ContainerRunState::Created, 0),
+        "unknown" => (ContainerRunState::Unknown, 0),
+        code => (ContainerRunState::Exited, code.parse().expect("an exit code")),
     };
     ContainerStatus {
         id: format!("{name}-id"),
@@ -170,13 +170,15 @@ fn probes_gate_and_kill() {
         s.startup_probe = probe;
     }
     let states = [container("i", "0", 0), container("s", "running", 0)];
-    let probed = |startup| ProbeResults::from([("s-id".to_owned(), Probed { startup, ..Probed::default() })]);
+    let probed = |startup| {
+        ProbeResults::from([("s-id".to_owned(), LatestProbeResults { startup, ..LatestProbeResults::default() })])
+    };
     let cases = [(None, ""), (Some(true), "init:j"), (Some(false), "kill:s init:s")];
     for (startup, expected) in cases {
         let actions = plan_probed(&spec, &[sandbox(0, true)], &states, &probed(startup));
         assert_eq!(show(&actions), expected, "{startup:?}");
     }
-    let failing = Probed { liveness: Some(false), ..Probed::default() };
+    let failing = LatestProbeResults { liveness: Some(false), ..LatestProbeResults::default() };
     let dead = ProbeResults::from([("a-id".to_owned(), failing)]);
     let running = [container("a", "running", 0), container("b", "running", 0)];
     for (policy, expected) in [("Always", "kill:a start:a"), ("OnFailure", "kill:a start:a"), ("Never", "kill:a")] {

@@ -112,7 +112,7 @@ fn ports_conflict(pod: &Pod, others: &[Arc<Pod>]) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use kubelet_base::machine::Resources;
+    use kubelet_base::machine::NodeResources;
     use serde_json::{Value, json};
 
     use super::*;
@@ -125,7 +125,7 @@ mod tests {
         let node = NodeView {
             name: "n1".into(),
             labels: BTreeMap::from([("zone".into(), "a".into()), ("size".into(), "5".into())]),
-            allocatable: Resources { cpu_milli: 2000, memory: 1 << 30, ephemeral_storage: 1 << 30 },
+            allocatable: NodeResources { cpu_milli: 2000, memory: 1 << 30, ephemeral_storage: 1 << 30 },
             max_pods: 3,
         };
         let others: Vec<Arc<Pod>> = others.iter().map(|s| Arc::new(pod(s.clone()))).collect();

@@ -8,9 +8,9 @@ use client::EventType::{Normal, Warning};
 use kubelet_base::resources::cpu_shares;
 use kubelet_base::warn_once;
 
-use crate::cgroups::Limits;
+use crate::cgroups::CgroupLimits;
 use crate::kubelet::Kubelet;
-use crate::reservations::Reserved;
+use crate::reservations::ReservedResources;
 
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -46,7 +46,7 @@ async fn enforce(kubelet: &Kubelet) -> io::Result<()> {
         return Err(io::Error::other("the running pods use more memory than the reservations leave"));
     }
     let all_pids = crate::thresholds::processes().and_then(|found| i64::try_from(found.capacity).ok());
-    let limits = Limits {
+    let limits = CgroupLimits {
         cpu_shares: Some(cpu_shares(rest.cpu_milli)),
         cpu_quota: None,
         memory: Some(rest.memory),
@@ -56,9 +56,9 @@ async fn enforce(kubelet: &Kubelet) -> io::Result<()> {
 }
 
 /// An amount that is not reserved is no limit.
-fn limits_of(Reserved { resources, pids }: Reserved) -> Limits {
+fn limits_of(ReservedResources { resources, pids }: ReservedResources) -> CgroupLimits {
     let given = |amount: i64| (amount > 0).then_some(amount);
-    Limits {
+    CgroupLimits {
         cpu_shares: given(resources.cpu_milli).map(cpu_shares),
         cpu_quota: None,
         memory: given(resources.memory),

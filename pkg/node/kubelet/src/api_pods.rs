@@ -4,14 +4,14 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, Informer};
+use client::{Informer, ObjectChange};
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::checkpoint::{Checkpoint, PATIENCE_WITH_KEPT};
 use kubelet_base::objects::saved_volume;
 use kubelet_base::pod::PodExt as _;
 
-use crate::kubelet::{Kubelet, Source};
+use crate::kubelet::{Kubelet, PodSource};
 use crate::runtime::PodRuntimeStatus;
 use crate::runtime::observe::observe;
 
@@ -59,7 +59,7 @@ async fn run_saved(kubelet: &Kubelet, checkpoint: &Checkpoint) {
     };
     let run = |pod: Pod| {
         tracing::info!(pod = pod.describe(), "no API server is reachable; running pod from its checkpoint");
-        kubelet.upsert(Arc::new(pod), Source::Checkpoint);
+        kubelet.upsert(Arc::new(pod), PodSource::Checkpoint);
     };
     let (movable, others): (Vec<Pod>, Vec<Pod>) = checkpoint.load().into_iter().partition(needs_server);
     others.into_iter().for_each(run);
@@ -78,7 +78,7 @@ async fn run_saved(kubelet: &Kubelet, checkpoint: &Checkpoint) {
 }
 
 /// Returns false if the pod could not be saved.
-fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, Change { old, new, .. }: Change<Pod>) -> bool {
+fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, ObjectChange { old, new, .. }: ObjectChange<Pod>) -> bool {
     if let Some(old) = old.filter(|old| new.as_ref().is_none_or(|new| new.uid() != old.uid())) {
         // At once, so that a reboot does not start the pod again.
         checkpoint.remove(old.uid());
@@ -87,7 +87,7 @@ fn apply(kubelet: &Kubelet, checkpoint: &Checkpoint, Change { old, new, .. }: Ch
     let Some(new) = new else { return true };
     let saved = checkpoint.save(&new);
     kubelet.statuses.observe(&new);
-    kubelet.upsert(new, Source::Api);
+    kubelet.upsert(new, PodSource::Api);
     saved
 }
 

@@ -12,20 +12,20 @@ pub const SYSTEM: &str = "/run/dbus/system_bus_socket";
 /// systemd answers within milliseconds, except while it reloads all units.
 const ANSWER_LIMIT: Duration = Duration::from_secs(25);
 
-pub const SYSTEMD: Interface = Interface {
+pub const SYSTEMD: DbusInterface = DbusInterface {
     service: "org.freedesktop.systemd1",
     path: "/org/freedesktop/systemd1",
     name: "org.freedesktop.systemd1.Manager",
 };
 
 /// The methods of an object on the bus.
-pub struct Interface {
+pub struct DbusInterface {
     pub service: &'static str,
     pub path: &'static str,
     pub name: &'static str,
 }
 
-impl Interface {
+impl DbusInterface {
     pub async fn call(
         &self,
         bus: &Connection,

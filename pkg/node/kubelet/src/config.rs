@@ -7,23 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{NodeAddress, Taint};
-use kubelet_base::machine::{Machine, Resources};
+use kubelet_base::machine::{MachineInfo, NodeResources};
 use kubelet_images::containerd;
 use kubelet_images::images::CredentialProviders;
-use kubelet_images::peers::Peers;
+use kubelet_images::peers::ImagePeers;
 
 pub use crate::logs::rotate::LogLimits;
 use crate::pod_network::PodNetwork;
-pub use crate::pressure::Eviction;
-pub use crate::reservations::{Reservations, Reserved};
+pub use crate::pressure::EvictionSettings;
+pub use crate::reservations::{Reservations, ReservedResources};
 use crate::resolv_conf::ResolvConfSource;
 use crate::shutdown;
 pub use crate::sysctls::SysctlPattern;
-pub use crate::thresholds::{Amount, PerSignal, ThresholdError, Thresholds};
+pub use crate::thresholds::{EvictionThresholds, PerSignal, ThresholdAmount, ThresholdError};
 
 /// Where the node has the Secrets and tokens of its pods.
 #[derive(Clone, Copy, Debug)]
-pub struct Secrets {
+pub struct SecretStorage {
     /// Their volumes are tmpfs mounts, which needs root.
     pub are_in_memory: bool,
     /// Copies on disk let pods start after a reboot without a server.
@@ -32,7 +32,7 @@ pub struct Secrets {
 
 /// The node's relation to a cloud controller manager.
 #[derive(Clone, Debug, Default)]
-pub struct Cloud {
+pub struct CloudProvider {
     /// A cloud controller manager initialises the node and owns its addresses.
     pub is_external: bool,
     /// The user chose the node's addresses, so that manager has to keep them.
@@ -42,7 +42,7 @@ pub struct Cloud {
 
 /// The rules for the containers of a node.
 #[derive(Clone, Debug, Default)]
-pub struct Containers {
+pub struct ContainerSettings {
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
     /// Containers without a seccomp profile get the runtime's default.
     pub seccomp_default: bool,
@@ -55,11 +55,11 @@ pub struct Containers {
 
 /// The container runtime to use.
 #[derive(Clone, Debug)]
-pub enum Runtime {
+pub enum RuntimeChoice {
     /// An existing runtime: `unix:///run/containerd/containerd.sock`.
     Endpoint(String),
     /// A private containerd, started by the kubelet.
-    Private(Box<containerd::Options>),
+    Private(Box<containerd::ContainerdOptions>),
 }
 
 /// The kubelet's validated configuration.
@@ -72,8 +72,8 @@ pub struct Config {
     pub node_ips: Vec<IpAddr>,
     /// Further addresses for the node's status.
     pub other_addresses: Vec<NodeAddress>,
-    pub cloud: Cloud,
-    pub runtime: Runtime,
+    pub cloud: CloudProvider,
+    pub runtime: RuntimeChoice,
     /// The runtime's stores, if it is containerd.
     pub(crate) containerd: Option<cri::containerd::Containerd>,
     /// Whether the runtime uses the systemd cgroup driver.
@@ -86,7 +86,7 @@ pub struct Config {
     /// The places of the node's Docker logins.
     pub docker_config_files: Vec<PathBuf>,
     /// The nodes with which this one shares images.
-    pub image_peers: Option<Peers>,
+    pub image_peers: Option<ImagePeers>,
     /// Manifests in this directory are run as static pods.
     pub static_pods_dir: Option<PathBuf>,
     pub cluster_dns: Vec<IpAddr>,
@@ -97,33 +97,33 @@ pub struct Config {
     /// The taints set at registration; later changes are up to the cluster.
     pub node_taints: Vec<Taint>,
     pub max_pods: u32,
-    pub secrets: Secrets,
+    pub secrets: SecretStorage,
     /// The number of processes per pod; `None` for the node's limit.
     pub pod_pids_max: Option<i64>,
-    pub server: Option<Server>,
+    pub server: Option<HttpsServerConfig>,
     pub timings: Timings,
     pub image_gc: ImageGc,
-    pub eviction: Eviction,
+    pub eviction: EvictionSettings,
     pub reservations: Reservations,
-    pub containers: Containers,
+    pub containers: ContainerSettings,
     /// How to stop pods when the machine shuts down; `None` leaves them to the system.
-    pub node_shutdown: Option<shutdown::Settings>,
+    pub node_shutdown: Option<shutdown::ShutdownSettings>,
     /// Filters the traffic of pods; `None` if another component does.
     pub pod_network: Option<Arc<dyn PodNetwork>>,
     /// Needs `client`. `None` lets all pods run without permits.
-    pub permits: Option<crate::permits::Settings>,
+    pub permits: Option<crate::permits::PermitSettings>,
 }
 
 /// The kubelet's own HTTPS server.
 #[derive(Clone)]
-pub struct Server {
+pub struct HttpsServerConfig {
     pub address: IpAddr,
     pub port: u16,
     /// Requests, but does not require, client certificates of the cluster's client CA.
     pub tls: Arc<rustls::ServerConfig>,
     pub clients: pki::ClientVerifier,
     /// The node's `server` and `client` certificates, for the metrics.
-    pub certificates: Vec<(&'static str, pki::Identity)>,
+    pub certificates: Vec<(&'static str, pki::TlsIdentity)>,
 }
 
 /// Intervals; the defaults are upstream's.
@@ -174,13 +174,13 @@ impl Default for ImageGc {
 
 impl Config {
     /// The default configuration for `node_name`.
-    pub fn new(node_name: &str, root_dir: PathBuf, runtime: Runtime) -> Self {
+    pub fn new(node_name: &str, root_dir: PathBuf, runtime: RuntimeChoice) -> Self {
         Self {
             client: None,
             node_name: node_name.to_owned(),
             node_ips: Vec::new(),
             other_addresses: Vec::new(),
-            cloud: Cloud::default(),
+            cloud: CloudProvider::default(),
             containerd: None,
             runtime,
             systemd_cgroups: false,
@@ -196,14 +196,14 @@ impl Config {
             node_labels: BTreeMap::new(),
             node_taints: Vec::new(),
             max_pods: 110,
-            secrets: Secrets { are_in_memory: false, are_kept: true },
+            secrets: SecretStorage { are_in_memory: false, are_kept: true },
             pod_pids_max: None,
             server: None,
             timings: Timings::default(),
             image_gc: ImageGc::default(),
-            eviction: Eviction::default(),
+            eviction: EvictionSettings::default(),
             reservations: Reservations::default(),
-            containers: Containers::default(),
+            containers: ContainerSettings::default(),
             node_shutdown: None,
             pod_network: None,
             permits: None,
@@ -211,13 +211,14 @@ impl Config {
     }
 
     /// The resources that pods may request on this machine.
-    pub fn allocatable(&self, machine: &Machine) -> Resources {
+    pub fn allocatable(&self, machine: &MachineInfo) -> NodeResources {
         self.reservations.allocatable(machine, &self.eviction.hard)
     }
 
     #[cfg(test)]
     pub(crate) fn for_tests() -> Self {
-        let mut config = Self::new("node-1", PathBuf::from("/nonexistent"), Runtime::Endpoint("/nonexistent".into()));
+        let mut config =
+            Self::new("node-1", PathBuf::from("/nonexistent"), RuntimeChoice::Endpoint("/nonexistent".into()));
         config.resolv_conf = ResolvConfSource::Fixed(Default::default());
         config.node_ips = vec![IpAddr::from([192, 0, 2, 1])];
         config

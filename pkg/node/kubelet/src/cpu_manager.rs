@@ -16,7 +16,7 @@ use kubelet_base::{names, resources, warn_once};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::topology::Topology;
+use self::topology::CpuTopology;
 use crate::reservations::Reservations;
 
 /// The time until a failed change is tried again.
@@ -35,7 +35,7 @@ type Assignments = BTreeMap<String, BTreeMap<String, CpuSet>>;
 
 pub struct CpuManager {
     /// `None` without the static policy.
-    topology: Option<Topology>,
+    topology: Option<CpuTopology>,
     /// These stay in the shared pool, so that it is never empty.
     reserved: CpuSet,
     file: PathBuf,
@@ -45,10 +45,10 @@ pub struct CpuManager {
 
 impl CpuManager {
     pub fn open(root_dir: &Path, is_static: bool, reservations: &Reservations) -> Self {
-        Self::with(root_dir, is_static.then(Topology::read), reservations)
+        Self::with(root_dir, is_static.then(CpuTopology::read), reservations)
     }
 
-    fn with(root_dir: &Path, topology: Option<Topology>, reservations: &Reservations) -> Self {
+    fn with(root_dir: &Path, topology: Option<CpuTopology>, reservations: &Reservations) -> Self {
         let count = usize::try_from(reservations.total().cpu_milli.unsigned_abs().div_ceil(1000)).unwrap_or(1);
         let reserved = match &topology {
             Some(topology) if reservations.cpus.is_empty() => topology.take(&topology.all(), count).unwrap_or_default(),

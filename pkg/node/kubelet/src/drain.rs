@@ -8,7 +8,7 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
 
 use crate::kubelet::Kubelet;
-use crate::shutdown::{Grace, TERMINATED, logind, plan};
+use crate::shutdown::{ShutdownGrace, TERMINATED, logind, plan};
 
 const TERMINATED_MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
 /// How long the last statuses may take to reach the server.
@@ -36,7 +36,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
 }
 
 /// Stops all pods, group by group.
-pub(crate) async fn drain(kubelet: &Arc<Kubelet>, grace: Grace) {
+pub(crate) async fn drain(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) {
     let begun = Instant::now();
     let pods = kubelet.active_pods("");
     for group in plan::groups(&pods, grace) {

@@ -15,8 +15,8 @@ use kubelet_base::resources;
 use kubelet_base::warn_once;
 
 use crate::kubelet::Kubelet;
-use crate::pressure::{Due, Verdict};
-use crate::thresholds::{self, Observation, Shortage, Signal};
+use crate::pressure::{EvictionTrigger, PressureVerdict};
+use crate::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservation};
 
 mod storage;
 
@@ -28,28 +28,28 @@ const STOP_PATIENCE: Duration = Duration::from_secs(30);
 const CRITICAL: i32 = 2_000_000_000;
 
 /// Measures all signals. One that cannot be measured does not count.
-pub async fn measure(kubelet: &Arc<Kubelet>) -> Verdict {
+pub async fn measure(kubelet: &Arc<Kubelet>) -> PressureVerdict {
     let config = &kubelet.config;
     let image_fs = crate::gc::image_fs(kubelet).await.unwrap_or_default();
     let observe = |signal| {
         let of_node = thresholds::observe(signal, &config.root_dir, image_fs.as_ref());
-        let of_pods = (signal == Signal::MemoryAvailable).then(|| memory_of_pods(kubelet)).flatten();
+        let of_pods = (signal == EvictionSignal::MemoryAvailable).then(|| memory_of_pods(kubelet)).flatten();
         of_node.into_iter().chain(of_pods).min_by_key(|found| found.available)
     };
     kubelet.pressure.lock().judge(&config.eviction, Instant::now(), observe)
 }
 
 /// The memory that all pods have left together, if a reservation limits them.
-fn memory_of_pods(kubelet: &Kubelet) -> Option<Observation> {
+fn memory_of_pods(kubelet: &Kubelet) -> Option<SignalObservation> {
     let limit =
         kubelet.config.reservations.memory_limit(&kubelet.machine).filter(|limit| *limit < kubelet.machine.memory);
     let capacity = u64::try_from(limit?).ok()?;
-    Some(Observation { available: capacity.saturating_sub(kubelet.cgroups.working_set_of_pods()?), capacity })
+    Some(SignalObservation { available: capacity.saturating_sub(kubelet.cgroups.working_set_of_pods()?), capacity })
 }
 
 /// Checks periodically until dropped.
 pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
-    let mut storage = storage::Watch::default();
+    let mut storage = storage::DiskUsageMonitor::default();
     loop {
         tokio::time::sleep(until_beat(INTERVAL)).await;
         storage.look(&kubelet);
@@ -66,7 +66,7 @@ pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
     }
 }
 
-async fn evict_one(kubelet: &Arc<Kubelet>, Due { shortage, is_soft }: Due) {
+async fn evict_one(kubelet: &Arc<Kubelet>, EvictionTrigger { shortage, is_soft }: EvictionTrigger) {
     let usage = usage(kubelet, shortage).await;
     let resource = shortage.signal.resource();
     let pods = kubelet.active_pods("");
@@ -104,17 +104,17 @@ fn may_go(pod: &Pod) -> bool {
 }
 
 /// The usage of the scarce resource, by pod uid.
-async fn usage(kubelet: &Arc<Kubelet>, shortage: Shortage) -> HashMap<String, u64> {
+async fn usage(kubelet: &Arc<Kubelet>, shortage: ResourceShortage) -> HashMap<String, u64> {
     let mut usage: HashMap<String, u64> = HashMap::new();
     for stats in kubelet.runtime.list_container_stats().await.unwrap_or_default() {
         let uid = stats.attributes.as_ref().and_then(|a| a.labels.get(names::POD_UID).cloned()).unwrap_or_default();
         let layer = stats.writable_layer;
         let used = match shortage.signal {
-            Signal::MemoryAvailable => stats.memory.and_then(|m| m.working_set_bytes),
-            Signal::NodefsAvailable | Signal::ImagefsAvailable => layer.and_then(|l| l.used_bytes),
-            Signal::NodefsInodesFree | Signal::ImagefsInodesFree => layer.and_then(|l| l.inodes_used),
+            EvictionSignal::MemoryAvailable => stats.memory.and_then(|m| m.working_set_bytes),
+            EvictionSignal::NodefsAvailable | EvictionSignal::ImagefsAvailable => layer.and_then(|l| l.used_bytes),
+            EvictionSignal::NodefsInodesFree | EvictionSignal::ImagefsInodesFree => layer.and_then(|l| l.inodes_used),
             // The runtime does not report processes per container, so the priority decides.
-            Signal::PidAvailable => None,
+            EvictionSignal::PidAvailable => None,
         };
         *usage.entry(uid).or_default() += used.map_or(0, |b| b.value);
     }
@@ -134,7 +134,7 @@ fn choose(pods: &[Arc<Pod>], usage: &HashMap<String, u64>, resource: &str) -> Op
     Some((chosen.clone(), usage.get(chosen.uid()).copied().unwrap_or(0)))
 }
 
-fn message(pod: &Pod, shortage: Shortage, used: u64) -> String {
+fn message(pod: &Pod, shortage: ResourceShortage, used: u64) -> String {
     let amount =
         |count: u64| if shortage.signal.counts_bytes() { format!("{}Ki", count / 1024) } else { count.to_string() };
     let resource = shortage.signal.resource();

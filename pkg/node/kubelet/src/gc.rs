@@ -11,7 +11,7 @@ use kubelet_base::machine::{FileSystem, file_system};
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
-use kubelet_volumes::volumes::{Part, PodVolumes};
+use kubelet_volumes::volumes::{PodVolumes, TearDownScope};
 use tokio::time::Instant;
 
 use crate::kubelet::Kubelet;
@@ -47,7 +47,7 @@ pub async fn remove_orphans(kubelet: &Arc<Kubelet>) -> bool {
             continue;
         }
         kubelet.cgroups.remove_orphan(&uid);
-        if let Err(error) = PodVolumes::default().tear_down(&kubelet.volumes, &uid, Part::All).await {
+        if let Err(error) = PodVolumes::default().tear_down(&kubelet.volumes, &uid, TearDownScope::All).await {
             warn_once!(&uid, error, uid, "cannot remove orphaned volumes");
             all_gone = false;
         }
@@ -181,7 +181,7 @@ impl ImageGc {
 
     async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> Result<u64, cri::Error> {
         let mut kept = kubelet_images::import::imported(&kubelet.config.root_dir);
-        if let crate::config::Runtime::Private(options) = &kubelet.config.runtime {
+        if let crate::config::RuntimeChoice::Private(options) = &kubelet.config.runtime {
             kept.extend(options.pause_image.as_deref().and_then(kubelet_images::names::stored_name));
         }
         unused.retain(|i| {

@@ -42,7 +42,7 @@ pub async fn run(
     }
     if let Some(get) = &hook.http_get {
         let ports = container.and_then(|c| c.ports.as_deref()).unwrap_or_default();
-        let request = http_probe::Request::from_action(get, pod_ip, ports)?;
+        let request = http_probe::ProbeRequest::from_action(get, pod_ip, ports)?;
         return Ok(get_any_answer(request).await?);
     }
     let sleep = hook.sleep.as_ref().ok_or(HookError::NoAction)?;
@@ -51,7 +51,7 @@ pub async fn run(
 }
 
 /// As in upstream, every status counts as success, and a server without TLS is asked again without it.
-async fn get_any_answer(mut request: http_probe::Request) -> Result<(), http_probe::GetError> {
+async fn get_any_answer(mut request: http_probe::ProbeRequest) -> Result<(), http_probe::GetError> {
     let outcome = http_probe::get(&request, TIMEOUT).await.map(drop);
     if !outcome.as_ref().is_err_and(http_probe::GetError::is_plain_answer) {
         return outcome;

@@ -5,83 +5,83 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use client::informer::Informer;
-use client::{Informers, Scope};
+use client::{Informers, WatchScope};
 use component_base::Shutdown;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceStatus, Service};
 use k8s_openapi::api::node::v1::RuntimeClass;
-use kubelet_base::backoff::Backoff;
-use kubelet_base::checkpoint::{Checkpoint, Given, PATIENCE_WITH_KEPT};
-use kubelet_base::events::Events;
+use kubelet_base::backoff::KeyedBackoff;
+use kubelet_base::checkpoint::{Checkpoint, PATIENCE_WITH_KEPT, PodObjectCheckpoint};
+use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::fields::NodeResources;
-use kubelet_base::machine::Machine;
+use kubelet_base::machine::MachineInfo;
 use kubelet_base::machine::NodeView;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
-use kubelet_devices::claims::Claims;
-use kubelet_devices::devices::Devices;
-use kubelet_images::images::Images;
+use kubelet_devices::claims::ClaimManager;
+use kubelet_devices::devices::DeviceManager;
+use kubelet_images::images::ImageManager;
 use kubelet_volumes::drivers::CsiHost;
-use kubelet_volumes::volumes::tokens::Tokens;
+use kubelet_volumes::volumes::tokens::TokenManager;
 use kubelet_volumes::volumes::{self, Directories};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
-use crate::cgroups::Cgroups;
+use crate::cgroups::CgroupManager;
 use crate::config::Config;
 use crate::cpu_manager::CpuManager;
 use crate::lookup_error::LookupError;
-use crate::permits::Permits;
+use crate::permits::PermitManager;
 use crate::pleg::Pleg;
-use crate::pressure::Pressure;
-use crate::probes::Probes;
-use crate::recent::Answers;
-use crate::resize::Allocations;
-use crate::status::manager::Statuses;
+use crate::pressure::PressureHistory;
+use crate::probes::ProbeManager;
+use crate::recent::RuntimeResponseCache;
+use crate::resize::PodAllocations;
+use crate::status::manager::StatusManager;
 use crate::userns::{self, UserNamespaceError, UserNamespaces};
-use crate::worker_handle::Handle;
+use crate::worker_handle::WorkerHandle;
 
 /// Everything that the workers, the server and the node's loops share.
 pub struct Kubelet {
     pub config: Config,
     pub shutdown: Shutdown,
     pub runtime: Arc<dyn RuntimeService>,
-    pub images: Arc<Images>,
+    pub images: Arc<ImageManager>,
     pub informers: Option<Informers>,
     pub services: Option<Informer<Service>>,
     pub node: Option<Informer<Node>>,
     /// The pods that are bound to this node.
     pub bound: Option<Informer<Pod>>,
-    pub events: Events,
-    pub cgroups: Cgroups,
+    pub events: KubeletEventRecorder,
+    pub cgroups: CgroupManager,
     pub cpu_manager: CpuManager,
-    pub permits: Option<Permits>,
-    pub pressure: Mutex<Pressure>,
+    pub permits: Option<PermitManager>,
+    pub pressure: Mutex<PressureHistory>,
     pub volumes: volumes::Plugins,
     pub csi: CsiHost,
-    pub devices: Arc<Devices>,
-    pub claims: Arc<Claims>,
+    pub devices: Arc<DeviceManager>,
+    pub claims: Arc<ClaimManager>,
     pub user_namespaces: UserNamespaces,
-    pub answers: Answers,
-    pub tokens: Tokens,
-    pub probes: Arc<Probes>,
-    pub statuses: Arc<Statuses>,
+    pub answers: RuntimeResponseCache,
+    pub tokens: TokenManager,
+    pub probes: Arc<ProbeManager>,
+    pub statuses: Arc<StatusManager>,
     pub pleg: Arc<Pleg>,
-    pub machine: Machine,
-    pub crash_backoff: Backoff,
-    pub allocations: Allocations,
+    pub machine: MachineInfo,
+    pub crash_backoff: KeyedBackoff,
+    pub allocations: PodAllocations,
     pub checkpoint: Option<Checkpoint>,
     /// The static pods, for which mirror pods are maintained.
     pub static_pods: tokio::sync::watch::Sender<Vec<Arc<Pod>>>,
-    pub(crate) workers: Mutex<HashMap<String, Handle>>,
+    pub(crate) workers: Mutex<HashMap<String, WorkerHandle>>,
     pub(crate) this: OnceLock<Weak<Kubelet>>,
 }
 
 /// The source of a pod. A source removes only its own pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum PodSource {
     Api,
     Static,
     Checkpoint,
@@ -116,7 +116,7 @@ impl Kubelet {
     }
 
     /// The stored objects that the pod with this uid got from the server.
-    pub fn given(&self, uid: &str) -> Option<Given> {
+    pub fn given(&self, uid: &str) -> Option<PodObjectCheckpoint> {
         self.checkpoint.as_ref()?.of(uid)
     }
 
@@ -144,7 +144,7 @@ impl Kubelet {
             return Ok(String::new());
         };
         let informers = self.informers.as_ref().ok_or(LookupError::NoServer)?;
-        let classes = informers.get::<RuntimeClass>(Scope::object("", class));
+        let classes = informers.get::<RuntimeClass>(WatchScope::object("", class));
         let read = || {
             let found = classes.store().get("", class);
             found.map(|found| found.handler.clone()).ok_or_else(|| LookupError::NoRuntimeClass(class.to_owned()))
@@ -242,7 +242,7 @@ impl Kubelet {
     }
 
     pub fn pods(&self) -> Vec<Arc<Pod>> {
-        self.workers.lock().values().map(Handle::pod).collect()
+        self.workers.lock().values().map(WorkerHandle::pod).collect()
     }
 
     pub fn find_pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
@@ -280,7 +280,7 @@ impl Kubelet {
     }
 
     pub fn notify_all(&self) {
-        self.workers.lock().values().for_each(Handle::notify);
+        self.workers.lock().values().for_each(WorkerHandle::notify);
     }
 
     pub fn has_worker(&self, uid: &str) -> bool {
@@ -304,7 +304,7 @@ impl Kubelet {
 
     /// A token that is triggered when nothing of the pod runs any more. `None` if there is no such pod.
     pub fn ended(&self, uid: &str) -> Option<CancellationToken> {
-        self.workers.lock().get(uid).map(Handle::ended)
+        self.workers.lock().get(uid).map(WorkerHandle::ended)
     }
 
     /// Whether the machine is shutting down.
@@ -322,6 +322,6 @@ impl Kubelet {
 }
 
 /// Selects the pods of one node.
-pub fn node_pods(node: &str) -> Scope {
-    Scope::all().fields(&format!("spec.nodeName={node}"))
+pub fn node_pods(node: &str) -> WatchScope {
+    WatchScope::all().fields(&format!("spec.nodeName={node}"))
 }

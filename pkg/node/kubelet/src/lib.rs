@@ -52,7 +52,7 @@ use std::sync::{Arc, OnceLock};
 
 use component_base::Shutdown;
 use component_base::task::supervise;
-use cri::{Remote, RuntimeService as _};
+use cri::{RemoteRuntime, RuntimeService as _};
 use kubelet_base::backoff;
 use kubelet_base::checkpoint;
 use kubelet_base::events;
@@ -62,7 +62,7 @@ use kubelet_images::images;
 use kubelet_images::import;
 use kubelet_volumes::volumes;
 
-pub use config::{Config, Runtime, Server, Timings};
+pub use config::{Config, HttpsServerConfig, RuntimeChoice, Timings};
 pub use kubelet_images::{containerd, pause};
 pub use resolv_conf::ResolvConfSource;
 
@@ -120,14 +120,14 @@ async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error>
 }
 
 /// Connects to the runtime, starting it if it is a private one. Also returns whether it uses the systemd cgroup driver.
-async fn connect(config: &Config, shutdown: &Shutdown) -> Result<(Remote, bool), Error> {
+async fn connect(config: &Config, shutdown: &Shutdown) -> Result<(RemoteRuntime, bool), Error> {
     match &config.runtime {
-        Runtime::Private(options) => {
+        RuntimeChoice::Private(options) => {
             Ok((containerd::supervise(options, shutdown).await?, containerd::uses_systemd_cgroups()))
         }
-        Runtime::Endpoint(endpoint) => {
+        RuntimeChoice::Endpoint(endpoint) => {
             let failed = |source| Error::Runtime { endpoint: endpoint.clone(), source };
-            let remote = Remote::new(endpoint).map_err(failed)?;
+            let remote = RemoteRuntime::new(endpoint).map_err(failed)?;
             remote.version().await.map_err(failed)?;
             let setup = remote.setup().await.map_err(failed)?;
             Ok((remote, setup.systemd_cgroups.unwrap_or(false)))
@@ -151,13 +151,13 @@ fn build(
     let informers = config.client.clone().map(|client| client::Informers::new(client, shutdown.clone()));
     let recorder =
         config.client.clone().map(|client| client::Recorder::new(client, "kubelet", &config.node_name, shutdown));
-    let events = events::Events::new(recorder, &config.node_name);
-    let machine = kubelet_base::machine::Machine::read(&config.root_dir);
+    let events = events::KubeletEventRecorder::new(recorder, &config.node_name);
+    let machine = kubelet_base::machine::MachineInfo::read(&config.root_dir);
     let checkpoint = checkpoint::Checkpoint::open(config.root_dir.join("checkpoints"))
         .and_then(|all| if config.secrets.are_kept { Ok(all) } else { all.without_secrets() })
         .map_err(io("creating the checkpoint directory"))?;
     let node_ip = config.node_ips.first().map_or_else(|| "127.0.0.1".to_owned(), ToString::to_string);
-    let node_scope = client::Scope::object("", &config.node_name);
+    let node_scope = client::WatchScope::object("", &config.node_name);
     let bound = informers.as_ref().map(|i| i.get(kubelet::node_pods(&config.node_name)));
     let server = config.client.clone().zip(bound.as_ref().map(client::Informer::store));
     let directories = volumes::Directories::new(&config.root_dir);
@@ -170,32 +170,32 @@ fn build(
     };
     let volumes = volumes::Plugins::new(directories.clone())
         .with_secrets_in_memory(config.secrets.are_in_memory)
-        .with(volumes::Csi::new(&csi, directories.clone()));
+        .with(volumes::CsiPlugin::new(&csi, directories.clone()));
     let sources = image_sources(&config);
-    let statuses = status::manager::Statuses::new(server, shutdown.clone());
+    let statuses = status::manager::StatusManager::new(server, shutdown.clone());
     let kubelet = Arc::new(kubelet::Kubelet {
-        images: images::Images::new(images, &config.root_dir, sources),
+        images: images::ImageManager::new(images, &config.root_dir, sources),
         cpu_manager: cpu_manager::CpuManager::open(
             &config.root_dir,
             config.containers.static_cpus,
             &config.reservations,
         ),
-        permits: config.permits.clone().map(permits::Permits::new),
+        permits: config.permits.clone().map(permits::PermitManager::new),
         pressure: parking_lot::Mutex::default(),
-        services: informers.as_ref().map(|i| i.get(client::Scope::all())),
+        services: informers.as_ref().map(|i| i.get(client::WatchScope::all())),
         node: informers.as_ref().map(|i| i.get(node_scope)),
         user_namespaces: userns::UserNamespaces::new(directories),
-        answers: recent::Answers::default(),
+        answers: recent::RuntimeResponseCache::default(),
         volumes,
         csi,
-        devices: Arc::new(devices::Devices::open(&config.root_dir)),
-        claims: Arc::new(claims::Claims::open(&config.root_dir, config.client.clone())),
-        tokens: volumes::tokens::Tokens::new(config.client.clone()),
-        probes: probes::Probes::new(runtime.clone(), statuses.clone(), events.clone(), node_ip),
+        devices: Arc::new(devices::DeviceManager::open(&config.root_dir)),
+        claims: Arc::new(claims::ClaimManager::open(&config.root_dir, config.client.clone())),
+        tokens: volumes::tokens::TokenManager::new(config.client.clone()),
+        probes: probes::ProbeManager::new(runtime.clone(), statuses.clone(), events.clone(), node_ip),
         statuses,
         pleg: Arc::new(pleg::Pleg::default()),
-        crash_backoff: backoff::Backoff::kubernetes(),
-        allocations: resize::Allocations::default(),
+        crash_backoff: backoff::KeyedBackoff::kubernetes(),
+        allocations: resize::PodAllocations::default(),
         checkpoint: config.client.is_some().then_some(checkpoint),
         static_pods: tokio::sync::watch::Sender::default(),
         workers: parking_lot::Mutex::default(),
@@ -205,7 +205,7 @@ fn build(
         informers,
         bound,
         events,
-        cgroups: cgroups::Cgroups::detect(config.systemd_cgroups),
+        cgroups: cgroups::CgroupManager::detect(config.systemd_cgroups),
         machine,
         config,
     });
@@ -214,15 +214,15 @@ fn build(
     Ok(kubelet)
 }
 
-fn image_sources(config: &Config) -> images::Sources {
-    images::Sources {
+fn image_sources(config: &Config) -> images::ImageSources {
+    images::ImageSources {
         providers: config.credential_providers.clone(),
         docker_config_files: config.docker_config_files.clone(),
         peers: config.image_peers.clone(),
         containerd: config.containerd.clone(),
         private: match &config.runtime {
-            Runtime::Private(options) => Some((**options).clone()),
-            Runtime::Endpoint(_) => None,
+            RuntimeChoice::Private(options) => Some((**options).clone()),
+            RuntimeChoice::Endpoint(_) => None,
         },
     }
 }

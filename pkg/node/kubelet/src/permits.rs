@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Client;
-use failover::permit::{self, Means, Refusal};
+use failover::permit::{self, FencingMethod, PermitRefusal};
 use futures::future::BoxFuture;
-use guard::{Answer, Directory, Request, Status, Supervisor};
+use guard::{CoveredPodStatus, Directory, GuardVerdict, Request, Supervisor};
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 use tokio::sync::Mutex;
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 /// How the guard reaches the servers as this node, also when Coracle does not run.
 #[derive(Clone)]
-pub struct Access {
+pub struct GuardAccess {
     /// One server, as `host:port`.
     pub server: String,
     pub authorities: pki::Roots,
@@ -28,24 +28,24 @@ pub struct Access {
 pub type CountVoters = fn(Client) -> BoxFuture<'static, kube::Result<Option<usize>>>;
 
 #[derive(Clone)]
-pub struct Settings {
+pub struct PermitSettings {
     /// The guard's directory, which must not outlive a reboot.
     pub directory: PathBuf,
     pub duration: Duration,
     pub watchdog: PathBuf,
-    pub access: Access,
+    pub access: GuardAccess,
     pub count_voters: CountVoters,
 }
 
 /// A pod's entry in the record.
-pub(crate) type Entry = Result<Means, Refusal>;
+pub(crate) type Entry = Result<FencingMethod, PermitRefusal>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{}", client::raw::root_cause(.0))]
     Server(#[from] kube::Error),
     #[error(transparent)]
-    Guard(#[from] guard::Unavailable),
+    Guard(#[from] guard::GuardUnavailable),
     #[error("the guard: {0}")]
     Failed(String),
     #[error("saving it: {0}")]
@@ -64,8 +64,8 @@ impl Error {
     }
 }
 
-pub(crate) struct Permits {
-    pub settings: Settings,
+pub(crate) struct PermitManager {
+    pub settings: PermitSettings,
     pub guard: Arc<Supervisor>,
     /// Held from a read of the record to its write.
     pub turn: Mutex<()>,
@@ -73,8 +73,8 @@ pub(crate) struct Permits {
     pub is_needed: CancellationToken,
 }
 
-impl Permits {
-    pub fn new(settings: Settings) -> Self {
+impl PermitManager {
+    pub fn new(settings: PermitSettings) -> Self {
         let guard = Supervisor::new(Directory(settings.directory.clone()));
         Self { settings, guard, turn: Mutex::default(), is_needed: CancellationToken::new() }
     }
@@ -90,7 +90,7 @@ impl Permits {
     }
 
     /// `None` if the guard does not cover the pod.
-    pub fn status(&self, uid: &str) -> Option<Status> {
+    pub fn status(&self, uid: &str) -> Option<CoveredPodStatus> {
         self.guard.status(uid)
     }
 
@@ -123,7 +123,7 @@ impl Permits {
     }
 
     pub fn save_guard_settings(&self, node: &str) -> std::io::Result<()> {
-        let Access { server, authorities, certificate, key } = &self.settings.access;
+        let GuardAccess { server, authorities, certificate, key } = &self.settings.access;
         self.directory().set_settings(&guard::Settings {
             node: node.to_owned(),
             server: server.clone(),
@@ -135,11 +135,11 @@ impl Permits {
     }
 }
 
-pub(crate) fn consent(answer: Answer) -> Result<(), Error> {
+pub(crate) fn consent(answer: GuardVerdict) -> Result<(), Error> {
     match answer {
-        Answer::Yes => Ok(()),
-        Answer::NoPermit | Answer::NotCovered => Err(Error::NoPermit),
-        Answer::Refused(refusal) => Err(Error::Failed(refusal.to_string())),
-        Answer::Failed(why) => Err(Error::Failed(why)),
+        GuardVerdict::Yes => Ok(()),
+        GuardVerdict::NoPermit | GuardVerdict::NotCovered => Err(Error::NoPermit),
+        GuardVerdict::Refused(refusal) => Err(Error::Failed(refusal.to_string())),
+        GuardVerdict::Failed(why) => Err(Error::Failed(why)),
     }
 }

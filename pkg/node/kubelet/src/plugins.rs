@@ -15,7 +15,7 @@ use kubelet_base::warn_once;
 use kubelet_devices::claims;
 use kubelet_volumes::drivers::csi_driver::{self, CsiError};
 use kubelet_volumes::drivers::node_object;
-use kubelet_volumes::drivers::usual_directory::{Link, REGISTRY, USUAL};
+use kubelet_volumes::drivers::usual_directory::{KubeletDirLink, REGISTRY, USUAL};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
@@ -47,7 +47,7 @@ enum PluginError {
 
 /// The types of plugins that the kubelet uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum PluginKind {
     Volumes,
     Resources,
 }
@@ -62,7 +62,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
             return kubelet.shutdown.triggered().await;
         }
     };
-    let _link = Link::new(Path::new(USUAL), &kubelet.config.root_dir);
+    let _link = KubeletDirLink::new(Path::new(USUAL), &kubelet.config.root_dir);
     let announce = || AbortOnDropHandle::new(tokio::spawn(node_object::announce(kubelet.csi.clone())));
     let mut announced = announce();
     let lost = Arc::new(tokio::sync::Notify::new());
@@ -141,7 +141,7 @@ async fn register_until_done(kubelet: Arc<Kubelet>, socket: PathBuf) {
 }
 
 /// A driver's name, and its plugin if it is one of dynamic resources.
-type Registered = (String, Option<claims::Plugin>);
+type Registered = (String, Option<claims::DriverProcess>);
 
 /// Returns an error if a retry makes sense, and `None` if the plugin is refused. The plugin is notified of the result.
 async fn register(kubelet: &Arc<Kubelet>, socket: &Path) -> Result<Option<Registered>, PluginError> {
@@ -160,7 +160,7 @@ async fn register(kubelet: &Arc<Kubelet>, socket: &Path) -> Result<Option<Regist
     tracing::info!(driver = info.name, kind = info.r#type, "driver registered");
     // Pods may be waiting for the driver, and volumes left by a crash can be released now.
     kubelet.notify_all();
-    if kind == Kind::Volumes {
+    if kind == PluginKind::Volumes {
         kubelet.volumes.undo_rests(&info.name).await;
     }
     Ok(Some((info.name, followed)))
@@ -169,17 +169,17 @@ async fn register(kubelet: &Arc<Kubelet>, socket: &Path) -> Result<Option<Regist
 async fn install(
     kubelet: &Kubelet,
     info: &PluginInfo,
-    kind: Kind,
+    kind: PluginKind,
     socket: &Path,
-) -> Result<Option<claims::Plugin>, PluginError> {
+) -> Result<Option<claims::DriverProcess>, PluginError> {
     let endpoint = if info.endpoint.is_empty() { socket.to_owned() } else { PathBuf::from(&info.endpoint) };
     match kind {
-        Kind::Volumes => {
+        PluginKind::Volumes => {
             csi_driver::install(&kubelet.csi, &info.name, &endpoint, socket).await?;
             Ok(None)
         }
-        Kind::Resources => {
-            let plugin = claims::Plugin::new(&endpoint, socket, &info.supported_versions)?;
+        PluginKind::Resources => {
+            let plugin = claims::DriverProcess::new(&endpoint, socket, &info.supported_versions)?;
             kubelet.claims.drivers.add(&info.name, plugin.clone());
             Ok(Some(plugin))
         }
@@ -193,18 +193,18 @@ async fn notify(client: &mut RegistrationClient<Channel>, error: Option<&PluginE
     Ok(())
 }
 
-fn check(info: &PluginInfo, socket: &Path) -> Result<Kind, PluginError> {
+fn check(info: &PluginInfo, socket: &Path) -> Result<PluginKind, PluginError> {
     let kind = match info.r#type.as_str() {
-        "CSIPlugin" => Kind::Volumes,
-        "DRAPlugin" => Kind::Resources,
+        "CSIPlugin" => PluginKind::Volumes,
+        "DRAPlugin" => PluginKind::Resources,
         other => return Err(PluginError::Type { kind: other.to_owned(), socket: socket.to_owned() }),
     };
     if info.name.is_empty() || !kubelet_base::pod::is_safe_name(&info.name) {
         return Err(PluginError::Name(info.name.clone()));
     }
     match kind {
-        Kind::Volumes => csi_driver::check(&info.supported_versions)?,
-        Kind::Resources => claims::check_services(&info.supported_versions)?,
+        PluginKind::Volumes => csi_driver::check(&info.supported_versions)?,
+        PluginKind::Resources => claims::check_services(&info.supported_versions)?,
     }
     Ok(kind)
 }

@@ -22,7 +22,9 @@ use crate::kubelet::Kubelet;
 pub async fn run(kubelet: Arc<Kubelet>) {
     let directory = kubelet.config.root_dir.join("pod-resources");
     let error = match listen(&directory) {
-        Ok(listener) => device_plugin::serve(listener, PodResourcesListerServer::new(Lister(kubelet))).await,
+        Ok(listener) => {
+            device_plugin::serve(listener, PodResourcesListerServer::new(PodResourcesService(kubelet))).await
+        }
         Err(error) => error,
     };
     tracing::error!(directory = %directory.display(), %error, "cannot serve the list of the devices of pods");
@@ -40,9 +42,9 @@ fn ids(cpus: &CpuSet) -> Vec<i64> {
     cpus.iter().copied().map(i64::from).collect()
 }
 
-struct Lister(Arc<Kubelet>);
+struct PodResourcesService(Arc<Kubelet>);
 
-impl Lister {
+impl PodResourcesService {
     fn of(&self, pod: &Pod) -> PodResources {
         let resources = |container: &Container| ContainerResources {
             name: container.name.clone(),
@@ -60,7 +62,7 @@ impl Lister {
 type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
-impl PodResourcesLister for Lister {
+impl PodResourcesLister for PodResourcesService {
     async fn list(&self, _: Request<ListPodResourcesRequest>) -> Answer<ListPodResourcesResponse> {
         let pod_resources = self.0.active_pods("").iter().map(|pod| self.of(pod)).collect();
         Ok(Response::new(ListPodResourcesResponse { pod_resources }))

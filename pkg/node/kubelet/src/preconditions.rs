@@ -1,9 +1,9 @@
 //! Checks a configuration against the machine, before anything starts.
 
 use kubelet_base::cpu_set::CpuSet;
-use kubelet_base::machine::Machine;
+use kubelet_base::machine::MachineInfo;
 
-use crate::cgroups::{Cgroups, Version};
+use crate::cgroups::{CgroupManager, CgroupVersion};
 use crate::config::Config;
 
 /// The kernel parameters that Kubernetes expects, and sets unless it is told to protect them.
@@ -18,16 +18,14 @@ const KERNEL_DEFAULTS: [(&str, &str); 6] = [
 
 /// A setting that cannot work here. The messages name the flags.
 #[derive(Debug, thiserror::Error)]
-pub enum Unmet {
+pub enum PreflightError {
     #[error("--kube-reserved, --system-reserved and --eviction-hard leave no {0} for pods")]
     NothingLeft(&'static str),
     #[error("the cgroup {0} for a reservation does not exist")]
     NoCgroup(String),
     #[error("--reserved-cpus {reserved}: this machine has the CPUs {online}")]
     NoSuchCpus { reserved: CpuSet, online: CpuSet },
-    #[error(
-        "--cpu-manager-policy static needs CPUs for the system: give --reserved-cpus, or cpu in --kube-reserved"
-    )]
+    #[error("--cpu-manager-policy static needs CPUs for the system: give --reserved-cpus, or cpu in --kube-reserved")]
     NoReservedCpus,
     #[error("--eviction-soft has {0}, but --eviction-soft-grace-period does not")]
     NoGracePeriod(&'static str),
@@ -43,15 +41,15 @@ pub enum Unmet {
 
 /// Checks that the user asks for.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Demands {
+pub struct PreflightOptions {
     pub no_swap: bool,
     pub kernel_defaults: bool,
 }
 
 /// Returns all settings that cannot work.
-pub fn unmet(config: &Config, demands: Demands) -> Vec<Unmet> {
-    let machine = Machine::read(&config.root_dir);
-    let cgroups = Cgroups::detect(false);
+pub fn unmet(config: &Config, demands: PreflightOptions) -> Vec<PreflightError> {
+    let machine = MachineInfo::read(&config.root_dir);
+    let cgroups = CgroupManager::detect(false);
     let reservations = &config.reservations;
     let eviction = &config.eviction;
     let online = CpuSet::online();
@@ -63,26 +61,26 @@ pub fn unmet(config: &Config, demands: Demands) -> Vec<Unmet> {
         ("memory", reserved.memory, left.memory),
         ("ephemeral-storage", reserved.ephemeral_storage, left.ephemeral_storage),
     ] {
-        all.extend((reserved > 0 && left == 0).then_some(Unmet::NothingLeft(name)));
+        all.extend((reserved > 0 && left == 0).then_some(PreflightError::NothingLeft(name)));
     }
     let groups = reservations.kube_cgroup.iter().chain(&reservations.system_cgroup);
-    all.extend(groups.filter(|group| !cgroups.exists(group)).cloned().map(Unmet::NoCgroup));
+    all.extend(groups.filter(|group| !cgroups.exists(group)).cloned().map(PreflightError::NoCgroup));
     if !reservations.cpus.is_subset(&online) {
-        all.push(Unmet::NoSuchCpus { reserved: reservations.cpus.clone(), online });
+        all.push(PreflightError::NoSuchCpus { reserved: reservations.cpus.clone(), online });
     }
     let without_grace = eviction.soft.0.keys().filter(|signal| !eviction.soft_grace.0.contains_key(signal));
-    all.extend(without_grace.map(|signal| Unmet::NoGracePeriod(signal.name())));
+    all.extend(without_grace.map(|signal| PreflightError::NoGracePeriod(signal.name())));
     let rules = [
-        (config.containers.static_cpus && reserved.cpu_milli == 0, Unmet::NoReservedCpus),
-        (config.image_gc.low_threshold >= config.image_gc.high_threshold, Unmet::ImageThresholds),
-        (config.containers.limited_swap && cgroups.version() == Version::V1, Unmet::SwapWithoutV2),
-        (demands.no_swap && machine.swap > 0, Unmet::SwapIsOn),
+        (config.containers.static_cpus && reserved.cpu_milli == 0, PreflightError::NoReservedCpus),
+        (config.image_gc.low_threshold >= config.image_gc.high_threshold, PreflightError::ImageThresholds),
+        (config.containers.limited_swap && cgroups.version() == CgroupVersion::V1, PreflightError::SwapWithoutV2),
+        (demands.no_swap && machine.swap > 0, PreflightError::SwapIsOn),
     ];
     all.extend(rules.into_iter().filter_map(|(is_unmet, unmet)| is_unmet.then_some(unmet)));
     for (name, expected) in KERNEL_DEFAULTS.into_iter().filter(|_| demands.kernel_defaults) {
         let found = std::fs::read_to_string(format!("/proc/sys/{}", name.replace('.', "/")));
         let found = found.map_or_else(|_| "unreadable".to_owned(), |text| text.trim().to_owned());
-        all.extend((found != expected).then_some(Unmet::KernelDefault { name, found, expected }));
+        all.extend((found != expected).then_some(PreflightError::KernelDefault { name, found, expected }));
     }
     all
 }
@@ -94,16 +92,21 @@ mod tests {
     #[test]
     fn all_problems_are_reported_together() {
         let mut config = Config::for_tests();
-        assert!(unmet(&config, Demands::default()).is_empty());
+        assert!(unmet(&config, PreflightOptions::default()).is_empty());
         config.reservations.kube = "memory=1Ei".parse().expect("an amount");
         config.reservations.system_cgroup = Some("/no-such-group".to_owned());
         config.eviction.soft = "memory.available<1Gi".parse().expect("a threshold");
         config.containers.static_cpus = true;
-        let found = unmet(&config, Demands::default());
+        let found = unmet(&config, PreflightOptions::default());
         assert!(
             matches!(
                 found[..],
-                [Unmet::NothingLeft("memory"), Unmet::NoCgroup(_), Unmet::NoGracePeriod(_), Unmet::NoReservedCpus]
+                [
+                    PreflightError::NothingLeft("memory"),
+                    PreflightError::NoCgroup(_),
+                    PreflightError::NoGracePeriod(_),
+                    PreflightError::NoReservedCpus
+                ]
             ),
             "{found:?}"
         );

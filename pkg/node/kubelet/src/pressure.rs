@@ -3,29 +3,31 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::thresholds::{Amount, Observation, PerSignal, Shortage, Signal, Thresholds, shortages};
+use crate::thresholds::{
+    EvictionSignal, EvictionThresholds, PerSignal, ResourceShortage, SignalObservation, ThresholdAmount, shortages,
+};
 
 /// When the node evicts pods.
 #[derive(Clone, Debug)]
-pub struct Eviction {
+pub struct EvictionSettings {
     /// Below these, a pod goes at once.
-    pub hard: Thresholds,
+    pub hard: EvictionThresholds,
     /// Below these, a pod goes after the grace period of the signal.
-    pub soft: Thresholds,
+    pub soft: EvictionThresholds,
     pub soft_grace: PerSignal<Duration>,
     /// The longest time to stop that a pod gets for a soft threshold; zero for the same as with a hard one.
     pub max_pod_grace: Duration,
     /// How far a signal must rise above its threshold to end a shortage.
-    pub minimum_reclaim: PerSignal<Amount>,
+    pub minimum_reclaim: PerSignal<ThresholdAmount>,
     /// How long a condition of the node outlasts its shortage.
     pub transition: Duration,
 }
 
-impl Default for Eviction {
+impl Default for EvictionSettings {
     fn default() -> Self {
         Self {
-            hard: Thresholds::default(),
-            soft: Thresholds::none(),
+            hard: EvictionThresholds::default(),
+            soft: EvictionThresholds::none(),
             soft_grace: PerSignal::default(),
             max_pod_grace: Duration::ZERO,
             minimum_reclaim: PerSignal::default(),
@@ -36,34 +38,34 @@ impl Default for Eviction {
 
 /// A shortage that costs a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Due {
-    pub shortage: Shortage,
+pub struct EvictionTrigger {
+    pub shortage: ResourceShortage,
     pub is_soft: bool,
 }
 
 /// The result of one measurement.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct PressureVerdict {
     /// The conditions of the node that are true.
     pub conditions: Vec<&'static str>,
-    pub due: Option<Due>,
+    pub due: Option<EvictionTrigger>,
 }
 
 /// The history of the shortages.
 #[derive(Default)]
-pub struct Pressure {
+pub struct PressureHistory {
     /// Since when a signal is below its threshold, by signal and whether that is the soft one.
-    since: BTreeMap<(Signal, bool), Instant>,
+    since: BTreeMap<(EvictionSignal, bool), Instant>,
     last_seen: BTreeMap<&'static str, Instant>,
 }
 
-impl Pressure {
+impl PressureHistory {
     pub fn judge(
         &mut self,
-        policy: &Eviction,
+        policy: &EvictionSettings,
         now: Instant,
-        observe: impl Fn(Signal) -> Option<Observation>,
-    ) -> Verdict {
+        observe: impl Fn(EvictionSignal) -> Option<SignalObservation>,
+    ) -> PressureVerdict {
         let before = std::mem::take(&mut self.since);
         let mut due = Vec::new();
         for (thresholds, is_soft) in [(&policy.hard, false), (&policy.soft, true)] {
@@ -77,13 +79,13 @@ impl Pressure {
                 self.last_seen.insert(shortage.signal.condition(), now);
                 let grace = policy.soft_grace.0.get(&shortage.signal).filter(|_| is_soft);
                 if grace.is_none_or(|grace| now.duration_since(since) >= *grace) {
-                    due.push(Due { shortage, is_soft });
+                    due.push(EvictionTrigger { shortage, is_soft });
                 }
             }
         }
         self.last_seen.retain(|_, seen| now.duration_since(*seen) <= policy.transition);
         let due = due.into_iter().min_by_key(|due| (due.shortage.signal, due.is_soft));
-        Verdict { conditions: self.last_seen.keys().copied().collect(), due }
+        PressureVerdict { conditions: self.last_seen.keys().copied().collect(), due }
     }
 }
 
@@ -92,23 +94,23 @@ mod tests {
     use super::*;
 
     /// For each (second, available memory): whether the node is under pressure, and whether a soft or hard eviction is due.
-    fn play(policy: &Eviction, steps: &[(u64, u64)]) -> Vec<(bool, Option<bool>)> {
-        let mut pressure = Pressure::default();
+    fn play(policy: &EvictionSettings, steps: &[(u64, u64)]) -> Vec<(bool, Option<bool>)> {
+        let mut pressure = PressureHistory::default();
         let start = Instant::now();
         let step = |&(second, available): &(u64, u64)| {
-            let observe = |_| Some(Observation { available, capacity: 1000 });
+            let observe = |_| Some(SignalObservation { available, capacity: 1000 });
             let verdict = pressure.judge(policy, start + Duration::from_secs(second), observe);
             (verdict.conditions == ["MemoryPressure"], verdict.due.map(|due| due.is_soft))
         };
         steps.iter().map(step).collect()
     }
 
-    fn policy() -> Eviction {
-        Eviction {
+    fn policy() -> EvictionSettings {
+        EvictionSettings {
             hard: "memory.available<100".parse().expect("thresholds"),
             soft: "memory.available<300".parse().expect("thresholds"),
-            soft_grace: PerSignal([(Signal::MemoryAvailable, Duration::from_secs(30))].into()),
-            ..Eviction::default()
+            soft_grace: PerSignal([(EvictionSignal::MemoryAvailable, Duration::from_secs(30))].into()),
+            ..EvictionSettings::default()
         }
     }
 
@@ -122,8 +124,8 @@ mod tests {
 
     #[test]
     fn a_shortage_ends_above_the_margin_and_its_condition_later() {
-        let policy = Eviction {
-            soft: Thresholds::none(),
+        let policy = EvictionSettings {
+            soft: EvictionThresholds::none(),
             minimum_reclaim: PerSignal::parse("memory.available=10%", str::parse).expect("amounts"),
             transition: Duration::from_secs(60),
             ..policy()

@@ -13,25 +13,25 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The last answers of the runtime.
 #[derive(Debug, Default)]
-pub struct Answers {
-    pub version: Recent<v1::VersionResponse>,
+pub struct RuntimeResponseCache {
+    pub version: CachedResponse<v1::VersionResponse>,
     /// Each with whether it was imported.
-    pub images: Recent<Vec<(v1::Image, bool)>>,
+    pub images: CachedResponse<Vec<(v1::Image, bool)>>,
     /// The directory that contains the images.
-    pub image_directory: Recent<Option<PathBuf>>,
+    pub image_directory: CachedResponse<Option<PathBuf>>,
 }
 
 /// An answer that is used for half a minute.
 #[derive(Debug)]
-pub struct Recent<T>(Mutex<Option<(Instant, T)>>);
+pub struct CachedResponse<T>(Mutex<Option<(Instant, T)>>);
 
-impl<T> Default for Recent<T> {
+impl<T> Default for CachedResponse<T> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<T: Clone> Recent<T> {
+impl<T: Clone> CachedResponse<T> {
     /// Returns the last answer, or asks if it is too old. Errors are not kept.
     pub async fn get<E>(&self, ask: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let last = self.0.lock().as_ref().filter(|(at, _)| at.elapsed() < AGE_MAX).map(|(_, answer)| answer.clone());
@@ -52,7 +52,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_is_used_for_a_while_and_an_error_is_not() {
-        let recent = Recent::default();
+        let recent = CachedResponse::default();
         assert_eq!(recent.get(ready(Err("busy"))).await, Err("busy"));
         assert_eq!(recent.get(ready(Ok::<_, &str>(1))).await, Ok(1));
         assert_eq!(recent.get(ready(Ok::<_, &str>(2))).await, Ok(1));

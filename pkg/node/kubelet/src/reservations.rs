@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use apimachinery::quantity::Quantity;
 use kubelet_base::cpu_set::CpuSet;
-use kubelet_base::machine::{Machine, Resources};
+use kubelet_base::machine::{MachineInfo, NodeResources};
 
-use crate::thresholds::{Signal, Thresholds};
+use crate::thresholds::{EvictionSignal, EvictionThresholds};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReservedError {
@@ -21,12 +21,12 @@ pub enum ReservedError {
 
 /// One reservation, written as `cpu=500m,memory=1Gi,ephemeral-storage=1Gi,pid=1000`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Reserved {
-    pub resources: Resources,
+pub struct ReservedResources {
+    pub resources: NodeResources,
     pub pids: i64,
 }
 
-impl FromStr for Reserved {
+impl FromStr for ReservedResources {
     type Err = ReservedError;
 
     fn from_str(text: &str) -> Result<Self, ReservedError> {
@@ -49,8 +49,8 @@ impl FromStr for Reserved {
 
 #[derive(Clone, Debug)]
 pub struct Reservations {
-    pub kube: Reserved,
-    pub system: Reserved,
+    pub kube: ReservedResources,
+    pub system: ReservedResources,
     /// Existing cgroups that get those amounts as their limits.
     pub kube_cgroup: Option<String>,
     pub system_cgroup: Option<String>,
@@ -62,7 +62,7 @@ pub struct Reservations {
 
 impl Default for Reservations {
     fn default() -> Self {
-        let none = Reserved::default();
+        let none = ReservedResources::default();
         Self {
             kube: none,
             system: none,
@@ -76,14 +76,14 @@ impl Default for Reservations {
 
 impl Reservations {
     /// Both reservations together.
-    pub fn total(&self) -> Resources {
+    pub fn total(&self) -> NodeResources {
         let kube = self.kube.resources;
         let system = self.system.resources;
         let cpu_milli = match i64::try_from(self.cpus.len()) {
             Ok(count @ 1..) => count * 1000,
             _ => kube.cpu_milli.saturating_add(system.cpu_milli),
         };
-        Resources {
+        NodeResources {
             cpu_milli,
             memory: kube.memory.saturating_add(system.memory),
             ephemeral_storage: kube.ephemeral_storage.saturating_add(system.ephemeral_storage),
@@ -91,18 +91,18 @@ impl Reservations {
     }
 
     /// The resources that pods may request: the capacity without the reservations and the `hard` eviction thresholds.
-    pub fn allocatable(&self, machine: &Machine, hard: &Thresholds) -> Resources {
+    pub fn allocatable(&self, machine: &MachineInfo, hard: &EvictionThresholds) -> NodeResources {
         let threshold =
             |signal, capacity: i64| i64::try_from(hard.of(signal, capacity.unsigned_abs())).unwrap_or(i64::MAX);
-        machine.allocatable(self.total()).without(Resources {
+        machine.allocatable(self.total()).without(NodeResources {
             cpu_milli: 0,
-            memory: threshold(Signal::MemoryAvailable, machine.memory),
-            ephemeral_storage: threshold(Signal::NodefsAvailable, machine.ephemeral_storage),
+            memory: threshold(EvictionSignal::MemoryAvailable, machine.memory),
+            ephemeral_storage: threshold(EvictionSignal::NodefsAvailable, machine.ephemeral_storage),
         })
     }
 
     /// The memory limit of all pods. It includes the eviction threshold, so that the node can act before the kernel does.
-    pub fn memory_limit(&self, machine: &Machine) -> Option<i64> {
+    pub fn memory_limit(&self, machine: &MachineInfo) -> Option<i64> {
         self.limits_pods.then(|| machine.capacity().without(self.total()).memory)
     }
 }
@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn allocatable_is_the_capacity_without_reservations_and_thresholds() {
-        let machine = Machine { cpus: 32, memory: 64 << 30, ephemeral_storage: 100 << 30, ..Machine::default() };
+        let machine =
+            MachineInfo { cpus: 32, memory: 64 << 30, ephemeral_storage: 100 << 30, ..MachineInfo::default() };
         let reservations = Reservations {
             kube: "cpu=1,memory=2Gi,ephemeral-storage=1Gi".parse().expect("amounts"),
             system: "cpu=1,memory=1Gi,ephemeral-storage=1Gi".parse().expect("amounts"),
@@ -122,7 +123,7 @@ mod tests {
         let hard = "memory.available<500Mi,nodefs.available<10%".parse().expect("thresholds");
         // A tenth in 32 bits is 160 bytes more here.
         let expected =
-            Resources { cpu_milli: 30_000, memory: (61 << 30) - (500 << 20), ephemeral_storage: (88 << 30) - 160 };
+            NodeResources { cpu_milli: 30_000, memory: (61 << 30) - (500 << 20), ephemeral_storage: (88 << 30) - 160 };
         assert_eq!(reservations.allocatable(&machine, &hard), expected);
         assert_eq!(reservations.memory_limit(&machine), Some(61 << 30));
         let listed = Reservations { cpus: "0-3".parse().expect("a set"), ..reservations };
@@ -132,7 +133,7 @@ mod tests {
     #[test]
     fn wrong_amounts_are_named() {
         for (text, cause) in [("cpu", "RESOURCE=AMOUNT"), ("gpu=1", "cannot reserve"), ("memory=-1", "not negative")] {
-            assert!(text.parse::<Reserved>().expect_err("refused").to_string().contains(cause), "{text}");
+            assert!(text.parse::<ReservedResources>().expect_err("refused").to_string().contains(cause), "{text}");
         }
     }
 }

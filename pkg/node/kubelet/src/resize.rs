@@ -1,5 +1,5 @@
 //! In-place resizing: remembers the resources of each running container and compares them with the spec. Changes are
-//! applied in place, or by a restart if the container requires it. [`Allocations`] decides whether the node has room.
+//! applied in place, or by a restart if the container requires it. [`PodAllocations`] decides whether the node has room.
 
 mod allocations;
 
@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
 
-use crate::runtime::{PodRuntimeStatus, State};
+use crate::runtime::{ContainerRunState, PodRuntimeStatus};
 
-pub use allocations::{Allocations, Pending};
+pub use allocations::{PodAllocations, ResizePendingReason};
 
 /// Stands for the pod as a whole among the ids of containers.
 const POD: &str = "pod";
@@ -20,7 +20,7 @@ const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
 /// The resources of each container by id. Stored in the pod's directory, so that a restart of the kubelet changes nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Given {
+pub struct ActuatedResources {
     path: PathBuf,
     /// Under `<id>/pod`: the resources of the whole pod when that container got its own.
     by_id: BTreeMap<String, ResourceRequirements>,
@@ -28,23 +28,23 @@ pub struct Given {
 
 /// A change of one container.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Change {
+pub enum ContainerResize {
     InPlace { id: String, name: String },
     Restart { id: String, name: String },
 }
 
 /// The state of a pod's resize, for its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct ResizeProgress {
     /// The node has not accepted the spec's resources.
-    pub pending: Option<Pending>,
+    pub pending: Option<ResizePendingReason>,
     /// The node has accepted resources that the containers do not have yet.
     pub is_under_way: bool,
     /// The reason why the last attempt to apply them failed.
     pub error: Option<String>,
 }
 
-impl Given {
+impl ActuatedResources {
     pub fn load(pod_directory: &Path) -> Self {
         let path = pod_directory.join("resources.json");
         let by_id = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
@@ -103,7 +103,7 @@ impl Given {
         self.by_id.retain(|key, _| key == POD || key.split('/').next().and_then(|id| status.by_id(id)).is_some());
         self.by_id.entry(POD.to_owned()).or_insert_with(|| pod.pod_spec().resources.clone().unwrap_or_default());
         for container in pod.all_containers() {
-            if let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running)
+            if let Some(found) = status.find(&container.name).filter(|c| c.state == ContainerRunState::Running)
                 && !self.by_id.contains_key(&found.id)
             {
                 self.set(&found.id, pod, container);
@@ -112,10 +112,12 @@ impl Given {
     }
 
     /// The containers whose resources differ from the spec.
-    pub fn changes(&self, pod: &Pod, status: &PodRuntimeStatus) -> Vec<Change> {
+    pub fn changes(&self, pod: &Pod, status: &PodRuntimeStatus) -> Vec<ContainerResize> {
         let mut changes = Vec::new();
         for container in pod.all_containers() {
-            let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running) else { continue };
+            let Some(found) = status.find(&container.name).filter(|c| c.state == ContainerRunState::Running) else {
+                continue;
+            };
             let Some(given) = self.get(&found.id) else { continue };
             let has_changed = |name: &&str| {
                 differs(Some(given), container.resources.as_ref(), name)
@@ -128,7 +130,11 @@ impl Given {
             let id = found.id.clone();
             let name = container.name.clone();
             let restarts = changed.iter().any(|resource| policy(container, resource) == "RestartContainer");
-            changes.push(if restarts { Change::Restart { id, name } } else { Change::InPlace { id, name } });
+            changes.push(if restarts {
+                ContainerResize::Restart { id, name }
+            } else {
+                ContainerResize::InPlace { id, name }
+            });
         }
         changes
     }
@@ -198,15 +204,19 @@ mod tests {
         };
         let directory = tempfile::tempdir().expect("a directory");
         let status = PodRuntimeStatus { containers: vec![running("a")], ..Default::default() };
-        let mut given = Given::load(directory.path());
+        let mut given = ActuatedResources::load(directory.path());
         given.follow(&pod("1", "1Mi"), &status);
         assert!(given.changes(&pod("1000m", "1024Ki"), &status).is_empty());
         let id = "a-id".to_owned();
         let name = "a".to_owned();
-        let in_place = vec![Change::InPlace { id: id.clone(), name: name.clone() }];
+        let in_place = vec![ContainerResize::InPlace { id: id.clone(), name: name.clone() }];
         assert_eq!(given.changes(&pod("2", "1Mi"), &status), in_place);
-        assert_eq!(given.changes(&pod("2", "2Mi"), &status), vec![Change::Restart { id, name }]);
-        assert_eq!(Given::load(directory.path()).changes(&pod("2", "1Mi"), &status), in_place, "kept on disk");
+        assert_eq!(given.changes(&pod("2", "2Mi"), &status), vec![ContainerResize::Restart { id, name }]);
+        assert_eq!(
+            ActuatedResources::load(directory.path()).changes(&pod("2", "1Mi"), &status),
+            in_place,
+            "kept on disk"
+        );
     }
 
     #[test]
@@ -217,10 +227,13 @@ mod tests {
             serde_json::from_value(json!({"spec": spec})).expect("a pod")
         };
         let status = PodRuntimeStatus { containers: vec![running("a"), running("b")], ..Default::default() };
-        let mut given = Given::default();
+        let mut given = ActuatedResources::default();
         given.follow(&pod("2Mi"), &status);
         assert!(!given.pod_differs(&pod("2Mi")) && given.pod_differs(&pod("3Mi")));
-        assert_eq!(given.changes(&pod("3Mi"), &status), [Change::InPlace { id: "a-id".into(), name: "a".into() }]);
+        assert_eq!(
+            given.changes(&pod("3Mi"), &status),
+            [ContainerResize::InPlace { id: "a-id".into(), name: "a".into() }]
+        );
         given.set("a-id", &pod("3Mi"), &pod("3Mi").containers()[0]);
         assert_eq!(given.changes(&pod("3Mi"), &status), [], "although the pod's own limit is still the old one");
     }

@@ -63,7 +63,7 @@ async fn follow(kubelet: &Arc<Kubelet>, mut events: cri::EventStream) {
     }
 }
 
-async fn deliver(kubelet: &Kubelet, event: &cri::Event) {
+async fn deliver(kubelet: &Kubelet, event: &cri::ContainerEvent) {
     if !matches!(event.kind, EventKind::Exited | EventKind::OutOfMemory) {
         // All other events result from our own calls, whose results are read anyway.
         return;

@@ -13,7 +13,7 @@ use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use sha2::{Digest as _, Sha256};
 
-use crate::kubelet::{Kubelet, Source};
+use crate::kubelet::{Kubelet, PodSource};
 
 /// Reads the directory now and after every change.
 pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
@@ -28,7 +28,7 @@ pub async fn run(kubelet: Arc<Kubelet>, directory: PathBuf) {
             kubelet.remove(uid);
         }
         for pod in found.values().filter(|pod| !known.contains_key(pod.uid())) {
-            kubelet.upsert(pod.clone(), Source::Static);
+            kubelet.upsert(pod.clone(), PodSource::Static);
         }
         known = found;
         kubelet.static_pods.send_replace(known.values().cloned().collect());

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use apimachinery::quantity::{Format, Quantity};
+use apimachinery::quantity::{Quantity, QuantityFormat};
 use kubelet_base::machine::{FileSystem, file_system, meminfo};
 
 /// Why a text is not a list of thresholds.
@@ -25,7 +25,7 @@ pub enum ThresholdError {
 
 /// A resource to watch, named like upstream's eviction signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Signal {
+pub enum EvictionSignal {
     MemoryAvailable,
     NodefsAvailable,
     NodefsInodesFree,
@@ -35,16 +35,16 @@ pub enum Signal {
 }
 
 /// (signal, its name, the resource that pods use, the condition of the node)
-const SIGNALS: [(Signal, &str, &str, &str); 6] = [
-    (Signal::MemoryAvailable, "memory.available", "memory", "MemoryPressure"),
-    (Signal::NodefsAvailable, "nodefs.available", "ephemeral-storage", "DiskPressure"),
-    (Signal::NodefsInodesFree, "nodefs.inodesFree", "inodes", "DiskPressure"),
-    (Signal::ImagefsAvailable, "imagefs.available", "ephemeral-storage", "DiskPressure"),
-    (Signal::ImagefsInodesFree, "imagefs.inodesFree", "inodes", "DiskPressure"),
-    (Signal::PidAvailable, "pid.available", "pids", "PIDPressure"),
+const SIGNALS: [(EvictionSignal, &str, &str, &str); 6] = [
+    (EvictionSignal::MemoryAvailable, "memory.available", "memory", "MemoryPressure"),
+    (EvictionSignal::NodefsAvailable, "nodefs.available", "ephemeral-storage", "DiskPressure"),
+    (EvictionSignal::NodefsInodesFree, "nodefs.inodesFree", "inodes", "DiskPressure"),
+    (EvictionSignal::ImagefsAvailable, "imagefs.available", "ephemeral-storage", "DiskPressure"),
+    (EvictionSignal::ImagefsInodesFree, "imagefs.inodesFree", "inodes", "DiskPressure"),
+    (EvictionSignal::PidAvailable, "pid.available", "pids", "PIDPressure"),
 ];
 
-impl Signal {
+impl EvictionSignal {
     fn named(name: &str) -> Result<Self, ThresholdError> {
         SIGNALS.iter().find(|row| row.1 == name).map(|row| row.0).ok_or_else(|| ThresholdError::Signal(name.to_owned()))
     }
@@ -53,7 +53,7 @@ impl Signal {
         self.row().1
     }
 
-    fn row(self) -> &'static (Signal, &'static str, &'static str, &'static str) {
+    fn row(self) -> &'static (EvictionSignal, &'static str, &'static str, &'static str) {
         // The table is in the order of the variants, which a test checks.
         &SIGNALS[self as usize]
     }
@@ -79,14 +79,14 @@ impl Signal {
 
 /// The minimum that must be available.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Amount {
+pub enum ThresholdAmount {
     /// Bytes, inodes or processes.
     Count(u64),
     /// Relative to the capacity.
     Percent(f64),
 }
 
-impl Amount {
+impl ThresholdAmount {
     pub fn of(self, capacity: u64) -> u64 {
         match self {
             Self::Count(count) => count,
@@ -99,7 +99,7 @@ impl Amount {
 
 /// Values by signal, written as `memory.available=1m30s,nodefs.available=2m`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PerSignal<T>(pub BTreeMap<Signal, T>);
+pub struct PerSignal<T>(pub BTreeMap<EvictionSignal, T>);
 
 impl<T> Default for PerSignal<T> {
     fn default() -> Self {
@@ -119,11 +119,11 @@ fn pairs<T>(
     separator: char,
     malformed: fn(String) -> ThresholdError,
     value: impl Fn(&str) -> Result<T, String>,
-) -> Result<BTreeMap<Signal, T>, ThresholdError> {
+) -> Result<BTreeMap<EvictionSignal, T>, ThresholdError> {
     let mut all = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, text) = part.split_once(separator).ok_or_else(|| malformed(part.to_owned()))?;
-        let signal = Signal::named(name)?;
+        let signal = EvictionSignal::named(name)?;
         let value = value(text).map_err(|why| ThresholdError::Amount { part: part.to_owned(), why })?;
         if all.insert(signal, value).is_some() {
             return Err(ThresholdError::Repeated(name.to_owned()));
@@ -136,23 +136,23 @@ fn pairs<T>(
 ///
 /// The string format is that of the kubelet's `--eviction-hard`: `memory.available<100Mi,nodefs.available<5%`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Thresholds(pub BTreeMap<Signal, Amount>);
+pub struct EvictionThresholds(pub BTreeMap<EvictionSignal, ThresholdAmount>);
 
-impl Default for Thresholds {
+impl Default for EvictionThresholds {
     /// Upstream's default for memory; for disks 5 %, like k3s, which small machines can spare.
     fn default() -> Self {
-        let five = Amount::Percent(5.0);
+        let five = ThresholdAmount::Percent(5.0);
         Self(BTreeMap::from([
-            (Signal::MemoryAvailable, Amount::Count(100 << 20)),
-            (Signal::NodefsAvailable, five),
-            (Signal::NodefsInodesFree, five),
-            (Signal::ImagefsAvailable, five),
-            (Signal::ImagefsInodesFree, five),
+            (EvictionSignal::MemoryAvailable, ThresholdAmount::Count(100 << 20)),
+            (EvictionSignal::NodefsAvailable, five),
+            (EvictionSignal::NodefsInodesFree, five),
+            (EvictionSignal::ImagefsAvailable, five),
+            (EvictionSignal::ImagefsInodesFree, five),
         ]))
     }
 }
 
-impl FromStr for Thresholds {
+impl FromStr for EvictionThresholds {
     type Err = ThresholdError;
 
     fn from_str(text: &str) -> Result<Self, ThresholdError> {
@@ -160,18 +160,18 @@ impl FromStr for Thresholds {
     }
 }
 
-impl Thresholds {
+impl EvictionThresholds {
     pub fn none() -> Self {
         Self(BTreeMap::new())
     }
 
     /// The amount that must stay available of this capacity.
-    pub fn of(&self, signal: Signal, capacity: u64) -> u64 {
+    pub fn of(&self, signal: EvictionSignal, capacity: u64) -> u64 {
         self.0.get(&signal).map_or(0, |amount| amount.of(capacity))
     }
 }
 
-impl FromStr for Amount {
+impl FromStr for ThresholdAmount {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -185,16 +185,16 @@ impl FromStr for Amount {
     }
 }
 
-impl fmt::Display for Thresholds {
+impl fmt::Display for EvictionThresholds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (signal, amount)) in self.0.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };
             match amount {
-                Amount::Count(count) => {
-                    let count = Quantity::new(i64::try_from(*count).unwrap_or(i64::MAX), Format::BinarySi);
+                ThresholdAmount::Count(count) => {
+                    let count = Quantity::new(i64::try_from(*count).unwrap_or(i64::MAX), QuantityFormat::BinarySi);
                     write!(f, "{comma}{}<{count}", signal.row().1)?;
                 }
-                Amount::Percent(percent) => write!(f, "{comma}{}<{percent}%", signal.row().1)?,
+                ThresholdAmount::Percent(percent) => write!(f, "{comma}{}<{percent}%", signal.row().1)?,
             }
         }
         Ok(())
@@ -203,15 +203,15 @@ impl fmt::Display for Thresholds {
 
 /// The current state of a signal's resource.
 #[derive(Clone, Copy, Debug)]
-pub struct Observation {
+pub struct SignalObservation {
     pub available: u64,
     pub capacity: u64,
 }
 
 /// A resource that the node is short of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shortage {
-    pub signal: Signal,
+pub struct ResourceShortage {
+    pub signal: EvictionSignal,
     /// In bytes, inodes or processes, depending on the signal.
     pub available: u64,
     /// The configured minimum.
@@ -220,50 +220,51 @@ pub struct Shortage {
 
 /// The signals below their thresholds, which `margin` raises. Memory comes first, because it runs out fastest.
 pub fn shortages(
-    thresholds: &Thresholds,
-    margin: impl Fn(Signal) -> Option<Amount>,
-    observe: impl Fn(Signal) -> Option<Observation>,
-) -> Vec<Shortage> {
-    let short = |(signal, amount): (&Signal, &Amount)| {
-        let Observation { available, capacity } = observe(*signal)?;
+    thresholds: &EvictionThresholds,
+    margin: impl Fn(EvictionSignal) -> Option<ThresholdAmount>,
+    observe: impl Fn(EvictionSignal) -> Option<SignalObservation>,
+) -> Vec<ResourceShortage> {
+    let short = |(signal, amount): (&EvictionSignal, &ThresholdAmount)| {
+        let SignalObservation { available, capacity } = observe(*signal)?;
         let wanted = amount.of(capacity);
         let margin = margin(*signal).map_or(0, |margin| margin.of(capacity));
-        (available < wanted.saturating_add(margin)).then_some(Shortage { signal: *signal, available, wanted })
+        (available < wanted.saturating_add(margin)).then_some(ResourceShortage { signal: *signal, available, wanted })
     };
     thresholds.0.iter().filter_map(short).collect()
 }
 
 /// Measures a signal. A value that the machine does not report does not count as a shortage.
-pub fn observe(signal: Signal, root_dir: &Path, image_fs: Option<&FileSystem>) -> Option<Observation> {
-    let bytes = |fs: &FileSystem| Observation { available: fs.available, capacity: fs.capacity };
+pub fn observe(signal: EvictionSignal, root_dir: &Path, image_fs: Option<&FileSystem>) -> Option<SignalObservation> {
+    let bytes = |fs: &FileSystem| SignalObservation { available: fs.available, capacity: fs.capacity };
     // Some file systems allocate inodes on demand and report none.
-    let inodes =
-        |fs: &FileSystem| (fs.inodes > 0).then_some(Observation { available: fs.inodes_free, capacity: fs.inodes });
+    let inodes = |fs: &FileSystem| {
+        (fs.inodes > 0).then_some(SignalObservation { available: fs.inodes_free, capacity: fs.inodes })
+    };
     match signal {
-        Signal::MemoryAvailable => memory(),
-        Signal::NodefsAvailable => file_system(root_dir).as_ref().map(bytes),
-        Signal::NodefsInodesFree => file_system(root_dir).as_ref().and_then(inodes),
-        Signal::ImagefsAvailable => image_fs.map(bytes),
-        Signal::ImagefsInodesFree => image_fs.and_then(inodes),
-        Signal::PidAvailable => processes(),
+        EvictionSignal::MemoryAvailable => memory(),
+        EvictionSignal::NodefsAvailable => file_system(root_dir).as_ref().map(bytes),
+        EvictionSignal::NodefsInodesFree => file_system(root_dir).as_ref().and_then(inodes),
+        EvictionSignal::ImagefsAvailable => image_fs.map(bytes),
+        EvictionSignal::ImagefsInodesFree => image_fs.and_then(inodes),
+        EvictionSignal::PidAvailable => processes(),
     }
 }
 
-fn memory() -> Option<Observation> {
+fn memory() -> Option<SignalObservation> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let read = |name| u64::try_from(meminfo(&text, name)).ok().filter(|bytes| *bytes > 0);
-    Some(Observation { available: read("MemAvailable")?, capacity: read("MemTotal")? })
+    Some(SignalObservation { available: read("MemAvailable")?, capacity: read("MemTotal")? })
 }
 
 /// Processes and threads, which share a limit.
-pub fn processes() -> Option<Observation> {
+pub fn processes() -> Option<SignalObservation> {
     let limit = |name: &str| -> Option<u64> {
         std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse().ok()
     };
     let capacity = limit("pid_max")?.min(limit("threads-max")?);
     let load = std::fs::read_to_string("/proc/loadavg").ok()?;
     let running: u64 = load.split(' ').nth(3)?.split_once('/')?.1.parse().ok()?;
-    Some(Observation { available: capacity.saturating_sub(running), capacity })
+    Some(SignalObservation { available: capacity.saturating_sub(running), capacity })
 }
 
 #[cfg(test)]
@@ -279,11 +280,13 @@ mod tests {
 
     #[test]
     fn thresholds_are_read_as_the_kubelet_reads_them() {
-        let read: Thresholds = "memory.available<1Gi,nodefs.available<2.5%".parse().expect("both are known");
-        let expected =
-            [(Signal::MemoryAvailable, Amount::Count(1 << 30)), (Signal::NodefsAvailable, Amount::Percent(2.5))];
-        assert_eq!(read, Thresholds(expected.into()));
-        assert_eq!(Thresholds::default().to_string().parse(), Ok(Thresholds::default()));
+        let read: EvictionThresholds = "memory.available<1Gi,nodefs.available<2.5%".parse().expect("both are known");
+        let expected = [
+            (EvictionSignal::MemoryAvailable, ThresholdAmount::Count(1 << 30)),
+            (EvictionSignal::NodefsAvailable, ThresholdAmount::Percent(2.5)),
+        ];
+        assert_eq!(read, EvictionThresholds(expected.into()));
+        assert_eq!(EvictionThresholds::default().to_string().parse(), Ok(EvictionThresholds::default()));
         for (wrong, why) in [
             ("nodefs.available", "expected SIGNAL<AMOUNT"),
             ("nodefs.free<1Gi", "unknown signal \"nodefs.free\"; use one of memory.available, "),
@@ -293,7 +296,7 @@ mod tests {
             ("nodefs.available<-1Gi", "negative"),
             ("nodefs.available<1Gb", "nodefs.available<1Gb: "),
         ] {
-            let error = wrong.parse::<Thresholds>().expect_err(wrong).to_string();
+            let error = wrong.parse::<EvictionThresholds>().expect_err(wrong).to_string();
             assert!(error.contains(why), "{wrong}: {error}");
         }
     }
@@ -301,19 +304,19 @@ mod tests {
     #[test]
     fn what_falls_below_its_threshold_is_short() {
         let thresholds = "memory.available<100,nodefs.available<10%,pid.available<10".parse().expect("known");
-        let short = |available: u64| -> Vec<Signal> {
+        let short = |available: u64| -> Vec<EvictionSignal> {
             let found = shortages(
                 &thresholds,
                 |_| None,
                 |signal| {
-                    let measured = signal != Signal::PidAvailable;
-                    measured.then_some(Observation { available, capacity: 500 })
+                    let measured = signal != EvictionSignal::PidAvailable;
+                    measured.then_some(SignalObservation { available, capacity: 500 })
                 },
             );
             found.iter().map(|shortage| shortage.signal).collect()
         };
         assert_eq!(short(100), []);
-        assert_eq!(short(99), [Signal::MemoryAvailable]);
-        assert_eq!(short(49), [Signal::MemoryAvailable, Signal::NodefsAvailable]);
+        assert_eq!(short(99), [EvictionSignal::MemoryAvailable]);
+        assert_eq!(short(49), [EvictionSignal::MemoryAvailable, EvictionSignal::NodefsAvailable]);
     }
 }

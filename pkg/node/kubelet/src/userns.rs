@@ -24,22 +24,22 @@ const FILE: &str = "userns";
 /// The content of the record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Mappings {
-    uid_mappings: Vec<Mapping>,
-    gid_mappings: Vec<Mapping>,
+struct UserNamespaceRecord {
+    uid_mappings: Vec<IdRange>,
+    gid_mappings: Vec<IdRange>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Mapping {
+struct IdRange {
     host_id: u32,
     container_id: u32,
     length: u32,
 }
 
-impl Mappings {
+impl UserNamespaceRecord {
     fn of_range(range: u32) -> Self {
-        let mapping = Mapping { host_id: range * LENGTH, container_id: 0, length: LENGTH };
+        let mapping = IdRange { host_id: range * LENGTH, container_id: 0, length: LENGTH };
         Self { uid_mappings: vec![mapping], gid_mappings: vec![mapping] }
     }
 
@@ -50,9 +50,9 @@ impl Mappings {
     }
 
     fn for_runtime(&self) -> v1::UserNamespace {
-        let convert = |list: &[Mapping]| {
+        let convert = |list: &[IdRange]| {
             let one =
-                |m: &Mapping| v1::IdMapping { host_id: m.host_id, container_id: m.container_id, length: m.length };
+                |m: &IdRange| v1::IdMapping { host_id: m.host_id, container_id: m.container_id, length: m.length };
             list.iter().map(one).collect()
         };
         v1::UserNamespace {
@@ -114,13 +114,13 @@ impl UserNamespaces {
         };
         let free = ranges.insert(all).clone().find(|range| !taken.contains(range));
         let free = free.ok_or(UserNamespaceError::Exhausted)?;
-        let mappings = Mappings::of_range(free);
+        let mappings = UserNamespaceRecord::of_range(free);
         let written = write_changed(&self.directories.pod(uid).join(FILE), &mappings);
         written.map_err(UserNamespaceError::Write)?;
         Ok(mappings.for_runtime())
     }
 
-    fn read(&self, uid: &str) -> Option<Mappings> {
+    fn read(&self, uid: &str) -> Option<UserNamespaceRecord> {
         read(&self.directories.pod(uid).join(FILE))
     }
 }

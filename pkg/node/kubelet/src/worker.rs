@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 use component_base::backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kubelet_base::objects::Objects;
+use kubelet_base::objects::PodObjects;
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::reasons::{PodFailure, Waiting};
+use kubelet_base::reasons::{PodFailure, WaitingReason};
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::PodVolumes;
 use parking_lot::Mutex;
@@ -34,16 +34,16 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-use crate::kubelet::{Kubelet, Source};
-use crate::resize::{Given, Progress};
+use crate::kubelet::{Kubelet, PodSource};
+use crate::resize::{ActuatedResources, ResizeProgress};
 use crate::runtime::PodRuntimeStatus;
-use crate::worker_handle::{Desired, Handle};
+use crate::worker_handle::{DesiredPod, WorkerHandle};
 use error::SyncError;
 
 impl Kubelet {
     /// Handles a pod that was added or changed at its source.
-    pub fn upsert(&self, pod: Arc<Pod>, source: Source) {
-        if source == Source::Api && pod.is_mirror() {
+    pub fn upsert(&self, pod: Arc<Pod>, source: PodSource) {
+        if source == PodSource::Api && pod.is_mirror() {
             return;
         }
         let mut workers = self.workers.lock();
@@ -53,7 +53,7 @@ impl Kubelet {
         }
     }
 
-    fn start_worker(&self, workers: &mut HashMap<String, Handle>, pod: Arc<Pod>) {
+    fn start_worker(&self, workers: &mut HashMap<String, WorkerHandle>, pod: Arc<Pod>) {
         let Some(this) = self.this.get().and_then(Weak::upgrade) else {
             return;
         };
@@ -74,12 +74,12 @@ impl Kubelet {
 }
 
 /// Starts a worker. `gone` is called when everything of the pod is removed.
-fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'static) -> Handle {
-    let handle = Handle::new(pod.clone());
+fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'static) -> WorkerHandle {
+    let handle = WorkerHandle::new(pod.clone());
     let desired = handle.desired.clone();
     let changed = handle.changed.clone();
-    let worker = Worker {
-        objects: Objects::new(kubelet.informers.clone(), kubelet.given(pod.uid()), changed.clone()),
+    let worker = PodWorker {
+        objects: PodObjects::new(kubelet.informers.clone(), kubelet.given(pod.uid()), changed.clone()),
         kubelet: kubelet.clone(),
         desired,
         changed,
@@ -92,12 +92,12 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
         admitted: false,
         wake_at: None,
         retry: Backoff::new(RETRY, RETRY_MAX),
-        given: Given::load(&kubelet.directories().pod(pod.uid())),
+        given: ActuatedResources::load(&kubelet.directories().pod(pod.uid())),
         volumes: PodVolumes::default(),
         recursive_read_only: false,
-        resize: Progress::default(),
+        resize: ResizeProgress::default(),
         starting: Arc::default(),
-        permit: permit::Memory::default(),
+        permit: permit::PodPermitState::default(),
     };
     let shutdown = kubelet.shutdown.clone();
     kubelet.shutdown.spawn(async move {
@@ -109,18 +109,18 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
     handle
 }
 
-struct Worker {
+struct PodWorker {
     kubelet: Arc<Kubelet>,
-    desired: Arc<Mutex<Desired>>,
+    desired: Arc<Mutex<DesiredPod>>,
     changed: Arc<Notify>,
     stop: CancellationToken,
     ended: CancellationToken,
-    objects: Objects,
+    objects: PodObjects,
     volumes: PodVolumes,
     /// Whether the runtime supports recursive read-only mounts; determined once a container requests one.
     recursive_read_only: bool,
     runtime: PodRuntimeStatus,
-    waiting: HashMap<String, Waiting>,
+    waiting: HashMap<String, WaitingReason>,
     status: PodStatus,
     failure: Option<PodFailure>,
     admitted: bool,
@@ -129,11 +129,11 @@ struct Worker {
     /// The number of consecutive failed syncs.
     retry: Backoff,
     /// The resources of running containers.
-    given: Given,
-    resize: Progress,
+    given: ActuatedResources,
+    resize: ResizeProgress,
     /// Held while the runtime starts a container.
     starting: Arc<tokio::sync::Mutex<()>>,
-    permit: permit::Memory,
+    permit: permit::PodPermitState,
 }
 
 /// The delay after a failed sync (the runtime is unavailable, a volume is not ready), which grows with each failure.
@@ -142,13 +142,13 @@ const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 
 /// The result of a sync.
-enum Next {
+enum SyncOutcome {
     Wait,
     /// The pod must be stopped: it finished, failed, or exceeded its deadline.
     Stop,
 }
 
-impl Worker {
+impl PodWorker {
     async fn run(mut self) {
         let mut interrupted = false;
         loop {
@@ -169,8 +169,8 @@ impl Worker {
                     interrupted = true;
                     break;
                 }
-                Some(Ok(Next::Stop)) => break,
-                Some(Ok(Next::Wait)) => self.retry.reset(),
+                Some(Ok(SyncOutcome::Stop)) => break,
+                Some(Ok(SyncOutcome::Wait)) => self.retry.reset(),
                 Some(Err(error)) => {
                     self.warn(&desired.pod, &error, "sync pod");
                     let delay = self.retry.next_delay();
@@ -195,7 +195,7 @@ impl Worker {
         error.record(&self.kubelet.events, pod);
     }
 
-    fn must_stop(&self, desired: &Desired) -> bool {
+    fn must_stop(&self, desired: &DesiredPod) -> bool {
         desired.gone || desired.pod.is_deleting() || desired.evict.is_some() || desired.pod.is_terminal()
     }
 
@@ -235,7 +235,7 @@ impl Worker {
         let status = self.kubelet.probes.with_results(pod.uid(), |probes| {
             // Readiness probes may have changed it since the last report.
             let queued = self.kubelet.statuses.get(pod.uid());
-            let inputs = crate::status::Inputs {
+            let inputs = crate::status::PodStatusInputs {
                 runtime: &self.runtime,
                 probes,
                 waiting: &self.waiting,

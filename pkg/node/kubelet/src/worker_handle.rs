@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The desired state of a pod.
 #[derive(Clone)]
-pub struct Desired {
+pub struct DesiredPod {
     pub pod: Arc<Pod>,
     /// The pod was removed from its source: stop it without reporting its status.
     pub gone: bool,
@@ -25,8 +25,8 @@ pub struct Desired {
 }
 
 /// The kubelet's handle to a worker.
-pub struct Handle {
-    pub desired: Arc<Mutex<Desired>>,
+pub struct WorkerHandle {
+    pub desired: Arc<Mutex<DesiredPod>>,
     pub changed: Arc<Notify>,
     /// Triggered when the pod should stop; interrupts a running start.
     pub stop: CancellationToken,
@@ -34,13 +34,13 @@ pub struct Handle {
     pub ended: CancellationToken,
 }
 
-impl Handle {
+impl WorkerHandle {
     pub fn new(pod: Arc<Pod>) -> Self {
         let stop = CancellationToken::new();
         if pod.is_deleting() {
             stop.cancel();
         }
-        let desired = Desired { pod, gone: false, evict: None, returns: false, successor: None };
+        let desired = DesiredPod { pod, gone: false, evict: None, returns: false, successor: None };
         Self { desired: Arc::new(Mutex::new(desired)), changed: Arc::default(), stop, ended: CancellationToken::new() }
     }
 

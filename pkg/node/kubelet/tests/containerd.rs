@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use component_base::Shutdown;
-use kubelet::{Config, Runtime, containerd};
+use kubelet::{Config, RuntimeChoice, containerd};
 
 fn usable() -> bool {
     let on_path = |program: &str| {
@@ -83,10 +83,10 @@ async fn pods_run_on_a_private_containerd_and_survive_our_restart() {
     if !busybox_archive(&images.join("busybox.tar")) {
         return;
     }
-    let mut options = containerd::Options::below(data.path());
+    let mut options = containerd::ContainerdOptions::below(data.path());
     options.state = data.path().join("run");
     let mut config =
-        Config::new("kubelet-test", data.path().join("kubelet"), Runtime::Private(Box::new(options.clone())));
+        Config::new("kubelet-test", data.path().join("kubelet"), RuntimeChoice::Private(Box::new(options.clone())));
     config.node_ips = vec![[127, 0, 0, 1].into()];
     config.images_dir = Some(images);
     config.static_pods_dir = Some(manifests.clone());

@@ -8,15 +8,15 @@ use std::ops::{AddAssign, SubAssign};
 /// collisions, so every write pays for a short hash instead of SHA-256. Written to disk and compared between servers,
 /// so it must never change for the same content.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Digest(u128);
+pub struct StateDigest(u128);
 
-impl Digest {
+impl StateDigest {
     /// Length of the encoded form in bytes.
     pub const BYTES: usize = 16;
 
     /// The digest of a single member, which consists of these numbers and bytes.
     pub fn of(numbers: [u64; 3], bytes: &[u8]) -> Self {
-        let mut state = Lanes::new(bytes.len() as u64);
+        let mut state = HashLanes::new(bytes.len() as u64);
         state.mix(numbers[0], numbers[1]);
         state.mix(numbers[2], bytes.len() as u64);
         let (words, rest) = bytes.as_chunks();
@@ -41,19 +41,19 @@ impl Digest {
     }
 }
 
-impl AddAssign for Digest {
+impl AddAssign for StateDigest {
     fn add_assign(&mut self, other: Self) {
         self.0 = self.0.wrapping_add(other.0);
     }
 }
 
-impl SubAssign for Digest {
+impl SubAssign for StateDigest {
     fn sub_assign(&mut self, other: Self) {
         self.0 = self.0.wrapping_sub(other.0);
     }
 }
 
-impl fmt::Display for Digest {
+impl fmt::Display for StateDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
     }
@@ -63,9 +63,9 @@ impl fmt::Display for Digest {
 const KEYS: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344, 0xa409_3822_299f_31d0, 0x082e_fa98_ec4e_6c89];
 
 /// Two lanes that combine each word differently, by products that depend on both halves of the word.
-struct Lanes(u64, u64);
+struct HashLanes(u64, u64);
 
-impl Lanes {
+impl HashLanes {
     fn new(length: u64) -> Self {
         Self(length ^ KEYS[0], length ^ KEYS[1])
     }
@@ -105,17 +105,17 @@ mod tests {
     fn every_flipped_bit_and_every_moved_byte_is_another_digest() {
         for length in [0, 1, 7, 8, 15, 16, 17, 31, 32, 100, 1000] {
             for content in [vec![0; length], (0..length).map(|at| at as u8).collect::<Vec<_>>()] {
-                let mut seen = HashSet::from([Digest::of([1, 2, 3], &content)]);
+                let mut seen = HashSet::from([StateDigest::of([1, 2, 3], &content)]);
                 for numbers in [[0, 2, 3], [1, 3, 3], [1, 2, 2], [2, 1, 3], [1 << 63, 2, 3]] {
-                    assert!(seen.insert(Digest::of(numbers, &content)), "{length}: {numbers:?}");
+                    assert!(seen.insert(StateDigest::of(numbers, &content)), "{length}: {numbers:?}");
                 }
                 for bit in 0..length * 8 {
                     let mut flipped = content.clone();
                     flipped[bit / 8] ^= 1 << (bit % 8);
-                    assert!(seen.insert(Digest::of([1, 2, 3], &flipped)), "{length}: bit {bit}");
+                    assert!(seen.insert(StateDigest::of([1, 2, 3], &flipped)), "{length}: bit {bit}");
                 }
                 for longer in [[&content[..], &[0]].concat(), [&[0], &content[..]].concat()] {
-                    let moved = Digest::of([1, 2, 3], &longer);
+                    let moved = StateDigest::of([1, 2, 3], &longer);
                     assert!(seen.insert(moved) || content.iter().all(|byte| *byte == 0), "{length}");
                 }
             }
@@ -124,21 +124,21 @@ mod tests {
 
     #[test]
     fn sums_do_not_depend_on_the_order_and_come_back() {
-        let digests: Vec<_> = (0..100).map(|number| Digest::of([number, 0, 0], b"x")).collect();
-        let mut up = Digest::default();
-        let mut down = Digest::default();
+        let digests: Vec<_> = (0..100).map(|number| StateDigest::of([number, 0, 0], b"x")).collect();
+        let mut up = StateDigest::default();
+        let mut down = StateDigest::default();
         digests.iter().for_each(|digest| up += *digest);
         digests.iter().rev().for_each(|digest| down += *digest);
         assert_eq!(up, down);
-        assert_eq!(Digest::from_bytes(&up.to_bytes()), Some(up));
+        assert_eq!(StateDigest::from_bytes(&up.to_bytes()), Some(up));
         digests.iter().for_each(|digest| up -= *digest);
-        assert_eq!(up, Digest::default());
-        assert_eq!(Digest::from_bytes(&[0; 15]), None);
+        assert_eq!(up, StateDigest::default());
+        assert_eq!(StateDigest::from_bytes(&[0; 15]), None);
     }
 
     #[test]
     fn what_is_on_disks_already_keeps_its_digest() {
-        let text = Digest::of([7, 9, 4], b"/registry/pods/default/a and more than one word").to_string();
+        let text = StateDigest::of([7, 9, 4], b"/registry/pods/default/a and more than one word").to_string();
         assert_eq!(text, "671021947f8a76e6b18ac5557453b480");
     }
 }

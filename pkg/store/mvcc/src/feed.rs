@@ -13,19 +13,19 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::groups::{Choice, Group, Groups, WatchEnd, concerns};
+use crate::groups::{WatchEnd, WatchFilter, WatchGroup, WatchGroups, concerns};
 use crate::{Event, Revision, Store};
 
 /// All groups, by prefix.
 #[derive(Default)]
-pub(crate) struct Feed {
-    groups: Mutex<Groups>,
+pub(crate) struct WatchFeed {
+    groups: Mutex<WatchGroups>,
     /// Lets a store without watchers skip the search for groups.
     group_count: AtomicUsize,
     next_id: AtomicU64,
 }
 
-impl Feed {
+impl WatchFeed {
     /// Queues an event and collects the wakers to call. Called in revision order, before the revision is published.
     pub(crate) fn publish(&self, event: &Arc<Event>, wake: &mut Vec<Waker>) {
         if self.group_count.load(Ordering::Relaxed) == 0 {
@@ -75,7 +75,7 @@ impl Feed {
         &self,
         store: Arc<Store>,
         prefix: Bytes,
-        choice: Option<Choice>,
+        choice: Option<WatchFilter>,
         from: Revision,
         current: Revision,
     ) -> Watcher {
@@ -99,7 +99,7 @@ impl Feed {
         Watcher { store, group, id, position, catch_up, from }
     }
 
-    fn leave(&self, group: &Arc<Group>, id: u64) {
+    fn leave(&self, group: &Arc<WatchGroup>, id: u64) {
         let mut groups = self.groups.lock();
         let mut state = group.state.lock();
         state.waiting.remove(&id);
@@ -125,7 +125,7 @@ const CATCH_UP_STEP: usize = 512;
 /// A reader's position in the changes of a prefix. Waiting costs nothing; dropping it leaves the group.
 pub struct Watcher {
     store: Arc<Store>,
-    group: Arc<Group>,
+    group: Arc<WatchGroup>,
     id: u64,
     position: u64,
     catch_up: Option<CatchUp>,

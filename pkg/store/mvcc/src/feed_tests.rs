@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::groups::prefixes;
-use crate::store::Limits;
+use crate::store::HistoryLimits;
 use crate::{Operation, Transaction};
 
 const ROUNDS: u32 = 40_000;
@@ -14,7 +14,7 @@ const ROUNDS: u32 = 40_000;
 /// Groups whose prefixes have the same length come and go independently.
 #[test]
 fn a_watcher_is_told_of_changes_after_another_of_a_prefix_as_long_has_left() {
-    let store = Store::new(Limits::default());
+    let store = Store::new(HistoryLimits::default());
     let put = Operation::Put {
         key: Bytes::from_static(b"/a/b/c"),
         body: Bytes::new(),
@@ -39,7 +39,7 @@ fn a_watcher_is_told_of_changes_after_another_of_a_prefix_as_long_has_left() {
 /// A watcher that joins while the last other one leaves is in the group that changes are published to.
 #[test]
 fn a_watcher_that_joins_while_the_last_one_leaves_sees_everything() {
-    let store = Store::new(Limits::default());
+    let store = Store::new(HistoryLimits::default());
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let come_and_go = || {
@@ -65,7 +65,7 @@ fn a_watcher_that_joins_while_the_last_one_leaves_sees_everything() {
 
 #[test]
 fn a_watcher_that_fell_behind_or_is_over_does_not_say_how_far_it_is() {
-    let store = Store::new(Limits { ring_bytes_max: 1000, ..Limits::default() });
+    let store = Store::new(HistoryLimits { ring_bytes_max: 1000, ..HistoryLimits::default() });
     let put = |key: &'static [u8]| {
         let put =
             Operation::Put { key: Bytes::from_static(key), body: Bytes::new(), stamp_at: 0, attributes: Bytes::new() };
@@ -105,11 +105,11 @@ proptest! {
     /// A choice skips all changes of records that do not have the value, and no other.
     #[test]
     fn a_choice_leaves_out_no_change_that_matters(changes in vec((0..8u8, 0..VALUES.len()), 1..100)) {
-        let store = Store::new(Limits::default());
+        let store = Store::new(HistoryLimits::default());
         let from = store.revision().get();
         let mut all = store.watch(b"/pods/", from).unwrap();
         let mut chosen = [&b"a"[..], b"b", b""].map(|value| {
-            let choice = Choice { name: "node", value: Bytes::from_static(value), find: |attributes, _| attributes };
+            let choice = WatchFilter { name: "node", value: Bytes::from_static(value), find: |attributes, _| attributes };
             (value, store.watch_chosen(b"/pods/", from, Some(choice)).unwrap())
         });
         for (key, value) in changes {

@@ -16,16 +16,16 @@ pub type Find = for<'a> fn(&'a [u8], &str) -> &'a [u8];
 /// Narrows a watch to records that have, or had before a change, this value of an attribute. Thousands of nodes watch
 /// their own pods, and a change must wake one of them, not all.
 #[derive(Clone, Debug)]
-pub struct Choice {
+pub struct WatchFilter {
     pub name: &'static str,
     pub value: Bytes,
     /// The same function for all watches of a store.
     pub find: Find,
 }
 
-pub(crate) struct Group {
+pub(crate) struct WatchGroup {
     pub(crate) prefix: Bytes,
-    choice: Option<Choice>,
+    choice: Option<WatchFilter>,
     pub(crate) state: Mutex<GroupState>,
 }
 
@@ -64,7 +64,7 @@ impl GroupState {
 }
 
 #[derive(Default)]
-pub(crate) struct Groups {
+pub(crate) struct WatchGroups {
     by_prefix: HashMap<Bytes, AtPrefix>,
     /// Number of entries in `by_prefix` by length of the prefix. Most prefixes of a key have a length that no group has,
     /// and need not be hashed.
@@ -74,47 +74,47 @@ pub(crate) struct Groups {
 #[derive(Default)]
 struct AtPrefix {
     /// Watchers of all records.
-    whole: Option<Arc<Group>>,
-    chosen: Vec<Chosen>,
+    whole: Option<Arc<WatchGroup>>,
+    chosen: Vec<GroupsByValue>,
 }
 
 /// Groups by the value of one attribute.
-struct Chosen {
+struct GroupsByValue {
     name: &'static str,
     find: Find,
-    groups: HashMap<Bytes, Arc<Group>>,
+    groups: HashMap<Bytes, Arc<WatchGroup>>,
 }
 
 impl AtPrefix {
-    fn all(&self) -> impl Iterator<Item = &Arc<Group>> {
+    fn all(&self) -> impl Iterator<Item = &Arc<WatchGroup>> {
         self.whole.iter().chain(self.chosen.iter().flat_map(|chosen| chosen.groups.values()))
     }
 
-    fn slot(&mut self, choice: Option<&Choice>) -> Slot<'_> {
-        let Some(choice) = choice else { return Slot::Whole(&mut self.whole) };
+    fn slot(&mut self, choice: Option<&WatchFilter>) -> GroupSlot<'_> {
+        let Some(choice) = choice else { return GroupSlot::Whole(&mut self.whole) };
         let at = self.chosen.iter().position(|chosen| chosen.name == choice.name).unwrap_or_else(|| {
-            self.chosen.push(Chosen { name: choice.name, find: choice.find, groups: HashMap::new() });
+            self.chosen.push(GroupsByValue { name: choice.name, find: choice.find, groups: HashMap::new() });
             self.chosen.len() - 1
         });
-        Slot::Chosen(self.chosen[at].groups.entry(choice.value.clone()))
+        GroupSlot::Chosen(self.chosen[at].groups.entry(choice.value.clone()))
     }
 }
 
 /// The place of one group.
-enum Slot<'a> {
-    Whole(&'a mut Option<Arc<Group>>),
-    Chosen(Entry<'a, Bytes, Arc<Group>>),
+enum GroupSlot<'a> {
+    Whole(&'a mut Option<Arc<WatchGroup>>),
+    Chosen(Entry<'a, Bytes, Arc<WatchGroup>>),
 }
 
-impl Groups {
+impl WatchGroups {
     /// Calls `visit` with every group that must be told of the event.
-    pub(crate) fn each_of(&self, event: &Event, mut visit: impl FnMut(&Group)) {
+    pub(crate) fn each_of(&self, event: &Event, mut visit: impl FnMut(&WatchGroup)) {
         let possible = prefixes(event.key()).filter(|prefix| self.lengths.contains_key(&prefix.len()));
         for there in possible.filter_map(|prefix| self.by_prefix.get(prefix)) {
             if let Some(group) = &there.whole {
                 visit(group);
             }
-            for Chosen { name, find, groups } in &there.chosen {
+            for GroupsByValue { name, find, groups } in &there.chosen {
                 let now = find(event.record.attributes(), name);
                 let before = event.previous.as_ref().map(|previous| find(previous.attributes(), name));
                 let values = [Some(now), before.filter(|before| *before != now)];
@@ -123,28 +123,33 @@ impl Groups {
         }
     }
 
-    pub(crate) fn get_or_make(&mut self, prefix: Bytes, choice: Option<Choice>, since: Revision) -> Arc<Group> {
+    pub(crate) fn get_or_make(
+        &mut self,
+        prefix: Bytes,
+        choice: Option<WatchFilter>,
+        since: Revision,
+    ) -> Arc<WatchGroup> {
         let make = || {
             let state = Mutex::new(GroupState::new(since));
-            Arc::new(Group { prefix: prefix.clone(), choice: choice.clone(), state })
+            Arc::new(WatchGroup { prefix: prefix.clone(), choice: choice.clone(), state })
         };
         let there = self.by_prefix.entry(prefix.clone()).or_insert_with(|| {
             *self.lengths.entry(prefix.len()).or_default() += 1;
             AtPrefix::default()
         });
         match there.slot(choice.as_ref()) {
-            Slot::Whole(group) => group.get_or_insert_with(make).clone(),
-            Slot::Chosen(entry) => entry.or_insert_with(make).clone(),
+            GroupSlot::Whole(group) => group.get_or_insert_with(make).clone(),
+            GroupSlot::Chosen(entry) => entry.or_insert_with(make).clone(),
         }
     }
 
     /// Removes a group, unless a new one was created after its last watcher left.
-    pub(crate) fn remove(&mut self, group: &Arc<Group>) {
+    pub(crate) fn remove(&mut self, group: &Arc<WatchGroup>) {
         let Some(there) = self.by_prefix.get_mut(&group.prefix) else { return };
         match there.slot(group.choice.as_ref()) {
-            Slot::Whole(current) => drop(current.take_if(|current| Arc::ptr_eq(current, group))),
-            Slot::Chosen(Entry::Occupied(entry)) if Arc::ptr_eq(entry.get(), group) => drop(entry.remove()),
-            Slot::Chosen(_) => {}
+            GroupSlot::Whole(current) => drop(current.take_if(|current| Arc::ptr_eq(current, group))),
+            GroupSlot::Chosen(Entry::Occupied(entry)) if Arc::ptr_eq(entry.get(), group) => drop(entry.remove()),
+            GroupSlot::Chosen(_) => {}
         }
         there.chosen.retain(|chosen| !chosen.groups.is_empty());
         if there.whole.is_some() || !there.chosen.is_empty() {
@@ -165,7 +170,7 @@ impl Groups {
         self.by_prefix.len()
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Group>> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<WatchGroup>> {
         self.by_prefix.values().flat_map(AtPrefix::all)
     }
 }

@@ -26,12 +26,12 @@ mod snapshot;
 mod store;
 mod transaction;
 
-pub use codec::Malformed;
-pub use digest::Digest;
+pub use codec::MalformedData;
+pub use digest::StateDigest;
 pub use feed::Watcher;
-pub use groups::{Choice, Find, WatchEnd};
+pub use groups::{Find, WatchEnd, WatchFilter};
 pub use record::{Event, EventKind, Record};
 pub use revision::Revision;
-pub use snapshot::{Range, Snapshot, SnapshotBuilder};
-pub use store::{Limits, OutOfRange, Statistics, Store};
-pub use transaction::{Operation, Outcome, Precondition, Transaction};
+pub use snapshot::{PrefixRange, Snapshot, SnapshotBuilder};
+pub use store::{HistoryLimits, OutOfRange, Statistics, Store};
+pub use transaction::{Operation, Precondition, Transaction, TransactionOutcome};

@@ -6,49 +6,49 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Digest, Record};
+use crate::{Record, StateDigest};
 
 /// Maximum number of records in a leaf and of children in a branch. Copying a shared leaf touches each record's
 /// reference count, so leaves are small. Tests use narrow nodes to get high trees.
 const WIDTH: usize = if cfg!(test) { 4 } else { 32 };
 
 #[derive(Clone, Default)]
-pub(crate) struct Map {
-    root: Option<Arc<Node>>,
+pub(crate) struct RecordMap {
+    root: Option<Arc<TreeNode>>,
     /// Sum over all records.
-    digest: Digest,
+    digest: StateDigest,
     bytes: u64,
 }
 
 #[derive(Clone)]
-enum Node {
+enum TreeNode {
     Leaf(Vec<Arc<Record>>),
-    Branch { length: usize, children: Vec<Child> },
+    Branch { length: usize, children: Vec<TreeChild> },
 }
 
 /// A child and the key that separates it from the previous one: not greater than any of its keys. For a first child it
 /// has no meaning, because smaller keys are inserted there too.
 #[derive(Clone)]
-struct Child {
+struct TreeChild {
     from: Bytes,
-    node: Arc<Node>,
+    node: Arc<TreeNode>,
 }
 
 /// The effect of inserting a record into a node.
-struct Replaced {
+struct InsertOutcome {
     record: Arc<Record>,
     previous: Option<Arc<Record>>,
     /// The right half, if the node had to be split.
-    split: Option<Child>,
+    split: Option<TreeChild>,
 }
 
-impl Map {
+impl RecordMap {
     pub(crate) fn len(&self) -> usize {
         self.root.as_ref().map_or(0, |root| root.len())
     }
 
     /// The sum of the records' digests.
-    pub(crate) fn digest(&self) -> Digest {
+    pub(crate) fn digest(&self) -> StateDigest {
         self.digest
     }
 
@@ -61,10 +61,10 @@ impl Map {
         let mut node = self.root.as_deref()?;
         loop {
             match node {
-                Node::Leaf(records) => {
+                TreeNode::Leaf(records) => {
                     return records.binary_search_by(|record| record.key().cmp(key)).ok().map(|at| &records[at]);
                 }
-                Node::Branch { children, .. } => node = &children[child_for(children, key)].node,
+                TreeNode::Branch { children, .. } => node = &children[child_for(children, key)].node,
             }
         }
     }
@@ -102,14 +102,14 @@ impl Map {
     ) -> (Arc<Record>, Option<Arc<Record>>) {
         let Some(root) = &mut self.root else {
             let record = make(None);
-            self.root = Some(Arc::new(Node::Leaf(vec![record.clone()])));
+            self.root = Some(Arc::new(TreeNode::Leaf(vec![record.clone()])));
             return (record, None);
         };
-        let Replaced { record, previous, split } = Arc::make_mut(root).replace(key, make);
+        let InsertOutcome { record, previous, split } = Arc::make_mut(root).replace(key, make);
         if let Some(right) = split {
             let length = root.len() + right.node.len();
-            let left = Child { from: Bytes::new(), node: root.clone() };
-            *root = Arc::new(Node::Branch { length, children: vec![left, right] });
+            let left = TreeChild { from: Bytes::new(), node: root.clone() };
+            *root = Arc::new(TreeNode::Branch { length, children: vec![left, right] });
         }
         (record, previous)
     }
@@ -122,7 +122,7 @@ impl Map {
         let removed = Arc::make_mut(root).remove(key);
         if root.len() == 0 {
             self.root = None;
-        } else if let Node::Branch { children, .. } = &**root
+        } else if let TreeNode::Branch { children, .. } = &**root
             && children.len() == 1
         {
             let only = children[0].node.clone();
@@ -138,8 +138,8 @@ impl Map {
         let mut before = 0;
         loop {
             match node {
-                Node::Leaf(records) => return before + records.partition_point(|record| record.key() < key),
-                Node::Branch { children, .. } => {
+                TreeNode::Leaf(records) => return before + records.partition_point(|record| record.key() < key),
+                TreeNode::Branch { children, .. } => {
                     let at = child_for(children, key);
                     before += children[..at].iter().map(|child| child.node.len()).sum::<usize>();
                     node = &children[at].node;
@@ -154,12 +154,12 @@ impl Map {
         let Some(mut node) = self.root.as_ref() else { return iter };
         loop {
             match &**node {
-                Node::Leaf(records) => {
+                TreeNode::Leaf(records) => {
                     let at = records.partition_point(|record| record.key() < start);
                     iter.leaf = Some((node.clone(), at));
                     return iter;
                 }
-                Node::Branch { children, .. } => {
+                TreeNode::Branch { children, .. } => {
                     let at = child_for(children, start);
                     iter.stack.push((node.clone(), at + 1));
                     node = &children[at].node;
@@ -170,18 +170,18 @@ impl Map {
 }
 
 /// The child whose range contains `key`: the last one that starts at or before it.
-fn child_for(children: &[Child], key: &[u8]) -> usize {
+fn child_for(children: &[TreeChild], key: &[u8]) -> usize {
     children.partition_point(|child| &*child.from <= key).saturating_sub(1)
 }
 
-impl Child {
+impl TreeChild {
     fn leaf(records: Vec<Arc<Record>>) -> Self {
         // The record's key is copied because the separator may outlive the record.
-        Self { from: Bytes::copy_from_slice(records[0].key()), node: Arc::new(Node::Leaf(records)) }
+        Self { from: Bytes::copy_from_slice(records[0].key()), node: Arc::new(TreeNode::Leaf(records)) }
     }
 }
 
-impl Node {
+impl TreeNode {
     fn len(&self) -> usize {
         match self {
             Self::Leaf(records) => records.len(),
@@ -189,18 +189,18 @@ impl Node {
         }
     }
 
-    fn replace(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Arc<Record>) -> Replaced {
+    fn replace(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Arc<Record>) -> InsertOutcome {
         match self {
             Self::Leaf(records) => match records.binary_search_by(|probe| probe.key().cmp(key)) {
                 Ok(at) => {
                     let record = make(Some(&records[at]));
                     let previous = std::mem::replace(&mut records[at], record.clone());
-                    Replaced { record, previous: Some(previous), split: None }
+                    InsertOutcome { record, previous: Some(previous), split: None }
                 }
                 Err(at) => {
                     let record = make(None);
                     records.insert(at, record.clone());
-                    Replaced { record, previous: None, split: split(records, at).map(Child::leaf) }
+                    InsertOutcome { record, previous: None, split: split(records, at).map(TreeChild::leaf) }
                 }
             },
             Self::Branch { length, children } => {
@@ -212,7 +212,7 @@ impl Node {
                 replaced.split = split(children, at + 1).map(|right| {
                     let moved = right.iter().map(|child| child.node.len()).sum();
                     *length -= moved;
-                    Child {
+                    TreeChild {
                         from: right[0].from.clone(),
                         node: Arc::new(Self::Branch { length: moved, children: right }),
                     }
@@ -263,7 +263,7 @@ fn split<T>(items: &mut Vec<T>, inserted_at: usize) -> Option<Vec<T>> {
 }
 
 /// Merges a small child with a neighbour if both fit into one node with room to spare.
-fn merge_around(children: &mut Vec<Child>, at: usize) {
+fn merge_around(children: &mut Vec<TreeChild>, at: usize) {
     if children[at].node.width() > WIDTH / 4 || children.len() < 2 {
         return;
     }
@@ -271,10 +271,10 @@ fn merge_around(children: &mut Vec<Child>, at: usize) {
     if children[left].node.width() + children[left + 1].node.width() > WIDTH * 3 / 4 {
         return;
     }
-    let Child { from, node } = children.remove(left + 1);
+    let TreeChild { from, node } = children.remove(left + 1);
     match (Arc::make_mut(&mut children[left].node), &*node) {
-        (Node::Leaf(records), Node::Leaf(more)) => records.extend(more.iter().cloned()),
-        (Node::Branch { length, children }, Node::Branch { length: more_length, children: more }) => {
+        (TreeNode::Leaf(records), TreeNode::Leaf(more)) => records.extend(more.iter().cloned()),
+        (TreeNode::Branch { length, children }, TreeNode::Branch { length: more_length, children: more }) => {
             *length += more_length;
             let joint = children.len();
             children.extend(more.iter().cloned());
@@ -288,10 +288,10 @@ fn merge_around(children: &mut Vec<Child>, at: usize) {
 
 /// Remains of maps that are no longer used. Freeing a large map at once would delay the caller.
 #[derive(Default)]
-pub(crate) struct Garbage(Vec<Arc<Node>>);
+pub(crate) struct RetiredNodes(Vec<Arc<TreeNode>>);
 
-impl Garbage {
-    pub(crate) fn add(&mut self, map: Map) {
+impl RetiredNodes {
+    pub(crate) fn add(&mut self, map: RecordMap) {
         self.0.extend(map.root);
     }
 
@@ -305,7 +305,7 @@ impl Garbage {
         for freed in 0..nodes_max {
             let Some(node) = self.0.pop() else { return freed };
             // Nodes shared with another map are left alone.
-            if let Some(Node::Branch { children, .. }) = Arc::into_inner(node) {
+            if let Some(TreeNode::Branch { children, .. }) = Arc::into_inner(node) {
                 self.0.extend(children.into_iter().map(|child| child.node));
             }
         }
@@ -316,19 +316,19 @@ impl Garbage {
 /// Owns the nodes that it visits, so it may outlive the map.
 pub(crate) struct Iter {
     /// Branches above the leaf, each with the next child to visit.
-    stack: Vec<(Arc<Node>, usize)>,
-    leaf: Option<(Arc<Node>, usize)>,
+    stack: Vec<(Arc<TreeNode>, usize)>,
+    leaf: Option<(Arc<TreeNode>, usize)>,
 }
 
 impl Iter {
-    fn descend(&mut self, mut node: Arc<Node>) {
+    fn descend(&mut self, mut node: Arc<TreeNode>) {
         loop {
             let next = match &*node {
-                Node::Leaf(_) => {
+                TreeNode::Leaf(_) => {
                     self.leaf = Some((node, 0));
                     return;
                 }
-                Node::Branch { children, .. } => children[0].node.clone(),
+                TreeNode::Branch { children, .. } => children[0].node.clone(),
             };
             self.stack.push((node, 1));
             node = next;
@@ -342,7 +342,7 @@ impl Iterator for Iter {
     fn next(&mut self) -> Option<Arc<Record>> {
         loop {
             if let Some((leaf, at)) = &mut self.leaf
-                && let Node::Leaf(records) = &**leaf
+                && let TreeNode::Leaf(records) = &**leaf
                 && let Some(record) = records.get(*at)
             {
                 *at += 1;
@@ -350,7 +350,7 @@ impl Iterator for Iter {
             }
             self.leaf = None;
             let (branch, at) = self.stack.last_mut()?;
-            let Node::Branch { children, .. } = &**branch else { return None };
+            let TreeNode::Branch { children, .. } = &**branch else { return None };
             match children.get(*at).cloned() {
                 Some(child) => {
                     *at += 1;

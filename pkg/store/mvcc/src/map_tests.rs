@@ -4,14 +4,14 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::Revision;
-use crate::record::Parts;
+use crate::record::RecordParts;
 
 fn record(key: &str, revision: u64) -> Arc<Record> {
-    let parts = Parts { key: key.as_bytes(), attributes: b"", head: b"", tail: b"" };
+    let parts = RecordParts { key: key.as_bytes(), attributes: b"", head: b"", tail: b"" };
     Arc::new(Record::stamped(parts, Revision::new(revision), Revision::new(revision)))
 }
 
-fn check(map: &Map, model: &BTreeMap<String, u64>) {
+fn check(map: &RecordMap, model: &BTreeMap<String, u64>) {
     assert_eq!(map.len(), model.len());
     let walked: Vec<_> = map
         .iter_from(b"")
@@ -26,7 +26,7 @@ proptest! {
     /// After any sequence of changes the tree equals an ordered map, and snapshots taken on the way have not changed.
     #[test]
     fn equals_an_ordered_map(steps in proptest::collection::vec((0..400_u32, 0..4_u8), 1..1500)) {
-        let (mut map, mut model) = (Map::default(), BTreeMap::new());
+        let (mut map, mut model) = (RecordMap::default(), BTreeMap::new());
         let mut snapshots = Vec::new();
         for (revision, (number, action)) in steps.into_iter().enumerate() {
             let key = format!("/k/{number:03}");
@@ -54,7 +54,7 @@ proptest! {
 
 #[test]
 fn ascending_keys_fill_leaves_and_emptying_frees_all() {
-    let mut map = Map::default();
+    let mut map = RecordMap::default();
     for number in 0..10_000 {
         map.insert(record(&format!("{number:06}"), number + 1));
     }

@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use crate::codec::{Malformed, Reader, put_bytes};
-use crate::{Digest, Revision};
+use crate::codec::{ByteReader, MalformedData, put_bytes};
+use crate::{Revision, StateDigest};
 
 /// One version of one key. Immutable, and shared by the live state, snapshots, the change ring and all readers.
 pub struct Record {
@@ -18,12 +18,12 @@ pub struct Record {
     body: Bytes,
     create_revision: Revision,
     mod_revision: Revision,
-    digest: Digest,
+    digest: StateDigest,
     extension: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 /// A record before its revision is known.
-pub(crate) struct Parts<'a> {
+pub(crate) struct RecordParts<'a> {
     pub key: &'a [u8],
     pub attributes: &'a [u8],
     pub head: &'a [u8],
@@ -31,8 +31,8 @@ pub(crate) struct Parts<'a> {
 }
 
 impl Record {
-    pub(crate) fn stamped(parts: Parts<'_>, create_revision: Revision, mod_revision: Revision) -> Self {
-        let Parts { key, attributes, head, tail } = parts;
+    pub(crate) fn stamped(parts: RecordParts<'_>, create_revision: Revision, mod_revision: Revision) -> Self {
+        let RecordParts { key, attributes, head, tail } = parts;
         let mut digits = DecimalText::default();
         let stamp = digits.write(mod_revision.get());
         let start = key.len() + attributes.len();
@@ -49,21 +49,21 @@ impl Record {
             stamp_at: head.len() as u32,
             create_revision,
             mod_revision,
-            digest: Digest::default(),
+            digest: StateDigest::default(),
             extension: OnceLock::new(),
         };
         record.digest = record.digest_now();
         record
     }
 
-    fn digest_now(&self) -> Digest {
+    fn digest_now(&self) -> StateDigest {
         let lengths = u64::from(self.key_length) << 32 | u64::from(self.attributes_length);
         let stamp_and_creation = u64::from(self.stamp_at).rotate_left(32) ^ self.create_revision.get();
-        Digest::of([lengths, stamp_and_creation, self.mod_revision.get()], &self.buffer)
+        StateDigest::of([lengths, stamp_and_creation, self.mod_revision.get()], &self.buffer)
     }
 
     /// The hash of the record's whole content, computed when it was written.
-    pub fn digest(&self) -> Digest {
+    pub fn digest(&self) -> StateDigest {
         self.digest
     }
 
@@ -76,7 +76,7 @@ impl Record {
     pub fn restamped(&self, revision: Revision) -> Self {
         let (head, rest) = self.body.split_at(self.stamp_at as usize);
         let old = DecimalText::default().write(self.mod_revision.get()).len();
-        let parts = Parts { key: self.key(), attributes: self.attributes(), head, tail: &rest[old..] };
+        let parts = RecordParts { key: self.key(), attributes: self.attributes(), head, tail: &rest[old..] };
         Self::stamped(parts, self.create_revision, revision)
     }
 
@@ -84,7 +84,7 @@ impl Record {
     /// room for its revision at `stamp_at`.
     pub fn rewritten(&self, attributes: &[u8], body: &[u8], stamp_at: usize) -> Self {
         let (head, tail) = body.split_at(stamp_at);
-        Self::stamped(Parts { key: self.key(), attributes, head, tail }, self.create_revision, self.mod_revision)
+        Self::stamped(RecordParts { key: self.key(), attributes, head, tail }, self.create_revision, self.mod_revision)
     }
 
     pub fn key(&self) -> &[u8] {
@@ -143,8 +143,8 @@ impl Record {
     }
 
     /// Reads what [`encode`](Self::encode) wrote.
-    pub fn decode(key: &[u8], value: Bytes) -> Result<Self, Malformed> {
-        let mut reader = Reader(value);
+    pub fn decode(key: &[u8], value: Bytes) -> Result<Self, MalformedData> {
+        let mut reader = ByteReader(value);
         let create = Revision::new(reader.u64()?);
         let modified = Revision::new(reader.u64()?);
         let stamp_at = reader.u32()? as usize;
@@ -154,11 +154,11 @@ impl Record {
         let mut digits = DecimalText::default();
         let stamp = digits.write(modified.get());
         if body.get(stamp_at..stamp_at + stamp.len()) != Some(stamp) {
-            return Err(Malformed("a record's body does not contain its revision"));
+            return Err(MalformedData("a record's body does not contain its revision"));
         }
         let head = &body[..stamp_at];
         let tail = &body[stamp_at + stamp.len()..];
-        Ok(Self::stamped(Parts { key, attributes: &attributes, head, tail }, create, modified))
+        Ok(Self::stamped(RecordParts { key, attributes: &attributes, head, tail }, create, modified))
     }
 }
 
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     fn record(revision: u64) -> Record {
-        let parts = Parts { key: b"/k", attributes: b"attr", head: b"{\"rv\":\"", tail: b"\"}" };
+        let parts = RecordParts { key: b"/k", attributes: b"attr", head: b"{\"rv\":\"", tail: b"\"}" };
         Record::stamped(parts, Revision::new(3), Revision::new(revision))
     }
 
@@ -261,7 +261,7 @@ mod tests {
         assert!(good.is_intact());
         let key = good.key().to_vec();
         let attributes = good.attributes().to_vec();
-        let parts = Parts { key: &key, attributes: &attributes, head: b"{\"rv\":\"", tail: b"\"]" };
+        let parts = RecordParts { key: &key, attributes: &attributes, head: b"{\"rv\":\"", tail: b"\"]" };
         let mut flipped = Record::stamped(parts, Revision::new(3), Revision::new(9));
         flipped.digest = good.digest();
         assert!(!flipped.is_intact());

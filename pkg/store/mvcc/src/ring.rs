@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use crate::{Event, Revision};
 
 /// Events of consecutive revisions, from the one after `floor` to the newest.
-pub(crate) struct Ring {
+pub(crate) struct EventRing {
     floor: Revision,
     events: VecDeque<(Arc<Event>, Instant)>,
     bytes: usize,
 }
 
-impl Ring {
+impl EventRing {
     pub(crate) fn new(floor: Revision) -> Self {
         Self { floor, events: VecDeque::new(), bytes: 0 }
     }

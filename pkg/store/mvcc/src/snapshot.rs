@@ -1,12 +1,12 @@
 use std::sync::Arc;
 
-use crate::map::{Iter, Map};
-use crate::{Digest, Record, Revision};
+use crate::map::{Iter, RecordMap};
+use crate::{Record, Revision, StateDigest};
 
 /// The whole state at one revision. Immutable, and cheap to create and clone.
 #[derive(Clone)]
 pub struct Snapshot {
-    pub(crate) map: Map,
+    pub(crate) map: RecordMap,
     pub(crate) revision: Revision,
 }
 
@@ -32,7 +32,7 @@ impl Snapshot {
     }
 
     /// The hash of the state's content. Equal states have equal digests, whatever their history.
-    pub fn digest(&self) -> Digest {
+    pub fn digest(&self) -> StateDigest {
         self.map.digest()
     }
 
@@ -51,7 +51,7 @@ impl Snapshot {
     }
 
     /// The records whose keys start with `prefix`, ordered by key, starting after the key `after` if given.
-    pub fn range(&self, prefix: &[u8], after: Option<&[u8]>) -> Range {
+    pub fn range(&self, prefix: &[u8], after: Option<&[u8]>) -> PrefixRange {
         let iter = match after {
             Some(after) if after >= prefix => {
                 // The smallest key greater than `after`.
@@ -61,7 +61,7 @@ impl Snapshot {
             }
             _ => self.map.iter_from(prefix),
         };
-        Range { iter, prefix: prefix.into() }
+        PrefixRange { iter, prefix: prefix.into() }
     }
 
     /// Number of keys with `prefix` that come after `after`.
@@ -76,7 +76,7 @@ impl Snapshot {
 /// Builds a state from the records of another store.
 #[derive(Default)]
 pub struct SnapshotBuilder {
-    map: Map,
+    map: RecordMap,
 }
 
 impl From<Snapshot> for SnapshotBuilder {
@@ -120,12 +120,12 @@ fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Iterates over the records of a prefix. Keeps the snapshot's memory alive.
-pub struct Range {
+pub struct PrefixRange {
     iter: Iter,
     prefix: Box<[u8]>,
 }
 
-impl Iterator for Range {
+impl Iterator for PrefixRange {
     type Item = Arc<Record>;
 
     fn next(&mut self) -> Option<Arc<Record>> {

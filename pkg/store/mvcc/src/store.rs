@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use crate::feed::Feed;
-use crate::groups::Choice;
-use crate::map::{Garbage, Map};
-use crate::record::Parts;
-use crate::ring::Ring;
+use crate::feed::WatchFeed;
+use crate::groups::WatchFilter;
+use crate::map::{RecordMap, RetiredNodes};
+use crate::record::RecordParts;
+use crate::ring::EventRing;
 use crate::{
-    Digest, Event, EventKind, Operation, Outcome, Precondition, Record, Revision, Snapshot, Transaction, WatchEnd,
-    Watcher,
+    Event, EventKind, Operation, Precondition, Record, Revision, Snapshot, StateDigest, Transaction,
+    TransactionOutcome, WatchEnd, Watcher,
 };
 
 /// How much history is kept.
 #[derive(Clone, Debug)]
-pub struct Limits {
+pub struct HistoryLimits {
     /// Memory limit for recent changes.
     pub ring_bytes_max: usize,
     /// How long changes are kept.
@@ -30,7 +30,7 @@ pub struct Limits {
     pub pinned_bytes_max: u64,
 }
 
-impl Default for Limits {
+impl Default for HistoryLimits {
     fn default() -> Self {
         Self {
             ring_bytes_max: 64 << 20,
@@ -82,27 +82,27 @@ const NODES_A_STEP: usize = 4;
 
 /// The state machine. It is entirely in memory; the caller's log and checkpoint make it durable.
 pub struct Store {
-    state: RwLock<State>,
+    state: RwLock<StoreState>,
     /// The newest revision, readable without the lock. May lag behind the state's, but is never ahead.
     published: AtomicU64,
     /// Memory use of the newest versions and the ring, readable without the lock.
     used: AtomicU64,
-    feed: Feed,
-    limits: Limits,
+    feed: WatchFeed,
+    limits: HistoryLimits,
 }
 
-struct State {
-    map: Map,
+struct StoreState {
+    map: RecordMap,
     revision: Revision,
-    ring: Ring,
-    pins: VecDeque<Pin>,
+    ring: EventRing,
+    pins: VecDeque<PinnedSnapshot>,
     /// Discarded pinned states, freed step by step.
-    garbage: Garbage,
+    garbage: RetiredNodes,
     /// Total bytes of all versions ever overwritten or deleted.
     retired_bytes: u64,
 }
 
-struct Pin {
+struct PinnedSnapshot {
     snapshot: Snapshot,
     at: Instant,
     retired_bytes: u64,
@@ -110,28 +110,28 @@ struct Pin {
 
 impl Store {
     /// An empty store.
-    pub fn new(limits: Limits) -> Arc<Self> {
+    pub fn new(limits: HistoryLimits) -> Arc<Self> {
         let revision = Revision::FIRST;
-        let state = State {
-            map: Map::default(),
+        let state = StoreState {
+            map: RecordMap::default(),
             revision,
-            ring: Ring::new(revision),
+            ring: EventRing::new(revision),
             pins: VecDeque::new(),
-            garbage: Garbage::default(),
+            garbage: RetiredNodes::default(),
             retired_bytes: 0,
         };
         Arc::new(Self {
             state: RwLock::new(state),
             published: AtomicU64::new(revision.get()),
             used: AtomicU64::new(0),
-            feed: Feed::default(),
+            feed: WatchFeed::default(),
             limits,
         })
     }
 
     /// Replaces the whole state with that of a checkpoint or of a peer's snapshot. Ends all watches.
     pub fn restore(&self, revision: u64, records: impl IntoIterator<Item = Record>) {
-        let mut map = Map::default();
+        let mut map = RecordMap::default();
         for record in records {
             map.insert(Arc::new(record));
         }
@@ -143,11 +143,11 @@ impl Store {
         self.replace(snapshot.map.clone(), snapshot.revision);
     }
 
-    fn replace(&self, map: Map, revision: Revision) {
+    fn replace(&self, map: RecordMap, revision: Revision) {
         let mut state = self.state.write();
         let old = (
             std::mem::replace(&mut state.map, map),
-            std::mem::replace(&mut state.ring, Ring::new(revision)),
+            std::mem::replace(&mut state.ring, EventRing::new(revision)),
             std::mem::take(&mut state.pins),
         );
         state.revision = revision;
@@ -160,13 +160,13 @@ impl Store {
     }
 
     /// Applies a committed transaction. Deterministic: equal stores given equal transactions stay equal.
-    pub fn apply(&self, transaction: &Transaction, now: Instant) -> Outcome {
+    pub fn apply(&self, transaction: &Transaction, now: Instant) -> TransactionOutcome {
         let mut wake = Vec::new();
         let mut state = self.state.write();
         if let Some(precondition) = transaction.preconditions.iter().position(|precondition| !state.holds(precondition))
         {
             let key = transaction.preconditions[precondition].key();
-            return Outcome::Conflict { precondition, current: state.map.get(key).cloned() };
+            return TransactionOutcome::Conflict { precondition, current: state.map.get(key).cloned() };
         }
         let mut events = Vec::with_capacity(transaction.operations.len());
         for operation in &transaction.operations {
@@ -181,11 +181,11 @@ impl Store {
         self.published.store(state.revision.get(), Ordering::Release);
         drop(state);
         wake.into_iter().for_each(Waker::wake);
-        Outcome::Committed(events)
+        TransactionOutcome::Committed(events)
     }
 
     /// Discards what exceeds the limits, a few events and nodes per write, so that no single write is slow.
-    fn compact(&self, state: &mut State, now: Instant) {
+    fn compact(&self, state: &mut StoreState, now: Instant) {
         state.garbage.free(NODES_A_STEP);
         for _ in 0..EVENTS_A_STEP {
             let Some(event) = state.ring.pop_excess(self.limits.ring_bytes_max, self.limits.ring_age_max, now) else {
@@ -262,7 +262,7 @@ impl Store {
     }
 
     /// The digest of the state at an earlier revision.
-    pub fn digest_at(&self, revision: u64) -> Result<Digest, OutOfRange> {
+    pub fn digest_at(&self, revision: u64) -> Result<StateDigest, OutOfRange> {
         let state = self.state.read();
         if revision > state.revision.get() {
             return Err(OutOfRange::Future { current: state.revision });
@@ -289,7 +289,7 @@ impl Store {
         // Later pages keep the time of the first, so that nothing is pinned forever.
         if at.is_none() {
             let retired_bytes = state.retired_bytes;
-            state.pins.push_back(Pin { snapshot: snapshot.clone(), at: now, retired_bytes });
+            state.pins.push_back(PinnedSnapshot { snapshot: snapshot.clone(), at: now, retired_bytes });
         }
         self.compact(&mut state, now);
     }
@@ -305,7 +305,7 @@ impl Store {
         self: &Arc<Self>,
         prefix: &[u8],
         from: u64,
-        choice: Option<Choice>,
+        choice: Option<WatchFilter>,
     ) -> Result<Watcher, OutOfRange> {
         // Held while joining, so that no change falls between reading the revision and joining the group.
         let state = self.state.read();
@@ -336,7 +336,7 @@ impl Store {
         true
     }
 
-    pub(crate) fn feed(&self) -> &Feed {
+    pub(crate) fn feed(&self) -> &WatchFeed {
         &self.feed
     }
 
@@ -359,7 +359,7 @@ impl Store {
     }
 }
 
-impl State {
+impl StoreState {
     fn used(&self) -> u64 {
         self.map.bytes() + self.ring.bytes() as u64
     }
@@ -385,7 +385,7 @@ impl State {
                 let (head, tail) = body.split_at(*stamp_at as usize);
                 let (record, previous) = self.map.replace(key, |there| {
                     let created = there.map_or(revision, Record::create_revision);
-                    Arc::new(Record::stamped(Parts { key, attributes, head, tail }, created, revision))
+                    Arc::new(Record::stamped(RecordParts { key, attributes, head, tail }, created, revision))
                 });
                 let kind = if previous.is_some() { EventKind::Updated } else { EventKind::Created };
                 Event { kind, record, previous }

@@ -15,7 +15,7 @@ fn apply(store: &Store, operation: Operation) {
 
 #[test]
 fn digests_and_sizes_are_those_of_the_records_at_every_revision() {
-    let store = Store::new(Limits::default());
+    let store = Store::new(HistoryLimits::default());
     let mut random = 0x9e37_79b9_7f4a_7c15_u64;
     eprintln!("seed {random:#x}");
     for _ in 0..2000 {
@@ -29,7 +29,7 @@ fn digests_and_sizes_are_those_of_the_records_at_every_revision() {
         }
     }
     let from_records = |snapshot: &Snapshot| {
-        let mut digest = Digest::default();
+        let mut digest = StateDigest::default();
         let mut bytes = 0;
         for record in snapshot.range(b"", None) {
             digest += record.digest();
@@ -46,7 +46,7 @@ fn digests_and_sizes_are_those_of_the_records_at_every_revision() {
     assert_eq!(store.statistics().bytes, store.snapshot().bytes());
     assert!(matches!(store.digest_at(newest + 1), Err(OutOfRange::Future { .. })));
 
-    let other = Store::new(Limits::default());
+    let other = Store::new(HistoryLimits::default());
     let records = store.snapshot();
     let copy = |record: Arc<Record>| {
         let mut bytes = Vec::new();
@@ -60,7 +60,7 @@ fn digests_and_sizes_are_those_of_the_records_at_every_revision() {
 
 #[test]
 fn one_write_lets_go_of_few_events_however_many_are_in_excess() {
-    let limits = Limits { ring_age_max: Duration::from_secs(1), ..Limits::default() };
+    let limits = HistoryLimits { ring_age_max: Duration::from_secs(1), ..HistoryLimits::default() };
     let store = Store::new(limits);
     for key in 0..1000 {
         apply(&store, put(key, 10));
@@ -81,7 +81,7 @@ fn one_write_lets_go_of_few_events_however_many_are_in_excess() {
 
 #[test]
 fn a_large_state_that_was_pinned_is_freed_in_small_steps() {
-    let limits = Limits { pins_max: 0, ..Limits::default() };
+    let limits = HistoryLimits { pins_max: 0, ..HistoryLimits::default() };
     let store = Store::new(limits);
     for key in 0..4000 {
         apply(&store, put(key, 10));
@@ -101,7 +101,7 @@ fn a_large_state_that_was_pinned_is_freed_in_small_steps() {
     assert!(one.upgrade().is_none());
     // In tests, leaves have at most four records, and there are branches above them.
     assert!(steps as usize >= 4000 / 4 / NODES_A_STEP, "{steps} steps");
-    let mut garbage = Garbage::default();
+    let mut garbage = RetiredNodes::default();
     garbage.add(store.snapshot().map);
     assert!(garbage.free(1) == 1 && store.get(b"/k/00000").is_some(), "nodes of other maps are left alone");
 }

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Malformed, Reader, put_bytes};
+use crate::codec::{ByteReader, MalformedData, put_bytes};
 use crate::{Event, EventKind, Record, Revision};
 
 const VERSION: u8 = 1;
@@ -61,7 +61,7 @@ pub struct Transaction {
 
 /// The result of a transaction.
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum TransactionOutcome {
     /// Applied, with one event per change.
     Committed(Vec<Arc<Event>>),
     /// A precondition did not hold, and nothing was written.
@@ -72,7 +72,7 @@ pub enum Outcome {
         current: Option<Arc<Record>>,
     },
     /// The transaction was unreadable, and nothing was written.
-    Malformed(Malformed),
+    Malformed(MalformedData),
 }
 
 impl Transaction {
@@ -115,10 +115,10 @@ impl Transaction {
     }
 
     /// Reads what [`encode`](Self::encode) wrote; the parts share its memory.
-    pub fn decode(bytes: Bytes) -> Result<Self, Malformed> {
-        let mut reader = Reader(bytes);
+    pub fn decode(bytes: Bytes) -> Result<Self, MalformedData> {
+        let mut reader = ByteReader(bytes);
         if reader.u8()? != VERSION {
-            return Err(Malformed("transaction with an unknown version"));
+            return Err(MalformedData("transaction with an unknown version"));
         }
         let mut transaction = Self::default();
         for _ in 0..reader.u32()? {
@@ -127,7 +127,7 @@ impl Transaction {
             transaction.preconditions.push(match kind {
                 0 => Precondition::Absent { key },
                 1 => Precondition::Unchanged { key, revision: Revision::new(reader.u64()?) },
-                _ => return Err(Malformed("unknown precondition")),
+                _ => return Err(MalformedData("unknown precondition")),
             });
         }
         for _ in 0..reader.u32()? {
@@ -139,12 +139,12 @@ impl Transaction {
                     let stamp_at = reader.u32()?;
                     let attributes = reader.bytes()?;
                     if stamp_at as usize > body.len() {
-                        return Err(Malformed("revision offset outside of the body"));
+                        return Err(MalformedData("revision offset outside of the body"));
                     }
                     Operation::Put { key, body, stamp_at, attributes }
                 }
                 1 => Operation::Delete { key },
-                _ => return Err(Malformed("unknown operation")),
+                _ => return Err(MalformedData("unknown operation")),
             });
         }
         reader.end()?;
@@ -152,7 +152,7 @@ impl Transaction {
     }
 }
 
-impl Outcome {
+impl TransactionOutcome {
     /// The encoding sent to the member whose client asked for the transaction.
     pub fn encode(&self) -> Bytes {
         let mut out = vec![VERSION];
@@ -181,10 +181,10 @@ impl Outcome {
     }
 
     /// Reads what [`encode`](Self::encode) wrote.
-    pub fn decode(bytes: Bytes) -> Result<Self, Malformed> {
-        let mut reader = Reader(bytes);
+    pub fn decode(bytes: Bytes) -> Result<Self, MalformedData> {
+        let mut reader = ByteReader(bytes);
         if reader.u8()? != VERSION {
-            return Err(Malformed("outcome with an unknown version"));
+            return Err(MalformedData("outcome with an unknown version"));
         }
         let outcome = match reader.u8()? {
             0 => {
@@ -194,16 +194,16 @@ impl Outcome {
                         0 => EventKind::Created,
                         1 => EventKind::Updated,
                         2 => EventKind::Deleted,
-                        _ => return Err(Malformed("unknown kind of event")),
+                        _ => return Err(MalformedData("unknown kind of event")),
                     };
-                    let record = get_record(&mut reader)?.ok_or(Malformed("event without a record"))?;
+                    let record = get_record(&mut reader)?.ok_or(MalformedData("event without a record"))?;
                     events.push(Arc::new(Event { kind, record, previous: get_record(&mut reader)? }));
                 }
                 Self::Committed(events)
             }
             1 => Self::Conflict { precondition: reader.u32()? as usize, current: get_record(&mut reader)? },
-            2 => Self::Malformed(Malformed("unreadable transaction")),
-            _ => return Err(Malformed("unknown outcome")),
+            2 => Self::Malformed(MalformedData("unreadable transaction")),
+            _ => return Err(MalformedData("unknown outcome")),
         };
         reader.end()?;
         Ok(outcome)
@@ -220,7 +220,7 @@ fn put_record(out: &mut Vec<u8>, record: Option<&Record>) {
     }
 }
 
-fn get_record(reader: &mut Reader) -> Result<Option<Arc<Record>>, Malformed> {
+fn get_record(reader: &mut ByteReader) -> Result<Option<Arc<Record>>, MalformedData> {
     if reader.u8()? == 0 {
         return Ok(None);
     }
@@ -273,12 +273,12 @@ mod tests {
             }],
             ..Transaction::default()
         };
-        assert_eq!(Transaction::decode(bad.encode()), Err(Malformed("revision offset outside of the body")));
+        assert_eq!(Transaction::decode(bad.encode()), Err(MalformedData("revision offset outside of the body")));
     }
 
     #[test]
     fn an_outcome_comes_back_as_it_was_and_damage_is_noticed() {
-        let store = crate::Store::new(crate::Limits::default());
+        let store = crate::Store::new(crate::HistoryLimits::default());
         let key = Bytes::from_static(b"/a");
         let put = |body: &'static [u8]| Operation::Put {
             key: key.clone(),
@@ -294,18 +294,21 @@ mod tests {
         let outcomes = [
             store.apply(&absent, now),
             store.apply(&absent, now),
-            Outcome::Committed(Vec::new()),
-            Outcome::Conflict { precondition: 3, current: None },
+            TransactionOutcome::Committed(Vec::new()),
+            TransactionOutcome::Conflict { precondition: 3, current: None },
         ];
         for outcome in outcomes {
             let bytes = outcome.encode();
-            let read = Outcome::decode(bytes.clone()).unwrap();
+            let read = TransactionOutcome::decode(bytes.clone()).unwrap();
             assert_eq!(read.encode(), bytes);
             assert_eq!(format!("{read:?}"), format!("{outcome:?}"));
             for cut in 0..bytes.len() {
-                assert!(Outcome::decode(bytes.slice(..cut)).is_err(), "{cut}");
+                assert!(TransactionOutcome::decode(bytes.slice(..cut)).is_err(), "{cut}");
             }
         }
-        assert!(matches!(Outcome::decode(Outcome::Malformed(Malformed("x")).encode()), Ok(Outcome::Malformed(_))));
+        assert!(matches!(
+            TransactionOutcome::decode(TransactionOutcome::Malformed(MalformedData("x")).encode()),
+            Ok(TransactionOutcome::Malformed(_))
+        ));
     }
 }

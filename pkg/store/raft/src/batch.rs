@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use mvcc::Outcome;
+use mvcc::TransactionOutcome;
 use openraft::Raft;
 use openraft::errors::RaftError;
 use parking_lot::Mutex;
@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 
 use crate::errors::ProposeError;
 use crate::errors::write_error;
-use crate::machine::Machine;
-use crate::types::{Command, Response, TypeConfig};
+use crate::machine::StateMachine;
+use crate::types::{ApplyResponse, Command, TypeConfig};
 
 /// Rounds in flight on a single member: one writing to disk, one waiting for it.
 pub(crate) const ROUNDS_ALONE: usize = 2;
@@ -30,16 +30,16 @@ const ROUND_BYTES: usize = 1 << 20;
 const ROUND_PROPOSALS: usize = 1024;
 
 /// The index of a proposal's log entry, and its outcome.
-pub(crate) type Answer = Result<(u64, Outcome), ProposeError>;
+pub(crate) type Answer = Result<(u64, TransactionOutcome), ProposeError>;
 
 /// Proposals waiting for a round.
 #[derive(Default)]
-pub(crate) struct Batches {
-    state: Mutex<State>,
+pub(crate) struct ProposalBatches {
+    state: Mutex<BatchState>,
 }
 
 #[derive(Default)]
-struct State {
+struct BatchState {
     waiting: VecDeque<Proposal>,
     under_way: usize,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Proposal {
     pub(crate) done: oneshot::Sender<Answer>,
 }
 
-impl Batches {
+impl ProposalBatches {
     /// Proposes an encoded transaction in one of at most `rounds` concurrent calls of `write`. The answer arrives even if
     /// nobody waits for it; a sender dropped without an answer means that the member has stopped.
     pub(crate) fn propose<W>(
@@ -71,7 +71,7 @@ impl Batches {
             begins
         };
         if begins {
-            let rounds = Rounds { batches: self.clone(), ended: false };
+            let rounds = BatchRunner { batches: self.clone(), ended: false };
             // In a task of its own, because a call into openraft must not be dropped half way (see `complete`). Not
             // under the lock: a runtime that is shutting down drops the task at once, and dropping it takes the lock.
             tokio::spawn(rounds.run(write));
@@ -81,12 +81,12 @@ impl Batches {
 }
 
 /// Runs one round after another until no proposal is waiting.
-struct Rounds {
-    batches: Arc<Batches>,
+struct BatchRunner {
+    batches: Arc<ProposalBatches>,
     ended: bool,
 }
 
-impl Rounds {
+impl BatchRunner {
     async fn run<W: Future<Output = ()> + Send>(mut self, write: impl Fn(Vec<Proposal>) -> W + Send + Sync) {
         loop {
             // Lets other tasks that are about to propose join this round. Costs next to nothing when there are none.
@@ -117,7 +117,7 @@ impl Rounds {
     }
 }
 
-impl Drop for Rounds {
+impl Drop for BatchRunner {
     /// After a panic or at the end of the runtime: other rounds may continue; if there are none, nobody is left
     /// waiting.
     fn drop(&mut self) {
@@ -136,7 +136,7 @@ impl Drop for Rounds {
 }
 
 /// Writes proposals as the leader.
-pub(crate) async fn write(raft: Raft<TypeConfig, Machine>, batch: Vec<Proposal>) {
+pub(crate) async fn write(raft: Raft<TypeConfig, StateMachine>, batch: Vec<Proposal>) {
     let (commands, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (Command(p.transaction), p.done)).unzip();
     let mut written = match raft.client_write_many(commands).await {
         Ok(written) => written,
@@ -150,8 +150,10 @@ pub(crate) async fn write(raft: Raft<TypeConfig, Machine>, batch: Vec<Proposal>)
     for done in waiting {
         let answer = match written.next().await {
             Some(Ok(Ok(written))) => match written.response {
-                Response::Outcome(outcome) => Ok((written.log_id.index(), outcome)),
-                Response::Nothing => Err(ProposeError::Stopped("applying a transaction had no outcome".to_owned())),
+                ApplyResponse::Outcome(outcome) => Ok((written.log_id.index(), outcome)),
+                ApplyResponse::Nothing => {
+                    Err(ProposeError::Stopped("applying a transaction had no outcome".to_owned()))
+                }
             },
             Some(Ok(Err(error))) => Err(write_error(RaftError::APIError(error))),
             Some(Err(error)) => Err(write_error(RaftError::Fatal(error))),

@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mvcc::{Digest, Record, Snapshot};
+use mvcc::{Record, Snapshot, StateDigest};
 use parking_lot::Mutex;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ pub(crate) type Changes = HashMap<Bytes, Option<Arc<Record>>>;
 
 /// What a checkpoint stores beside the objects.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Meta {
+pub(crate) struct CheckpointMeta {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
     pub(crate) revision: u64,
@@ -93,7 +93,7 @@ from_redb!(DatabaseError, TransactionError, TableError, StorageError, CommitErro
 /// The contents of a checkpoint.
 #[derive(Default)]
 pub(crate) struct Loaded {
-    pub(crate) meta: Meta,
+    pub(crate) meta: CheckpointMeta,
     pub(crate) records: Vec<Record>,
     /// Written by a version without digests; it has to be rewritten.
     pub(crate) unsealed: bool,
@@ -101,19 +101,19 @@ pub(crate) struct Loaded {
 
 /// Statistics of writing a whole state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Steps {
+pub(crate) struct WriteStatistics {
     pub(crate) count: usize,
     /// Records in the largest step.
     pub(crate) records_max: usize,
 }
 
 /// The database, with one writer at a time.
-pub(crate) struct Checkpoint {
+pub(crate) struct LoadedCheckpoint {
     disk: Arc<dyn Disk>,
     database: Mutex<Option<Database>>,
 }
 
-impl Checkpoint {
+impl LoadedCheckpoint {
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, CheckpointError> {
         // The first checkpoint creates the file, which keeps the first start short.
         let database = if Self::exists(&*disk)? { Some(open(&*disk)?) } else { None };
@@ -140,10 +140,15 @@ impl Checkpoint {
     }
 
     /// Adds changes that lead to `state`. Atomic, and durable on return.
-    pub(crate) fn write(&self, meta: &Meta, changes: &Changes, state: &Snapshot) -> Result<(), CheckpointError> {
+    pub(crate) fn write(
+        &self,
+        meta: &CheckpointMeta,
+        changes: &Changes,
+        state: &Snapshot,
+    ) -> Result<(), CheckpointError> {
         let mut database = self.database.lock();
         #[cfg(test)]
-        if self.disk.bug() == Some(crate::disk::Bug::AppliedApart) {
+        if self.disk.bug() == Some(crate::disk::InjectedBug::AppliedApart) {
             let mut transaction = usable(&mut database, &*self.disk)?.begin_write()?;
             commit(&mut transaction, Some((meta, state)), |_| Ok(()))?;
             transaction.commit()?;
@@ -176,15 +181,17 @@ impl Checkpoint {
 
     /// What a member with the planted bug stores of another member's state.
     #[cfg(test)]
-    pub(crate) fn with_bugs(&self, meta: Meta) -> Meta {
+    pub(crate) fn with_bugs(&self, meta: CheckpointMeta) -> CheckpointMeta {
         match self.disk.bug() {
-            Some(crate::disk::Bug::MembersLeftOut) => Meta { membership: StoredMembership::default(), ..meta },
+            Some(crate::disk::InjectedBug::MembersLeftOut) => {
+                CheckpointMeta { membership: StoredMembership::default(), ..meta }
+            }
             _ => meta,
         }
     }
 
     /// Replaces the file with a new one that holds `state`. Atomic, and durable on return.
-    pub(crate) fn replace(&self, meta: &Meta, state: &Snapshot) -> Result<Steps, CheckpointError> {
+    pub(crate) fn replace(&self, meta: &CheckpointMeta, state: &Snapshot) -> Result<WriteStatistics, CheckpointError> {
         // Blocks only writers of the old file; reading and writing the state does not use this lock.
         let mut database = self.database.lock();
         let steps = fill(&*self.disk, meta, state).inspect_err(|_| {
@@ -213,11 +220,11 @@ impl Checkpoint {
 }
 
 /// Writes a state to a new file, a few records at a time.
-fn fill(disk: &dyn Disk, meta: &Meta, state: &Snapshot) -> Result<Steps, CheckpointError> {
+fn fill(disk: &dyn Disk, meta: &CheckpointMeta, state: &Snapshot) -> Result<WriteStatistics, CheckpointError> {
     let database = new_file(disk)?;
     let mut after = None::<Bytes>;
     let mut buffer = Vec::new();
-    let mut steps = Steps::default();
+    let mut steps = WriteStatistics::default();
     loop {
         let mut records = 0;
         let mut bytes = 0;
@@ -241,7 +248,7 @@ fn fill(disk: &dyn Disk, meta: &Meta, state: &Snapshot) -> Result<Steps, Checkpo
             commit(&mut transaction, Some((meta, state)), |_| Ok(()))?;
         }
         transaction.commit()?;
-        steps = Steps { count: steps.count + 1, records_max: steps.records_max.max(records) };
+        steps = WriteStatistics { count: steps.count + 1, records_max: steps.records_max.max(records) };
         if done {
             return Ok(steps);
         }
@@ -252,7 +259,7 @@ fn fill(disk: &dyn Disk, meta: &Meta, state: &Snapshot) -> Result<Steps, Checkpo
 /// Writes records in a transaction, together with the seal if they complete the state.
 fn commit(
     transaction: &mut redb::WriteTransaction,
-    whole: Option<(&Meta, &Snapshot)>,
+    whole: Option<(&CheckpointMeta, &Snapshot)>,
     fill: impl FnOnce(&mut redb::Table<'_, &[u8], &[u8]>) -> Result<(), redb::StorageError>,
 ) -> Result<(), CheckpointError> {
     transaction.set_durability(Durability::Immediate)?;
@@ -283,9 +290,9 @@ fn insert(
 }
 
 /// The digest of all records, their number, and a hash that ties both to the applied index and the members.
-fn seal(meta: &[u8], digest: Digest, records: u64) -> Vec<u8> {
+fn seal(meta: &[u8], digest: StateDigest, records: u64) -> Vec<u8> {
     let bytes = digest.to_bytes();
-    let check = Digest::of([records, 0, 0], &[&bytes, meta].concat());
+    let check = StateDigest::of([records, 0, 0], &[&bytes, meta].concat());
     [&bytes[..], &records.to_le_bytes(), &check.to_bytes()].concat()
 }
 
@@ -294,12 +301,12 @@ fn seal(meta: &[u8], digest: Digest, records: u64) -> Vec<u8> {
 pub(crate) fn read(
     database: &Database,
     mut visit: impl FnMut(&[u8], Result<Record, String>) -> Result<(), CheckpointError>,
-) -> Result<(Meta, bool), CheckpointError> {
+) -> Result<(CheckpointMeta, bool), CheckpointError> {
     let transaction = database.begin_read()?;
     let table = transaction.open_table(META)?;
     let bytes = table.get(STATE)?.map(|bytes| bytes.value().to_vec());
     let found = table.get(SEAL)?.map(|bytes| bytes.value().to_vec());
-    let mut digest = Digest::default();
+    let mut digest = StateDigest::default();
     let mut records = 0_u64;
     for row in transaction.open_table(OBJECTS)?.iter()? {
         let (key, value) = row?;
@@ -315,7 +322,7 @@ pub(crate) fn read(
         None if records > 0 || found.is_some() => {
             return Err(CheckpointError::Damaged("the index of the last applied entry is missing".to_owned()));
         }
-        None => Meta::default(),
+        None => CheckpointMeta::default(),
     };
     match found {
         Some(found) if found != seal(&bytes.unwrap_or_default(), digest, records) => Err(CheckpointError::Damaged(
@@ -327,7 +334,10 @@ pub(crate) fn read(
 
 /// Passes each record of the file, or what is wrong with it, to `visit`, and has redb verify the checksums of all
 /// pages. Writes to `disk` if redb has to repair the file after a power loss.
-pub(crate) fn inspect(disk: &dyn Disk, mut visit: impl FnMut(Result<Record, String>)) -> Result<Meta, CheckpointError> {
+pub(crate) fn inspect(
+    disk: &dyn Disk,
+    mut visit: impl FnMut(Result<Record, String>),
+) -> Result<CheckpointMeta, CheckpointError> {
     let mut database = open(disk)?;
     let whole = guarded(|| Ok(database.check_integrity()?));
     let read = guarded(|| {
@@ -345,10 +355,10 @@ pub(crate) fn inspect(disk: &dyn Disk, mut visit: impl FnMut(Result<Record, Stri
 
 fn unseal(key: &[u8], value: &[u8], sealed: bool) -> Result<Record, String> {
     let named = |what: &dyn std::fmt::Display| format!("the record of {}: {what}", String::from_utf8_lossy(key));
-    let at = if sealed { value.len().saturating_sub(Digest::BYTES) } else { value.len() };
+    let at = if sealed { value.len().saturating_sub(StateDigest::BYTES) } else { value.len() };
     let (value, digest) = value.split_at(at);
     let record = Record::decode(key, Bytes::copy_from_slice(value)).map_err(|error| named(&error))?;
-    match Digest::from_bytes(digest) {
+    match StateDigest::from_bytes(digest) {
         Some(digest) if digest == record.digest() => Ok(record),
         None if !sealed => Ok(record),
         _ => Err(named(&"it does not match its checksum")),
@@ -362,7 +372,7 @@ pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, CheckpointError>) -> R
 }
 
 fn open(disk: &dyn Disk) -> Result<Database, CheckpointError> {
-    if !Checkpoint::exists(disk)? {
+    if !LoadedCheckpoint::exists(disk)? {
         make(disk)?;
     }
     let file = disk.open(FILE, false)?;

@@ -6,14 +6,14 @@ use std::time::Duration;
 use component_base::backoff::Backoff;
 
 use crate::complete::complete;
-use crate::core::Core;
+use crate::core::MemberCore;
 
 /// Delays after a failure, doubled each time.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Writes every checkpoint that is due, for as long as it is polled.
-pub(crate) async fn keep_checkpointing(core: Arc<Core>) {
+pub(crate) async fn keep_checkpointing(core: Arc<MemberCore>) {
     loop {
         core.machine.checkpoint_due().await;
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
@@ -33,7 +33,7 @@ pub(crate) enum CheckpointTaskError {
 }
 
 /// Writes a checkpoint and lets openraft drop the log before it.
-pub(crate) async fn checkpoint(core: &Core) -> Result<(), CheckpointTaskError> {
+pub(crate) async fn checkpoint(core: &MemberCore) -> Result<(), CheckpointTaskError> {
     let machine = core.machine.clone();
     if tokio::task::spawn_blocking(move || machine.write_checkpoint()).await?? {
         let raft = core.raft.clone();

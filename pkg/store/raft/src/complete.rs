@@ -11,14 +11,14 @@ use tokio::runtime::Handle;
 /// is dropped meanwhile (by a timeout, or because a client gave up), every later call panics (openraft 0.10.0-alpha.37,
 /// `RaftInner::get_core_stop_error`). So every call that may find the core stopped goes through this type. It costs one
 /// allocation per call, and a task only for dropped calls.
-pub(crate) struct Complete<F: Future + Send + 'static>(Option<Pin<Box<F>>>);
+pub(crate) struct UncancellableFuture<F: Future + Send + 'static>(Option<Pin<Box<F>>>);
 
 /// Makes `future` run to completion even if dropped. It must be dropped within a tokio runtime.
-pub(crate) fn complete<F: Future + Send + 'static>(future: F) -> Complete<F> {
-    Complete(Some(Box::pin(future)))
+pub(crate) fn complete<F: Future + Send + 'static>(future: F) -> UncancellableFuture<F> {
+    UncancellableFuture(Some(Box::pin(future)))
 }
 
-impl<F: Future + Send + 'static> Future for Complete<F> {
+impl<F: Future + Send + 'static> Future for UncancellableFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -31,7 +31,7 @@ impl<F: Future + Send + 'static> Future for Complete<F> {
     }
 }
 
-impl<F: Future + Send + 'static> Drop for Complete<F> {
+impl<F: Future + Send + 'static> Drop for UncancellableFuture<F> {
     fn drop(&mut self) {
         if let (Some(future), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async move {

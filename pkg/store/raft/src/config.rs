@@ -21,7 +21,7 @@ pub struct Config {
     /// This member wants no vote. One that has a vote already keeps it.
     pub non_voting: bool,
     /// How much history the store keeps.
-    pub limits: mvcc::Limits,
+    pub limits: mvcc::HistoryLimits,
     /// Log bytes after which a checkpoint is written.
     pub checkpoint_bytes: u64,
     /// Entries that a checkpoint leaves in the log, so that a peer that lags a little needs no snapshot.
@@ -55,7 +55,7 @@ impl Config {
             peers: None,
             join: false,
             non_voting: false,
-            limits: mvcc::Limits::default(),
+            limits: mvcc::HistoryLimits::default(),
             checkpoint_bytes: 16 << 20,
             entries_kept: 256,
             segment_bytes: LogConfig::default().segment_bytes,

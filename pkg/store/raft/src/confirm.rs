@@ -15,16 +15,16 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::time::timeout;
 
-use crate::core::Core;
+use crate::core::MemberCore;
 use crate::errors::{ProposeError, not_sent};
-use crate::peer::{Link, wire};
+use crate::peer::{PeerLink, wire};
 use crate::types::TypeConfig;
 
 fn unconfirmed() -> ProposeError {
     ProposeError::NotLeader { leader: None }
 }
 
-impl Core {
+impl MemberCore {
     /// As the leader, the index that a read beginning now has to wait for. Shared by all concurrent callers.
     pub(crate) async fn leader_read_index(self: &Arc<Self>) -> Result<u64, ProposeError> {
         // A read would send heartbeats.
@@ -52,7 +52,7 @@ impl Core {
     /// and the new quorum must.
     async fn quorum_follows(self: &Arc<Self>, term: u64) -> bool {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let ask = |link: Arc<Link>| async move {
+        let ask = |link: Arc<PeerLink>| async move {
             let core = self.clone();
             let peer = link.clone();
             let followed = link.heartbeats.join(move || core.clone().followed_term(peer.clone())).await;
@@ -69,7 +69,7 @@ impl Core {
     }
 
     /// Sends one heartbeat. Returns its term if the member accepts it.
-    async fn followed_term(self: Arc<Self>, link: Arc<Link>) -> Result<u64, ProposeError> {
+    async fn followed_term(self: Arc<Self>, link: Arc<PeerLink>) -> Result<u64, ProposeError> {
         let vote = self.vote();
         if !vote.committed || vote.leader_id.voted_for != self.identity.id() {
             return Err(unconfirmed());

@@ -8,27 +8,27 @@ use std::time::Duration;
 use bytes::Bytes;
 use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
-use mvcc::{Outcome, Store};
+use mvcc::{Store, TransactionOutcome};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::batch::{self, Answer, Batches};
+use crate::batch::{self, Answer, ProposalBatches};
 use crate::config::Config;
 use crate::errors::{ProposeError, not_sent};
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
+use crate::integrity_state::IntegrityState;
 use crate::log::LogStore;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::packet_loss::PacketLoss;
-use crate::peer::{Link, Links, Peers, forward, wire};
-use crate::quota::Quota;
-use crate::rounds::Rounds;
-use crate::silence::Silence;
+use crate::peer::{PeerLink, PeerLinks, Peers, forward, wire};
+use crate::quota::StoreQuota;
+use crate::rounds::CoalescedRequests;
+use crate::silence::FollowerTimer;
 use crate::timing::Timeouts;
 use crate::types::{LogId, PeerNode, TypeConfig, Vote};
-use crate::watchman::Watchman;
 
 const PERMIT_BYTES: usize = 1024;
 /// How long a write or a membership change waits for a leader.
@@ -38,14 +38,14 @@ const LOOK_FIRST: Duration = Duration::from_millis(5);
 const LOOK_MAX: Duration = Duration::from_millis(80);
 
 /// State that the parts of a member share.
-pub(crate) struct Core {
-    pub(crate) raft: Raft<TypeConfig, Machine>,
+pub(crate) struct MemberCore {
+    pub(crate) raft: Raft<TypeConfig, StateMachine>,
     pub(crate) store: Arc<Store>,
-    pub(crate) machine: Machine,
+    pub(crate) machine: StateMachine,
     pub(crate) log: LogStore,
-    pub(crate) identity: Arc<Identity>,
-    pub(crate) links: Option<Arc<Links>>,
-    batches: Arc<Batches>,
+    pub(crate) identity: Arc<MemberIdentity>,
+    pub(crate) links: Option<Arc<PeerLinks>>,
+    batches: Arc<ProposalBatches>,
     /// In units of [`PERMIT_BYTES`].
     pub(crate) proposals: Arc<Semaphore>,
     proposals_max: u32,
@@ -55,18 +55,18 @@ pub(crate) struct Core {
     /// Whether this member is the only one.
     pub(crate) alone: AtomicBool,
     /// Shared requests for a read index: those of this member, and those of all members to the leader.
-    reads: Arc<Rounds>,
-    pub(crate) leader_reads: Arc<Rounds>,
+    reads: Arc<CoalescedRequests>,
+    pub(crate) leader_reads: Arc<CoalescedRequests>,
     /// Since when this member has been the leader.
     pub(crate) leads_since: Mutex<Option<Instant>>,
     /// Held during a membership change.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Read index requests to a quorum or to the leader.
     pub(crate) read_rounds: AtomicU64,
-    pub(crate) quota: Quota,
-    pub(crate) watchman: Arc<Watchman>,
+    pub(crate) quota: StoreQuota,
+    pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
-    pub(crate) silence: Silence,
+    pub(crate) silence: FollowerTimer,
     pub(crate) packet_loss: Mutex<PacketLoss>,
     pub(crate) elections: AtomicU64,
     pub(crate) leader_changes: AtomicU64,
@@ -84,20 +84,20 @@ pub type Answerer = Arc<dyn Fn(bytes::Bytes) -> BoxFuture<'static, bytes::Bytes>
 /// The member to send a request to.
 pub(crate) enum Leader {
     Here,
-    There(Arc<Link>),
+    There(Arc<PeerLink>),
 }
 
 /// The result of a request that only the leader can handle.
 type Asked<T> = BoxFuture<'static, Result<T, ProposeError>>;
 
-impl Core {
+impl MemberCore {
     pub(crate) fn new(
         config: &Config,
-        raft: Raft<TypeConfig, Machine>,
-        machine: Machine,
+        raft: Raft<TypeConfig, StateMachine>,
+        machine: StateMachine,
         log: LogStore,
-        identity: Arc<Identity>,
-        Peers { links, watchman, timeouts }: Peers,
+        identity: Arc<MemberIdentity>,
+        Peers { links, integrity_state, timeouts }: Peers,
     ) -> Arc<Self> {
         Arc::new(Self {
             store: machine.store().clone(),
@@ -118,9 +118,9 @@ impl Core {
             leads_since: Mutex::new(None),
             changing: tokio::sync::Mutex::default(),
             read_rounds: AtomicU64::new(0),
-            quota: Quota::new(config.quota_bytes, config.quota_exempt.clone()),
-            watchman,
-            silence: Silence::new(timeouts.clone()),
+            quota: StoreQuota::new(config.quota_bytes, config.quota_exempt.clone()),
+            integrity_state,
+            silence: FollowerTimer::new(timeouts.clone()),
             packet_loss: Mutex::default(),
             timeouts,
             elections: AtomicU64::new(0),
@@ -274,7 +274,7 @@ impl Core {
     }
 
     /// Writes an encoded transaction through the leader, whoever that is, and returns when it is applied here.
-    pub(crate) async fn propose(self: &Arc<Self>, transaction: Bytes) -> Result<Outcome, ProposeError> {
+    pub(crate) async fn propose(self: &Arc<Self>, transaction: Bytes) -> Result<TransactionOutcome, ProposeError> {
         let _turn = self.turn(transaction.len()).await?;
         let give_up = Instant::now() + LEADER_TIMEOUT.min(self.timeout);
         let (index, outcome) = self
@@ -298,7 +298,7 @@ impl Core {
     }
 
     /// Writes an encoded transaction as the leader. Returns the index of its entry and the outcome.
-    pub(crate) async fn propose_here(&self, transaction: Bytes) -> Result<(u64, Outcome), ProposeError> {
+    pub(crate) async fn propose_here(&self, transaction: Bytes) -> Result<(u64, TransactionOutcome), ProposeError> {
         self.log.admit(transaction.len() as u64).map_err(ProposeError::Disk)?;
         self.quota.admit(&self.store, &transaction).map_err(ProposeError::NoSpace)?;
         let alone = self.alone.load(Ordering::Acquire);
@@ -312,7 +312,11 @@ impl Core {
     }
 
     /// Writes an encoded transaction through another member, the leader.
-    async fn propose_there(&self, link: &Arc<Link>, transaction: Bytes) -> Result<(u64, Outcome), ProposeError> {
+    async fn propose_there(
+        &self,
+        link: &Arc<PeerLink>,
+        transaction: Bytes,
+    ) -> Result<(u64, TransactionOutcome), ProposeError> {
         let answer = self.answered(forward::propose(link, transaction, self.timeout)).await;
         answer.map_err(|refusal| self.noted(refusal))
     }
@@ -370,7 +374,7 @@ impl Core {
         .await
     }
 
-    async fn ask_read_index(&self, link: &Arc<Link>, deadline: Instant) -> Result<u64, ProposeError> {
+    async fn ask_read_index(&self, link: &Arc<PeerLink>, deadline: Instant) -> Result<u64, ProposeError> {
         let mut client = link.client().await.map_err(not_sent)?;
         let asking = client.read_index(link.request(crate::peer::proto::ReadIndexRequest {}));
         // Asking twice does no harm, so every failure can be retried.

@@ -113,13 +113,13 @@ impl OpenError {
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
-    marker: Marker,
+    marker: FormatMarker,
     _lock: File,
 }
 
 /// The contents of the marker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Marker {
+pub(crate) struct FormatMarker {
     pub(crate) node_id: u64,
     pub(crate) cluster_id: Option<u64>,
     /// The cluster's previous numbers, from before it was restored or reset, newest first. Servers of those clusters do
@@ -146,7 +146,7 @@ impl DataDirectory {
                 known
             }
             None => {
-                let marker = Marker { node_id: unlikely_twice(), ..Marker::default() };
+                let marker = FormatMarker { node_id: unlikely_twice(), ..FormatMarker::default() };
                 write_marker(path, &marker)?;
                 marker
             }
@@ -168,7 +168,7 @@ impl DataDirectory {
         self.marker.cluster_id
     }
 
-    pub(crate) fn marker(&self) -> &Marker {
+    pub(crate) fn marker(&self) -> &FormatMarker {
         &self.marker
     }
 }
@@ -233,12 +233,12 @@ fn checksum(text: &str) -> String {
 }
 
 /// The marker of the directory, or none if it has no marker.
-pub(crate) fn read_marker(path: &Path) -> Result<Option<Marker>, OpenError> {
+pub(crate) fn read_marker(path: &Path) -> Result<Option<FormatMarker>, OpenError> {
     Ok(read_format(path)?.map(|(_, marker)| marker))
 }
 
 /// The format and the rest of the marker.
-fn read_format(path: &Path) -> Result<Option<(u32, Marker)>, OpenError> {
+fn read_format(path: &Path) -> Result<Option<(u32, FormatMarker)>, OpenError> {
     let name = path.join(MARKER);
     let text = match fs::read(&name) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -263,11 +263,11 @@ fn read_format(path: &Path) -> Result<Option<(u32, Marker)>, OpenError> {
     let corrupt = || corrupt("it names no member");
     let node_id = numbers.next().ok_or_else(corrupt)?;
     let cluster_id = numbers.next();
-    Ok(Some((format, Marker { node_id, cluster_id, earlier: numbers.collect() })))
+    Ok(Some((format, FormatMarker { node_id, cluster_id, earlier: numbers.collect() })))
 }
 
 /// Writes the marker, which assigns the directory to a member, and to a cluster if it has one.
-pub(crate) fn write_marker(path: &Path, marker: &Marker) -> Result<(), OpenError> {
+pub(crate) fn write_marker(path: &Path, marker: &FormatMarker) -> Result<(), OpenError> {
     let numbers = [marker.node_id].into_iter().chain(marker.cluster_id).chain(marker.earlier.iter().copied());
     let numbers: String = numbers.map(|id| format!(" {id:016x}")).collect();
     let text = format!("{MAGIC} {FORMAT}{numbers}");
@@ -290,7 +290,7 @@ mod tests {
         drop(first);
         let again = DataDirectory::open(&path).unwrap();
         assert_eq!((again.node_id(), again.cluster_id()), (node_id, None));
-        let marker = Marker { node_id, cluster_id: Some(7), earlier: vec![6, 5] };
+        let marker = FormatMarker { node_id, cluster_id: Some(7), earlier: vec![6, 5] };
         write_marker(&path, &marker).unwrap();
         drop(again);
         let again = DataDirectory::open(&path).unwrap();
@@ -306,7 +306,7 @@ mod tests {
     fn every_flipped_bit_of_the_marker_is_noticed_and_one_of_the_first_version_is_read() {
         let directory = tempfile::tempdir().unwrap();
         let name = directory.path().join(MARKER);
-        let marker = Marker { node_id: 0x1234, cluster_id: Some(7), earlier: vec![6] };
+        let marker = FormatMarker { node_id: 0x1234, cluster_id: Some(7), earlier: vec![6] };
         write_marker(directory.path(), &marker).unwrap();
         let text = fs::read(&name).unwrap();
         for bit in 0..(text.len() - 1) * 8 {

@@ -23,7 +23,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
     /// A bug that code writing to this disk imitates, so that a test can show that it would be found.
     #[cfg(test)]
-    fn bug(&self) -> Option<Bug> {
+    fn bug(&self) -> Option<InjectedBug> {
         None
     }
 }
@@ -31,7 +31,7 @@ pub trait Disk: Debug + Send + Sync + 'static {
 /// Bugs that tests plant.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub enum InjectedBug {
     /// The applied index is saved separately, before the state.
     AppliedApart,
     /// The state of another member is saved without its members.

@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::complete::complete;
-use crate::core::Core;
+use crate::core::MemberCore;
 use crate::directory::unlikely_twice;
-use crate::silence::Probe;
+use crate::silence::LeaderProbe;
 use crate::types::{TypeConfig, Vote};
 
 /// A follower's ticks per heartbeat interval.
@@ -26,9 +26,9 @@ const TICKS: u32 = 3;
 const NOBODY: u64 = 0;
 
 /// Runs the timers for as long as it is polled. A group of one needs none.
-pub(crate) async fn run_timers(core: Arc<Core>) {
+pub(crate) async fn run_timers(core: Arc<MemberCore>) {
     let mut changes = core.raft.server_metrics();
-    let mut timers = Timers {
+    let mut timers = ElectionTimers {
         vote: core.vote(),
         leader: None,
         spread: spread(),
@@ -53,8 +53,8 @@ fn spread() -> f64 {
     1.0 + (unlikely_twice() % 500) as f64 / 1000.0
 }
 
-struct Timers {
-    core: Arc<Core>,
+struct ElectionTimers {
+    core: Arc<MemberCore>,
     vote: Vote,
     leader: Option<u64>,
     spread: f64,
@@ -63,10 +63,10 @@ struct Timers {
     /// While this member shuns its leader: the time since it last asked for an election because of that.
     shunned_for: Option<Duration>,
     /// The attempt to connect to a silent leader.
-    probe: JoinSet<Probe>,
+    probe: JoinSet<LeaderProbe>,
 }
 
-impl Timers {
+impl ElectionTimers {
     /// A new candidate or leader gets a whole election timeout.
     fn follow_vote(&mut self) {
         let core = &self.core;
@@ -121,9 +121,9 @@ impl Timers {
             self.probe = JoinSet::new();
             self.probe.spawn(async move {
                 match link.dial().await {
-                    Ok(_) => Probe::Accepted,
-                    Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Probe::Refused,
-                    Err(_) => Probe::Unanswered,
+                    Ok(_) => LeaderProbe::Accepted,
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => LeaderProbe::Refused,
+                    Err(_) => LeaderProbe::Unanswered,
                 }
             });
         }
@@ -182,7 +182,7 @@ impl Timers {
     }
 }
 
-impl Core {
+impl MemberCore {
     pub(crate) fn shuns(&self, member: u64) -> bool {
         self.packet_loss.lock().shunned.contains(&member)
     }

@@ -41,13 +41,13 @@ impl Node {
         loop {
             match self.try_to_erase().await {
                 Ok(()) => return Ok(()),
-                Err(Failure::Passing(_)) if Instant::now() < give_up => sleep(PURGE_PAUSE).await,
-                Err(Failure::Passing(error) | Failure::Lasting(error)) => return Err(error),
+                Err(EraseFailure::Passing(_)) if Instant::now() < give_up => sleep(PURGE_PAUSE).await,
+                Err(EraseFailure::Passing(error) | EraseFailure::Lasting(error)) => return Err(error),
             }
         }
     }
 
-    async fn try_to_erase(&self) -> Result<(), Failure> {
+    async fn try_to_erase(&self) -> Result<(), EraseFailure> {
         let core = &self.core;
         // The others can commit entries that this member has not written yet. After the barrier they are at least in
         // the writer's queue, and so they end up before the clean segment.
@@ -62,7 +62,7 @@ impl Node {
         while core.log.first_segment() < segment {
             if Instant::now() >= give_up {
                 // A purge that a leader has put off is forgotten when it steps down, so the next attempt has a new index.
-                return Err(Failure::Passing(failed("another server has not caught up and still needs the log")));
+                return Err(EraseFailure::Passing(failed("another server has not caught up and still needs the log")));
             }
             let raft = core.raft.clone();
             let purging = async move {
@@ -88,19 +88,19 @@ impl Node {
     }
 }
 
-enum Failure {
+enum EraseFailure {
     /// An election or a slow member may be the cause.
     Passing(EraseError),
     Lasting(EraseError),
 }
 
-impl From<EraseError> for Failure {
+impl From<EraseError> for EraseFailure {
     fn from(error: EraseError) -> Self {
         Self::Lasting(error)
     }
 }
 
-impl From<ProposeError> for Failure {
+impl From<ProposeError> for EraseFailure {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Timeout | ProposeError::NoQuorum(_) | ProposeError::NotLeader { .. } => {

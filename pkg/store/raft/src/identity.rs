@@ -6,36 +6,36 @@ use std::path::PathBuf;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::directory::{self, Marker};
+use crate::directory::{self, FormatMarker};
 use crate::types::LogId;
 
 /// The member's and the cluster's numbers. The member chooses its own at its first start; the first member chooses the
 /// cluster's, and every joiner adopts it.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub(crate) struct MemberIdentity {
     id: u64,
     cluster: Mutex<Option<u64>>,
     /// The cluster's previous numbers, from before it was restored or reset.
     earlier: Mutex<Vec<u64>>,
     /// Where the cluster's number is stored.
     directory: Option<PathBuf>,
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<MembershipStatus>,
     /// Log position of the newest membership that includes this member.
     listed: Mutex<Option<LogId>>,
 }
 
 /// This member's standing, according to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum MembershipStatus {
     Member,
     Removed,
     /// Its cluster no longer exists: another one was started from its state.
     Replaced,
 }
 
-impl Identity {
+impl MemberIdentity {
     pub(crate) fn new(id: u64, cluster: Option<u64>, directory: Option<PathBuf>) -> Self {
-        let standing = watch::Sender::new(Standing::Member);
+        let standing = watch::Sender::new(MembershipStatus::Member);
         Self {
             id,
             cluster: Mutex::new(cluster),
@@ -67,7 +67,7 @@ impl Identity {
             return Ok(known);
         }
         if let Some(path) = &self.directory {
-            let marker = Marker { node_id: self.id, cluster_id: Some(cluster), earlier: Vec::new() };
+            let marker = FormatMarker { node_id: self.id, cluster_id: Some(cluster), earlier: Vec::new() };
             directory::write_marker(path, &marker).map_err(io::Error::other)?;
         }
         *known = Some(cluster);
@@ -86,7 +86,7 @@ impl Identity {
             return Ok(());
         }
         if let Some(path) = &self.directory {
-            directory::write_marker(path, &Marker { node_id: self.id, cluster_id, earlier: earlier.to_vec() })?;
+            directory::write_marker(path, &FormatMarker { node_id: self.id, cluster_id, earlier: earlier.to_vec() })?;
         }
         *known = earlier.to_vec();
         Ok(())
@@ -118,22 +118,22 @@ impl Identity {
 
     /// Records that this member was removed, because the others said so or because it has seen the change committed.
     pub(crate) fn note_removed(&self) {
-        if self.note(Standing::Removed) {
+        if self.note(MembershipStatus::Removed) {
             tracing::error!("this server was removed from the group; to join again it needs an empty data directory");
         }
     }
 
     /// Records that the cluster was reset or restored without this member, as another server has said.
     pub(crate) fn note_replaced(&self) {
-        if self.note(Standing::Replaced) {
+        if self.note(MembershipStatus::Replaced) {
             tracing::error!("the cluster was reset or restored without this server, whose data is older");
         }
     }
 
     /// Returns true if this is news.
-    fn note(&self, standing: Standing) -> bool {
+    fn note(&self, standing: MembershipStatus) -> bool {
         self.standing.send_if_modified(|known| {
-            let new = *known == Standing::Member;
+            let new = *known == MembershipStatus::Member;
             if new {
                 *known = standing;
             }
@@ -143,17 +143,17 @@ impl Identity {
 
     /// Whether this member was removed, for either reason.
     pub(crate) fn is_removed(&self) -> bool {
-        *self.standing.borrow() != Standing::Member
+        *self.standing.borrow() != MembershipStatus::Member
     }
 
     pub(crate) fn is_replaced(&self) -> bool {
-        *self.standing.borrow() == Standing::Replaced
+        *self.standing.borrow() == MembershipStatus::Replaced
     }
 
     /// Returns when this member has been removed.
     pub(crate) async fn removed(&self) {
         // Cannot fail: the sender is a field of this struct.
-        let _ = self.standing.subscribe().wait_for(|standing| *standing != Standing::Member).await;
+        let _ = self.standing.subscribe().wait_for(|standing| *standing != MembershipStatus::Member).await;
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
             (Some(place(1, 6)), place(1, 5), false),
             (Some(place(2, 1)), place(1, 5), false),
         ] {
-            let identity = Identity::new(1, Some(1), None);
+            let identity = MemberIdentity::new(1, Some(1), None);
             identity.note_listed(listed);
             // An older membership, which a truncated log shows again, changes nothing.
             identity.note_listed(listed.map(|_| place(1, 1)));

@@ -2,8 +2,8 @@
 //!
 //! Every few minutes, and on request, each member asks all others for the digest of the state at its own current
 //! revision. Digests are updated with every change, so this costs one message per member. A member whose digest differs
-//! from the quorum's reports it, does not lead if another member can, and gives its state to nobody. Each member
-//! judges only itself. If two members differ and there is no quorum, nobody can tell which is right: both continue,
+//! from the majority's reports it, does not lead if another member can, and gives its state to nobody. Each member
+//! judges only itself. If two members differ and there is no majority, nobody can tell which is right: both continue,
 //! report it, and give their state to nobody. Once an hour each record is compared with its own digest, a few at a
 //! time.
 
@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Digest, Snapshot};
+use mvcc::{Snapshot, StateDigest};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::caretaker::hand_over;
-use crate::core::Core;
-use crate::peer::{Link, Member, proto};
-use crate::watchman::{Integrity, StateReport};
+use crate::core::MemberCore;
+use crate::integrity_state::{IntegrityReport, StateReport};
+use crate::membership_reconciler::hand_over;
+use crate::peer::{Member, PeerLink, proto};
 
 /// How long another member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ const RECORDS_A_STEP: usize = 512;
 const COMPARISONS_A_LOOK: u32 = 12;
 
 /// Compares states and checks records for as long as it is polled.
-pub(crate) async fn keep_watch(core: Arc<Core>, every: Duration) {
+pub(crate) async fn keep_watch(core: Arc<MemberCore>, every: Duration) {
     let mut comparisons = 0;
     loop {
         sleep(every).await;
@@ -43,7 +43,7 @@ pub(crate) async fn keep_watch(core: Arc<Core>, every: Duration) {
     }
 }
 
-impl Core {
+impl MemberCore {
     /// All members with the statistics of their states, which are compared.
     pub(crate) async fn states(self: &Arc<Self>) -> Vec<(Member, Option<StateReport>)> {
         let members = self.members().await;
@@ -61,9 +61,9 @@ impl Core {
         });
         let states = futures::future::join_all(asked).await;
         let found = compare(self.identity.id(), &states);
-        self.watchman.note(|known| {
+        self.integrity_state.note(|known| {
             let damaged = known.damaged.take();
-            *known = Integrity { revision, damaged, ..found };
+            *known = IntegrityReport { revision, damaged, ..found };
         });
         self.transfer_leadership_if_wrong().await;
         states
@@ -94,7 +94,7 @@ impl Core {
             quota_bytes: self.quota.bytes(),
             quota_alarm: self.quota.alarm(&self.store),
             digest: None,
-            problem: self.watchman.known().problem(),
+            problem: self.integrity_state.known().problem(),
             disk_problem: self.log.problem().or_else(|| self.machine.problem()),
             unready: self.unready.lock().clone(),
             version: Some(self.version.clone()),
@@ -112,7 +112,7 @@ impl Core {
 
     /// Whether this member should not lead, because another has a better state.
     pub(crate) fn has_wrong_state(&self) -> bool {
-        let known = self.watchman.known();
+        let known = self.integrity_state.known();
         !known.is_trusted() && !known.unclear && !self.alone.load(Ordering::Acquire)
     }
 
@@ -127,14 +127,14 @@ impl Core {
     /// Compares every record with its own digest.
     pub(crate) async fn look_at_records(&self) {
         let damaged = look(self.store.snapshot()).await;
-        self.watchman.note(|known| known.damaged = damaged);
+        self.integrity_state.note(|known| known.damaged = damaged);
     }
 }
 
 /// Describes the first record that differs from what was written.
 async fn look(state: Snapshot) -> Option<String> {
     let mut after = None::<Bytes>;
-    let mut digest = Digest::default();
+    let mut digest = StateDigest::default();
     loop {
         let mut last = None;
         for record in state.range(b"", after.as_deref()).take(RECORDS_A_STEP) {
@@ -153,7 +153,7 @@ async fn look(state: Snapshot) -> Option<String> {
     }
 }
 
-async fn ask(link: &Arc<Link>, index: u64, revision: u64, deadline: Instant) -> Option<StateReport> {
+async fn ask(link: &Arc<PeerLink>, index: u64, revision: u64, deadline: Instant) -> Option<StateReport> {
     let asking = async {
         let mut client = link.client().await.ok()?;
         let reply = client.state(link.request(proto::StateRequest { index, revision })).await;
@@ -164,7 +164,7 @@ async fn ask(link: &Arc<Link>, index: u64, revision: u64, deadline: Instant) -> 
 }
 
 /// Finds the members that differ, among those that reported a digest.
-fn compare(own: u64, states: &[(Member, Option<StateReport>)]) -> Integrity {
+fn compare(own: u64, states: &[(Member, Option<StateReport>)]) -> IntegrityReport {
     // A member with another revision after the same entries has a different state.
     let votes: Vec<_> = states
         .iter()
@@ -177,14 +177,14 @@ fn compare(own: u64, states: &[(Member, Option<StateReport>)]) -> Integrity {
             }
         })
         .collect();
-    let mut counts: HashMap<Digest, usize> = HashMap::new();
+    let mut counts: HashMap<StateDigest, usize> = HashMap::new();
     for digest in votes.iter().filter_map(|(_, digest)| *digest) {
         *counts.entry(digest).or_default() += 1;
     }
     let right = counts.into_iter().find(|(_, count)| count * 2 > votes.len()).map(|(digest, _)| digest);
     let wrong: Vec<_> =
         votes.iter().filter(|(_, digest)| right.is_none() || *digest != right).map(|(member, _)| *member).collect();
-    Integrity {
+    IntegrityReport {
         revision: 0,
         own: wrong.iter().any(|member| member.id == own),
         unclear: right.is_none() && !votes.is_empty(),
@@ -215,7 +215,7 @@ mod tests {
     /// Digests by number; 0 stands for a different revision, none for a member that does not answer.
     fn compared(own: u64, digests: &[Option<u64>]) -> (Vec<String>, bool, bool) {
         let report = |number: u64| StateReport {
-            digest: (number > 0).then(|| Digest::of([number, 0, 0], b"")),
+            digest: (number > 0).then(|| StateDigest::of([number, 0, 0], b"")),
             behind: number == 0,
             ..StateReport::default()
         };
@@ -227,7 +227,7 @@ mod tests {
     #[tokio::test]
     async fn every_record_is_looked_at_and_none_twice() {
         for count in [0, 1, RECORDS_A_STEP, RECORDS_A_STEP + 1, 3 * RECORDS_A_STEP] {
-            let store = mvcc::Store::new(mvcc::Limits::default());
+            let store = mvcc::Store::new(mvcc::HistoryLimits::default());
             for number in 0..count {
                 let create = crate::tests::create(&format!("/k/{number:05}"), 10);
                 store.apply(&create, std::time::Instant::now());

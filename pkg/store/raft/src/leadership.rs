@@ -9,13 +9,13 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::core::Core;
+use crate::core::MemberCore;
 
 /// A single voter needs no confirmation.
 const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Keeps the value of `leads` right until the member stops.
-pub(crate) async fn follow(core: Arc<Core>, leads: watch::Sender<bool>) {
+pub(crate) async fn follow(core: Arc<MemberCore>, leads: watch::Sender<bool>) {
     let mut office = core.raft.server_metrics();
     // These metrics change with every write, so only an unconfirmed leader follows them.
     let mut answers = core.raft.metrics();
@@ -36,7 +36,7 @@ pub(crate) async fn follow(core: Arc<Core>, leads: watch::Sender<bool>) {
 
 /// The group as one member knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Roster {
+pub struct MemberRoster {
     /// The addresses of the other members.
     pub others: BTreeMap<u64, String>,
     /// The leader, if it is one of them.
@@ -44,12 +44,12 @@ pub struct Roster {
 }
 
 /// Keeps the value of `roster` right until the member stops.
-pub(crate) async fn follow_roster(core: Arc<Core>, roster: watch::Sender<Roster>) {
+pub(crate) async fn follow_roster(core: Arc<MemberCore>, roster: watch::Sender<MemberRoster>) {
     let mut changes = core.raft.server_metrics();
     loop {
         let is_other = |id: &u64| *id != core.identity.id();
         let others = core.nodes().into_iter().filter(|(id, _)| is_other(id)).map(|(id, node)| (id, node.address));
-        let new = Roster { others: others.collect(), other_leader: core.leader().filter(is_other) };
+        let new = MemberRoster { others: others.collect(), other_leader: core.leader().filter(is_other) };
         roster.send_if_modified(|value| std::mem::replace(value, new) != *value);
         if changes.changed().await.is_err() {
             return;
@@ -57,7 +57,7 @@ pub(crate) async fn follow_roster(core: Arc<Core>, roster: watch::Sender<Roster>
     }
 }
 
-impl Core {
+impl MemberCore {
     /// How long this member leads unless a quorum confirms it again; `None` if it is no leader.
     pub(crate) fn time_left(&self) -> Option<Duration> {
         let metrics = self.raft.metrics();

@@ -19,7 +19,7 @@
 //! The state has a size limit, beyond which only writes that shrink it are accepted.
 //!
 //! Start reading at [`Node::open`]; then `log` (what is durable and when), `machine` and `checkpoint`; for groups
-//! `core` (finding the leader), `peer` and `serving` (the network), `members` and `caretaker` (background duties of the leader),
+//! `core` (finding the leader), `peer` and `serving` (the network), `members` and `membership_reconciler` (background duties of the leader),
 //! `election` and `timing` (timers), `integrity` and `quota`; [`verify()`] for the files of a stopped server.
 //!
 //! # Decisions
@@ -40,7 +40,6 @@
 //!   only if no process were ever suspended between checking its clock and answering.
 
 mod batch;
-mod caretaker;
 mod checkpoint;
 mod checkpointer;
 mod complete;
@@ -54,10 +53,12 @@ mod erase;
 mod errors;
 mod identity;
 mod integrity;
+mod integrity_state;
 mod leadership;
 mod log;
 mod machine;
 mod members;
+mod membership_reconciler;
 mod messages;
 mod node;
 pub mod offline;
@@ -72,7 +73,6 @@ mod start;
 mod timing;
 mod types;
 mod verify;
-mod watchman;
 
 #[cfg(test)]
 mod tests;
@@ -83,12 +83,12 @@ pub use directory::{DataDirectory, OpenError};
 pub use disk::{Disk, DiskFile, RealDisk};
 pub use erase::EraseError;
 pub use errors::ProposeError;
-pub use leadership::Roster;
+pub use integrity_state::{IntegrityReport, StateReport};
+pub use leadership::MemberRoster;
 pub use log::SyncHistogram;
 pub use messages::AskError;
 pub use node::Node;
 pub use packet_loss::PacketLoss;
 pub use peer::{Member, PEER_SERVER_NAME, PeerConfig};
 pub use timing::Timing;
-pub use verify::{Problem, Verified, verify};
-pub use watchman::{Integrity, StateReport};
+pub use verify::{FileProblem, VerifiedFile, verify};

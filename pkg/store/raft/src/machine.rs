@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt as _};
-use mvcc::{Digest, Outcome, Store, Transaction};
+use mvcc::{StateDigest, Store, Transaction, TransactionOutcome};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::checkpoint::{Changes, Checkpoint, CheckpointError, Loaded, Meta};
+use crate::checkpoint::{Changes, CheckpointError, CheckpointMeta, Loaded, LoadedCheckpoint};
 use crate::disk::{Disk, is_full};
-use crate::types::{Entry, LogId, Membership, Response, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{ApplyResponse, Entry, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Entries applied under one lock, which blocks readers of the membership and of the applied index.
 const APPLIED_AT_ONCE: usize = 64;
@@ -25,17 +25,17 @@ const INSTALL_PAUSE: Duration = Duration::from_secs(2);
 
 /// A handle of the state machine; clones share it.
 #[derive(Clone)]
-pub(crate) struct Machine {
-    shared: Arc<Shared>,
+pub(crate) struct StateMachine {
+    shared: Arc<SharedMachine>,
 }
 
-struct Shared {
+struct SharedMachine {
     store: Arc<Store>,
-    checkpoint: Checkpoint,
+    checkpoint: LoadedCheckpoint,
     /// Held while changes are taken and written: another writer in between would store an applied index whose changes
     /// are not yet on disk.
     writing: Mutex<()>,
-    state: Mutex<State>,
+    state: Mutex<AppliedState>,
     /// Index of the newest applied entry, for callers that wait for one.
     applied: watch::Sender<u64>,
     /// Signals that enough changes have accumulated for a checkpoint.
@@ -48,7 +48,7 @@ struct Shared {
     closed: AtomicBool,
 }
 
-struct State {
+struct AppliedState {
     applied: Option<LogId>,
     membership: StoredMembership,
     /// Changes since the last checkpoint.
@@ -61,16 +61,20 @@ struct State {
     removed: HashSet<u64>,
 }
 
-impl Machine {
+impl StateMachine {
     /// Fills the store from the checkpoint.
-    pub(crate) fn open(store: Arc<Store>, checkpoint: Checkpoint, due_bytes: u64) -> Result<Self, CheckpointError> {
+    pub(crate) fn open(
+        store: Arc<Store>,
+        checkpoint: LoadedCheckpoint,
+        due_bytes: u64,
+    ) -> Result<Self, CheckpointError> {
         let Loaded { meta, records, unsealed } = checkpoint.load()?;
         store.restore(meta.revision, records);
         if unsealed && meta.applied.is_some() {
             checkpoint.replace(&meta, &store.snapshot())?;
         }
         let durable = SnapshotMeta { last_log_id: meta.applied, last_membership: meta.membership.clone() };
-        let state = State {
+        let state = AppliedState {
             applied: meta.applied,
             membership: meta.membership,
             changes: Changes::new(),
@@ -78,7 +82,7 @@ impl Machine {
             durable,
             removed: HashSet::new(),
         };
-        let shared = Shared {
+        let shared = SharedMachine {
             store,
             checkpoint,
             writing: Mutex::new(()),
@@ -113,7 +117,7 @@ impl Machine {
     }
 
     /// The applied index, with the revision and digest of the state at that index.
-    pub(crate) fn moment(&self) -> (u64, u64, Digest) {
+    pub(crate) fn moment(&self) -> (u64, u64, StateDigest) {
         let state = self.shared.state.lock();
         let snapshot = self.shared.store.snapshot();
         (state.applied.map_or(0, |log_id| log_id.index()), snapshot.revision().get(), snapshot.digest())
@@ -173,7 +177,7 @@ impl Machine {
             if !whole && state.applied == state.durable.last_log_id {
                 return Ok(false);
             }
-            let meta = Meta {
+            let meta = CheckpointMeta {
                 applied: state.applied,
                 membership: state.membership.clone(),
                 revision: self.shared.store.revision().get(),
@@ -210,7 +214,7 @@ impl Machine {
     }
 
     /// Replaces the checkpoint and the state by a peer's. Blocks on the disk.
-    fn install(&self, stored: Meta, snapshot: &mvcc::Snapshot) -> Result<(), CheckpointError> {
+    fn install(&self, stored: CheckpointMeta, snapshot: &mvcc::Snapshot) -> Result<(), CheckpointError> {
         let _writing = self.shared.writing.lock();
         if self.shared.closed.load(Ordering::Relaxed) {
             return Err(io::Error::other("the store is closed").into());
@@ -251,7 +255,7 @@ impl Machine {
     }
 
     /// Applies consecutive entries and returns the result of each.
-    pub(crate) fn apply_all<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Vec<Response> {
+    pub(crate) fn apply_all<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Vec<ApplyResponse> {
         let shared = &self.shared;
         // The changes and the applied index share one lock, so that a checkpoint sees both or neither.
         let mut state = shared.state.lock();
@@ -264,21 +268,21 @@ impl Machine {
         responses
     }
 
-    fn apply_one(&self, state: &mut State, entry: &Entry) -> Response {
+    fn apply_one(&self, state: &mut AppliedState, entry: &Entry) -> ApplyResponse {
         state.applied = Some(entry.log_id());
         match &entry.payload {
-            EntryPayload::Blank => Response::Nothing,
+            EntryPayload::Blank => ApplyResponse::Nothing,
             EntryPayload::Normal(command) => {
                 let outcome = match Transaction::decode(command.0.clone()) {
                     Ok(transaction) => self.shared.store.apply(&transaction, Instant::now()),
-                    Err(malformed) => Outcome::Malformed(malformed),
+                    Err(malformed) => TransactionOutcome::Malformed(malformed),
                 };
                 state.note(&outcome, command.0.len());
-                Response::Outcome(outcome)
+                ApplyResponse::Outcome(outcome)
             }
             EntryPayload::Membership(membership) => {
                 state.change_members(StoredMembership::new(Some(entry.log_id()), membership.clone()));
-                Response::Nothing
+                ApplyResponse::Nothing
             }
         }
     }
@@ -299,7 +303,7 @@ fn is_sparse(file_bytes: u64, state_bytes: u64) -> bool {
     file_bytes > SPARSE_BYTES_MIN && file_bytes / SPARSE_FACTOR > state_bytes
 }
 
-impl State {
+impl AppliedState {
     fn change_members(&mut self, membership: StoredMembership) {
         let before = std::mem::replace(&mut self.membership, membership);
         // A learner that was removed may try again.
@@ -310,9 +314,9 @@ impl State {
         }
     }
 
-    fn note(&mut self, outcome: &Outcome, log_bytes: usize) {
+    fn note(&mut self, outcome: &TransactionOutcome, log_bytes: usize) {
         self.bytes += log_bytes as u64 + 64;
-        if let Outcome::Committed(events) = outcome {
+        if let TransactionOutcome::Committed(events) = outcome {
             for event in events {
                 let record = (event.kind != mvcc::EventKind::Deleted).then(|| event.record.clone());
                 self.changes.insert(event.record.key_bytes(), record);
@@ -321,7 +325,7 @@ impl State {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = mvcc::Snapshot;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -356,7 +360,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: mvcc::Snapshot) -> Result<(), io::Error> {
-        let stored = Meta {
+        let stored = CheckpointMeta {
             applied: meta.last_log_id,
             membership: meta.last_membership.clone(),
             revision: snapshot.revision().get(),
@@ -389,7 +393,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
 /// Reports the last checkpoint to openraft; with `write`, writes one first.
 pub(crate) struct SnapshotBuilder {
-    machine: Machine,
+    machine: StateMachine,
     write: bool,
 }
 

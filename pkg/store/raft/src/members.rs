@@ -10,9 +10,9 @@ use openraft::{ChangeMembers, Instant as _, RaftState, ServerState};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::complete::complete;
-use crate::core::{Core, Leader};
+use crate::core::{Leader, MemberCore};
 use crate::errors::{ProposeError, not_sent, refused_before, write_error};
-use crate::peer::{Link, Member, proto, wire};
+use crate::peer::{Member, PeerLink, proto, wire};
 use crate::types::{PeerNode, TypeConfig};
 
 /// A member that has been silent this long may be replaced by another with the same name.
@@ -27,14 +27,14 @@ const NAME_MAX: usize = 253;
 
 /// A membership change.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     /// Adds a member, or changes the name or address of an existing one.
     Add { id: u64, node: PeerNode },
     /// Removes a member.
     Remove { id: u64 },
 }
 
-impl Core {
+impl MemberCore {
     /// The members as far as this one knows; complete on the leader.
     pub(crate) fn members_here(&self) -> Vec<Member> {
         let metrics = self.raft.metrics();
@@ -89,7 +89,7 @@ impl Core {
     }
 
     /// Changes the membership through the leader, whoever that is.
-    pub(crate) async fn change(self: &Arc<Self>, change: Change) -> Result<(), ProposeError> {
+    pub(crate) async fn change(self: &Arc<Self>, change: MembershipChange) -> Result<(), ProposeError> {
         self.ask_leader(self.leader_deadline(), |leader| {
             let core = self.clone();
             let change = change.clone();
@@ -102,7 +102,7 @@ impl Core {
     }
 
     /// Changes the membership through any other member that leads, even if this member knows of no leader.
-    pub(crate) async fn change_anywhere(self: &Arc<Self>, change: Change) -> Result<(), ProposeError> {
+    pub(crate) async fn change_anywhere(self: &Arc<Self>, change: MembershipChange) -> Result<(), ProposeError> {
         if self.leads() {
             return self.change(change).await;
         }
@@ -117,13 +117,13 @@ impl Core {
         result
     }
 
-    async fn change_there(&self, link: &Arc<Link>, change: Change) -> Result<(), ProposeError> {
+    async fn change_there(&self, link: &Arc<PeerLink>, change: MembershipChange) -> Result<(), ProposeError> {
         use proto::change_request::Change as Sent;
         let change = match change {
-            Change::Add { id, node: PeerNode { name, address, non_voting } } => {
+            MembershipChange::Add { id, node: PeerNode { name, address, non_voting } } => {
                 Sent::Add(proto::Addition { id, name, address, non_voting })
             }
-            Change::Remove { id } => Sent::Remove(id),
+            MembershipChange::Remove { id } => Sent::Remove(id),
         };
         let mut client = link.client().await.map_err(not_sent)?;
         let asking = client.change(link.request(proto::ChangeRequest { change: Some(change) }));
@@ -138,12 +138,12 @@ impl Core {
     }
 
     /// Changes the membership as the leader.
-    pub(crate) async fn change_here(&self, change: Change) -> Result<(), ProposeError> {
+    pub(crate) async fn change_here(&self, change: MembershipChange) -> Result<(), ProposeError> {
         let _one_at_a_time = self.changing.lock().await;
         self.list_is_newest().await?;
         match change {
-            Change::Add { id, node } => self.add(id, node).await,
-            Change::Remove { id } => self.remove(id).await,
+            MembershipChange::Add { id, node } => self.add(id, node).await,
+            MembershipChange::Remove { id } => self.remove(id).await,
         }
     }
 
@@ -287,7 +287,7 @@ impl Core {
     }
 }
 
-async fn ask_members(link: &Arc<Link>, deadline: Instant) -> Result<Vec<Member>, ProposeError> {
+async fn ask_members(link: &Arc<PeerLink>, deadline: Instant) -> Result<Vec<Member>, ProposeError> {
     let mut client = link.client().await.map_err(not_sent)?;
     let late = |_| ProposeError::Timeout;
     let reply = timeout_at(deadline, client.members(link.request(proto::MembersRequest {}))).await.map_err(late)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::core::{Answerer, Core};
+use crate::core::{Answerer, MemberCore};
 use crate::peer::proto;
 
 /// The longest work for an answer is writing the whole state.
@@ -22,7 +22,7 @@ pub enum AskError {
     Unreachable(String),
 }
 
-impl Core {
+impl MemberCore {
     pub(crate) async fn answer(&self, message: Bytes) -> Result<Bytes, AskError> {
         let answerer: Answerer = self.answerer.lock().clone().ok_or(AskError::Starting)?;
         Ok(answerer(message).await)

@@ -4,39 +4,39 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use mvcc::{Outcome, Store, Transaction};
+use mvcc::{Store, Transaction, TransactionOutcome};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::caretaker::{self, Patience, take_care};
 use crate::checkpointer::keep_checkpointing;
 use crate::complete::complete;
 use crate::config::{Config, Statistics};
-use crate::core::Core;
+use crate::core::MemberCore;
 use crate::directory::{DataDirectory, OpenError, unlikely_twice};
 use crate::disk::{Disk, RealDisk};
 use crate::election::run_timers;
 use crate::errors::ProposeError;
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::integrity::keep_watch;
-use crate::leadership::{self, Roster};
-use crate::members::Change;
+use crate::integrity_state::{IntegrityReport, StateReport};
+use crate::leadership::{self, MemberRoster};
+use crate::members::MembershipChange;
+use crate::membership_reconciler::{self, LearnerTimeouts, take_care};
 use crate::packet_loss::PacketLoss;
-use crate::peer::{Dial, Links, Member, Peers, Tcp};
-use crate::serving::{Server, Service};
+use crate::peer::{Member, PeerDialer, PeerLinks, Peers, TcpDialer};
+use crate::serving::{PeerListener, PeerService};
 use crate::start::{become_ready, form, load, not_ready, start_raft};
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
 use crate::types::TypeConfig;
-use crate::watchman::{Integrity, StateReport};
 
 /// A running member. Dropping it does not stop it; [`shutdown`](Self::shutdown) does.
 pub struct Node {
-    pub(crate) core: Arc<Core>,
-    server: Option<Server>,
+    pub(crate) core: Arc<MemberCore>,
+    server: Option<PeerListener>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     directory: Mutex<Option<DataDirectory>>,
 }
@@ -47,12 +47,12 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The parts of a member besides its configuration.
-pub(crate) struct Parts {
+pub(crate) struct NodeParts {
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) directory: Option<DataDirectory>,
-    pub(crate) dial: Arc<dyn Dial>,
-    pub(crate) patience: Patience,
+    pub(crate) dial: Arc<dyn PeerDialer>,
+    pub(crate) patience: LearnerTimeouts,
 }
 
 impl Node {
@@ -65,14 +65,14 @@ impl Node {
         let opening = tokio::task::spawn_blocking(move || DataDirectory::open(&path));
         let directory = opening.await.map_err(|error| not_ready(&config.data_dir, &error))??;
         let path = directory.path().to_owned();
-        let identity = Identity::new(directory.node_id(), directory.cluster_id(), Some(path.clone()))
+        let identity = MemberIdentity::new(directory.node_id(), directory.cluster_id(), Some(path.clone()))
             .after(directory.marker().earlier.clone());
-        let parts = Parts {
+        let parts = NodeParts {
             disk: Arc::new(RealDisk::new(path)),
             identity: Arc::new(identity),
             directory: Some(directory),
-            dial: Arc::new(Tcp),
-            patience: Patience::default(),
+            dial: Arc::new(TcpDialer),
+            patience: LearnerTimeouts::default(),
         };
         Self::start(config, parts).await
     }
@@ -80,13 +80,19 @@ impl Node {
     /// Opens the member on any disk.
     #[cfg(test)]
     pub(crate) async fn open_on(config: Config, disk: Arc<dyn Disk>, node_id: u64) -> Result<Self, OpenError> {
-        let identity = Arc::new(Identity::new(node_id, Some(1), None));
-        let parts = Parts { disk, identity, directory: None, dial: Arc::new(Tcp), patience: Patience::default() };
+        let identity = Arc::new(MemberIdentity::new(node_id, Some(1), None));
+        let parts = NodeParts {
+            disk,
+            identity,
+            directory: None,
+            dial: Arc::new(TcpDialer),
+            patience: LearnerTimeouts::default(),
+        };
         Self::start(config, parts).await
     }
 
-    pub(crate) async fn start(config: Config, parts: Parts) -> Result<Self, OpenError> {
-        let Parts { disk, identity, directory, dial, patience } = parts;
+    pub(crate) async fn start(config: Config, parts: NodeParts) -> Result<Self, OpenError> {
+        let NodeParts { disk, identity, directory, dial, patience } = parts;
         let started = Instant::now();
         let store = Store::new(config.limits.clone());
         let (log, machine) = {
@@ -98,11 +104,11 @@ impl Node {
         let loaded = started.elapsed();
         let timeouts = Arc::new(Timeouts::new(config.timing));
         let links =
-            config.peers.as_ref().map(|peers| Links::new(&peers.client, dial, identity.clone(), timeouts.clone()));
-        let peers = Peers { links, watchman: Arc::default(), timeouts };
+            config.peers.as_ref().map(|peers| PeerLinks::new(&peers.client, dial, identity.clone(), timeouts.clone()));
+        let peers = Peers { links, integrity_state: Arc::default(), timeouts };
         let raft = start_raft(&config, identity.id(), peers.clone(), log.clone(), machine.clone()).await?;
-        let core = Core::new(&config, raft, machine, log, identity, peers);
-        let server = config.peers.as_ref().map(|peers| Server::start(peers, Service::new(core.clone())));
+        let core = MemberCore::new(&config, raft, machine, log, identity, peers);
+        let server = config.peers.as_ref().map(|peers| PeerListener::start(peers, PeerService::new(core.clone())));
         let node = Self { core, server, tasks: Mutex::default(), directory: Mutex::new(directory) };
         node.follow_membership();
         node.look_after(&config, patience);
@@ -185,13 +191,13 @@ impl Node {
     /// has been silent for 5 s; otherwise the request is [refused](ProposeError::Membership).
     pub async fn add_member(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
         let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: false };
-        self.core.change(Change::Add { id, node }).await
+        self.core.change(MembershipChange::Add { id, node }).await
     }
 
     /// Like [`Self::add_member`], for a member that is never promoted, and stays when it is silent.
     pub async fn add_non_voting(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
         let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: true };
-        self.core.change(Change::Add { id, node }).await
+        self.core.change(MembershipChange::Add { id, node }).await
     }
 
     /// The members that vote or will, as far as this one knows.
@@ -202,7 +208,7 @@ impl Node {
     /// Removes a member for good; it can return only with an empty data directory, as a new member. Refused if the
     /// others would not be a quorum of the remaining group, or if there are no others.
     pub async fn remove_member(&self, id: u64) -> Result<(), ProposeError> {
-        self.core.change(Change::Remove { id }).await
+        self.core.change(MembershipChange::Remove { id }).await
     }
 
     /// Whether the others said that this member was removed or [replaced](Self::is_replaced).
@@ -234,8 +240,8 @@ impl Node {
     }
 
     /// Follows the other members and the leader. The channel closes when the member stops.
-    pub fn roster(&self) -> watch::Receiver<Roster> {
-        let (sender, receiver) = watch::channel(Roster::default());
+    pub fn roster(&self) -> watch::Receiver<MemberRoster> {
+        let (sender, receiver) = watch::channel(MemberRoster::default());
         self.tasks.lock().push(tokio::spawn(leadership::follow_roster(self.core.clone(), sender)));
         receiver
     }
@@ -248,11 +254,11 @@ impl Node {
     /// Transfers leadership to another member if this one leads and another can. Returns true if this member no longer
     /// leads.
     pub async fn hand_over(&self) -> bool {
-        caretaker::hand_over(&self.core).await
+        membership_reconciler::hand_over(&self.core).await
     }
 
     #[cfg(test)]
-    pub(crate) fn core(&self) -> &Arc<Core> {
+    pub(crate) fn core(&self) -> &Arc<MemberCore> {
         &self.core
     }
 
@@ -264,7 +270,7 @@ impl Node {
     /// Writes a transaction to the log of a quorum, applies it and returns the outcome. Works on any member: the
     /// leader does the write, and the call returns when this member has applied it too. During an election it waits for
     /// up to ten seconds. A transaction that may have reached one leader is never sent to another.
-    pub async fn propose(&self, transaction: &Transaction) -> Result<Outcome, ProposeError> {
+    pub async fn propose(&self, transaction: &Transaction) -> Result<TransactionOutcome, ProposeError> {
         self.core.propose(transaction.encode()).await
     }
 
@@ -286,8 +292,8 @@ impl Node {
     }
 
     /// The result of the last comparison of the members' states, which happens every few minutes.
-    pub fn integrity(&self) -> Integrity {
-        self.core.watchman.known()
+    pub fn integrity(&self) -> IntegrityReport {
+        self.core.integrity_state.known()
     }
 
     /// Whether the state has reached its size limit, so that only writes that shrink it are accepted.
@@ -415,7 +421,7 @@ impl Node {
     fn follow_membership(&self) {
         let core = self.core.clone();
         let mut metrics = core.raft.server_metrics();
-        let adapt = move |core: &Core| {
+        let adapt = move |core: &MemberCore| {
             let nodes = core.nodes();
             core.identity.note_listed(core.listed());
             let alone = nodes.len() == 1 && nodes.contains_key(&core.identity.id());
@@ -432,7 +438,7 @@ impl Node {
         }));
     }
 
-    fn look_after(&self, config: &Config, patience: Patience) {
+    fn look_after(&self, config: &Config, patience: LearnerTimeouts) {
         let own = config.peers.as_ref().map(|peers| PeerNode {
             name: peers.name.clone(),
             address: peers.advertise.clone(),
@@ -447,7 +453,7 @@ impl Node {
 }
 
 /// Forms a group of one at the first start, and waits until a group of one is ready at every start.
-async fn begin(core: Arc<Core>, config: Config) -> Result<(), String> {
+async fn begin(core: Arc<MemberCore>, config: Config) -> Result<(), String> {
     let raft = core.raft.clone();
     let new = !raft.is_initialized().await.map_err(|error| error.to_string())?;
     if new && config.join {

@@ -15,9 +15,9 @@ use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorage;
 
-use crate::checkpoint::{Checkpoint, CheckpointError, Meta};
+use crate::checkpoint::{CheckpointError, CheckpointMeta, LoadedCheckpoint};
 use crate::config::Config;
-use crate::directory::{DataDirectory, Marker, OpenError, read_marker, unlikely_twice, write_marker};
+use crate::directory::{DataDirectory, FormatMarker, OpenError, read_marker, unlikely_twice, write_marker};
 use crate::disk::{Disk, RealDisk};
 use crate::log::{LogConfig, LogStore};
 use crate::start::load;
@@ -29,7 +29,7 @@ const FIRST_INDEX: u64 = 1;
 
 /// The identity of a store's member and cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct StoreOwner {
     pub member: u64,
     /// Its cluster; none for a joiner that never got in.
     pub cluster: Option<u64>,
@@ -37,20 +37,20 @@ pub struct Owner {
     pub earlier: Vec<u64>,
 }
 
-impl From<&Marker> for Owner {
-    fn from(marker: &Marker) -> Self {
+impl From<&FormatMarker> for StoreOwner {
+    fn from(marker: &FormatMarker) -> Self {
         Self { member: marker.node_id, cluster: marker.cluster_id, earlier: marker.earlier.clone() }
     }
 }
 
 /// The owner of the store in a directory; none if there is no store. Does not open or change anything.
-pub fn owner(path: &Path) -> Result<Option<Owner>, OpenError> {
-    Ok(read_marker(path)?.as_ref().map(Owner::from))
+pub fn owner(path: &Path) -> Result<Option<StoreOwner>, OpenError> {
+    Ok(read_marker(path)?.as_ref().map(StoreOwner::from))
 }
 
 /// Another member of the group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Other {
+pub struct PeerMember {
     /// Its server's name.
     pub name: String,
     /// Where it listens for members.
@@ -58,12 +58,12 @@ pub struct Other {
 }
 
 /// The contents of a stopped member's store.
-pub struct Found {
-    pub owner: Owner,
+pub struct OfflineStore {
+    pub owner: StoreOwner,
     /// The state with everything in the log, even entries not known to be acknowledged, because they may have been.
     pub state: mvcc::Snapshot,
     /// The other members by name, as far as this one knows.
-    pub others: Vec<Other>,
+    pub others: Vec<PeerMember>,
     /// It was no voter, so more than the newest writes may be missing.
     pub learner: bool,
     /// Keeps other processes out of the directory while this value lives.
@@ -71,10 +71,10 @@ pub struct Found {
 }
 
 /// Reads the store of a stopped member in the same way as a start would.
-pub fn read(path: &Path) -> Result<Found, OpenError> {
+pub fn read(path: &Path) -> Result<OfflineStore, OpenError> {
     let directory = DataDirectory::open(path)?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path.to_owned()));
-    let store = Store::new(mvcc::Limits::default());
+    let store = Store::new(mvcc::HistoryLimits::default());
     let (log, machine) = load(&Config::new(path), &disk, store.clone())?;
     let end = log.last_log_id().map_or(0, |id| id.index() + 1);
     let mut next = machine.applied().map_or(0, |id| id.index() + 1);
@@ -92,12 +92,12 @@ pub fn read(path: &Path) -> Result<Found, OpenError> {
     let membership = machine.membership();
     machine.close();
     log.close();
-    let owner = Owner::from(directory.marker());
+    let owner = StoreOwner::from(directory.marker());
     let others = membership.nodes().filter(|(id, _)| **id != owner.member);
-    let other = |node: &PeerNode| Other { name: node.name.clone(), address: node.address.clone() };
-    let mut others: Vec<Other> = others.map(|(_, node)| other(node)).collect();
+    let other = |node: &PeerNode| PeerMember { name: node.name.clone(), address: node.address.clone() };
+    let mut others: Vec<PeerMember> = others.map(|(_, node)| other(node)).collect();
     others.sort();
-    Ok(Found {
+    Ok(OfflineStore {
         others,
         learner: !membership.voter_ids().any(|id| id == owner.member),
         state: store.snapshot(),
@@ -108,7 +108,7 @@ pub fn read(path: &Path) -> Result<Found, OpenError> {
 
 /// Creates the store of a new cluster's only member in `path`, which must be empty or missing. `earlier` holds the
 /// cluster's previous numbers. Durable on return.
-pub fn create(path: &Path, state: &mvcc::Snapshot, earlier: Vec<u64>) -> Result<Owner, OpenError> {
+pub fn create(path: &Path, state: &mvcc::Snapshot, earlier: Vec<u64>) -> Result<StoreOwner, OpenError> {
     create_as(path, state, new_cluster_id(), earlier)
 }
 
@@ -118,13 +118,18 @@ pub fn new_cluster_id() -> u64 {
 }
 
 /// Like [`create`], for a state that already mentions the new cluster's number.
-pub fn create_as(path: &Path, state: &mvcc::Snapshot, cluster: u64, earlier: Vec<u64>) -> Result<Owner, OpenError> {
+pub fn create_as(
+    path: &Path,
+    state: &mvcc::Snapshot,
+    cluster: u64,
+    earlier: Vec<u64>,
+) -> Result<StoreOwner, OpenError> {
     let io = |source| OpenError::io(path, source);
     if path.exists() && std::fs::read_dir(path).map_err(io)?.next().is_some() {
         return Err(OpenError::Foreign { path: path.to_owned(), found: "it is not empty".to_owned() });
     }
     let directory = DataDirectory::open(path)?;
-    let marker = Marker { node_id: directory.node_id(), cluster_id: Some(cluster), earlier };
+    let marker = FormatMarker { node_id: directory.node_id(), cluster_id: Some(cluster), earlier };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path.to_owned()));
     let first = LogId::new_term_index(FIRST_TERM, FIRST_INDEX);
     write_checkpoint(&disk, state, first, marker.node_id).map_err(|error| match error {
@@ -133,7 +138,7 @@ pub fn create_as(path: &Path, state: &mvcc::Snapshot, cluster: u64, earlier: Vec
     })?;
     write_log(&disk, first, marker.node_id).map_err(io)?;
     write_marker(path, &marker)?;
-    Ok(Owner::from(&marker))
+    Ok(StoreOwner::from(&marker))
 }
 
 fn write_checkpoint(
@@ -146,8 +151,8 @@ fn write_checkpoint(
     let nodes = BTreeMap::from([(member, PeerNode::default())]);
     let members = Membership::new(vec![BTreeSet::from([member])], nodes).map_err(io::Error::other)?;
     let members = StoredMembership::new(Some(first), members);
-    let meta = Meta { applied: Some(first), membership: members, revision: state.revision().get() };
-    let checkpoint = Checkpoint::open(disk.clone())?;
+    let meta = CheckpointMeta { applied: Some(first), membership: members, revision: state.revision().get() };
+    let checkpoint = LoadedCheckpoint::open(disk.clone())?;
     checkpoint.replace(&meta, state)?;
     checkpoint.close();
     Ok(())

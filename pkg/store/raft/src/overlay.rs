@@ -86,11 +86,11 @@ impl Disk for OverlayDisk {
 struct OverlayFile {
     /// None for a file that was created here.
     below: Option<File>,
-    state: Mutex<State>,
+    state: Mutex<FileOverlayState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct FileOverlayState {
     length: u64,
     /// How much of the underlying file is still visible.
     below: u64,
@@ -101,7 +101,7 @@ impl OverlayFile {
     fn open(path: &std::path::Path) -> io::Result<Arc<Self>> {
         let file = File::open(path)?;
         let length = file.metadata()?.len();
-        let state = State { length, below: length, pages: BTreeMap::new() };
+        let state = FileOverlayState { length, below: length, pages: BTreeMap::new() };
         Ok(Arc::new(Self { below: Some(file), state: Mutex::new(state) }))
     }
 

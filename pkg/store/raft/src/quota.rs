@@ -18,7 +18,7 @@ const SMALL_BYTES: usize = 4 << 10;
 
 /// The limit, and whether it was reached.
 #[derive(Debug, Default)]
-pub(crate) struct Quota {
+pub(crate) struct StoreQuota {
     /// None if configured as 0.
     bytes: u64,
     exempt: Vec<Bytes>,
@@ -26,7 +26,7 @@ pub(crate) struct Quota {
     ends_at: AtomicU64,
 }
 
-impl Quota {
+impl StoreQuota {
     pub(crate) fn new(bytes: u64, exempt: Vec<Bytes>) -> Self {
         Self { bytes, exempt, ends_at: AtomicU64::new(0) }
     }
@@ -123,7 +123,7 @@ fn size(record: &Record) -> usize {
 mod tests {
     use std::time::Instant;
 
-    use mvcc::Limits;
+    use mvcc::HistoryLimits;
 
     use super::*;
 
@@ -142,7 +142,7 @@ mod tests {
 
     /// A store without history that holds 100 objects of 10,000 bytes.
     fn full() -> std::sync::Arc<Store> {
-        let store = Store::new(Limits { ring_bytes_max: 0, ..Limits::default() });
+        let store = Store::new(HistoryLimits { ring_bytes_max: 0, ..HistoryLimits::default() });
         for number in 0..100 {
             store.apply(&one(put(&format!("/k/{number}"), 10_000)), Instant::now());
         }
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn what_makes_a_full_store_smaller_goes_on_and_what_makes_it_larger_does_not() {
         let store = full();
-        let quota = Quota::new(store.used_bytes() - 1, vec![Bytes::from_static(b"/leases/")]);
+        let quota = StoreQuota::new(store.used_bytes() - 1, vec![Bytes::from_static(b"/leases/")]);
         for (what, operation, expected) in [
             ("a creation", put("/k/new", 10), false),
             ("a much larger version", put("/k/1", 15_000), false),
@@ -177,7 +177,7 @@ mod tests {
     fn the_reserve_ends() {
         let store = full();
         let used = store.used_bytes();
-        let quota = Quota::new((used + 2000) * RESERVE / (RESERVE + 1), Vec::new());
+        let quota = StoreQuota::new((used + 2000) * RESERVE / (RESERVE + 1), Vec::new());
         assert_eq!(quota.admit(&store, &one(put("/k/1", 10_500)).encode()), Ok(()));
         assert!(quota.admit(&store, &one(put("/k/1", 14_000)).encode()).is_err());
         assert_eq!(quota.admit(&store, &one(put("/k/1", 9000)).encode()), Ok(()));
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn the_alarm_ends_by_itself_when_there_is_space_to_spare() {
         let store = full();
-        let quota = Quota::new(store.used_bytes() + 100, Vec::new());
+        let quota = StoreQuota::new(store.used_bytes() + 100, Vec::new());
         assert!(!quota.alarm(&store));
         let creation = one(put("/k/new", 1000)).encode();
         assert!(quota.admit(&store, &creation).is_err());
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn without_a_limit_nothing_is_refused() {
         let store = full();
-        let quota = Quota::new(0, Vec::new());
+        let quota = StoreQuota::new(0, Vec::new());
         assert_eq!(quota.admit(&store, &one(put("/k/new", 1_000_000)).encode()), Ok(()));
         assert!(!quota.alarm(&store));
     }

@@ -11,15 +11,15 @@ type Answer = Result<u64, ProposeError>;
 
 /// Rounds of questions. An answer goes only to callers that arrived before its question was asked.
 #[derive(Default)]
-pub(crate) struct Rounds(Mutex<State>);
+pub(crate) struct CoalescedRequests(Mutex<RoundState>);
 
 #[derive(Default)]
-struct State {
+struct RoundState {
     running: bool,
     waiting: Vec<oneshot::Sender<Answer>>,
 }
 
-impl Rounds {
+impl CoalescedRequests {
     /// The answer of the next round. `ask` asks the question, which must be the same for all callers.
     pub(crate) async fn join<F>(self: &Arc<Self>, ask: impl Fn() -> F + Send + Sync + 'static) -> Answer
     where
@@ -65,7 +65,7 @@ mod tests {
 
     #[tokio::test]
     async fn those_who_come_during_a_round_get_the_next_ones_answer() {
-        let rounds = Arc::new(Rounds::default());
+        let rounds = Arc::new(CoalescedRequests::default());
         let asked = Arc::new(AtomicU64::new(0));
         let go = Arc::new(Semaphore::new(0));
         let ask = || {

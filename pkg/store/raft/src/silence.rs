@@ -18,28 +18,28 @@ const EXCUSED_TIMEOUTS: u32 = 4;
 
 /// The result of connecting to a silent leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Probe {
+pub(crate) enum LeaderProbe {
     Unanswered,
     Refused,
     Accepted,
 }
 
 /// A follower's election timer.
-pub(crate) struct Silence {
+pub(crate) struct FollowerTimer {
     timeouts: Arc<Timeouts>,
-    state: Mutex<State>,
+    state: Mutex<FollowerTimerState>,
     is_excused: AtomicBool,
 }
 
 #[derive(Clone, Copy, Default)]
-struct State {
+struct FollowerTimerState {
     waited: Duration,
     /// Whether the wait began with a message of a leader.
     heard: bool,
-    probe: Option<Probe>,
+    probe: Option<LeaderProbe>,
 }
 
-impl Silence {
+impl FollowerTimer {
     pub(crate) fn new(timeouts: Arc<Timeouts>) -> Self {
         Self { timeouts, state: Mutex::default(), is_excused: AtomicBool::new(false) }
     }
@@ -51,7 +51,10 @@ impl Silence {
 
     /// Records a message of the leader.
     pub(crate) fn end(&self) {
-        let before = std::mem::replace(&mut *self.state.lock(), State { heard: true, ..State::default() });
+        let before = std::mem::replace(
+            &mut *self.state.lock(),
+            FollowerTimerState { heard: true, ..FollowerTimerState::default() },
+        );
         // A longer gap is about one round trip, because the leader waits for each answer.
         if before.heard && before.waited > self.timeouts.limits.heartbeat_interval * 2 {
             self.timeouts.observe(before.waited);
@@ -61,12 +64,12 @@ impl Silence {
     /// Starts the timer again for another candidate or leader.
     pub(crate) fn restart(&self) {
         let heard = self.hears_leader();
-        *self.state.lock() = State { heard, ..State::default() };
+        *self.state.lock() = FollowerTimerState { heard, ..FollowerTimerState::default() };
     }
 
     /// Gives up on the leader, and starts the timer for an election.
     pub(crate) fn give_up(&self) {
-        *self.state.lock() = State::default();
+        *self.state.lock() = FollowerTimerState::default();
     }
 
     /// Adds a tick and returns the sum.
@@ -82,14 +85,14 @@ impl Silence {
         let mut state = self.state.lock();
         let due = state.heard && state.probe.is_none() && state.waited >= after;
         if due {
-            state.probe = Some(Probe::Unanswered);
+            state.probe = Some(LeaderProbe::Unanswered);
         }
         due
     }
 
     /// Records the result, unless the silence has ended. A probe that a lossy link may have lost is due again.
-    pub(crate) fn end_probe(&self, result: Probe) {
-        let counts = result != Probe::Unanswered || !self.is_excused.load(Ordering::Relaxed);
+    pub(crate) fn end_probe(&self, result: LeaderProbe) {
+        let counts = result != LeaderProbe::Unanswered || !self.is_excused.load(Ordering::Relaxed);
         let mut state = self.state.lock();
         state.probe = state.probe.and(counts.then_some(result));
     }
@@ -98,12 +101,12 @@ impl Silence {
     pub(crate) fn limit(&self) -> Duration {
         let state = *self.state.lock();
         match state.probe {
-            Some(Probe::Refused) => self.timeouts.limits.election_timeout_min,
+            Some(LeaderProbe::Refused) => self.timeouts.limits.election_timeout_min,
             _ if state.heard && self.is_excused.load(Ordering::Relaxed) => {
                 self.timeouts.limits.election_timeout_max * EXCUSED_TIMEOUTS
             }
-            Some(Probe::Accepted) => self.timeouts.elections(BUSY_TIMEOUTS),
-            Some(Probe::Unanswered) | None => self.timeouts.election(),
+            Some(LeaderProbe::Accepted) => self.timeouts.elections(BUSY_TIMEOUTS),
+            Some(LeaderProbe::Unanswered) | None => self.timeouts.election(),
         }
     }
 
@@ -116,9 +119,9 @@ impl Silence {
     /// What is wrong with the leader, as the predicate of a sentence.
     pub(crate) fn cause(&self) -> &'static str {
         match self.state.lock().probe {
-            Some(Probe::Refused) => "has closed its port",
-            Some(Probe::Accepted) => "accepts connections but sends no heartbeats",
-            Some(Probe::Unanswered) => "cannot be reached",
+            Some(LeaderProbe::Refused) => "has closed its port",
+            Some(LeaderProbe::Accepted) => "accepts connections but sends no heartbeats",
+            Some(LeaderProbe::Unanswered) => "cannot be reached",
             None => "sends no heartbeats",
         }
     }
@@ -132,8 +135,10 @@ mod tests {
     #[test]
     fn a_busy_leader_gets_more_time_than_a_dead_one() {
         let timing = Timing::default();
-        for (probe, hears) in [(Probe::Accepted, true), (Probe::Refused, false), (Probe::Unanswered, false)] {
-            let silence = Silence::new(Arc::new(Timeouts::new(timing)));
+        for (probe, hears) in
+            [(LeaderProbe::Accepted, true), (LeaderProbe::Refused, false), (LeaderProbe::Unanswered, false)]
+        {
+            let silence = FollowerTimer::new(Arc::new(Timeouts::new(timing)));
             assert!(!silence.hears_leader(), "after a start");
             silence.end();
             assert!(silence.hears_leader() && !silence.begin_probe());
@@ -147,11 +152,11 @@ mod tests {
     #[test]
     fn a_leader_behind_a_lossy_link_gets_more_time_unless_its_port_is_closed() {
         let timing = Timing::default();
-        let silence = Silence::new(Arc::new(Timeouts::new(timing)));
+        let silence = FollowerTimer::new(Arc::new(Timeouts::new(timing)));
         silence.end();
         silence.set_excused(true);
         silence.advance(timing.election_timeout_max);
-        for (probe, hears) in [(Probe::Unanswered, true), (Probe::Refused, false)] {
+        for (probe, hears) in [(LeaderProbe::Unanswered, true), (LeaderProbe::Refused, false)] {
             assert!(silence.begin_probe());
             silence.end_probe(probe);
             assert_eq!(silence.hears_leader(), hears, "{probe:?}");
@@ -161,13 +166,13 @@ mod tests {
     #[test]
     fn late_heartbeats_do_not_delay_the_successor_of_a_killed_leader() {
         let timing = Timing::default();
-        let silence = Silence::new(Arc::new(Timeouts::new(timing)));
+        let silence = FollowerTimer::new(Arc::new(Timeouts::new(timing)));
         for _ in 0..3 {
             silence.end();
             silence.advance(timing.election_timeout_min);
         }
         assert!(silence.limit() > timing.election_timeout_min && silence.begin_probe());
-        silence.end_probe(Probe::Refused);
+        silence.end_probe(LeaderProbe::Refused);
         assert_eq!(silence.limit(), timing.election_timeout_min);
     }
 }

@@ -9,12 +9,12 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::{Raft, ReadPolicy, SnapshotPolicy};
 
-use crate::checkpoint::{Checkpoint, CheckpointError};
+use crate::checkpoint::{CheckpointError, LoadedCheckpoint};
 use crate::config::Config;
 use crate::directory::OpenError;
 use crate::disk::Disk;
 use crate::log::{LogConfig, LogDamage, LogStore};
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::peer::Peers;
 use crate::types::{PeerNode, TypeConfig};
 
@@ -26,7 +26,11 @@ pub(crate) fn not_ready(path: &Path, error: &dyn std::fmt::Display) -> OpenError
 }
 
 /// Reads the checkpoint and the log and checks that they belong together.
-pub(crate) fn load(config: &Config, disk: &Arc<dyn Disk>, store: Arc<Store>) -> Result<(LogStore, Machine), OpenError> {
+pub(crate) fn load(
+    config: &Config,
+    disk: &Arc<dyn Disk>,
+    store: Arc<Store>,
+) -> Result<(LogStore, StateMachine), OpenError> {
     let path = &config.data_dir;
     let checkpoint_failed = |error| match error {
         CheckpointError::Io(error) => OpenError::io(path, error),
@@ -34,7 +38,7 @@ pub(crate) fn load(config: &Config, disk: &Arc<dyn Disk>, store: Arc<Store>) -> 
     };
     // If the previous process died before it synced the directory, a power loss could still undo its renames.
     disk.sync().map_err(|error| OpenError::io(path, error))?;
-    let had_checkpoint = Checkpoint::exists(&**disk).map_err(|error| OpenError::io(path, error))?;
+    let had_checkpoint = LoadedCheckpoint::exists(&**disk).map_err(|error| OpenError::io(path, error))?;
     let log_config = LogConfig { segment_bytes: config.segment_bytes, ..LogConfig::default() };
     let log = LogStore::open(disk.clone(), log_config).map_err(|error| match error {
         LogDamage::Io(error) => OpenError::io(path, error),
@@ -44,8 +48,8 @@ pub(crate) fn load(config: &Config, disk: &Arc<dyn Disk>, store: Arc<Store>) -> 
     if !had_checkpoint && log.purged_log_id().is_some() {
         return Err(corrupt("the log starts after a checkpoint, but state.redb is missing".to_owned()));
     }
-    let checkpoint = Checkpoint::open(disk.clone()).map_err(checkpoint_failed)?;
-    let machine = Machine::open(store, checkpoint, config.checkpoint_bytes).map_err(checkpoint_failed)?;
+    let checkpoint = LoadedCheckpoint::open(disk.clone()).map_err(checkpoint_failed)?;
+    let machine = StateMachine::open(store, checkpoint, config.checkpoint_bytes).map_err(checkpoint_failed)?;
     let applied = machine.applied();
     let purged = log.purged_log_id();
     let last = log.last_log_id();
@@ -68,7 +72,7 @@ pub(crate) fn load(config: &Config, disk: &Arc<dyn Disk>, store: Arc<Store>) -> 
 }
 
 /// Forms a group of one at the first start.
-pub(crate) async fn form(raft: &Raft<TypeConfig, Machine>, id: u64, config: &Config) -> Result<(), String> {
+pub(crate) async fn form(raft: &Raft<TypeConfig, StateMachine>, id: u64, config: &Config) -> Result<(), String> {
     let own = config.peers.as_ref().map_or_else(PeerNode::default, |peers| PeerNode {
         name: peers.name.clone(),
         address: peers.advertise.clone(),
@@ -78,7 +82,7 @@ pub(crate) async fn form(raft: &Raft<TypeConfig, Machine>, id: u64, config: &Con
 }
 
 /// Returns when a group of one has applied everything acknowledged before.
-pub(crate) async fn become_ready(raft: Raft<TypeConfig, Machine>) -> Result<(), String> {
+pub(crate) async fn become_ready(raft: Raft<TypeConfig, StateMachine>) -> Result<(), String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     // Nobody else can be elected. Has no effect if this member already leads.
     raft.trigger().elect(false).await.map_err(|error| text(&error))?;
@@ -98,8 +102,8 @@ pub(crate) async fn start_raft(
     node_id: u64,
     peers: Peers,
     log: LogStore,
-    machine: Machine,
-) -> Result<Raft<TypeConfig, Machine>, OpenError> {
+    machine: StateMachine,
+) -> Result<Raft<TypeConfig, StateMachine>, OpenError> {
     let limit = config.timing.election_timeout_max.as_millis() as u64;
     let raft_config = openraft::Config {
         cluster_name: "coracle".to_owned(),

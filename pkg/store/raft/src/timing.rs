@@ -39,12 +39,12 @@ impl Default for Timing {
 #[derive(Debug)]
 pub(crate) struct Timeouts {
     pub(crate) limits: Timing,
-    peak: Mutex<Peak>,
+    peak: Mutex<PeakDelay>,
 }
 
 impl Timeouts {
     pub(crate) fn new(limits: Timing) -> Self {
-        Self { limits, peak: Mutex::new(Peak { delay: Duration::ZERO, at: Instant::now() }) }
+        Self { limits, peak: Mutex::new(PeakDelay { delay: Duration::ZERO, at: Instant::now() }) }
     }
 
     /// Records the duration of a sync or a round trip, or how late a timer or a heartbeat came.
@@ -66,12 +66,12 @@ impl Timeouts {
 
 /// The longest recent delay.
 #[derive(Debug)]
-struct Peak {
+struct PeakDelay {
     delay: Duration,
     at: Instant,
 }
 
-impl Peak {
+impl PeakDelay {
     fn value(&self, now: Instant) -> Duration {
         self.delay.mul_f64(0.5_f64.powf(now.duration_since(self.at).div_duration_f64(HALF_LIFE)))
     }
@@ -92,7 +92,7 @@ mod tests {
     fn lasting_delays_count_in_full_and_fade_afterwards() {
         let now = Instant::now();
         let delay = Duration::from_millis(500);
-        let mut peak = Peak { delay: Duration::ZERO, at: now };
+        let mut peak = PeakDelay { delay: Duration::ZERO, at: now };
         peak.observe(Duration::from_secs(60), now);
         assert_eq!(peak.value(now), STEP, "a single outage");
         for delay in [delay, delay, Duration::ZERO] {

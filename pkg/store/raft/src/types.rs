@@ -11,7 +11,7 @@ openraft::declare_raft_types!(
     /// The types of the one Raft group.
     pub(crate) TypeConfig:
         D = Command,
-        R = Response,
+        R = ApplyResponse,
         NodeId = u64,
         Node = PeerNode,
         Term = u64,
@@ -90,21 +90,21 @@ impl<'de> Deserialize<'de> for Command {
 
 /// The result of applying an entry, passed from the state machine to the proposer within this process.
 #[derive(Debug)]
-pub(crate) enum Response {
+pub(crate) enum ApplyResponse {
     /// The entry was not a transaction.
     Nothing,
     /// The transaction's outcome.
-    Outcome(mvcc::Outcome),
+    Outcome(mvcc::TransactionOutcome),
 }
 
 // openraft requires both traits so that applications can forward responses; ours never leave the process.
-impl Serialize for Response {
+impl Serialize for ApplyResponse {
     fn serialize<S: Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
         Err(serde::ser::Error::custom("responses are never sent"))
     }
 }
 
-impl<'de> Deserialize<'de> for Response {
+impl<'de> Deserialize<'de> for ApplyResponse {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
         Err(serde::de::Error::custom("responses are never sent"))
     }

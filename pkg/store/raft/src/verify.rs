@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mvcc::{Limits, Store};
+use mvcc::{HistoryLimits, Store};
 
-use crate::checkpoint::{self, Checkpoint, CheckpointError};
+use crate::checkpoint::{self, CheckpointError, LoadedCheckpoint};
 use crate::config::Config;
 use crate::directory::{LOCK, MARKER, OpenError, owner, read_marker};
 use crate::disk::Disk;
-use crate::log::{Contents, inspect, segment_id};
+use crate::log::{SegmentContents, inspect, segment_id};
 use crate::overlay::OverlayDisk;
 use crate::start::load;
 
@@ -21,35 +21,35 @@ const PROBLEMS_MAX: usize = 100;
 
 /// The findings for one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedFile {
     /// Its name in the directory, or the directory's for problems that concern several files.
     pub file: String,
     pub bytes: u64,
     /// A description of its contents.
     pub contents: String,
     /// What is wrong.
-    pub problems: Vec<Problem>,
+    pub problems: Vec<FileProblem>,
 }
 
 /// A problem with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct FileProblem {
     /// Where in the file, if known.
     pub offset: Option<u64>,
     pub detail: String,
 }
 
-impl Verified {
+impl VerifiedFile {
     fn problem(&mut self, offset: Option<u64>, detail: impl ToString) {
         if self.problems.len() < PROBLEMS_MAX {
-            self.problems.push(Problem { offset, detail: detail.to_string() });
+            self.problems.push(FileProblem { offset, detail: detail.to_string() });
         }
     }
 }
 
 /// Reads every frame of the log and every record of the checkpoint in `path`, then checks whether a start would accept
 /// them. The server must not be running.
-pub fn verify(path: &Path) -> Result<Vec<Verified>, OpenError> {
+pub fn verify(path: &Path) -> Result<Vec<VerifiedFile>, OpenError> {
     let io = |source| OpenError::io(path, source);
     if !path.join(MARKER).exists() {
         return Err(OpenError::Foreign { path: path.to_owned(), found: format!("there is no {MARKER}") });
@@ -58,7 +58,7 @@ pub fn verify(path: &Path) -> Result<Vec<Verified>, OpenError> {
     let mut found = vec![marker(path)];
     let disk: Arc<dyn Disk> = Arc::new(OverlayDisk::new(path.to_owned()));
     found.extend(segments(&*disk).map_err(io)?);
-    if Checkpoint::exists(&*disk).map_err(io)? {
+    if LoadedCheckpoint::exists(&*disk).map_err(io)? {
         found.push(records(&*disk).map_err(io)?);
     }
     if found.iter().all(|file| file.problems.is_empty()) {
@@ -82,9 +82,9 @@ fn take_lock(path: &Path) -> Result<Option<File>, OpenError> {
     }
 }
 
-fn marker(path: &Path) -> Verified {
+fn marker(path: &Path) -> VerifiedFile {
     let bytes = fs::metadata(path.join(MARKER)).map_or(0, |file| file.len());
-    let mut file = Verified { file: MARKER.to_owned(), bytes, ..Verified::default() };
+    let mut file = VerifiedFile { file: MARKER.to_owned(), bytes, ..VerifiedFile::default() };
     match read_marker(path) {
         Ok(Some(marker)) => file.contents = format!("member {:016x}", marker.node_id),
         Ok(None) => file.problem(None, "it is gone"),
@@ -93,7 +93,7 @@ fn marker(path: &Path) -> Verified {
     file
 }
 
-fn segments(disk: &dyn Disk) -> io::Result<Vec<Verified>> {
+fn segments(disk: &dyn Disk) -> io::Result<Vec<VerifiedFile>> {
     let mut names: Vec<_> = disk.list()?.into_iter().filter(|name| segment_id(name).is_some()).collect();
     names.sort();
     let mut found = Vec::new();
@@ -102,10 +102,10 @@ fn segments(disk: &dyn Disk) -> io::Result<Vec<Verified>> {
     for (at, name) in names.into_iter().enumerate() {
         let file = disk.open(&name, false)?;
         let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
-        let mut verified = Verified { bytes: content.len() as u64, ..Verified::default() };
+        let mut verified = VerifiedFile { bytes: content.len() as u64, ..VerifiedFile::default() };
         match file.read_at(0, &mut content) {
             Ok(()) => {
-                let Contents { frames, entries, torn, next: number, problem } =
+                let SegmentContents { frames, entries, torn, next: number, problem } =
                     inspect(&name, &Bytes::from(content), next, at + 1 == count);
                 next = number;
                 verified.contents = format!("{frames} frames, {entries} entries");
@@ -124,8 +124,8 @@ fn segments(disk: &dyn Disk) -> io::Result<Vec<Verified>> {
     Ok(found)
 }
 
-fn records(disk: &dyn Disk) -> io::Result<Verified> {
-    let mut file = Verified { file: checkpoint::FILE.to_owned(), ..Verified::default() };
+fn records(disk: &dyn Disk) -> io::Result<VerifiedFile> {
+    let mut file = VerifiedFile { file: checkpoint::FILE.to_owned(), ..VerifiedFile::default() };
     file.bytes = disk.open(checkpoint::FILE, false)?.len()?;
     let mut records = 0_u64;
     let read = checkpoint::inspect(disk, |record| {
@@ -149,16 +149,19 @@ fn records(disk: &dyn Disk) -> io::Result<Verified> {
 }
 
 /// Checks whether a start would accept the files, each of which is valid by itself.
-fn together(path: &Path, disk: &Arc<dyn Disk>) -> Option<Verified> {
-    match load(&Config::new(path), disk, Store::new(Limits::default())) {
+fn together(path: &Path, disk: &Arc<dyn Disk>) -> Option<VerifiedFile> {
+    match load(&Config::new(path), disk, Store::new(HistoryLimits::default())) {
         Ok((log, machine)) => {
             machine.close();
             log.close();
             None
         }
         Err(error) => {
-            let mut all =
-                Verified { file: ".".to_owned(), contents: "all files together".to_owned(), ..Verified::default() };
+            let mut all = VerifiedFile {
+                file: ".".to_owned(),
+                contents: "all files together".to_owned(),
+                ..VerifiedFile::default()
+            };
             let detail = match error {
                 OpenError::Corrupt { detail, .. } => detail,
                 other => other.to_string(),

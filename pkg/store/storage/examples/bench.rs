@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use serde_json::json;
-use storage::{At, Attributes, Config, ListOptions, NewObject, Storage};
+use storage::{Config, ListOptions, ListRevision, NewObject, SelectorAttributes, Storage};
 
 #[tokio::main]
 async fn main() {
@@ -42,7 +42,7 @@ fn object(name: &str) -> NewObject {
     let tree = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "namespace": "default",
         "uid": "0b3f4d5c-7d1e-4b8c-9a3b-0c6f2f3f1f11", "creationTimestamp": "2026-01-01T00:00:00Z",
         "labels": {"app": "bench"}}, "data": {"key": "x".repeat(100)}});
-    let attributes = Attributes {
+    let attributes = SelectorAttributes {
         labels: [("app".into(), "bench".into())].into(),
         fields: [("metadata.name".into(), name.into()), ("metadata.namespace".into(), "default".into())].into(),
     };
@@ -119,7 +119,8 @@ fn lists(store: &Storage) {
         if page.next.is_none() {
             break;
         }
-        options = ListOptions { at: At::Exact(page.revision.get()), after: page.next, limit: 500, predicate: None };
+        options =
+            ListOptions { at: ListRevision::Exact(page.revision.get()), after: page.next, limit: 500, predicate: None };
     }
     println!("in pages of 500      {:>10.1?} each ({pages} pages, {items} items)", started.elapsed() / pages);
 }

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use serde_json::json;
-use storage::{Attributes, Config, NewObject, Storage};
+use storage::{Config, NewObject, SelectorAttributes, Storage};
 
 #[tokio::main]
 async fn main() {
@@ -24,7 +24,7 @@ async fn main() {
                     let name = format!("{life}-{caller}-{number}");
                     let tree = json!({"metadata": {"name": name}, "data": "x".repeat(300)});
                     let key = format!("/registry/core/pods/default/{name}");
-                    let object = NewObject::encode(&tree, Attributes::default());
+                    let object = NewObject::encode(&tree, SelectorAttributes::default());
                     let created = store.create(&key, object).await.expect("a create");
                     // A single write, so that a line is either complete or missing.
                     let line = format!("{key} {}\n", created.revision());

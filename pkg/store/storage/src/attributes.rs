@@ -3,14 +3,14 @@ use compact_str::CompactString;
 
 /// The parts of an object that selectors read, extracted once and stored with the body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Attributes {
+pub struct SelectorAttributes {
     /// The object's labels.
     pub labels: Box<[(CompactString, CompactString)]>,
     /// The fields that selectors of this kind may use, such as `metadata.name`.
     pub fields: Box<[(CompactString, CompactString)]>,
 }
 
-impl Attributes {
+impl SelectorAttributes {
     pub fn encode(&self) -> Bytes {
         if self.labels.is_empty() && self.fields.is_empty() {
             return Bytes::new();
@@ -30,7 +30,7 @@ impl Attributes {
     }
 }
 
-/// The [`Attributes`] of a stored object, read in place: with 100,000 objects, copies would need hundreds of megabytes.
+/// The [`SelectorAttributes`] of a stored object, read in place: with 100,000 objects, copies would need hundreds of megabytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredAttributes<'a>(&'a [u8]);
 
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn attributes_are_read_in_place() {
-        let attributes = Attributes {
+        let attributes = SelectorAttributes {
             labels: [("app".into(), "web".into()), ("tier".into(), "".into())].into(),
             fields: [("metadata.name".into(), "x".into())].into(),
         };
@@ -98,6 +98,6 @@ mod tests {
         for cut in 0..bytes.len() {
             assert_eq!(StoredAttributes(&bytes[..cut]).field("metadata.name"), None);
         }
-        assert_eq!(Attributes::default().encode(), Bytes::new());
+        assert_eq!(SelectorAttributes::default().encode(), Bytes::new());
     }
 }

@@ -18,16 +18,16 @@ type Cell = Mutex<Option<Bytes>>;
 
 /// Holds the encoding of one object. Costs a pointer until the first call.
 #[derive(Default)]
-pub(crate) struct Slot(OnceLock<Arc<Cell>>);
+pub(crate) struct EncodingSlot(OnceLock<Arc<Cell>>);
 
-impl Slot {
+impl EncodingSlot {
     /// The encoding, made by `make` if it is not cached. Concurrent readers wait for it.
     pub fn get_or_make(&self, make: impl FnOnce() -> Bytes) -> Bytes {
-        static KEPT: LazyLock<Kept> = LazyLock::new(|| Kept::new(ENCODINGS_MAX));
+        static KEPT: LazyLock<EncodingCache> = LazyLock::new(|| EncodingCache::new(ENCODINGS_MAX));
         self.get_or_make_in(&KEPT, make)
     }
 
-    fn get_or_make_in(&self, kept: &Kept, make: impl FnOnce() -> Bytes) -> Bytes {
+    fn get_or_make_in(&self, kept: &EncodingCache, make: impl FnOnce() -> Bytes) -> Bytes {
         let cell = self.0.get_or_init(Arc::default);
         let mut encoding = cell.lock();
         if let Some(bytes) = &*encoding {
@@ -43,19 +43,19 @@ impl Slot {
 }
 
 /// The filled slots, oldest first.
-struct Kept {
+struct EncodingCache {
     bound: usize,
-    queue: Mutex<Queue>,
+    queue: Mutex<EvictionQueue>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct EvictionQueue {
     entries: VecDeque<(Weak<Cell>, usize)>,
     /// Bytes of all entries. Objects that no longer exist count until their entry is dropped.
     total: usize,
 }
 
-impl Kept {
+impl EncodingCache {
     fn new(bound: usize) -> Self {
         Self { bound, queue: Mutex::default() }
     }
@@ -81,7 +81,7 @@ impl Kept {
 mod tests {
     use super::*;
 
-    fn made(slot: &Slot, kept: &Kept, size: usize) -> bool {
+    fn made(slot: &EncodingSlot, kept: &EncodingCache, size: usize) -> bool {
         let mut made = false;
         let bytes = slot.get_or_make_in(kept, || {
             made = true;
@@ -93,8 +93,8 @@ mod tests {
 
     #[test]
     fn an_encoding_is_made_once_while_there_is_room() {
-        let kept = Kept::new(3 * (100 + ENTRY));
-        let slots: Vec<Slot> = (0..4).map(|_| Slot::default()).collect();
+        let kept = EncodingCache::new(3 * (100 + ENTRY));
+        let slots: Vec<EncodingSlot> = (0..4).map(|_| EncodingSlot::default()).collect();
         for slot in &slots[..3] {
             assert!(made(slot, &kept, 100));
         }
@@ -107,9 +107,9 @@ mod tests {
 
     #[test]
     fn objects_that_are_gone_make_room() {
-        let kept = Kept::new(10 * (100 + ENTRY));
+        let kept = EncodingCache::new(10 * (100 + ENTRY));
         for _ in 0..1000 {
-            assert!(made(&Slot::default(), &kept, 100));
+            assert!(made(&EncodingSlot::default(), &kept, 100));
         }
         let queue = kept.queue.lock();
         assert!(queue.entries.len() <= 10 && queue.total <= kept.bound);
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn what_is_larger_than_all_room_is_made_each_time() {
-        let kept = Kept::new(100);
-        let slot = Slot::default();
+        let kept = EncodingCache::new(100);
+        let slot = EncodingSlot::default();
         assert!(made(&slot, &kept, 1000) && made(&slot, &kept, 1000));
         assert_eq!(kept.queue.lock().total, 0);
     }

@@ -56,7 +56,7 @@ impl Storage {
     }
 
     /// Follows the other servers and the leader. The channel closes when the store does.
-    pub fn roster(&self) -> watch::Receiver<raft::Roster> {
+    pub fn roster(&self) -> watch::Receiver<raft::MemberRoster> {
         self.node().roster()
     }
 

@@ -30,17 +30,17 @@ mod storage;
 mod update;
 mod watch;
 
-pub use attributes::{Attributes, StoredAttributes};
+pub use attributes::{SelectorAttributes, StoredAttributes};
 pub use encryption::{Encryption, key_ids_in};
 pub use error::StorageError;
-pub use list::{At, ListOptions, Page, Predicate};
+pub use list::{ListOptions, ListRevision, Predicate, StoredPage};
 pub use mvcc::{EventKind, Revision};
-pub use object::{Companion, NewObject, StoredObject};
+pub use object::{CompanionWrite, NewObject, StoredObject};
 pub use raft::{
-    Answerer, AskError, EraseError, Integrity, Member, OpenError, PEER_SERVER_NAME, PacketLoss, PeerConfig, Problem,
-    Roster, StateReport, Timing, Verified, verify,
+    Answerer, AskError, EraseError, FileProblem, IntegrityReport, Member, MemberRoster, OpenError, PEER_SERVER_NAME,
+    PacketLoss, PeerConfig, StateReport, Timing, VerifiedFile, verify,
 };
 pub use resource_version::{InvalidResourceVersion, ResourceVersion};
 pub use storage::{Config, Statistics, Storage};
-pub use update::{Change, Outcome, UpdateError};
+pub use update::{UpdateChange, UpdateError, UpdateOutcome};
 pub use watch::{Watch, WatchEnd, WatchEvent};

@@ -8,7 +8,7 @@ use crate::{Encryption, StorageError, StoredObject};
 
 /// The state that a list shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum At {
+pub enum ListRevision {
     /// The newest.
     #[default]
     Newest,
@@ -24,7 +24,7 @@ pub type Predicate = Arc<dyn Fn(&StoredObject) -> bool + Send + Sync>;
 /// Options of a list.
 #[derive(Clone, Default)]
 pub struct ListOptions {
-    pub at: At,
+    pub at: ListRevision,
     /// Only keys after this one, the last key of the previous page.
     pub after: Option<String>,
     /// Maximum number of objects on the page; 0 for no limit.
@@ -46,7 +46,7 @@ impl fmt::Debug for ListOptions {
 
 /// One page of a list.
 #[derive(Clone, Debug)]
-pub struct Page {
+pub struct StoredPage {
     /// The objects, ordered by key.
     pub items: Vec<StoredObject>,
     /// The revision of the listed state; further pages must be requested at exactly this one.
@@ -58,17 +58,19 @@ pub struct Page {
 }
 
 /// The state that `at` refers to.
-pub(crate) fn snapshot(store: &Store, at: At) -> Result<Snapshot, StorageError> {
+pub(crate) fn snapshot(store: &Store, at: ListRevision) -> Result<Snapshot, StorageError> {
     match at {
-        At::Newest => Ok(store.snapshot()),
-        At::NotOlderThan(revision) => {
+        ListRevision::Newest => Ok(store.snapshot()),
+        ListRevision::NotOlderThan(revision) => {
             let snapshot = store.snapshot();
             if snapshot.revision().get() < revision {
                 return Err(StorageError::TooLarge { requested: revision, current: snapshot.revision() });
             }
             Ok(snapshot)
         }
-        At::Exact(revision) => store.snapshot_at(revision).map_err(|error| StorageError::out_of_range(error, revision)),
+        ListRevision::Exact(revision) => {
+            store.snapshot_at(revision).map_err(|error| StorageError::out_of_range(error, revision))
+        }
     }
 }
 
@@ -77,9 +79,9 @@ pub(crate) fn list(
     encryption: &Encryption,
     prefix: &str,
     options: &ListOptions,
-) -> Result<Page, StorageError> {
+) -> Result<StoredPage, StorageError> {
     let snapshot = snapshot(store, options.at)?;
-    let mut page = Page { items: Vec::new(), revision: snapshot.revision(), next: None, remaining: None };
+    let mut page = StoredPage { items: Vec::new(), revision: snapshot.revision(), next: None, remaining: None };
     let mut range = snapshot.range(prefix.as_bytes(), options.after.as_deref().map(str::as_bytes));
     for record in range.by_ref() {
         let object = encryption.open(record);

@@ -1,13 +1,13 @@
 use std::sync::{Arc, LazyLock};
 
-use apimachinery::managed::Ordered;
+use apimachinery::managed::OrderedTree;
 use bytes::Bytes;
 use mvcc::{Record, Revision};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value};
 
-use crate::encodings::Slot;
-use crate::{Attributes, StoredAttributes};
+use crate::encodings::EncodingSlot;
+use crate::{SelectorAttributes, StoredAttributes};
 
 /// An object to be stored. It is encoded once, before the write is proposed, with an empty slot for its
 /// `resourceVersion`.
@@ -18,25 +18,25 @@ pub struct NewObject {
     /// The offset between the quotes of that string.
     pub stamp_at: u32,
     /// The parts that selectors read.
-    pub attributes: Attributes,
+    pub attributes: SelectorAttributes,
 }
 
 impl NewObject {
     /// Encodes `object` with an empty slot for its revision. Its own `metadata.resourceVersion`, if any, is left out.
-    pub fn encode(object: &Value, attributes: Attributes) -> Self {
+    pub fn encode(object: &Value, attributes: SelectorAttributes) -> Self {
         Self::encode_with(object, None, attributes)
     }
 
     /// Like [`encode`](Self::encode), with this JSON as `metadata.managedFields` instead of the object's own.
-    pub fn encode_with(object: &Value, managed_fields: Option<&str>, attributes: Attributes) -> Self {
-        let mut writer = Writer { out: Vec::with_capacity(CAPACITY), stamp_at: 0, managed_fields };
+    pub fn encode_with(object: &Value, managed_fields: Option<&str>, attributes: SelectorAttributes) -> Self {
+        let mut writer = ObjectWriter { out: Vec::with_capacity(CAPACITY), stamp_at: 0, managed_fields };
         let empty = Map::new();
         writer.object(object.as_object().unwrap_or(&empty));
         Self { body: Bytes::from(writer.out), stamp_at: writer.stamp_at as u32, attributes }
     }
 }
 
-struct Writer<'a> {
+struct ObjectWriter<'a> {
     out: Vec<u8>,
     stamp_at: usize,
     managed_fields: Option<&'a str>,
@@ -49,7 +49,7 @@ const METADATA: &str = "metadata";
 const RESOURCE_VERSION: &str = "resourceVersion";
 const MANAGED_FIELDS: &str = "managedFields";
 
-impl Writer<'_> {
+impl ObjectWriter<'_> {
     fn object(&mut self, object: &Map<String, Value>) {
         let empty = Map::new();
         let metadata = object.get(METADATA).and_then(Value::as_object).unwrap_or(&empty);
@@ -103,7 +103,7 @@ impl Writer<'_> {
     }
 
     fn value(&mut self, value: &Value) {
-        self.json(&Ordered(value));
+        self.json(&OrderedTree(value));
     }
 
     fn json(&mut self, value: &(impl serde::Serialize + ?Sized)) {
@@ -174,7 +174,7 @@ impl StoredObject {
     /// The object in a second encoding (protobuf). It is made at the first call and shared by all users of the object,
     /// as long as the cache for encodings has room for it.
     pub fn encoding(&self, make: impl FnOnce(&Self) -> Bytes) -> Bytes {
-        match self.encrypted.as_ref().unwrap_or(&self.record).extension(Slot::default) {
+        match self.encrypted.as_ref().unwrap_or(&self.record).extension(EncodingSlot::default) {
             Some(slot) => slot.get_or_make(|| make(self)),
             None => make(self),
         }
@@ -215,7 +215,7 @@ impl StoredObject {
 
 /// A change of another object that happens together with a write or not at all.
 #[derive(Clone, Debug)]
-pub enum Companion {
+pub enum CompanionWrite {
     /// Its key must still be free.
     Create { key: String, object: NewObject },
     /// It must still have the version `seen`.
@@ -232,7 +232,7 @@ mod tests {
 
     /// The written bytes must equal serde_json's output for the same tree with an empty resourceVersion.
     fn check(object: Value) {
-        let new = NewObject::encode(&object, Attributes::default());
+        let new = NewObject::encode(&object, SelectorAttributes::default());
         let mut expected = object;
         if !expected[METADATA].is_object() {
             expected[METADATA] = json!({});
@@ -249,9 +249,9 @@ mod tests {
         for metadata in [json!({}), json!({"name": "a", "uid": "u"}), json!({"labels": {}, "managedFields": [1]})] {
             let mut object = json!({"kind": "A", "metadata": metadata});
             let text = list.to_string();
-            let beside = NewObject::encode_with(&object, Some(&text), Attributes::default());
+            let beside = NewObject::encode_with(&object, Some(&text), SelectorAttributes::default());
             object["metadata"]["managedFields"] = list.clone();
-            let inside = NewObject::encode(&object, Attributes::default());
+            let inside = NewObject::encode(&object, SelectorAttributes::default());
             assert_eq!((beside.body, beside.stamp_at), (inside.body, inside.stamp_at));
         }
     }

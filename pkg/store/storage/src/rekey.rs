@@ -15,7 +15,7 @@ use crate::{Storage, StorageError};
 const REWRITES: usize = 32;
 
 impl Storage {
-    fn protected(&self) -> mvcc::Range {
+    fn protected(&self) -> mvcc::PrefixRange {
         self.store().snapshot().range(self.encryption().prefix.as_bytes(), None)
     }
 

@@ -1,6 +1,6 @@
 //! Statistics and health of the store.
 
-use raft::{Integrity, Member, StateReport};
+use raft::{IntegrityReport, Member, StateReport};
 
 use crate::Storage;
 
@@ -12,7 +12,7 @@ impl Storage {
     }
 
     /// The result of the last comparison, which happens every few minutes.
-    pub fn integrity(&self) -> Integrity {
+    pub fn integrity(&self) -> IntegrityReport {
         self.node().integrity()
     }
 

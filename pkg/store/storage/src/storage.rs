@@ -3,11 +3,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mvcc::{Choice, Operation, Precondition, Revision, Store, Transaction};
+use mvcc::{Operation, Precondition, Revision, Store, Transaction, WatchFilter};
 use raft::{Node, OpenError, PeerConfig, Timing};
 
 use crate::{
-    At, Companion, Encryption, ListOptions, NewObject, Page, StorageError, StoredAttributes, StoredObject, Watch, list,
+    CompanionWrite, Encryption, ListOptions, ListRevision, NewObject, StorageError, StoredAttributes, StoredObject,
+    StoredPage, Watch, list,
 };
 
 pub use raft::Statistics;
@@ -53,7 +54,7 @@ pub struct Config {
 impl Config {
     /// The default configuration.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
-        let history = mvcc::Limits::default();
+        let history = mvcc::HistoryLimits::default();
         Self {
             data_dir: data_dir.into(),
             history_bytes_max: history.ring_bytes_max,
@@ -83,7 +84,7 @@ fn history_bytes(config: &Config) -> usize {
 }
 
 /// What changed before a write could happen, so that it was not done.
-pub(crate) enum Beaten {
+pub(crate) enum WriteConflict {
     /// The object itself, with its current version.
     Object(Option<StoredObject>),
     /// A companion.
@@ -101,10 +102,10 @@ pub(crate) fn delete(key: &str) -> Operation {
 /// The store of all objects. Clones share it.
 #[derive(Clone)]
 pub struct Storage {
-    inner: Arc<Inner>,
+    inner: Arc<SharedStorage>,
 }
 
-struct Inner {
+struct SharedStorage {
     node: Node,
     object_bytes_max: usize,
     encryption: Encryption,
@@ -140,7 +141,7 @@ impl Storage {
         node.quota_exempt = config.quota_exempt.into_iter().map(Bytes::from).collect();
         let node = Node::open(node).await?;
         Ok(Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(SharedStorage {
                 node,
                 object_bytes_max: config.object_bytes_max,
                 encryption: config.encryption,
@@ -182,7 +183,7 @@ impl Storage {
         &self,
         key: &str,
         object: NewObject,
-        companions: Vec<Companion>,
+        companions: Vec<CompanionWrite>,
     ) -> Result<Option<StoredObject>, StorageError> {
         let exists = || StorageError::KeyExists { key: key.to_owned() };
         // If the key exists here there is no need for a log entry. In a group it may have been deleted on another
@@ -195,8 +196,8 @@ impl Storage {
         }
         match self.write(absent(key), self.put(key, object)?, companions).await? {
             Ok(stored) => Ok(Some(stored)),
-            Err(Beaten::Companion) => Ok(None),
-            Err(Beaten::Object(_)) => Err(exists()),
+            Err(WriteConflict::Companion) => Ok(None),
+            Err(WriteConflict::Object(_)) => Err(exists()),
         }
     }
 
@@ -220,16 +221,16 @@ impl Storage {
         &self,
         precondition: Precondition,
         operation: Operation,
-        companions: Vec<Companion>,
-    ) -> Result<Result<StoredObject, Beaten>, StorageError> {
+        companions: Vec<CompanionWrite>,
+    ) -> Result<Result<StoredObject, WriteConflict>, StorageError> {
         let mut transaction = Transaction { preconditions: vec![precondition], operations: vec![operation] };
         for companion in companions {
             let (precondition, operation) = match companion {
-                Companion::Create { key, object } => (absent(&key), self.put(&key, object)?),
-                Companion::Replace { seen, object } => {
+                CompanionWrite::Create { key, object } => (absent(&key), self.put(&key, object)?),
+                CompanionWrite::Replace { seen, object } => {
                     (Precondition::unchanged(seen.record()), self.put(seen.key(), object)?)
                 }
-                Companion::Delete { seen } => (Precondition::unchanged(seen.record()), delete(seen.key())),
+                CompanionWrite::Delete { seen } => (Precondition::unchanged(seen.record()), delete(seen.key())),
             };
             transaction.preconditions.push(precondition);
             transaction.operations.push(operation);
@@ -242,15 +243,15 @@ impl Storage {
         transaction.operations.iter_mut().try_for_each(|operation| encryption.seal(operation))?;
         let proposed = self.inner.node.propose(&transaction).await;
         match proposed.map_err(|error| StorageError::from_propose(&error))? {
-            mvcc::Outcome::Committed(events) => match events.first() {
+            mvcc::TransactionOutcome::Committed(events) => match events.first() {
                 Some(event) => Ok(Ok(self.object(event.record.clone()))),
-                None => Ok(Err(Beaten::Object(None))),
+                None => Ok(Err(WriteConflict::Object(None))),
             },
-            mvcc::Outcome::Conflict { precondition: 0, current } => {
-                Ok(Err(Beaten::Object(current.map(|record| self.object(record)))))
+            mvcc::TransactionOutcome::Conflict { precondition: 0, current } => {
+                Ok(Err(WriteConflict::Object(current.map(|record| self.object(record)))))
             }
-            mvcc::Outcome::Conflict { .. } => Ok(Err(Beaten::Companion)),
-            mvcc::Outcome::Malformed(error) => Err(StorageError::Unavailable(error.to_string())),
+            mvcc::TransactionOutcome::Conflict { .. } => Ok(Err(WriteConflict::Companion)),
+            mvcc::TransactionOutcome::Malformed(error) => Err(StorageError::Unavailable(error.to_string())),
         }
     }
 
@@ -261,7 +262,7 @@ impl Storage {
     }
 
     /// Like [`Self::get`], but from the state that `at` refers to, with its revision.
-    pub fn get_at(&self, key: &str, at: At) -> Result<(Option<StoredObject>, Revision), StorageError> {
+    pub fn get_at(&self, key: &str, at: ListRevision) -> Result<(Option<StoredObject>, Revision), StorageError> {
         let snapshot = list::snapshot(self.store(), at)?;
         Ok((snapshot.get(key.as_bytes()).map(|record| self.object(record)), snapshot.revision()))
     }
@@ -274,7 +275,7 @@ impl Storage {
     }
 
     /// The objects whose keys start with `prefix` (which ends in `/`), ordered by key, at one revision.
-    pub fn list(&self, prefix: &str, options: &ListOptions) -> Result<Page, StorageError> {
+    pub fn list(&self, prefix: &str, options: &ListOptions) -> Result<StoredPage, StorageError> {
         list::list(self.store(), self.encryption(), prefix, options)
     }
 
@@ -297,7 +298,7 @@ impl Storage {
         from: u64,
         field: Option<(&'static str, &str)>,
     ) -> Result<Watch, StorageError> {
-        let choice = field.map(|(name, value)| Choice {
+        let choice = field.map(|(name, value)| WatchFilter {
             name,
             value: Bytes::copy_from_slice(value.as_bytes()),
             find: StoredAttributes::field_in,

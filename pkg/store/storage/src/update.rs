@@ -1,27 +1,27 @@
 use futures::future::BoxFuture;
 use mvcc::Precondition;
 
-use crate::storage::{Beaten, absent, delete};
-use crate::{Companion, NewObject, Storage, StorageError, StoredObject};
+use crate::storage::{WriteConflict, absent, delete};
+use crate::{CompanionWrite, NewObject, Storage, StorageError, StoredObject};
 
 /// The change that an update makes.
 #[derive(Clone, Debug)]
-pub enum Change {
+pub enum UpdateChange {
     /// Changes nothing.
     Keep,
     /// Writes this object.
     Put(NewObject),
     /// Writes this object together with its companions.
-    PutWith(NewObject, Vec<Companion>),
+    PutWith(NewObject, Vec<CompanionWrite>),
     /// Deletes the object.
     Delete,
     /// Deletes the object, and changes its companions with it.
-    DeleteWith(Vec<Companion>),
+    DeleteWith(Vec<CompanionWrite>),
 }
 
 /// The result of an update.
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum UpdateOutcome {
     /// Nothing was changed; contains the existing object.
     Unchanged(Option<StoredObject>),
     /// The object was written.
@@ -46,9 +46,9 @@ impl Storage {
     /// object or one of its companions changes before the result is written, `change` is called again with the newer
     /// version, so nothing unseen is ever overwritten. It is also called again before a refusal or an answer to change
     /// nothing counts, if another server had a newer version than it was shown.
-    pub async fn guaranteed_update<'a, E, F>(&self, key: &str, mut change: F) -> Result<Outcome, UpdateError<E>>
+    pub async fn guaranteed_update<'a, E, F>(&self, key: &str, mut change: F) -> Result<UpdateOutcome, UpdateError<E>>
     where
-        F: FnMut(Option<StoredObject>) -> BoxFuture<'a, Result<Change, E>> + Send,
+        F: FnMut(Option<StoredObject>) -> BoxFuture<'a, Result<UpdateChange, E>> + Send,
     {
         let mut current = self.get(key);
         // No other server can have newer versions.
@@ -56,12 +56,12 @@ impl Storage {
         loop {
             let wanted = change(current.clone()).await;
             let writes = match &wanted {
-                Err(_) | Ok(Change::Keep) => false,
+                Err(_) | Ok(UpdateChange::Keep) => false,
                 // A write without changes gets no revision and wakes no watcher.
-                Ok(Change::Put(object) | Change::PutWith(object, _)) => {
+                Ok(UpdateChange::Put(object) | UpdateChange::PutWith(object, _)) => {
                     !current.as_ref().is_some_and(|current| current.same_as(object))
                 }
-                Ok(Change::Delete | Change::DeleteWith(_)) => current.is_some(),
+                Ok(UpdateChange::Delete | UpdateChange::DeleteWith(_)) => current.is_some(),
             };
             if !writes && !std::mem::replace(&mut newest, true) {
                 self.read_barrier().await?;
@@ -73,23 +73,23 @@ impl Storage {
             }
             let wanted = wanted.map_err(UpdateError::Refused)?;
             if !writes {
-                return Ok(Outcome::Unchanged(current));
+                return Ok(UpdateOutcome::Unchanged(current));
             }
             let (operation, companions, deletes) = match wanted {
-                Change::Put(object) => (self.put(key, object)?, Vec::new(), false),
-                Change::PutWith(object, companions) => (self.put(key, object)?, companions, false),
-                Change::Keep | Change::Delete => (delete(key), Vec::new(), true),
-                Change::DeleteWith(companions) => (delete(key), companions, true),
+                UpdateChange::Put(object) => (self.put(key, object)?, Vec::new(), false),
+                UpdateChange::PutWith(object, companions) => (self.put(key, object)?, companions, false),
+                UpdateChange::Keep | UpdateChange::Delete => (delete(key), Vec::new(), true),
+                UpdateChange::DeleteWith(companions) => (delete(key), companions, true),
             };
             let precondition = match &current {
                 Some(object) => Precondition::unchanged(object.record()),
                 None => absent(key),
             };
             match self.write(precondition, operation, companions).await? {
-                Ok(object) if deletes => return Ok(Outcome::Deleted(object)),
-                Ok(object) => return Ok(Outcome::Put(object)),
-                Err(Beaten::Object(there)) => current = there,
-                Err(Beaten::Companion) => {}
+                Ok(object) if deletes => return Ok(UpdateOutcome::Deleted(object)),
+                Ok(object) => return Ok(UpdateOutcome::Put(object)),
+                Err(WriteConflict::Object(there)) => current = there,
+                Err(WriteConflict::Companion) => {}
             }
         }
     }

@@ -112,7 +112,7 @@ async fn workloads_are_complete(hosts: &[Host], pods: &[Value]) -> anyhow::Resul
 
 async fn running(host: &Host) -> anyhow::Result<Vec<Instance>> {
     let socket = host.proc_dir().join("root/run/coracle/containerd/containerd.sock");
-    let runtime = cri::Remote::new(&format!("unix://{}", socket.display()))?;
+    let runtime = cri::RemoteRuntime::new(&format!("unix://{}", socket.display()))?;
     let mut instances = Vec::new();
     for container in runtime.list_containers(None).await? {
         if container.state() == ContainerState::ContainerRunning {

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::jiff::Timestamp;
 use pki::inspect::{CertificateFacts, certificate_facts, pem_blocks, request_facts};
-use pki::{Authority, Sans};
+use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 
 use crate::Cluster;
@@ -40,7 +40,7 @@ fn volume(cluster: &Cluster, more: Value) -> Value {
 /// Signs the nodes' requests in the test's namespace while `work` runs.
 async fn signed<T>(
     cluster: &Cluster,
-    authority: &Authority,
+    authority: &CertificateAuthority,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let mut requests = cluster.of(POD_CERTIFICATE_REQUEST).watch_from_now("").await?;
@@ -60,7 +60,7 @@ async fn signed<T>(
 }
 
 /// Returns a request's status with a certificate for the pod's host name and the requested path.
-fn issue(authority: &Authority, request: &Value) -> anyhow::Result<Value> {
+fn issue(authority: &CertificateAuthority, request: &Value) -> anyhow::Result<Value> {
     let spec = &request["spec"];
     let stub = STANDARD.decode(spec["stubPKCS10Request"].as_str().unwrap_or_default())?;
     let key = request_facts(&stub).map_err(|fault| anyhow::anyhow!("the request is bad: {fault:?}"))?.public_key;
@@ -84,7 +84,7 @@ fn issue(authority: &Authority, request: &Value) -> anyhow::Result<Value> {
 async fn shown(cluster: &Cluster, mut source: Value) -> anyhow::Result<CertificateFacts> {
     source["credentialBundlePath"] = json!("credentials.pem");
     let case = Case::new("one").mounts("/volume", volume(cluster, source)).shows("cat /volume/credentials.pem");
-    let texts = signed(cluster, &Authority::generate("pods")?, case.texts(cluster)).await?;
+    let texts = signed(cluster, &CertificateAuthority::generate("pods")?, case.texts(cluster)).await?;
     let blocks = texts.first().map(|text| pem_blocks(text)).unwrap_or_default();
     let [key, certificate] = blocks.as_slice() else { anyhow::bail!("a key and a certificate, not {texts:?}") };
     ensure!(key.label == "PRIVATE KEY", "the key MUST come first, not {:?}", key.label);
@@ -133,7 +133,7 @@ async fn too_short_a_life(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// Client and server get certificates from their nodes and trust each other through the signer's bundle.
 async fn mutual_tls(cluster: &Cluster) -> anyhow::Result<()> {
-    let authority = Authority::generate("pods")?;
+    let authority = CertificateAuthority::generate("pods")?;
     let bundle = json!({
         "metadata": {"name": format!("{}:bundle", signer(cluster).replace('/', ":")), "labels": cluster.labels()},
         "spec": {"signerName": signer(cluster), "trustBundle": authority.cert_pem()},

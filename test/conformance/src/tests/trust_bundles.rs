@@ -1,7 +1,7 @@
 //! ClusterTrustBundles as files, selected by name, or by signer and labels.
 
 use futures::future::try_join_all;
-use pki::Authority;
+use pki::CertificateAuthority;
 use serde_json::{Value, json};
 
 use crate::Cluster;
@@ -37,7 +37,7 @@ fn volume(mut source: Value, path: &str) -> Value {
 
 /// Creates a bundle with a new CA and returns its certificate. The signer's name is the prefix of the bundle's name.
 async fn make(cluster: &Cluster, signer: Option<&str>, name: &str, labels: Value) -> anyhow::Result<String> {
-    let certificate = Authority::generate(name)?.cert_pem();
+    let certificate = CertificateAuthority::generate(name)?.cert_pem();
     let mut labels = labels;
     labels["conformance"] = json!(cluster.unique);
     let spec = json!({"signerName": signer, "trustBundle": certificate});

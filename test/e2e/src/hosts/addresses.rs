@@ -177,7 +177,7 @@ fn last_server_serves(servers: &mut [Host], vip: &str, service: &str) -> anyhow:
     let k = last.kubectl()?;
     let refuses = |query: &str| {
         let answer = k.run(&format!("get --raw '/api/v1/namespaces?resourceVersion=0{query}'"));
-        ensure!(answer.is_err_and(|error| format!("{error:#}").contains("cannot reach a quorum")), "no refusal");
+        ensure!(answer.is_err_and(|error| format!("{error:#}").contains("cannot reach a majority")), "no refusal");
         Ok(())
     };
     lost.iter_mut().try_for_each(Host::unplug)?;

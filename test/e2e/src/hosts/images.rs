@@ -78,8 +78,8 @@ pub fn stay_available() -> anyhow::Result<()> {
 }
 
 fn set_up(hosts: &[Host]) -> anyhow::Result<Registries> {
-    let own = pki::Authority::generate("registries")?;
-    let other = pki::Authority::generate("others")?;
+    let own = pki::CertificateAuthority::generate("registries")?;
+    let other = pki::CertificateAuthority::generate("others")?;
     let all = Registries {
         mirror: Registry::start(5000, None)?,
         of_nodes: Registry::start(5001, Some(&own))?,

@@ -29,7 +29,7 @@ const STALLING_PORT: u16 = 5010;
 const BYTES_BEFORE_STALL: u64 = 3 << 19;
 
 struct Registries {
-    authority: pki::Authority,
+    authority: pki::CertificateAuthority,
     /// The nodes have its login in `registries.yaml`.
     mirror: Registry,
     /// The nodes get its login from `docker login`.
@@ -157,7 +157,7 @@ fn imports(k: &Kubectl, host: &Host) -> anyhow::Result<()> {
 
 impl Registries {
     fn start() -> anyhow::Result<Self> {
-        let authority = pki::Authority::generate("registries")?;
+        let authority = pki::CertificateAuthority::generate("registries")?;
         let mirror = Registry::start(5011, Some(&authority))?;
         let private = Registry::start(5012, Some(&authority))?;
         let plain = Registry::start(5013, None)?;

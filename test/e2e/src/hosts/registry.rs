@@ -26,12 +26,11 @@ pub struct Registry {
 
 impl Registry {
     /// With a CA, it has a certificate of that one and wants a login.
-    pub fn start(port: u16, authority: Option<&pki::Authority>) -> anyhow::Result<Self> {
+    pub fn start(port: u16, authority: Option<&pki::CertificateAuthority>) -> anyhow::Result<Self> {
         let directory = host::work_dir().join(format!("registry-{port}"));
         let address = format!("{GATEWAY}:{port}");
         fs::create_dir_all(&directory)?;
-        let mut config =
-            json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": directory}}, "http": {"addr": address}});
+        let mut config = json!({"version": "0.1", "storage": {"filesystem": {"rootdirectory": directory}}, "http": {"addr": address}});
         if let Some(authority) = authority {
             let sans = pki::Sans { ips: vec![GATEWAY.parse()?], ..pki::Sans::default() };
             let leaf = authority.issue_server("registry", &[], &sans)?;
@@ -45,8 +44,12 @@ impl Registry {
         let file = directory.join("config.yml");
         fs::write(&file, config.to_string())?;
         let mut command = Command::new("docker-registry");
-        let process =
-            command.arg("serve").arg(file).stdout(Stdio::null()).stderr(File::create(directory.join("log"))?).spawn()?;
+        let process = command
+            .arg("serve")
+            .arg(file)
+            .stdout(Stdio::null())
+            .stderr(File::create(directory.join("log"))?)
+            .spawn()?;
         let registry = Self { address, process };
         eventually(Duration::from_secs(30), || Ok(std::net::TcpStream::connect(&registry.address).map(drop)?))?;
         Ok(registry)

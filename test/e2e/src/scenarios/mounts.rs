@@ -20,7 +20,7 @@ spec:
   - {name: data, persistentVolumeClaim: {claimName: first}}
   - {name: scratch, emptyDir: {}}
   - {name: settings, configMap: {name: settings}}
-  - {name: CA, configMap: {name: kube-root-ca.crt}}
+  - {name: authority, configMap: {name: kube-root-ca.crt}}
   containers:
   - name: main
     image: coracle.invalid/busybox:test
@@ -29,7 +29,7 @@ spec:
     - {name: data, mountPath: /data, subPath: db}
     - {name: settings, mountPath: /app}
     - {name: scratch, mountPath: /app/cache, subPath: a/b}
-    - {name: CA, mountPath: /app/ca, subPath: ca.crt}
+    - {name: authority, mountPath: /app/ca, subPath: ca.crt}
 ";
 
 fn claim(name: &str, volume: &str) -> String {

@@ -240,7 +240,7 @@ fn sign(k: &Kubectl, directory: &Path) -> anyhow::Result<()> {
         ensure!(!request.is_empty(), "there is no request");
         Ok(request)
     })?;
-    let authority = pki::Authority::generate("pods")?;
+    let authority = pki::CertificateAuthority::generate("pods")?;
     fs::write(directory.join("request"), base64::engine::general_purpose::STANDARD.decode(request)?)?;
     fs::write(directory.join("ca.pem"), authority.cert_pem())?;
     fs::write(directory.join("ca.key"), authority.key().to_pem())?;

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::{Attributes, Authorizer, Operation, Permission, Plugin};
+use crate::{Attributes, Authorizer, Operation, PermissionCheck, Plugin};
 
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";
@@ -20,7 +20,15 @@ fn may(authorizer: &dyn Authorizer, a: &Attributes<'_>, verb: &str, signer: &str
         let resource = "signers";
         let subresource = "";
         let namespace = "";
-        authorizer.is_allowed(&Permission { user: a.user, verb, group: GROUP, resource, subresource, namespace, name })
+        authorizer.is_allowed(&PermissionCheck {
+            user: a.user,
+            verb,
+            group: GROUP,
+            resource,
+            subresource,
+            namespace,
+            name,
+        })
     };
     asks(signer) || signer.split_once('/').is_some_and(|(domain, _)| asks(&format!("{domain}/*")))
 }

@@ -9,7 +9,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult};
 use serde_json::Value;
 
-use crate::{Attributes, Authorizer, Permission, Plugin};
+use crate::{Attributes, Authorizer, PermissionCheck, Plugin};
 
 const GROUP: &str = "resource.k8s.io";
 /// The node of the pod that a ServiceAccount's token belongs to.
@@ -23,7 +23,7 @@ impl ResourceClaimStatus {
         ["update", "patch"].iter().any(|verb| {
             let user = a.user;
             let verb = &format!("{prefix}{verb}");
-            self.0.is_allowed(&Permission {
+            self.0.is_allowed(&PermissionCheck {
                 user,
                 verb,
                 group: GROUP,

@@ -8,19 +8,19 @@ use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
 use super::default_of;
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const MARKS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 const OLD_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub struct DefaultStorageClass {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     classes: GroupResource,
 }
 
 impl DefaultStorageClass {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, classes: GroupResource::new("storage.k8s.io", "storageclasses") }
     }
 }

@@ -19,14 +19,14 @@ use crate::{Attributes, Plugin};
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EventLimits {
-    limits: Vec<Limit>,
+    limits: Vec<EventLimit>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Limit {
+struct EventLimit {
     #[serde(rename = "type")]
-    scope: Scope,
+    scope: EventLimitType,
     qps: NonZeroU32,
     burst: NonZeroU32,
     /// The number of buckets; 0 means upstream's default.
@@ -37,7 +37,7 @@ struct Limit {
 const BUCKETS: usize = 4096;
 
 #[derive(Clone, Copy, Debug, Deserialize)]
-enum Scope {
+enum EventLimitType {
     Server,
     Namespace,
     User,
@@ -47,7 +47,7 @@ enum Scope {
 /// The bucket of each key, and its last use: like upstream, a full table drops the least recently used.
 type Buckets = HashMap<String, (TokenBucket, Instant)>;
 
-pub struct EventRateLimit(Vec<(Limit, Mutex<Buckets>)>);
+pub struct EventRateLimit(Vec<(EventLimit, Mutex<Buckets>)>);
 
 impl EventRateLimit {
     pub fn new(settings: EventLimits) -> Self {
@@ -55,7 +55,7 @@ impl EventRateLimit {
     }
 }
 
-impl Limit {
+impl EventLimit {
     fn key(&self, a: &Attributes<'_>, event: &Value) -> String {
         const PARTS: [&str; 6] = [
             "source/component",
@@ -66,10 +66,10 @@ impl Limit {
             "involvedObject/uid",
         ];
         match self.scope {
-            Scope::Server => String::new(),
-            Scope::Namespace => a.namespace.to_owned(),
-            Scope::User => a.user.name.clone(),
-            Scope::SourceAndObject => PARTS.map(|part| event.str_at(part)).concat(),
+            EventLimitType::Server => String::new(),
+            EventLimitType::Namespace => a.namespace.to_owned(),
+            EventLimitType::User => a.user.name.clone(),
+            EventLimitType::SourceAndObject => PARTS.map(|part| event.str_at(part)).concat(),
         }
     }
 

@@ -8,19 +8,19 @@ use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
 use super::default_of;
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const GROUP: &str = "networking.k8s.io";
 const MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 const OLD_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 pub struct DefaultIngressClass {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     classes: GroupResource,
 }
 
 impl DefaultIngressClass {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, classes: GroupResource::new(GROUP, "ingressclasses") }
     }
 }

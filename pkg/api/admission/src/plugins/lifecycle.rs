@@ -4,21 +4,21 @@
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::status::{Cause, Details};
+use apimachinery::status::{StatusCause, StatusDetails};
 use apimachinery::{ApiError, ApiResult, GroupResource};
 use serde_json::Value;
 
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const IMMORTAL: &[&str] = &["default", "kube-system", "kube-public"];
 
 pub struct NamespaceLifecycle {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     namespaces: GroupResource,
 }
 
 impl NamespaceLifecycle {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, namespaces: GroupResource::new("", "namespaces") }
     }
 
@@ -46,8 +46,8 @@ fn being_terminated(a: &Attributes<'_>, object: &Value) -> ApiError {
     let namespace = a.namespace;
     let why = format!("unable to create new content in namespace {namespace} because it is being terminated");
     let error = a.forbidden(Some(object), why);
-    let mut details: Details = error.details().cloned().unwrap_or_default();
-    details.causes.push(Cause {
+    let mut details: StatusDetails = error.details().cloned().unwrap_or_default();
+    details.causes.push(StatusCause {
         reason: "NamespaceTerminating".to_owned(),
         message: format!("namespace {namespace} is being terminated"),
         field: "metadata.namespace".to_owned(),

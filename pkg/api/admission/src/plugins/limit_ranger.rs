@@ -10,17 +10,17 @@ use serde_json::Value;
 
 use super::map_mut;
 use crate::resources::{Amounts, amounts, of_pod};
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
 pub struct LimitRanger {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     ranges: GroupResource,
 }
 
 impl LimitRanger {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, ranges: GroupResource::new("", "limitranges") }
     }
 }

@@ -35,7 +35,7 @@ pub use limit_ranger::LimitRanger;
 pub use node_restriction::NodeRestriction;
 pub use pod_resize::{NodeDeclaredFeatureValidator, PodResizeValidator};
 pub use pod_security::{PodSecurity, PodSecuritySettings};
-pub use priority::Priority;
+pub use priority::PriorityPlugin;
 pub use runtime_class::RuntimeClass;
 pub use service_account::ServiceAccount;
 pub use storage::{PersistentVolumeClaimResize, StorageObjectInUseProtection};

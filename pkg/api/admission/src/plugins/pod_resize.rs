@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::node_features::{INIT_CONTAINER_RESIZE, POD_LEVEL_RESIZE};
-use apimachinery::status::Cause;
+use apimachinery::status::StatusCause;
 use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
 use crate::resources::{amounts, of_pod};
-use crate::{Attributes, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Plugin};
 
-pub struct PodResizeValidator(pub Arc<dyn Reader>);
-pub struct NodeDeclaredFeatureValidator(pub Arc<dyn Reader>);
+pub struct PodResizeValidator(pub Arc<dyn ObjectReader>);
+pub struct NodeDeclaredFeatureValidator(pub Arc<dyn ObjectReader>);
 
 /// The node of a bound pod whose spec the request resizes.
-fn node_of(reader: &dyn Reader, a: &Attributes<'_>, pod: &Value, old: &Value) -> ApiResult<Option<Arc<Value>>> {
+fn node_of(reader: &dyn ObjectReader, a: &Attributes<'_>, pod: &Value, old: &Value) -> ApiResult<Option<Arc<Value>>> {
     let name = pod.str_at("spec/nodeName");
     if !a.is_sub("", "pods", "resize") || name.is_empty() || pod.get("spec") == old.get("spec") {
         return Ok(None);
@@ -48,7 +48,11 @@ impl Plugin for PodResizeValidator {
             a.forbidden(Some(pod), format!("node didn't have enough allocatable resources: {}", excesses.join("; ")));
         // Autoscalers read the cause, and evict the pod instead.
         let mut details = error.details().cloned().unwrap_or_default();
-        details.causes.push(Cause { reason: "NodeCapacity".into(), message: String::new(), field: String::new() });
+        details.causes.push(StatusCause {
+            reason: "NodeCapacity".into(),
+            message: String::new(),
+            field: String::new(),
+        });
         Err(error.with_details(details))
     }
 }

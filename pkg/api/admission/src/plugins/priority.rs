@@ -8,17 +8,17 @@ use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
 use super::map_mut;
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const GROUP: &str = "scheduling.k8s.io";
 
-pub struct Priority {
-    reader: Arc<dyn Reader>,
+pub struct PriorityPlugin {
+    reader: Arc<dyn ObjectReader>,
     classes: GroupResource,
 }
 
-impl Priority {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+impl PriorityPlugin {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, classes: GroupResource::new(GROUP, "priorityclasses") }
     }
 
@@ -67,7 +67,7 @@ impl Priority {
     }
 }
 
-impl Plugin for Priority {
+impl Plugin for PriorityPlugin {
     fn name(&self) -> &'static str {
         "Priority"
     }
@@ -121,10 +121,10 @@ mod tests {
     #[test]
     fn the_class_sets_the_priority() {
         let create = ask(Operation::Create, "", "pods").named("p");
-        let bare = Priority::new(World::new([]));
+        let bare = PriorityPlugin::new(World::new([]));
         let out = passes(&bare, &create, &json!({"spec": {}}), None);
         assert_eq!(out["spec"], json!({"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}));
-        let plugin = Priority::new(World::new([class("high", 100, false), class("base", 5, true)]));
+        let plugin = PriorityPlugin::new(World::new([class("high", 100, false), class("base", 5, true)]));
         let run = |spec: Value| passes(&plugin, &create, &json!({"spec": spec}), None)["spec"].clone();
         let named =
             |name: &str, value: i64| json!({"priorityClassName": name, "priority": value, "preemptionPolicy": "Never"});
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn there_is_one_default() {
-        let plugin = Priority::new(World::new([class("base", 5, true)]));
+        let plugin = PriorityPlugin::new(World::new([class("base", 5, true)]));
         let create = ask(Operation::Create, GROUP, "priorityclasses").in_namespace("").named("two");
         passes(&plugin, &create, &class("two", 1, false), None);
         let error = fails(&plugin, &create, &class("two", 1, true), None);

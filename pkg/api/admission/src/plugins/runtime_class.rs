@@ -8,15 +8,15 @@ use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
 use super::{list_mut, map_mut};
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 pub struct RuntimeClass {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     classes: GroupResource,
 }
 
 impl RuntimeClass {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, classes: GroupResource::new("node.k8s.io", "runtimeclasses") }
     }
 

@@ -9,7 +9,7 @@ use rand::Rng;
 use serde_json::{Map, Value, json};
 
 use super::{MIRROR_ANNOTATION, list_mut, map_mut};
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME_PREFIX: &str = "kube-api-access-";
@@ -20,12 +20,12 @@ const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const ENFORCE_ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 
 pub struct ServiceAccount {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     accounts: GroupResource,
 }
 
 impl ServiceAccount {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, accounts: GroupResource::new("", "serviceaccounts") }
     }
 

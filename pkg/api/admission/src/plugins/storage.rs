@@ -8,7 +8,7 @@ use apimachinery::quantity::Quantity;
 use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 pub struct StorageObjectInUseProtection;
 
@@ -36,12 +36,12 @@ impl Plugin for StorageObjectInUseProtection {
 }
 
 pub struct PersistentVolumeClaimResize {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     classes: GroupResource,
 }
 
 impl PersistentVolumeClaimResize {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, classes: GroupResource::new("storage.k8s.io", "storageclasses") }
     }
 }

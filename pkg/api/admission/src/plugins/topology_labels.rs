@@ -7,17 +7,17 @@ use apimachinery::meta::{ObjectExt, object_mut};
 use apimachinery::{ApiResult, GroupResource};
 use serde_json::Value;
 
-use crate::{Attributes, Operation, Plugin, Reader};
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
 pub struct PodTopologyLabels {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     nodes: GroupResource,
 }
 
 impl PodTopologyLabels {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, nodes: GroupResource::new("", "nodes") }
     }
 }

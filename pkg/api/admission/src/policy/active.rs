@@ -9,59 +9,59 @@ use std::sync::Arc;
 use apimachinery::GroupResource;
 use serde_json::Value;
 
-use super::binding::{Binding, Params, ParamsError};
-use super::definition::{Definition, Rules};
-use super::kinds::Kinds;
-use crate::compiled::Compiled;
+use super::binding::{Params, ParamsError, PolicyBinding};
+use super::definition::{PolicyDefinition, PolicyRules};
+use super::kinds::KindResolver;
+use crate::compiled::CompiledCache;
 use crate::exempt;
-use crate::versions::Objects;
-use crate::versions::Served;
-use crate::{Attributes, Authorizer, Reader};
+use crate::versions::RequestObjects;
+use crate::versions::ServedEndpoint;
+use crate::{Attributes, Authorizer, ObjectReader};
 
 /// All policies of one kind.
-pub struct Policies<R> {
-    pub reader: Arc<dyn Reader>,
+pub struct ActivePolicies<R> {
+    pub reader: Arc<dyn ObjectReader>,
     pub authorizer: Arc<dyn Authorizer>,
-    pub kinds: Arc<dyn Kinds>,
+    pub kinds: Arc<dyn KindResolver>,
     resources: [GroupResource; 2],
-    definitions: Compiled<Definition<R>>,
-    bindings: Compiled<Binding>,
+    definitions: CompiledCache<PolicyDefinition<R>>,
+    bindings: CompiledCache<PolicyBinding>,
 }
 
 /// A policy that applies to a request, with one of its bindings.
-pub struct Invocation<R> {
-    pub definition: Arc<Definition<R>>,
-    pub binding: Arc<Binding>,
+pub struct PolicyInvocation<R> {
+    pub definition: Arc<PolicyDefinition<R>>,
+    pub binding: Arc<PolicyBinding>,
     /// The version that the policy understands.
-    pub served: Served,
+    pub served: ServedEndpoint,
     /// The policy is evaluated once for each.
     pub params: Vec<Params>,
 }
 
 /// A policy that cannot be evaluated.
-pub struct Fault<R> {
-    pub definition: Arc<Definition<R>>,
+pub struct PolicyConfigError<R> {
+    pub definition: Arc<PolicyDefinition<R>>,
     /// Set if the binding is invalid.
-    pub binding: Option<Arc<Binding>>,
+    pub binding: Option<Arc<PolicyBinding>>,
     pub why: String,
 }
 
-impl<R> Fault<R> {
-    fn new(definition: &Arc<Definition<R>>, binding: Option<&Arc<Binding>>, why: &str) -> Self {
+impl<R> PolicyConfigError<R> {
+    fn new(definition: &Arc<PolicyDefinition<R>>, binding: Option<&Arc<PolicyBinding>>, why: &str) -> Self {
         let what = if binding.is_some() { "binding" } else { "policy" };
         let why = format!("failed to configure {what}: {why}");
         Self { definition: definition.clone(), binding: binding.cloned(), why }
     }
 }
 
-pub type Active<R> = Result<Invocation<R>, Fault<R>>;
+pub type Active<R> = Result<PolicyInvocation<R>, PolicyConfigError<R>>;
 
-impl<R: Rules> Policies<R> {
+impl<R: PolicyRules> ActivePolicies<R> {
     /// `policies` and `bindings` are the plural names of the resources.
     pub fn new(
-        reader: Arc<dyn Reader>,
+        reader: Arc<dyn ObjectReader>,
         authorizer: Arc<dyn Authorizer>,
-        kinds: Arc<dyn Kinds>,
+        kinds: Arc<dyn KindResolver>,
         [policies, bindings]: [&str; 2],
     ) -> Self {
         let resource = |plural| GroupResource::new("admissionregistration.k8s.io", plural);
@@ -70,14 +70,14 @@ impl<R: Rules> Policies<R> {
             authorizer,
             kinds,
             resources: [resource(policies), resource(bindings)],
-            definitions: Compiled::new(Definition::new),
-            bindings: Compiled::new(Binding::new),
+            definitions: CompiledCache::new(PolicyDefinition::new),
+            bindings: CompiledCache::new(PolicyBinding::new),
         }
     }
 
     /// Returns what applies to the request, sorted by the policies' names. Without bindings, the usual case, this costs
     /// nothing.
-    pub fn active(&self, a: &Attributes<'_>, objects: Objects<'_>) -> Vec<Active<R>> {
+    pub fn active(&self, a: &Attributes<'_>, objects: RequestObjects<'_>) -> Vec<Active<R>> {
         let [policies, bindings] = &self.resources;
         let bindings = self.reader.list(bindings, "");
         if bindings.is_empty() || exempt::from_policies(a.group, a.resource) {
@@ -95,7 +95,7 @@ impl<R: Rules> Policies<R> {
                 Ok(Some(served)) => {
                     active.extend(own.filter_map(|own| self.bound(definition, own, &served, a, objects)))
                 }
-                Err(why) => active.push(Err(Fault::new(definition, None, &why))),
+                Err(why) => active.push(Err(PolicyConfigError::new(definition, None, &why))),
             }
         }
         active
@@ -105,10 +105,10 @@ impl<R: Rules> Policies<R> {
     /// be used.
     fn served(
         &self,
-        definition: &Definition<R>,
+        definition: &PolicyDefinition<R>,
         a: &Attributes<'_>,
-        objects: Objects<'_>,
-    ) -> Result<Option<Served>, String> {
+        objects: RequestObjects<'_>,
+    ) -> Result<Option<ServedEndpoint>, String> {
         let served = definition.matcher.find(a, objects, &*self.reader).map_err(|error| error.to_string())?;
         match self.fault_of(definition).filter(|_| served.is_some()) {
             Some(why) => Err(why),
@@ -119,11 +119,11 @@ impl<R: Rules> Policies<R> {
     /// Combines a policy with one of its bindings; `None` if the binding does not match the request.
     fn bound(
         &self,
-        definition: &Arc<Definition<R>>,
-        binding: &Arc<Binding>,
-        served: &Served,
+        definition: &Arc<PolicyDefinition<R>>,
+        binding: &Arc<PolicyBinding>,
+        served: &ServedEndpoint,
         a: &Attributes<'_>,
-        objects: Objects<'_>,
+        objects: RequestObjects<'_>,
     ) -> Option<Active<R>> {
         let params = match binding.matcher.find(a, objects, &*self.reader) {
             Ok(None) => return None,
@@ -132,17 +132,17 @@ impl<R: Rules> Policies<R> {
                 .map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
-        let invocation = |params| Invocation {
+        let invocation = |params| PolicyInvocation {
             definition: definition.clone(),
             binding: binding.clone(),
             served: served.clone(),
             params,
         };
-        Some(params.map(invocation).map_err(|why| Fault::new(definition, Some(binding), &why)))
+        Some(params.map(invocation).map_err(|why| PolicyConfigError::new(definition, Some(binding), &why)))
     }
 
     /// Why a policy cannot be used at all.
-    fn fault_of(&self, definition: &Definition<R>) -> Option<String> {
+    fn fault_of(&self, definition: &PolicyDefinition<R>) -> Option<String> {
         let kind = definition.params.as_ref().filter(|kind| self.kinds.resource_of(kind).is_none());
         let unknown = kind.map(|kind| ParamsError::UnknownKind(kind.clone()).to_string());
         unknown.or_else(|| definition.rules.as_ref().err().map(ToString::to_string))

@@ -7,22 +7,22 @@ use apimachinery::labels::{LabelSelector, SelectorError};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 
-use super::Kinds;
-use crate::Reader;
-use crate::matching::Matcher;
+use super::KindResolver;
+use crate::ObjectReader;
+use crate::matching::RequestMatcher;
 
-pub struct Binding {
+pub struct PolicyBinding {
     pub name: String,
     /// The name of the policy.
     pub policy: String,
-    pub matcher: Matcher,
+    pub matcher: RequestMatcher,
     /// The effects of a failed validation: `Deny`, `Warn`, `Audit`.
     pub actions: Vec<String>,
-    params: Option<Reference>,
+    params: Option<ParamRef>,
 }
 
 /// Selects the objects that are parameters.
-struct Reference {
+struct ParamRef {
     name: String,
     namespace: String,
     selector: Option<Result<LabelSelector, SelectorError>>,
@@ -33,7 +33,7 @@ struct Reference {
 /// The parameters of one evaluation, if any.
 pub type Params = Option<Arc<Value>>;
 
-impl Binding {
+impl PolicyBinding {
     pub fn new(binding: &Value) -> Self {
         let nothing = Value::Null;
         let spec = binding.get("spec").unwrap_or(&nothing);
@@ -41,7 +41,7 @@ impl Binding {
             let selector = reference.get("selector").filter(|selector| selector.is_object())?;
             Some(LabelSelector::from_value(Some(selector)))
         };
-        let params = spec.get("paramRef").filter(|reference| reference.is_object()).map(|reference| Reference {
+        let params = spec.get("paramRef").filter(|reference| reference.is_object()).map(|reference| ParamRef {
             name: reference.str_at("name").to_owned(),
             namespace: reference.str_at("namespace").to_owned(),
             selector: selector(reference),
@@ -50,7 +50,7 @@ impl Binding {
         Self {
             name: binding.name().to_owned(),
             policy: spec.str_at("policyName").to_owned(),
-            matcher: Matcher::of_resources(spec.get("matchResources").unwrap_or(&nothing)),
+            matcher: RequestMatcher::of_resources(spec.get("matchResources").unwrap_or(&nothing)),
             actions: spec.array_at("validationActions").iter().filter_map(Value::as_str).map(str::to_owned).collect(),
             params,
         }
@@ -65,8 +65,8 @@ impl Binding {
         &self,
         kind: Option<&GroupVersionKind>,
         namespace: &str,
-        reader: &dyn Reader,
-        kinds: &dyn Kinds,
+        reader: &dyn ObjectReader,
+        kinds: &dyn KindResolver,
     ) -> Result<Vec<Params>, ParamsError> {
         let (Some(kind), Some(reference)) = (kind, &self.params) else { return Ok(vec![None]) };
         let Some((resource, is_namespaced)) = kinds.resource_of(kind) else {

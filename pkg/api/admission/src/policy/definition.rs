@@ -2,18 +2,18 @@
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{GroupVersion, GroupVersionKind};
-use cel::kubernetes::Admission;
+use cel::kubernetes::AdmissionVariables;
 use cel::{CompileError, Environment, Program, Type};
 use serde_json::Value;
 
-use crate::conditions::Conditions;
-use crate::matching::Matcher;
+use crate::conditions::MatchConditions;
+use crate::matching::RequestMatcher;
 
 /// A policy; `R` holds its validations or mutations.
-pub struct Definition<R> {
+pub struct PolicyDefinition<R> {
     pub name: String,
-    pub matcher: Matcher,
-    pub conditions: Conditions,
+    pub matcher: RequestMatcher,
+    pub conditions: MatchConditions,
     pub params: Option<GroupVersionKind>,
     /// `failurePolicy: Ignore`: a failure does not stop the request.
     pub fails_open: bool,
@@ -27,29 +27,29 @@ pub struct Definition<R> {
 }
 
 /// The validations or mutations of a policy.
-pub trait Rules: Sized {
+pub trait PolicyRules: Sized {
     /// Expressions can create objects and patches.
     const PATCHES: bool;
 
-    fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError>;
+    fn compile(spec: &Value, scope: &ExpressionScope) -> Result<Self, CompileError>;
 }
 
 /// The names that a policy's expressions can use.
-pub struct Scope {
+pub struct ExpressionScope {
     environment: Environment,
     /// For message expressions, which have no authorizer.
     messages: Environment,
 }
 
-impl Scope {
+impl ExpressionScope {
     fn new(spec: &Value, patches: bool) -> Self {
-        let messages = Admission {
+        let messages = AdmissionVariables {
             params: spec.get("paramKind").is_some_and(Value::is_object),
             variables: !spec.array_at("variables").is_empty(),
             patches,
             authorizer: false,
         };
-        let environment = Admission { authorizer: true, ..messages }.environment();
+        let environment = AdmissionVariables { authorizer: true, ..messages }.environment();
         Self { environment, messages: messages.environment() }
     }
 
@@ -71,12 +71,12 @@ impl Scope {
     }
 }
 
-impl<R: Rules> Definition<R> {
+impl<R: PolicyRules> PolicyDefinition<R> {
     pub fn new(policy: &Value) -> Self {
         let nothing = Value::Null;
         let spec = policy.get("spec").unwrap_or(&nothing);
         let params = spec.get("paramKind").filter(|kind| kind.is_object());
-        let mut scope = Scope::new(spec, R::PATCHES);
+        let mut scope = ExpressionScope::new(spec, R::PATCHES);
         let variables = spec.array_at("variables").iter().map(|variable| scope.variable(variable)).collect();
         let (variables, rules) = match variables {
             Ok(variables) => (variables, R::compile(spec, &scope)),
@@ -84,8 +84,8 @@ impl<R: Rules> Definition<R> {
         };
         Self {
             name: policy.name().to_owned(),
-            matcher: Matcher::of_resources(spec.get("matchConstraints").unwrap_or(&nothing)),
-            conditions: Conditions::new(spec.array_at("matchConditions"), params.is_some()),
+            matcher: RequestMatcher::of_resources(spec.get("matchConstraints").unwrap_or(&nothing)),
+            conditions: MatchConditions::new(spec.array_at("matchConditions"), params.is_some()),
             params: params.map(|kind| GroupVersion::parse(kind.str_at("apiVersion")).with_kind(kind.str_at("kind"))),
             fails_open: spec.str_at("failurePolicy") == "Ignore",
             wants_changes: spec.str_at("reinvocationPolicy") == "IfNeeded",

@@ -4,7 +4,7 @@ use apimachinery::managed::OverlayError;
 use apimachinery::{GroupResource, GroupVersionKind};
 use serde_json::Value;
 
-pub trait Kinds: Send + Sync {
+pub trait KindResolver: Send + Sync {
     /// The resource of a kind, and whether it is namespaced.
     fn resource_of(&self, kind: &GroupVersionKind) -> Option<(GroupResource, bool)>;
 

@@ -12,7 +12,7 @@ mod mutating;
 mod validating;
 mod view;
 
-pub use kinds::Kinds;
+pub use kinds::KindResolver;
 pub use mutating::MutatingPolicies;
 pub use validating::ValidatingPolicies;
 

@@ -4,23 +4,23 @@
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::status::{Cause, Details};
+use apimachinery::status::{StatusCause, StatusDetails};
 use apimachinery::{ApiError, ApiResult};
 use async_trait::async_trait;
-use cel::{Budget, CompileError, Program, Type};
+use cel::{CompileError, CostBudget, Program, Type};
 use serde_json::Value;
 
-use super::Kinds;
-use super::active::{Fault, Invocation, Policies, given};
+use super::KindResolver;
+use super::active::{ActivePolicies, PolicyConfigError, PolicyInvocation, given};
 use super::binding::Params;
-use super::definition::{Rules, Scope};
-use super::view::{Ground, View};
-use crate::versions::Objects;
-use crate::webhook::patch::{JsonPatchError, Patch};
-use crate::{Attributes, Authorizer, Extension, Reader, Reinvocation};
+use super::definition::{ExpressionScope, PolicyRules};
+use super::view::{ActivationData, PolicyRequestView};
+use crate::versions::RequestObjects;
+use crate::webhook::patch::{JsonPatchError, WebhookPatch};
+use crate::{Attributes, Authorizer, DynamicPlugin, ObjectReader, ReinvocationState};
 
 /// All MutatingAdmissionPolicies.
-pub struct MutatingPolicies(Policies<Mutations>);
+pub struct MutatingPolicies(ActivePolicies<Mutations>);
 
 /// The mutations of a policy, in order.
 pub struct Mutations(Vec<Mutation>);
@@ -31,10 +31,10 @@ struct Mutation {
     is_patch: bool,
 }
 
-impl Rules for Mutations {
+impl PolicyRules for Mutations {
     const PATCHES: bool = true;
 
-    fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError> {
+    fn compile(spec: &Value, scope: &ExpressionScope) -> Result<Self, CompileError> {
         let mutation = |mutation: &Value| {
             let is_patch = mutation.str_at("patchType") == "JSONPatch";
             let field = if is_patch { "jsonPatch" } else { "applyConfiguration" };
@@ -53,7 +53,7 @@ impl Rules for Mutations {
 }
 
 /// Why a policy did not change an object.
-enum Problem {
+enum MutationError {
     /// The failure policy decides.
     Failed(String),
     /// The request is refused regardless of the failure policy.
@@ -61,12 +61,12 @@ enum Problem {
 }
 
 /// The report about a failed policy.
-struct Report {
+struct MutationFailureReport {
     message: String,
     reason: &'static str,
 }
 
-impl Report {
+impl MutationFailureReport {
     fn new(policy: &str, binding: Option<&str>, why: &str, reason: &'static str) -> Self {
         let who = match binding {
             Some(binding) => format!("policy '{policy}' with binding '{binding}'"),
@@ -77,9 +77,9 @@ impl Report {
 }
 
 impl MutatingPolicies {
-    pub fn new(reader: Arc<dyn Reader>, authorizer: Arc<dyn Authorizer>, kinds: Arc<dyn Kinds>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>, authorizer: Arc<dyn Authorizer>, kinds: Arc<dyn KindResolver>) -> Self {
         let resources = ["mutatingadmissionpolicies", "mutatingadmissionpolicybindings"];
-        Self(Policies::new(reader, authorizer, kinds, resources))
+        Self(ActivePolicies::new(reader, authorizer, kinds, resources))
     }
 
     /// Evaluates a policy with one set of parameters and changes the object. Returns whether the policy applied at all.
@@ -88,25 +88,29 @@ impl MutatingPolicies {
         a: &Attributes<'_>,
         object: &mut Value,
         old: Option<&Value>,
-        invocation: &Invocation<Mutations>,
+        invocation: &PolicyInvocation<Mutations>,
         params: &Params,
-    ) -> Result<bool, Problem> {
+    ) -> Result<bool, MutationError> {
         let definition = &invocation.definition;
         let Ok(Mutations(mutations)) = &definition.rules else { return Ok(false) };
         for (index, mutation) in mutations.iter().enumerate() {
             let wanted = {
-                let objects = Objects { new: Some(object), old };
-                let view =
-                    View::new(a, objects, &invocation.served, &*self.0.reader).await.map_err(Problem::Refused)?;
+                let objects = RequestObjects { new: Some(object), old };
+                let view = PolicyRequestView::new(a, objects, &invocation.served, &*self.0.reader)
+                    .await
+                    .map_err(MutationError::Refused)?;
                 let subject = view.subject(a, given(params, definition.params.is_some()), &*self.0.authorizer);
-                if index == 0 && !definition.conditions.hold(subject).map_err(|why| Problem::Failed(why.to_string()))? {
+                if index == 0
+                    && !definition.conditions.hold(subject).map_err(|why| MutationError::Failed(why.to_string()))?
+                {
                     return Ok(false);
                 }
-                self.wanted(mutation, &Ground::new(&view, subject), invocation).map_err(Problem::Failed)?
+                self.wanted(mutation, &ActivationData::new(&view, subject), invocation)
+                    .map_err(MutationError::Failed)?
             };
             if let Some(wanted) = wanted {
                 let accepted = a.versions.accept(wanted, &invocation.served.kind).await;
-                *object = accepted.map_err(Problem::Refused)?;
+                *object = accepted.map_err(MutationError::Refused)?;
             }
         }
         Ok(true)
@@ -116,22 +120,22 @@ impl MutatingPolicies {
     fn wanted(
         &self,
         mutation: &Mutation,
-        ground: &Ground<'_>,
-        invocation: &Invocation<Mutations>,
+        activation_data: &ActivationData<'_>,
+        invocation: &PolicyInvocation<Mutations>,
     ) -> Result<Option<Value>, String> {
-        let variables = ground.variables(&invocation.definition.variables);
-        let result = mutation.program.run(&variables, &mut Budget::new(Budget::REQUEST_MAX));
+        let variables = activation_data.variables(&invocation.definition.variables);
+        let result = mutation.program.run(&variables, &mut CostBudget::new(CostBudget::REQUEST_MAX));
         let failed = |why| format!("expression '{}' resulted in error: {why}", mutation.expression);
         let result = result.map_err(failed)?;
         result.check_types_of_objects().map_err(|why| format!("type mismatch: {why}"))?;
         let change = result.to_json().map_err(failed)?;
-        let Some(object) = ground.subject().objects.new else { return Ok(None) };
+        let Some(object) = activation_data.subject().objects.new else { return Ok(None) };
         if !mutation.is_patch {
             return self.applied(object, change, invocation).map(Some);
         }
         let Value::Array(operations) = change else { return Ok(None) };
         let mut object = object.clone();
-        match Patch::new(operations).apply(&mut object) {
+        match WebhookPatch::new(operations).apply(&mut object) {
             Ok(()) => Ok(Some(object)),
             // A patch whose `test` operation fails is not applied.
             Err(JsonPatchError::TestFailed { .. }) => Ok(None),
@@ -143,7 +147,7 @@ impl MutatingPolicies {
         &self,
         object: &Value,
         mut configuration: Value,
-        invocation: &Invocation<Mutations>,
+        invocation: &PolicyInvocation<Mutations>,
     ) -> Result<Value, String> {
         for name in ["apiVersion", "kind"] {
             if let (Some(fields), Some(value)) = (configuration.as_object_mut(), object.get(name)) {
@@ -156,41 +160,45 @@ impl MutatingPolicies {
 }
 
 /// Identifies a policy with its binding and parameters, for the second pass.
-fn id(invocation: &Invocation<Mutations>, params: &Params) -> String {
+fn id(invocation: &PolicyInvocation<Mutations>, params: &Params) -> String {
     let params = params.as_deref().map(|params| format!("{}/{}", params.namespace(), params.name()));
     format!("{}/{}/{}", invocation.definition.name, invocation.binding.name, params.unwrap_or_default())
 }
 
 /// One error for all failed policies.
-fn refusal(a: &Attributes<'_>, object: &Value, reports: Vec<Report>) -> ApiResult<()> {
-    let Some(Report { message, reason }) = reports.first() else { return Ok(()) };
+fn refusal(a: &Attributes<'_>, object: &Value, reports: Vec<MutationFailureReport>) -> ApiResult<()> {
+    let Some(MutationFailureReport { message, reason }) = reports.first() else { return Ok(()) };
     let message = message.clone();
     let reason = *reason;
-    let cause = |report: Report| Cause { reason: String::new(), message: report.message, field: String::new() };
+    let cause = |report: MutationFailureReport| StatusCause {
+        reason: String::new(),
+        message: report.message,
+        field: String::new(),
+    };
     let details = a.forbidden(Some(object), "").details().cloned().unwrap_or_default();
-    let details = Details { causes: reports.into_iter().map(cause).collect(), ..details };
+    let details = StatusDetails { causes: reports.into_iter().map(cause).collect(), ..details };
     Err(ApiError::new(403, reason, message).with_details(details))
 }
 
 #[async_trait]
-impl Extension for MutatingPolicies {
+impl DynamicPlugin for MutatingPolicies {
     async fn mutate(
         &self,
         a: &Attributes<'_>,
         object: Option<&mut Value>,
         old: Option<&Value>,
-        pass: &mut Reinvocation,
+        pass: &mut ReinvocationState,
     ) -> ApiResult<bool> {
         let Some(object) = object else { return Ok(false) };
         let mut changed = false;
         let mut reports = Vec::new();
-        for active in self.0.active(a, Objects { new: Some(object), old }) {
+        for active in self.0.active(a, RequestObjects { new: Some(object), old }) {
             let invocation = match active {
                 Ok(invocation) => invocation,
-                Err(Fault { definition, binding, why }) => {
+                Err(PolicyConfigError { definition, binding, why }) => {
                     if !definition.fails_open {
                         let binding = binding.as_ref().map(|binding| binding.name.as_str());
-                        reports.push(Report::new(&definition.name, binding, &why, "Forbidden"));
+                        reports.push(MutationFailureReport::new(&definition.name, binding, &why, "Forbidden"));
                     }
                     continue;
                 }
@@ -206,10 +214,15 @@ impl Extension for MutatingPolicies {
                 match self.invoke(a, object, old, &invocation, params).await {
                     Ok(false) => continue,
                     Ok(true) => {}
-                    Err(Problem::Refused(error)) => return Err(error),
-                    Err(Problem::Failed(_)) if definition.fails_open => {}
-                    Err(Problem::Failed(why)) => {
-                        reports.push(Report::new(&definition.name, Some(&binding.name), &why, "Invalid"));
+                    Err(MutationError::Refused(error)) => return Err(error),
+                    Err(MutationError::Failed(_)) if definition.fails_open => {}
+                    Err(MutationError::Failed(why)) => {
+                        reports.push(MutationFailureReport::new(
+                            &definition.name,
+                            Some(&binding.name),
+                            &why,
+                            "Invalid",
+                        ));
                     }
                 }
                 if *object != before {

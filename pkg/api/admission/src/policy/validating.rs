@@ -4,26 +4,26 @@
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::status::{Cause, Details};
+use apimachinery::status::{StatusCause, StatusDetails};
 use apimachinery::{ApiError, ApiResult};
 use async_trait::async_trait;
-use cel::{Budget, CompileError, Failure, Program, Type, Variables};
+use cel::{CompileError, CostBudget, EvalError, Program, Type, Variables};
 use serde_json::{Value, json};
 
-use super::Kinds;
-use super::active::{Fault, Invocation, Policies, given};
-use super::definition::{Definition, Rules, Scope};
-use super::view::{Ground, View};
-use crate::versions::Objects;
-use crate::{Attributes, Authorizer, Extension, Reader, Reinvocation};
+use super::KindResolver;
+use super::active::{ActivePolicies, PolicyConfigError, PolicyInvocation, given};
+use super::definition::{ExpressionScope, PolicyDefinition, PolicyRules};
+use super::view::{ActivationData, PolicyRequestView};
+use crate::versions::RequestObjects;
+use crate::{Attributes, Authorizer, DynamicPlugin, ObjectReader, ReinvocationState};
 
 /// All ValidatingAdmissionPolicies.
-pub struct ValidatingPolicies(Policies<Validations>);
+pub struct ValidatingPolicies(ActivePolicies<Validations>);
 
 /// The validations of a policy.
 pub struct Validations {
     validations: Vec<Validation>,
-    annotations: Vec<Annotation>,
+    annotations: Vec<AuditAnnotation>,
 }
 
 struct Validation {
@@ -36,7 +36,7 @@ struct Validation {
 }
 
 /// An entry for the audit log.
-struct Annotation {
+struct AuditAnnotation {
     key: String,
     expression: String,
     program: Program,
@@ -47,10 +47,10 @@ const MESSAGE_MAX: usize = 5 * 1024;
 /// Longer audit annotations are truncated.
 const ANNOTATION_MAX: usize = 10 * 1024;
 
-impl Rules for Validations {
+impl PolicyRules for Validations {
     const PATCHES: bool = false;
 
-    fn compile(spec: &Value, scope: &Scope) -> Result<Self, CompileError> {
+    fn compile(spec: &Value, scope: &ExpressionScope) -> Result<Self, CompileError> {
         let validation = |validation: &Value| {
             let expression = validation.str_at("expression");
             let message = validation.str_at("messageExpression").trim();
@@ -69,7 +69,7 @@ impl Rules for Validations {
         };
         let annotation = |annotation: &Value| {
             let expression = annotation.str_at("valueExpression").trim();
-            Ok(Annotation {
+            Ok(AuditAnnotation {
                 key: annotation.str_at("key").to_owned(),
                 expression: expression.to_owned(),
                 program: scope.program(expression, &[Type::String, Type::Null])?,
@@ -91,7 +91,7 @@ const INVALID: &str = "Invalid";
 const FAILURE: &str = "validation.policy.admission.k8s.io/validation_failure";
 
 /// A failed validation.
-struct Objection {
+struct FailedValidation {
     /// Index of the expression.
     index: usize,
     message: String,
@@ -100,7 +100,7 @@ struct Objection {
     is_final: bool,
 }
 
-impl Objection {
+impl FailedValidation {
     fn new(index: usize, message: String) -> Self {
         Self { index, message, reason: INVALID, is_final: false }
     }
@@ -108,7 +108,7 @@ impl Objection {
 
 impl Validation {
     /// The message for clients.
-    fn message<'a>(&'a self, variables: &Variables<'a>, budget: &mut Budget) -> String {
+    fn message<'a>(&'a self, variables: &Variables<'a>, budget: &mut CostBudget) -> String {
         let found = self.message.as_ref().and_then(|program| program.run(variables, budget).ok());
         let found = found.as_ref().and_then(cel::Value::as_str).map(str::trim).unwrap_or_default();
         match () {
@@ -120,59 +120,59 @@ impl Validation {
 }
 
 /// Returns the failed validations for these parameters.
-fn judge(definition: &Definition<Validations>, ground: &Ground<'_>) -> Vec<Objection> {
+fn judge(definition: &PolicyDefinition<Validations>, activation_data: &ActivationData<'_>) -> Vec<FailedValidation> {
     let Ok(Validations { validations, annotations }) = &definition.rules else { return Vec::new() };
-    match definition.conditions.hold(ground.subject()) {
+    match definition.conditions.hold(activation_data.subject()) {
         Ok(true) => {}
         Ok(false) => return Vec::new(),
         Err(_) if definition.fails_open => return Vec::new(),
-        Err(why) => return vec![Objection::new(0, why.to_string())],
+        Err(why) => return vec![FailedValidation::new(0, why.to_string())],
     }
-    let variables = ground.variables(&definition.variables);
-    let mut budget = Budget::new(Budget::REQUEST_MAX);
-    let mut objections = Vec::new();
+    let variables = activation_data.variables(&definition.variables);
+    let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
+    let mut failed_validations = Vec::new();
     let mut failed = Vec::new();
     for (index, validation) in validations.iter().enumerate() {
         match validation.program.run(&variables, &mut budget) {
             Ok(value) if value.as_bool() == Some(true) => {}
             Ok(_) => failed.push((index, validation)),
-            Err(Failure::OutOfBudget) => {
+            Err(EvalError::OutOfBudget) => {
                 let why =
                     "validation failed due to running out of cost budget, no further validation rules will be run";
-                return if definition.fails_open { Vec::new() } else { vec![Objection::new(0, why.to_owned())] };
+                return if definition.fails_open { Vec::new() } else { vec![FailedValidation::new(0, why.to_owned())] };
             }
             Err(_) if definition.fails_open => {}
             Err(failure) => {
                 let why = format!("expression '{}' resulted in error: {failure}", validation.expression);
-                objections.push(Objection::new(index, why));
+                failed_validations.push(FailedValidation::new(index, why));
             }
         }
     }
     // Messages use the budget that the validations left.
-    objections.extend(failed.into_iter().map(|(index, validation)| Objection {
+    failed_validations.extend(failed.into_iter().map(|(index, validation)| FailedValidation {
         reason: validation.reason,
-        ..Objection::new(index, validation.message(&variables, &mut budget))
+        ..FailedValidation::new(index, validation.message(&variables, &mut budget))
     }));
-    objections.sort_by_key(|objection| objection.index);
-    let mut budget = Budget::new(Budget::REQUEST_MAX);
+    failed_validations.sort_by_key(|failed_validation| failed_validation.index);
+    let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
     for annotation in annotations {
-        if let Err(why) = annotation.publish(ground.subject().a, &definition.name, &variables, &mut budget)
+        if let Err(why) = annotation.publish(activation_data.subject().a, &definition.name, &variables, &mut budget)
             && !definition.fails_open
         {
-            objections.push(Objection { is_final: true, ..Objection::new(0, why) });
+            failed_validations.push(FailedValidation { is_final: true, ..FailedValidation::new(0, why) });
         }
     }
-    objections
+    failed_validations
 }
 
-impl Annotation {
+impl AuditAnnotation {
     /// Without an audit event, the annotation goes into the server's log.
     fn publish<'a>(
         &'a self,
         a: &Attributes<'_>,
         policy: &str,
         variables: &Variables<'a>,
-        budget: &mut Budget,
+        budget: &mut CostBudget,
     ) -> Result<(), String> {
         let value = self.program.run(variables, budget);
         let value = value.map_err(|why| format!("expression '{}' resulted in error: {why}", self.expression))?;
@@ -189,30 +189,30 @@ impl Annotation {
 }
 
 impl ValidatingPolicies {
-    pub fn new(reader: Arc<dyn Reader>, authorizer: Arc<dyn Authorizer>, kinds: Arc<dyn Kinds>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>, authorizer: Arc<dyn Authorizer>, kinds: Arc<dyn KindResolver>) -> Self {
         let resources = ["validatingadmissionpolicies", "validatingadmissionpolicybindings"];
-        Self(Policies::new(reader, authorizer, kinds, resources))
+        Self(ActivePolicies::new(reader, authorizer, kinds, resources))
     }
 
     /// Applies the binding's actions to failed validations. Returns those that refuse the request.
     async fn invoke(
         &self,
         a: &Attributes<'_>,
-        objects: Objects<'_>,
-        invocation: &Invocation<Validations>,
-    ) -> ApiResult<Vec<Refusal>> {
-        let Invocation { definition, binding, served, params } = invocation;
+        objects: RequestObjects<'_>,
+        invocation: &PolicyInvocation<Validations>,
+    ) -> ApiResult<Vec<PolicyDenial>> {
+        let PolicyInvocation { definition, binding, served, params } = invocation;
         let policy = &definition.name;
         let name = &binding.name;
         let mut refusals = Vec::new();
         if params.is_empty() {
             return Ok(refusals);
         }
-        let view = View::new(a, objects, served, &*self.0.reader).await?;
+        let view = PolicyRequestView::new(a, objects, served, &*self.0.reader).await?;
         for params in params {
             let subject = view.subject(a, given(params, definition.params.is_some()), &*self.0.authorizer);
-            for objection in judge(definition, &Ground::new(&view, subject)) {
-                let Objection { index, message, reason, is_final } = objection;
+            for failed_validation in judge(definition, &ActivationData::new(&view, subject)) {
+                let FailedValidation { index, message, reason, is_final } = failed_validation;
                 let does = |action: &str| !is_final && binding.actions.iter().any(|known| known == action);
                 if does("Warn") {
                     (a.warn)(format!(
@@ -230,7 +230,7 @@ impl ValidatingPolicies {
                     }
                 }
                 if is_final || does("Deny") {
-                    refusals.push(Refusal::new(policy, Some(name), &message, reason));
+                    refusals.push(PolicyDenial::new(policy, Some(name), &message, reason));
                 }
             }
         }
@@ -239,12 +239,12 @@ impl ValidatingPolicies {
 }
 
 /// Why a request is refused.
-struct Refusal {
+struct PolicyDenial {
     message: String,
     reason: &'static str,
 }
 
-impl Refusal {
+impl PolicyDenial {
     fn new(policy: &str, binding: Option<&str>, why: &str, reason: &'static str) -> Self {
         let with = binding.map(|name| format!(" with binding '{name}'")).unwrap_or_default();
         Self { message: format!("ValidatingAdmissionPolicy '{policy}'{with} denied request: {why}"), reason }
@@ -258,35 +258,35 @@ impl Refusal {
             _ => 422,
         };
         let error = a.forbidden(object, &self.message);
-        let cause = Cause { reason: String::new(), message: self.message, field: String::new() };
-        let details = Details { causes: vec![cause], ..error.details().cloned().unwrap_or_default() };
+        let cause = StatusCause { reason: String::new(), message: self.message, field: String::new() };
+        let details = StatusDetails { causes: vec![cause], ..error.details().cloned().unwrap_or_default() };
         ApiError::new(code, self.reason, error.message()).with_details(details)
     }
 }
 
 #[async_trait]
-impl Extension for ValidatingPolicies {
+impl DynamicPlugin for ValidatingPolicies {
     async fn mutate(
         &self,
         _: &Attributes<'_>,
         _: Option<&mut Value>,
         _: Option<&Value>,
-        _: &mut Reinvocation,
+        _: &mut ReinvocationState,
     ) -> ApiResult<bool> {
         Ok(false)
     }
 
     /// All policies are evaluated, so that the client gets all warnings; it sees the first refusal.
     async fn validate(&self, a: &Attributes<'_>, object: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
-        let objects = Objects { new: object, old };
+        let objects = RequestObjects { new: object, old };
         let mut refusals = Vec::new();
         for active in self.0.active(a, objects) {
             match active {
                 Ok(invocation) => refusals.extend(self.invoke(a, objects, &invocation).await?),
-                Err(Fault { definition, .. }) if definition.fails_open => {}
-                Err(Fault { definition, binding, why }) => {
+                Err(PolicyConfigError { definition, .. }) if definition.fails_open => {}
+                Err(PolicyConfigError { definition, binding, why }) => {
                     let binding = binding.as_ref().map(|binding| binding.name.as_str());
-                    refusals.push(Refusal::new(&definition.name, binding, &why, INVALID));
+                    refusals.push(PolicyDenial::new(&definition.name, binding, &why, INVALID));
                 }
             }
         }

@@ -20,13 +20,13 @@ use super::recount::{recount, watched_resources};
 use super::scopes::{is_terminating, matches};
 use super::usage::{DEVICE_CLASSES, RESOURCE_CLAIMS, counts, is_extended_request, missing_constraints, usage};
 use crate::resources::{Amounts, add, amounts, mask, shown, subtract, to_value};
-use crate::{Attributes, Operation, Reader};
+use crate::{Attributes, ObjectReader, Operation};
 
 /// Namespaces share these locks by hash: their number is bounded, and collisions are rare.
 const LOCKS: usize = 64;
 
 pub struct ResourceQuota {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     quotas: GroupResource,
     locks: Vec<Arc<Mutex<()>>>,
     hasher: RandomState,
@@ -35,7 +35,7 @@ pub struct ResourceQuota {
 
 /// The quota changes that belong to a write.
 #[derive(Debug, Default)]
-pub struct Charge {
+pub struct QuotaCharge {
     /// The quotas as they were read, with their new status.
     pub quotas: Vec<Value>,
     /// Held until the write is done, so that writers of a namespace take turns: of several concurrent ones only one
@@ -46,7 +46,7 @@ pub struct Charge {
 impl ResourceQuota {
     pub const NAME: &'static str = "ResourceQuota";
 
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self {
             reader,
             quotas: GroupResource::new("", "resourcequotas"),
@@ -57,9 +57,9 @@ impl ResourceQuota {
     }
 
     /// Adds the usage of the write to every matching quota, or refuses it. Writes nothing.
-    pub async fn charge(&self, a: &Attributes<'_>, new: &Value, old: Option<&Value>) -> ApiResult<Charge> {
+    pub async fn charge(&self, a: &Attributes<'_>, new: &Value, old: Option<&Value>) -> ApiResult<QuotaCharge> {
         if !is_counted(a, new, old) || self.reader.list(&self.quotas, a.namespace).is_empty() {
-            return Ok(Charge::default());
+            return Ok(QuotaCharge::default());
         }
         let lock = &self.locks[self.hasher.hash_one(a.namespace) as usize % LOCKS];
         let turn = lock.clone().lock_owned().await;
@@ -69,7 +69,7 @@ impl ResourceQuota {
             outcome => outcome?,
         };
         let is_written = !quotas.is_empty() && !a.dry_run;
-        Ok(if is_written { Charge { quotas, turn: Some(turn) } } else { Charge::default() })
+        Ok(if is_written { QuotaCharge { quotas, turn: Some(turn) } } else { QuotaCharge::default() })
     }
 
     /// Returns the quotas whose usage the write increases.

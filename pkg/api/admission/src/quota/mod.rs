@@ -9,5 +9,5 @@ mod recount;
 mod scopes;
 mod usage;
 
-pub use charge::{Charge, ResourceQuota};
+pub use charge::{QuotaCharge, ResourceQuota};
 pub use recount::{recount, watched_resources};

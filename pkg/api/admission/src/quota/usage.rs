@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::extended_resources::IMPLICIT_PREFIX;
 use apimachinery::meta::ObjectExt;
-use apimachinery::quantity::{Format, Quantity};
+use apimachinery::quantity::{Quantity, QuantityFormat};
 use serde_json::Value;
 
 use crate::resources::{Amounts, amounts, of_pod};
@@ -30,7 +30,7 @@ pub(super) const RESOURCE_CLAIMS: (&str, &str) = ("resource.k8s.io", "resourcecl
 const DEVICES_MAX: i64 = 32;
 
 fn one() -> Quantity {
-    Quantity::new(1, Format::DecimalSi)
+    Quantity::new(1, QuantityFormat::DecimalSi)
 }
 
 /// `count/pods`, `count/deployments.apps`
@@ -149,7 +149,7 @@ fn add_compute(used: &mut Amounts, requests: &Amounts, limits: &Amounts) {
 
 fn add_service(used: &mut Amounts, service: &Value) {
     let ports = service.array_at("spec/ports");
-    let count = |n: usize| Quantity::new(i64::try_from(n).unwrap_or(i64::MAX), Format::DecimalSi);
+    let count = |n: usize| Quantity::new(i64::try_from(n).unwrap_or(i64::MAX), QuantityFormat::DecimalSi);
     let mut node_ports = 0;
     let mut balancers = 0;
     match service.str_at("spec/type") {
@@ -194,7 +194,8 @@ fn add_devices(used: &mut Amounts, claim: &Value) {
             *most = count.max(*most);
         }
         for (class, count) in largest {
-            *used.entry(format!("{class}{DEVICES_MARK}")).or_default() += Quantity::new(count, Format::DecimalSi);
+            *used.entry(format!("{class}{DEVICES_MARK}")).or_default() +=
+                Quantity::new(count, QuantityFormat::DecimalSi);
         }
     }
 }

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::patch::{JsonPatchError, Patch};
+use super::patch::{JsonPatchError, WebhookPatch};
 use super::review::ReviewVersion;
 
 /// Why the response of a webhook cannot be used.
@@ -27,12 +27,12 @@ pub enum ReviewResponseError {
 
 /// The response of a webhook.
 #[derive(Debug)]
-pub struct Answer {
+pub struct WebhookResponse {
     pub allowed: bool,
     /// `status`, with the reason of a refusal.
     pub status: Value,
     /// Empty if nothing changes.
-    pub patch: Patch,
+    pub patch: WebhookPatch,
     pub warnings: Vec<String>,
     /// `auditAnnotations`.
     pub annotations: Value,
@@ -40,7 +40,7 @@ pub struct Answer {
 
 /// The request that the response must match.
 #[derive(Clone, Copy)]
-pub struct Question<'a> {
+pub struct SentReview<'a> {
     pub version: ReviewVersion,
     pub uid: &'a str,
     /// Whether the response may change the object.
@@ -48,17 +48,17 @@ pub struct Question<'a> {
 }
 
 /// Parses a response.
-pub fn read(bytes: &[u8], question: Question<'_>) -> Result<Answer, ReviewResponseError> {
+pub fn read(bytes: &[u8], question: SentReview<'_>) -> Result<WebhookResponse, ReviewResponseError> {
     let review = decoded(bytes, question.version).map_err(ReviewResponseError::Undecodable)?;
     let response = review.get("response").filter(|response| !response.is_null());
     let response = response.ok_or_else(|| ReviewResponseError::Invalid("webhook response was absent".to_owned()))?;
     if question.version == ReviewVersion::V1 {
         check(&review, response, question).map_err(ReviewResponseError::Invalid)?;
     }
-    Ok(Answer {
+    Ok(WebhookResponse {
         allowed: response.get("allowed").and_then(Value::as_bool).unwrap_or(false),
         status: response.get("status").cloned().unwrap_or_default(),
-        patch: if question.mutating { patch(response, question.version)? } else { Patch::default() },
+        patch: if question.mutating { patch(response, question.version)? } else { WebhookPatch::default() },
         annotations: response.get("auditAnnotations").cloned().unwrap_or_default(),
         warnings: response.array_at("warnings").iter().filter_map(Value::as_str).map(str::to_owned).collect(),
     })
@@ -163,7 +163,7 @@ fn check_types(review: &Value) -> Result<(), String> {
 }
 
 /// Requirements of `v1` that `v1beta1` did not have.
-fn check(review: &Value, response: &Value, question: Question<'_>) -> Result<(), String> {
+fn check(review: &Value, response: &Value, question: SentReview<'_>) -> Result<(), String> {
     let wanted = question.uid;
     let uid = response.str_at("uid");
     if uid != wanted {
@@ -187,10 +187,10 @@ fn check(review: &Value, response: &Value, question: Question<'_>) -> Result<(),
     Err(fault.to_owned())
 }
 
-fn patch(response: &Value, version: ReviewVersion) -> Result<Patch, ReviewResponseError> {
+fn patch(response: &Value, version: ReviewVersion) -> Result<WebhookPatch, ReviewResponseError> {
     let text = response.str_at("patch");
     if text.is_empty() {
-        return Ok(Patch::default());
+        return Ok(WebhookPatch::default());
     }
     let bytes = STANDARD.decode(text).map_err(|error| {
         let at = match error {
@@ -199,7 +199,7 @@ fn patch(response: &Value, version: ReviewVersion) -> Result<Patch, ReviewRespon
         };
         ReviewResponseError::Base64(at)
     })?;
-    let patch = Patch::parse(&bytes).map_err(ReviewResponseError::Patch)?;
+    let patch = WebhookPatch::parse(&bytes).map_err(ReviewResponseError::Patch)?;
     let patch_type = response.str_at("patchType");
     if version == ReviewVersion::V1 && patch_type != "JSONPatch" && !patch.is_empty() {
         return Err(ReviewResponseError::PatchType(patch_type.to_owned()));

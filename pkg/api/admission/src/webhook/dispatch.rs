@@ -7,60 +7,66 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use super::Caller;
-use super::answer::{self, Answer, Question};
-use super::hook::Hook;
-use super::refusal::{Failure, denied};
+use super::WebhookCaller;
+use super::answer::{self, SentReview, WebhookResponse};
+use super::hook::CompiledWebhook;
+use super::refusal::{WebhookFailure, denied};
 use super::review;
-use crate::compiled::Compiled;
-use crate::conditions::Subject;
+use crate::compiled::CompiledCache;
+use crate::conditions::ConditionInput;
 use crate::exempt;
-use crate::reinvocation::Reinvocation;
+use crate::reinvocation::ReinvocationState;
 use crate::request::describe;
 use crate::settings::{MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS};
-use crate::versions::Objects;
-use crate::versions::Shown;
-use crate::{Attributes, Authorizer, Extension, Reader};
+use crate::versions::RequestObjects;
+use crate::versions::VersionedObjects;
+use crate::{Attributes, Authorizer, DynamicPlugin, ObjectReader};
 
 /// All webhooks of the cluster.
-pub struct Webhooks {
-    reader: Arc<dyn Reader>,
+pub struct WebhookDispatcher {
+    reader: Arc<dyn ObjectReader>,
     authorizer: Arc<dyn Authorizer>,
-    caller: Arc<dyn Caller>,
-    mutating: Kind,
-    validating: Kind,
+    caller: Arc<dyn WebhookCaller>,
+    mutating: WebhookConfigurations,
+    validating: WebhookConfigurations,
 }
 
 /// The configurations of one kind.
-struct Kind {
+struct WebhookConfigurations {
     resource: GroupResource,
     /// Of each configuration, sorted by name.
-    hooks: Compiled<Vec<Hook>>,
+    hooks: CompiledCache<Vec<CompiledWebhook>>,
     is_disabled: bool,
 }
 
-impl Kind {
+impl WebhookConfigurations {
     fn new(plural: &str) -> Self {
         Self {
             resource: GroupResource::new("admissionregistration.k8s.io", plural),
-            hooks: Compiled::new(Hook::all),
+            hooks: CompiledCache::new(CompiledWebhook::all),
             is_disabled: false,
         }
     }
 
     /// Webhooks that may match a request. `None` without any, which is the usual case and costs nothing.
-    fn hooks(&self, a: &Attributes<'_>, reader: &dyn Reader) -> Option<Arc<Vec<Arc<Vec<Hook>>>>> {
+    fn hooks(&self, a: &Attributes<'_>, reader: &dyn ObjectReader) -> Option<Arc<Vec<Arc<Vec<CompiledWebhook>>>>> {
         let configurations = reader.list(&self.resource, "");
         let has_any = !self.is_disabled && !configurations.is_empty() && !exempt::from_webhooks(a.group, a.resource);
         has_any.then(|| self.hooks.of(configurations))
     }
 }
 
-impl Webhooks {
-    pub fn new(reader: Arc<dyn Reader>, authorizer: Arc<dyn Authorizer>, caller: Arc<dyn Caller>) -> Self {
+impl WebhookDispatcher {
+    pub fn new(reader: Arc<dyn ObjectReader>, authorizer: Arc<dyn Authorizer>, caller: Arc<dyn WebhookCaller>) -> Self {
         let mutating = "mutatingwebhookconfigurations";
         let validating = "validatingwebhookconfigurations";
-        Self { reader, authorizer, caller, mutating: Kind::new(mutating), validating: Kind::new(validating) }
+        Self {
+            reader,
+            authorizer,
+            caller,
+            mutating: WebhookConfigurations::new(mutating),
+            validating: WebhookConfigurations::new(validating),
+        }
     }
 
     /// Leaves out the kinds of webhooks whose plugins are in `disabled`.
@@ -73,13 +79,18 @@ impl Webhooks {
     }
 
     /// The request as the webhook sees it; `None` if it does not match.
-    async fn view<'o>(&self, hook: &Hook, a: &Attributes<'_>, objects: Objects<'o>) -> ApiResult<Option<View<'o>>> {
+    async fn view<'o>(
+        &self,
+        hook: &CompiledWebhook,
+        a: &Attributes<'_>,
+        objects: RequestObjects<'o>,
+    ) -> ApiResult<Option<VersionedRequest<'o>>> {
         let Some(served) = hook.matcher.find(a, objects, &*self.reader)? else { return Ok(None) };
-        let shown = Shown::of(a.versions, objects, &served.kind).await?;
-        let mut view = View { about: Value::Object(describe(a, &served)), kind: served.kind, shown };
+        let shown = VersionedObjects::of(a.versions, objects, &served.kind).await?;
+        let mut view = VersionedRequest { about: Value::Object(describe(a, &served)), kind: served.kind, shown };
         let objects = view.shown.objects();
         let request = &view.about;
-        let subject = Subject { a, objects, request, params: None, authorizer: &*self.authorizer };
+        let subject = ConditionInput { a, objects, request, params: None, authorizer: &*self.authorizer };
         match hook.conditions.hold(subject) {
             Ok(true) => {
                 // Webhooks recognise the deletion of a collection by the missing name.
@@ -95,37 +106,43 @@ impl Webhooks {
 
     /// Calls one webhook.
     #[tracing::instrument(name = "webhook", level = "debug", skip_all, fields(name = %hook.name))]
-    async fn ask(&self, hook: &Hook, a: &Attributes<'_>, view: &View<'_>, mutating: bool) -> Result<Answer, Failure> {
+    async fn ask(
+        &self,
+        hook: &CompiledWebhook,
+        a: &Attributes<'_>,
+        view: &VersionedRequest<'_>,
+        mutating: bool,
+    ) -> Result<WebhookResponse, WebhookFailure> {
         if a.dry_run && !hook.may_run_dry {
             let why = format!("admission webhook {:?} does not support dry run", hook.name);
-            return Err(Failure::Refused(ApiError::bad_request(why)));
+            return Err(WebhookFailure::Refused(ApiError::bad_request(why)));
         }
         let uid = uuid::Uuid::new_v4().to_string();
         let body = review::write(hook.version, &uid, &view.about, view.shown.objects());
         let bytes = self.caller.post(&hook.client_config, body, hook.seconds).await;
-        let bytes = bytes.map_err(|why| Failure::NoAnswer(format!("failed to call webhook: {why}")))?;
-        let question = Question { version: hook.version, uid: &uid, mutating };
-        let answer = answer::read(&bytes, question).map_err(|why| Failure::NoAnswer(why.to_string()))?;
+        let bytes = bytes.map_err(|why| WebhookFailure::NoAnswer(format!("failed to call webhook: {why}")))?;
+        let question = SentReview { version: hook.version, uid: &uid, mutating };
+        let answer = answer::read(&bytes, question).map_err(|why| WebhookFailure::NoAnswer(why.to_string()))?;
         warn(a, &answer.warnings);
         for (key, value) in answer.annotations.as_object().into_iter().flatten() {
             a.annotate(format_args!("{}/{key}", hook.name), || value.as_str().unwrap_or_default().to_owned());
         }
-        if answer.allowed { Ok(answer) } else { Err(Failure::Refused(denied(&hook.name, &answer.status))) }
+        if answer.allowed { Ok(answer) } else { Err(WebhookFailure::Refused(denied(&hook.name, &answer.status))) }
     }
 
     /// Returns the changed object; `None` if the webhook changes nothing.
     async fn changed(
         &self,
-        hook: &Hook,
+        hook: &CompiledWebhook,
         a: &Attributes<'_>,
-        view: View<'_>,
-        turn: Turn,
-    ) -> Result<Option<Value>, Failure> {
+        view: VersionedRequest<'_>,
+        turn: CallPosition,
+    ) -> Result<Option<Value>, WebhookFailure> {
         let patch = self.ask(hook, a, &view, true).await?.patch;
         if patch.is_empty() {
             return Ok(None);
         }
-        let refused = |why: String| Failure::Refused(ApiError::internal(why));
+        let refused = |why: String| WebhookFailure::Refused(ApiError::internal(why));
         let Some(object) = view.shown.new else {
             let name = &hook.name;
             return Err(refused(format!(
@@ -139,39 +156,44 @@ impl Webhooks {
                 || annotation(hook, format_args!(r#""patch":{},"patchType":"JSONPatch""#, json!(patch.operations())));
             a.annotate(format_args!("patch.{turn}"), facts);
         }
-        a.versions.accept(object, &view.kind).await.map(Some).map_err(Failure::Refused)
+        a.versions.accept(object, &view.kind).await.map(Some).map_err(WebhookFailure::Refused)
     }
 }
 
 /// A request in the version of a webhook.
-struct View<'o> {
+struct VersionedRequest<'o> {
     kind: GroupVersionKind,
     about: Value,
-    shown: Shown<'o>,
+    shown: VersionedObjects<'o>,
 }
 
 /// The place of a call among those for a request. It is the end of the keys of audit annotations.
 #[derive(Clone, Copy)]
-struct Turn {
+struct CallPosition {
     round: usize,
     index: usize,
 }
 
-impl std::fmt::Display for Turn {
+impl std::fmt::Display for CallPosition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "webhook.admission.k8s.io/round_{}_index_{}", self.round, self.index)
     }
 }
 
 /// The JSON text of an audit annotation, with its fields in upstream's order.
-fn annotation(hook: &Hook, rest: std::fmt::Arguments<'_>) -> String {
+fn annotation(hook: &CompiledWebhook, rest: std::fmt::Arguments<'_>) -> String {
     format!(r#"{{"configuration":{},"webhook":{},{rest}}}"#, json!(hook.configuration), json!(hook.name))
 }
 
 /// Ignores a missing response if the webhook allows that. `key` names the call in the audit event.
-fn settle(a: &Attributes<'_>, hook: &Hook, failure: Failure, key: impl std::fmt::Display) -> ApiResult<()> {
+fn settle(
+    a: &Attributes<'_>,
+    hook: &CompiledWebhook,
+    failure: WebhookFailure,
+    key: impl std::fmt::Display,
+) -> ApiResult<()> {
     match failure {
-        Failure::NoAnswer(why) if hook.fails_open => {
+        WebhookFailure::NoAnswer(why) if hook.fails_open => {
             tracing::warn!(webhook = hook.name, why, "webhook did not respond; continuing without it");
             a.annotate(format_args!("failed-open.{key}"), || hook.name.clone());
             Ok(())
@@ -199,19 +221,19 @@ fn warn(a: &Attributes<'_>, warnings: &[String]) {
 }
 
 #[async_trait]
-impl Extension for Webhooks {
+impl DynamicPlugin for WebhookDispatcher {
     async fn mutate(
         &self,
         a: &Attributes<'_>,
         mut object: Option<&mut Value>,
         old: Option<&Value>,
-        pass: &mut Reinvocation,
+        pass: &mut ReinvocationState,
     ) -> ApiResult<bool> {
         let Some(hooks) = self.mutating.hooks(a, &*self.reader) else { return Ok(false) };
         let mut changed = false;
         for (index, hook) in hooks.iter().flat_map(|hooks| hooks.iter()).enumerate() {
-            let turn = Turn { round: pass.round(), index };
-            let objects = Objects { new: object.as_deref(), old };
+            let turn = CallPosition { round: pass.round(), index };
+            let objects = RequestObjects { new: object.as_deref(), old };
             let Some(view) = self.view(hook, a, objects).await?.filter(|_| pass.is_due(&hook.id)) else { continue };
             let wanted = self.changed(hook, a, view, turn).await;
             let mutated = wanted.as_ref().is_ok_and(|wanted| wanted.is_some() && wanted.as_ref() != object.as_deref());
@@ -235,7 +257,7 @@ impl Extension for Webhooks {
 
     async fn validate(&self, a: &Attributes<'_>, object: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
         let Some(hooks) = self.validating.hooks(a, &*self.reader) else { return Ok(()) };
-        let objects = Objects { new: object, old };
+        let objects = RequestObjects { new: object, old };
         let mut views = Vec::new();
         for hook in hooks.iter().flat_map(|hooks| hooks.iter()) {
             if let Some(view) = self.view(hook, a, objects).await? {
@@ -244,9 +266,9 @@ impl Extension for Webhooks {
         }
         let verdicts = views.iter().enumerate().map(async |(index, (hook, view))| {
             let answer = self.ask(hook, a, view, false).await;
-            answer
-                .map(drop)
-                .or_else(|failure| settle(a, hook, failure, format_args!("validating.{}", Turn { round: 0, index })))
+            answer.map(drop).or_else(|failure| {
+                settle(a, hook, failure, format_args!("validating.{}", CallPosition { round: 0, index }))
+            })
         });
         join_all(verdicts).await.into_iter().collect()
     }

@@ -4,18 +4,18 @@ use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 
 use super::review::ReviewVersion;
-use crate::conditions::Conditions;
-use crate::matching::Matcher;
+use crate::conditions::MatchConditions;
+use crate::matching::RequestMatcher;
 
 /// The settings of a webhook, and its match criteria.
-pub struct Hook {
+pub struct CompiledWebhook {
     /// Unique among all webhooks, even while configurations come and go.
     pub id: String,
     pub name: String,
     /// The name of its configuration.
     pub configuration: String,
-    pub matcher: Matcher,
-    pub conditions: Conditions,
+    pub matcher: RequestMatcher,
+    pub conditions: MatchConditions,
     pub client_config: Value,
     pub version: ReviewVersion,
     pub seconds: u64,
@@ -29,7 +29,7 @@ pub struct Hook {
 /// Upstream's default.
 const SECONDS: i64 = 10;
 
-impl Hook {
+impl CompiledWebhook {
     /// The webhooks of a configuration, in calling order.
     pub fn all(configuration: &Value) -> Vec<Self> {
         let owner = configuration.name();
@@ -45,8 +45,8 @@ impl Hook {
             id,
             configuration: configuration.to_owned(),
             name: hook.str_at("name").to_owned(),
-            matcher: Matcher::of_webhook(hook),
-            conditions: Conditions::new(hook.array_at("matchConditions"), false),
+            matcher: RequestMatcher::of_webhook(hook),
+            conditions: MatchConditions::new(hook.array_at("matchConditions"), false),
             client_config: hook.at("clientConfig").cloned().unwrap_or_default(),
             version: versions.filter_map(ReviewVersion::named).next().unwrap_or(ReviewVersion::V1),
             seconds: u64::try_from(seconds).unwrap_or_default(),

@@ -2,8 +2,8 @@
 //! ValidatingWebhookConfigurations. Follows `k8s.io/apiserver/pkg/admission/plugin/webhook`.
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
 //!
-//! Start reading at [`Webhooks`], which calls them in order. `review` builds the request, `answer` parses the response,
-//! and `patch` applies the changes. [`Caller`] connects to the servers.
+//! Start reading at [`WebhookDispatcher`], which calls them in order. `review` builds the request, `answer` parses the response,
+//! and `patch` applies the changes. [`WebhookCaller`] connects to the servers.
 
 mod answer;
 mod dispatch;
@@ -15,7 +15,7 @@ mod review;
 use async_trait::async_trait;
 use serde_json::Value;
 
-pub use dispatch::Webhooks;
+pub use dispatch::WebhookDispatcher;
 
 /// Why a webhook gave no answer, in the words of upstream's client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum CallError {
 
 /// Connects to webhooks.
 #[async_trait]
-pub trait Caller: Send + Sync {
+pub trait WebhookCaller: Send + Sync {
     /// Posts JSON to the address in a `clientConfig` and returns the response.
     ///
     /// # Errors

@@ -61,9 +61,9 @@ const COPIED_MAX: usize = 3 << 20;
 
 /// The operations, in order.
 #[derive(Debug, Default)]
-pub struct Patch(Vec<Value>);
+pub struct WebhookPatch(Vec<Value>);
 
-impl Patch {
+impl WebhookPatch {
     pub fn parse(bytes: &[u8]) -> Result<Self, JsonPatchError> {
         let wrong = |found: &Value, wanted| Err(JsonPatchError::Type { found: go_kind(found), wanted });
         match serde_json::from_slice(bytes)? {

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use apimachinery::ApiError;
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::status::{Cause, Details};
+use apimachinery::status::{StatusCause, StatusDetails};
 use parking_lot::Mutex;
 use serde_json::Value;
 
 /// Why a webhook stopped a request.
 #[derive(Debug)]
-pub enum Failure {
+pub enum WebhookFailure {
     /// It gave no valid response, for this reason: the failure policy decides.
     NoAnswer(String),
     Refused(ApiError),
 }
 
-impl Failure {
+impl WebhookFailure {
     pub fn into_error(self, name: &str) -> ApiError {
         match self {
             Self::NoAnswer(why) => ApiError::internal(format!("failed calling webhook {name:?}: {why}")),
@@ -43,14 +43,14 @@ pub fn denied(name: &str, status: &Value) -> ApiError {
     }
 }
 
-fn read_details(details: &Value) -> Details {
+fn read_details(details: &Value) -> StatusDetails {
     let text = |tree: &Value, field: &str| tree.str_at(field).to_owned();
-    let cause = |cause: &Value| Cause {
+    let cause = |cause: &Value| StatusCause {
         reason: text(cause, "reason"),
         message: text(cause, "message"),
         field: text(cause, "field"),
     };
-    Details {
+    StatusDetails {
         name: text(details, "name"),
         group: text(details, "group"),
         kind: text(details, "kind"),

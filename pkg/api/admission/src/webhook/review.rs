@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::versions::Objects;
+use crate::versions::RequestObjects;
 
 /// Supported versions of `admission.k8s.io`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,15 +31,15 @@ impl ReviewVersion {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Review<'a> {
+struct OutgoingReview<'a> {
     kind: &'static str,
     api_version: String,
-    request: Request<'a>,
+    request: ReviewRequest<'a>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Request<'a> {
+struct ReviewRequest<'a> {
     uid: &'a str,
     #[serde(flatten)]
     about: &'a Value,
@@ -48,11 +48,11 @@ struct Request<'a> {
 }
 
 /// Serializes a review with this UID, the description of the request, and its objects.
-pub fn write(version: ReviewVersion, uid: &str, about: &Value, objects: Objects<'_>) -> Vec<u8> {
-    let review = Review {
+pub fn write(version: ReviewVersion, uid: &str, about: &Value, objects: RequestObjects<'_>) -> Vec<u8> {
+    let review = OutgoingReview {
         kind: "AdmissionReview",
         api_version: format!("admission.k8s.io/{}", version.name()),
-        request: Request { uid, about, object: objects.new, old_object: objects.old },
+        request: ReviewRequest { uid, about, object: objects.new, old_object: objects.old },
     };
     // Trees and strings can always be serialized.
     serde_json::to_vec(&review).unwrap_or_default()

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::json;
 
 use super::{LATER, NOW, World, definition, lines};
-use crate::deletion::{FINALIZER, Step, begin, first_step, is_awaited, tell};
+use crate::deletion::{CrdDeletionStep, FINALIZER, begin, first_step, is_awaited, tell};
 
 const PENDING: &str = "Terminating True InstanceDeletionPending CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
 
@@ -18,13 +18,13 @@ fn each_step_is_reported_and_the_last_removes_the_finalizer() {
     assert_eq!(it.finalizers(), [FINALIZER]);
     assert_eq!(lines(it)[2], PENDING);
     assert!(is_awaited(it));
-    assert_eq!(first_step(it), Step::InProgress);
+    assert_eq!(first_step(it), CrdDeletionStep::InProgress);
     for (step, expected) in [
-        (Step::InProgress, "True InstanceDeletionInProgress CustomResource deletion is in progress"),
-        (Step::NotListed("x".into()), "True InstanceDeletionFailed could not list instances: x"),
-        (Step::NotDeleted("x".into()), "True InstanceDeletionFailed could not issue all deletes: x"),
+        (CrdDeletionStep::InProgress, "True InstanceDeletionInProgress CustomResource deletion is in progress"),
+        (CrdDeletionStep::NotListed("x".into()), "True InstanceDeletionFailed could not list instances: x"),
+        (CrdDeletionStep::NotDeleted("x".into()), "True InstanceDeletionFailed could not issue all deletes: x"),
         (
-            Step::Unconfirmed("x".into()),
+            CrdDeletionStep::Unconfirmed("x".into()),
             "True InstanceDeletionCheck could not confirm zero CustomResources remaining: x",
         ),
     ] {
@@ -34,7 +34,7 @@ fn each_step_is_reported_and_the_last_removes_the_finalizer() {
         assert!(is_awaited(it));
     }
     assert_eq!(it.array_at("status/conditions")[2].str_at("lastTransitionTime"), NOW);
-    assert!(tell(it, &Step::Completed, LATER));
+    assert!(tell(it, &CrdDeletionStep::Completed, LATER));
     assert_eq!(lines(it)[2], "Terminating False InstanceDeletionCompleted removed all instances");
     assert!(!is_awaited(it) && it.at("metadata/finalizers").is_none());
 }
@@ -46,14 +46,14 @@ fn a_definition_without_possible_objects_is_removed_at_once() {
             "example.com",
             json!({ "plural": "firsts" }),
             false,
-            Step::NeverEstablished,
+            CrdDeletionStep::NeverEstablished,
             "NeverEstablished resource was never established",
         ),
         (
             "apiregistration.k8s.io",
             json!({ "plural": "apiservices" }),
             true,
-            Step::Overlapping,
+            CrdDeletionStep::Overlapping,
             "OverlappingBuiltInResource instances overlap with built-in resources in storage",
         ),
     ] {
@@ -78,7 +78,7 @@ fn finalizers_of_others_stay() {
     begin(&mut it, NOW);
     begin(&mut it, NOW);
     assert_eq!(it.finalizers(), ["example.com/mine", FINALIZER]);
-    tell(&mut it, &Step::NeverEstablished, NOW);
+    tell(&mut it, &CrdDeletionStep::NeverEstablished, NOW);
     assert_eq!(it.finalizers(), ["example.com/mine"]);
 }
 

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
 use super::{LATER, NOW, World, definition, lines};
-use crate::{Approval, is_protected, status};
+use crate::{ApiApproval, is_protected, status};
 
 fn annotated(group: &str, annotation: Option<&str>) -> Value {
     let mut definition = definition(group, &json!({ "plural": "firsts" }));
@@ -34,7 +34,7 @@ fn kinds_in_community_groups_need_an_approval_or_a_reason() {
         assert_eq!(lines(&world.0[0]).get(2), Some(&expected), "{annotation:?}");
         // Names do not depend on it.
         assert!(crate::is_true(&world.0[0], "Established"));
-        assert_eq!(Approval::of(&world.0[0]) == Approval::Approved, expected.contains(" True "));
+        assert_eq!(ApiApproval::of(&world.0[0]) == ApiApproval::Approved, expected.contains(" True "));
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::matching;
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 pub fn validate(binding: &Object) -> ErrorList {
     let mut errors = ErrorList::new();

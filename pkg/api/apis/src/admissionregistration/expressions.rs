@@ -2,11 +2,11 @@
 //! field requires.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use cel::kubernetes::Admission;
+use cel::kubernetes::AdmissionVariables;
 use cel::{Environment, Type};
 use serde_json::Value;
 
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Reports why an expression does not compile to one of `wanted`, and returns its type. `shown` is the expression as
 /// written in the object.
@@ -28,29 +28,29 @@ fn compile(
 
 /// Checks a match condition of a webhook, or of a policy, which may have parameters (`params`).
 pub fn condition(errors: &mut ErrorList, at: &Path, expression: &str, params: bool) {
-    let environment = Admission { params, authorizer: true, ..Admission::default() }.environment();
+    let environment = AdmissionVariables { params, authorizer: true, ..AdmissionVariables::default() }.environment();
     let expression = expression.trim();
     compile(errors, at, &environment, (expression, expression), &[Type::Bool]);
 }
 
 /// The environment for a policy's expressions, including the variables read so far.
-pub struct Policy {
+pub struct PolicyEnvironment {
     /// For everything except messages.
     environment: Environment,
     /// For messages, which cannot use the authorizer.
     messages: Environment,
 }
 
-impl Policy {
+impl PolicyEnvironment {
     /// With `mutating` there are types of objects and patches.
     pub fn new(spec: &Value, mutating: bool) -> Self {
-        let messages = Admission {
+        let messages = AdmissionVariables {
             params: spec.has("paramKind"),
             variables: !spec.list("variables").is_empty(),
             patches: mutating,
             authorizer: false,
         };
-        let environment = Admission { authorizer: true, ..messages }.environment();
+        let environment = AdmissionVariables { authorizer: true, ..messages }.environment();
         Self { environment, messages: messages.environment() }
     }
 

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::expressions;
 use crate::check;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 /// Defaults of a webhook, and of `matchConstraints` and `matchResources`.
 pub fn default(owner: &mut Map<String, Value>) {

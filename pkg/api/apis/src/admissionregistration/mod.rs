@@ -13,35 +13,35 @@ use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
 
 use crate::cells::age;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> Row {
-    Row {
+const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> ResourceRow {
+    ResourceRow {
         categories: &["api-extensions"],
-        ..Row::cluster("admissionregistration.k8s.io", "v1", plural, singular, kind)
+        ..ResourceRow::cluster("admissionregistration.k8s.io", "v1", plural, singular, kind)
     }
 }
 
-const WEBHOOKS: Functions = Functions {
+const WEBHOOKS: KindFunctions = KindFunctions {
     default: webhook::default,
     validate: |o| webhook::validate(o, None),
     validate_update: |new, old| webhook::validate(new, Some(old)),
     allow_unconditional_update: false,
     generation_changed: Some(|new, old| new.get("webhooks") != old.get("webhooks")),
-    ..Functions::PLAIN
+    ..KindFunctions::PLAIN
 };
 
-const POLICY: Functions = Functions {
+const POLICY: KindFunctions = KindFunctions {
     default: policy::default,
     validate: |o| policy::validate(o, None),
     validate_update: |new, old| policy::validate(new, Some(old)),
     allow_unconditional_update: false,
     generation_changed: Some(crate::strategy::spec_changed),
-    ..Functions::PLAIN
+    ..KindFunctions::PLAIN
 };
 
-const BINDING: Functions = Functions {
+const BINDING: KindFunctions = KindFunctions {
     default: |o| {
         if let Some(resources) = spec_mut(o).and_then(|s| s.sub("matchResources")) {
             matching::default(resources);
@@ -51,51 +51,51 @@ const BINDING: Functions = Functions {
     validate_update: |new, _| binding::validate(new),
     allow_unconditional_update: false,
     generation_changed: Some(crate::strategy::spec_changed),
-    ..Functions::PLAIN
+    ..KindFunctions::PLAIN
 };
 
-const BINDING_COLUMNS: &[Column] = &[
-    Column::NAME,
-    Column::text("PolicyName", "Policy that the binding activates."),
-    Column::text("ParamRef", "Parameters for the policy."),
-    Column::AGE,
+const BINDING_COLUMNS: &[TableColumn] = &[
+    TableColumn::NAME,
+    TableColumn::text("PolicyName", "Policy that the binding activates."),
+    TableColumn::text("ParamRef", "Parameters for the policy."),
+    TableColumn::AGE,
 ];
 
-const POLICY_COLUMNS: [Column; 4] = [
-    Column::NAME,
-    Column::integer("Validations", "Number of validations in the policy."),
-    Column::text("ParamKind", "Kind of the policy's parameters."),
-    Column::AGE,
+const POLICY_COLUMNS: [TableColumn; 4] = [
+    TableColumn::NAME,
+    TableColumn::integer("Validations", "Number of validations in the policy."),
+    TableColumn::text("ParamKind", "Kind of the policy's parameters."),
+    TableColumn::AGE,
 ];
 
-pub const ROWS: &[Row] = &[
-    Row {
+pub const ROWS: &[ResourceRow] = &[
+    ResourceRow {
         columns: &[
-            Column::NAME,
-            Column::integer("Mutations", "Number of mutations in the policy."),
+            TableColumn::NAME,
+            TableColumn::integer("Mutations", "Number of mutations in the policy."),
             POLICY_COLUMNS[2],
-            Column::AGE,
+            TableColumn::AGE,
         ],
         cells: |o, now| policy_cells(o, now, "mutations"),
         strategy: POLICY,
         ..row("mutatingadmissionpolicies", "mutatingadmissionpolicy", "MutatingAdmissionPolicy")
     },
-    Row {
+    ResourceRow {
         columns: BINDING_COLUMNS,
         cells: binding_cells,
         strategy: BINDING,
         ..row("mutatingadmissionpolicybindings", "mutatingadmissionpolicybinding", "MutatingAdmissionPolicyBinding")
     },
-    Row {
+    ResourceRow {
         columns: WEBHOOK_COLUMNS,
         cells: webhook_cells,
         strategy: WEBHOOKS,
         ..row("mutatingwebhookconfigurations", "mutatingwebhookconfiguration", "MutatingWebhookConfiguration")
     },
-    Row {
+    ResourceRow {
         columns: &POLICY_COLUMNS,
         cells: |o, now| policy_cells(o, now, "validations"),
-        strategy: Functions {
+        strategy: KindFunctions {
             prepare_for_create: crate::strategy::drop_status,
             prepare_for_update: crate::strategy::keep_status,
             reset_fields: crate::reset_fields::STATUS,
@@ -107,7 +107,7 @@ pub const ROWS: &[Row] = &[
         subresources: &[Subresource::STATUS],
         ..row("validatingadmissionpolicies", "validatingadmissionpolicy", "ValidatingAdmissionPolicy")
     },
-    Row {
+    ResourceRow {
         columns: BINDING_COLUMNS,
         cells: binding_cells,
         strategy: BINDING,
@@ -117,7 +117,7 @@ pub const ROWS: &[Row] = &[
             "ValidatingAdmissionPolicyBinding",
         )
     },
-    Row {
+    ResourceRow {
         columns: WEBHOOK_COLUMNS,
         cells: webhook_cells,
         strategy: WEBHOOKS,
@@ -125,7 +125,8 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
-const WEBHOOK_COLUMNS: &[Column] = &[Column::NAME, Column::integer("Webhooks", "Number of webhooks."), Column::AGE];
+const WEBHOOK_COLUMNS: &[TableColumn] =
+    &[TableColumn::NAME, TableColumn::integer("Webhooks", "Number of webhooks."), TableColumn::AGE];
 
 fn webhook_cells(object: &Object, now: i64) -> Vec<Value> {
     vec![object.name().into(), object.list("webhooks").len().into(), age(object, now)]

@@ -7,7 +7,7 @@ use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
 
 use super::{expressions, matching};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::{check, conditions};
 
 /// Each variable is compiled with all earlier ones, which takes quadratic time. Upstream has no limit.
@@ -51,7 +51,7 @@ pub fn validate(policy: &Object, old: Option<&Object>) -> ErrorList {
     if is_long {
         errors.push(Error::too_many(&at.child("variables"), spec.list("variables").len(), VARIABLES_MAX));
     }
-    let mut cel = (is_new && !is_long).then(|| expressions::Policy::new(spec, !is_validating));
+    let mut cel = (is_new && !is_long).then(|| expressions::PolicyEnvironment::new(spec, !is_validating));
     for (i, variable) in spec.list("variables").iter().enumerate() {
         validate_variable(&mut errors, &at.child("variables").index(i), variable, cel.as_mut());
     }
@@ -64,7 +64,7 @@ pub fn validate(policy: &Object, old: Option<&Object>) -> ErrorList {
 }
 
 /// Compiles expressions; `None` if they are not checked.
-type Cel<'a> = Option<&'a expressions::Policy>;
+type Cel<'a> = Option<&'a expressions::PolicyEnvironment>;
 
 fn parameter_kind(errors: &mut ErrorList, at: &Path, parameters: &Value) {
     let path = at.child("apiVersion");
@@ -99,7 +99,12 @@ fn parameter_kind(errors: &mut ErrorList, at: &Path, parameters: &Value) {
     }
 }
 
-fn validate_variable(errors: &mut ErrorList, at: &Path, variable: &Value, compiler: Option<&mut expressions::Policy>) {
+fn validate_variable(
+    errors: &mut ErrorList,
+    at: &Path,
+    variable: &Value,
+    compiler: Option<&mut expressions::PolicyEnvironment>,
+) {
     let name = variable.text("name");
     if name.trim().is_empty() {
         errors.push(Error::required(&at.child("name"), "name is not specified"));

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::matching;
 use crate::check;
 use crate::names;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 pub fn default(configuration: &mut Object) {
     let mutating = configuration.kind() == "MutatingWebhookConfiguration";
@@ -33,13 +33,13 @@ const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 /// Rules for new objects, and for old ones that have followed them so far.
 #[derive(Clone, Copy)]
-struct Rules {
+struct WebhookValidationOptions {
     no_side_effects: bool,
     known_versions: bool,
     unique_names: bool,
 }
 
-impl Rules {
+impl WebhookValidationOptions {
     fn of(old: Option<&Object>) -> Self {
         let hooks = old.map_or(&[][..], |old| old.list("webhooks"));
         let mut names = BTreeSet::new();
@@ -58,7 +58,7 @@ fn knows_version(webhook: &Value) -> bool {
 /// `old` is the configuration before an update: rules that it already violated are not enforced.
 pub fn validate(configuration: &Object, old: Option<&Object>) -> ErrorList {
     let mut errors = ErrorList::new();
-    let rules = Rules::of(old);
+    let rules = WebhookValidationOptions::of(old);
     let new_conditions = old.is_none_or(|old| match_conditions(old) != match_conditions(configuration));
     let mut names = BTreeSet::new();
     for (i, webhook) in configuration.list("webhooks").iter().enumerate() {
@@ -80,7 +80,7 @@ fn match_conditions(configuration: &Object) -> Vec<&Value> {
     configuration.list("webhooks").iter().map(|webhook| webhook.field("matchConditions")).collect()
 }
 
-fn one_webhook(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: Rules) {
+fn one_webhook(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: WebhookValidationOptions) {
     names::domain(errors, &at.child("name"), webhook.text("name"), 3);
     for (i, rule) in webhook.list("rules").iter().enumerate() {
         matching::rule_with_operations(errors, &at.child("rules").index(i), rule);
@@ -107,7 +107,7 @@ fn one_webhook(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: Rules)
     client_config(errors, &at, config, "exactly one of url or service is required");
 }
 
-fn review_versions(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: Rules) {
+fn review_versions(errors: &mut ErrorList, at: &Path, webhook: &Value, rules: WebhookValidationOptions) {
     let list: Vec<&str> = webhook.texts("admissionReviewVersions").collect();
     let known = REVIEW_VERSIONS.join(", ");
     if list.is_empty() {

@@ -12,20 +12,20 @@ use crate::admissionregistration::client_config;
 use crate::cells::{NAME_CREATED, name_created};
 use crate::check;
 use crate::conditions::is_true;
-use crate::resource::{Functions, Row, Subresource};
+use crate::resource::{KindFunctions, ResourceRow, Subresource};
 use crate::strategy::drop_status;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 /// Each version is compared with all others. Upstream has no limit.
 const VERSIONS_MAX: usize = 100;
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],
     columns: NAME_CREATED,
     cells: name_created,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create: prepare,
         prepare_for_update: |new, old| {
@@ -44,9 +44,9 @@ pub const ROW: Row = Row {
         allow_unconditional_update: false,
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster(
+    ..ResourceRow::cluster(
         "apiextensions.k8s.io",
         "v1",
         "customresourcedefinitions",

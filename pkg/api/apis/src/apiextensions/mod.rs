@@ -5,11 +5,11 @@ mod service;
 mod version;
 mod warnings;
 
-use crate::resource::Row;
+use crate::resource::ResourceRow;
 
-pub const ROWS: &[Row] = &[definition::ROW];
+pub const ROWS: &[ResourceRow] = &[definition::ROW];
 
-pub const AGGREGATION_ROWS: &[Row] = &[service::ROW];
+pub const AGGREGATION_ROWS: &[ResourceRow] = &[service::ROW];
 
 #[cfg(test)]
 mod tests;

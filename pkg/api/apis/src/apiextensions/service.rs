@@ -7,17 +7,17 @@ use serde_json::{Value, json};
 
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row, Subresource};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
 use crate::strategy::path_segment_name;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     categories: &["api-extensions"],
     columns: &[
-        Column::NAME,
-        Column::text("Service", "Service that serves the group version."),
-        Column::text("Available", "Whether the service is available."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Service", "Service that serves the group version."),
+        TableColumn::text("Available", "Whether the service is available."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let service = match o.field("spec").field("service") {
@@ -27,7 +27,7 @@ pub const ROW: Row = Row {
         vec![o.name().into(), service.into(), available(o).into(), age(o, now)]
     },
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(service) = spec_mut(o).and_then(|s| s.sub("service")) {
                 service.default_value("port", || 443.into());
@@ -42,9 +42,9 @@ pub const ROW: Row = Row {
         generation_changed: None,
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster("apiregistration.k8s.io", "v1", "apiservices", "apiservice", "APIService")
+    ..ResourceRow::cluster("apiregistration.k8s.io", "v1", "apiservices", "apiservice", "APIService")
 };
 
 fn available(service: &Object) -> String {

@@ -6,10 +6,10 @@
 use apimachinery::field::{Error, ErrorList, Path};
 use serde_json::Value;
 use structural::definition as schema;
-use structural::path::{self, Brackets};
+use structural::path::{self, BracketSyntax};
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// The value of `field` that all versions share; `Null` if they differ or none has it.
 fn shared<'a>(spec: &'a Value, field: &str) -> &'a Value {
@@ -146,7 +146,7 @@ fn selectable(errors: &mut ErrorList, at: &Path, version: &Value, why: &str) {
             errors.push(Error::required(&at, ""));
             continue;
         }
-        let target = match path::find(schema, path, Brackets::Forbidden) {
+        let target = match path::find(schema, path, BracketSyntax::Forbidden) {
             Ok(target) => target,
             Err(why) => {
                 errors.push(Error::invalid(&at, path, format!("is an invalid path: {why}")));

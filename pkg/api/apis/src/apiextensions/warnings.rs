@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use apimachinery::Object;
 use serde_json::Value;
 
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Names each such format once, unless `old` already had it.
 pub fn warnings(new: &Object, old: Option<&Object>) -> Vec<String> {

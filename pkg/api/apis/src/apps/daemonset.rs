@@ -9,22 +9,22 @@ use crate::check;
 use crate::intstr;
 use crate::podspec::validate_pod_template;
 use crate::podspec::warnings::template_warnings;
-use crate::resource::{Column, Functions, Row, Subresource};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
 use crate::strategy::keep_status;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload::{self, CONTAINERS, IMAGES, SELECTOR, container_cells, count, selector_cell};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["ds"],
     columns: &[
-        Column::NAME,
-        Column::integer("Desired", "Nodes that should run the pod."),
-        Column::integer("Current", "Nodes that run the pod."),
-        Column::integer("Ready", "Nodes on which the pod is ready."),
-        Column::integer("Up-to-date", "Nodes that run the current template."),
-        Column::integer("Available", "Nodes on which the pod is available."),
-        Column::text("Node Selector", "Labels of the nodes that run the pod."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::integer("Desired", "Nodes that should run the pod."),
+        TableColumn::integer("Current", "Nodes that run the pod."),
+        TableColumn::integer("Ready", "Nodes on which the pod is ready."),
+        TableColumn::integer("Up-to-date", "Nodes that run the current template."),
+        TableColumn::integer("Available", "Nodes on which the pod is available."),
+        TableColumn::text("Node Selector", "Labels of the nodes that run the pod."),
+        TableColumn::AGE,
         CONTAINERS,
         IMAGES,
         SELECTOR,
@@ -32,7 +32,7 @@ pub const ROW: Row = Row {
     cells,
     cell_fields: crate::cell_fields::WORKLOAD,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create,
         prepare_for_update,

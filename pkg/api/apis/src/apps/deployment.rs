@@ -7,25 +7,25 @@ use serde_json::Value;
 use crate::cells::age;
 use crate::check;
 use crate::intstr;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload::{self, CONTAINERS, IMAGES, SELECTOR, container_cells, count, selector_cell};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["deploy"],
     columns: &[
-        Column::NAME,
-        Column::text("Ready", "Ready replicas, and the desired number."),
-        Column::text("Up-to-date", "Replicas with the current template."),
-        Column::text("Available", "Available replicas."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Ready", "Ready replicas, and the desired number."),
+        TableColumn::text("Up-to-date", "Replicas with the current template."),
+        TableColumn::text("Available", "Available replicas."),
+        TableColumn::AGE,
         CONTAINERS,
         IMAGES,
         SELECTOR,
     ],
     cells,
     cell_fields: crate::cell_fields::WORKLOAD,
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create: super::empty_status,
         validate,

@@ -12,32 +12,32 @@ use crate::cells::age;
 use crate::check;
 use crate::core::controller::{REPLICA_COLUMNS, replica_cells, replicas_text, validate_replica_status, zero_replicas};
 use crate::podspec::warnings::named_template_warnings;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload;
 
-const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> Row {
-    Row {
+const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> ResourceRow {
+    ResourceRow {
         categories: &["all"],
         subresources: &[Subresource::SCALE, Subresource::STATUS],
-        ..Row::namespaced("apps", "v1", plural, singular, kind)
+        ..ResourceRow::namespaced("apps", "v1", plural, singular, kind)
     }
 }
 
-pub const ROWS: &[Row] = &[CONTROLLER_REVISION, daemonset::ROW, deployment::ROW, REPLICA_SET, statefulset::ROW];
+pub const ROWS: &[ResourceRow] = &[CONTROLLER_REVISION, daemonset::ROW, deployment::ROW, REPLICA_SET, statefulset::ROW];
 
-const STRATEGY: Functions = Functions {
+const STRATEGY: KindFunctions = KindFunctions {
     warnings: |new, old| named_template_warnings(new, old, "spec.template", new.field("spec").field("template")),
-    ..Functions::SPEC_STATUS
+    ..KindFunctions::SPEC_STATUS
 };
 
-const REPLICA_SET: Row = Row {
+const REPLICA_SET: ResourceRow = ResourceRow {
     short_names: &["rs"],
     columns: REPLICA_COLUMNS,
     cell_fields: crate::cell_fields::WORKLOAD,
     cells: |o, now| replica_cells(o, now, workload::selector_cell(o.field("spec").field("selector"))),
     selectable: &[("status.replicas", replicas_text)],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(spec) = spec_mut(o) {
                 spec.default_value("replicas", || 1.into());
@@ -71,27 +71,27 @@ fn selector_unchanged(errors: &mut ErrorList, new: &Object, old: &Object) {
     check::immutable(errors, &Path::new("spec"), new.field("spec"), old.field("spec"), "selector");
 }
 
-const CONTROLLER_REVISION: Row = Row {
+const CONTROLLER_REVISION: ResourceRow = ResourceRow {
     categories: &[],
     subresources: &[],
     columns: &[
-        Column::NAME,
-        Column::text("Controller", "Object whose revision it is."),
-        Column::text("Revision", "Number of the revision."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Controller", "Object whose revision it is."),
+        TableColumn::text("Revision", "Number of the revision."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let revision = o.int("revision").unwrap_or(0);
         vec![o.name().into(), controller(o).into(), revision.into(), age(o, now)]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: validate_revision,
         validate_update: |new, old| {
             let mut errors = validate_revision(new);
             check::immutable(&mut errors, &Path::default(), new, old, "data");
             errors
         },
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
     ..row("controllerrevisions", "controllerrevision", "ControllerRevision")
 };

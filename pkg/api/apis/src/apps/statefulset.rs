@@ -13,17 +13,17 @@ use crate::intstr;
 use crate::podspec::defaults::default_claim_spec;
 use crate::podspec::validate_pod_template;
 use crate::podspec::warnings::template_warnings;
-use crate::resource::{Column, Functions, Row};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
 use crate::strategy::{label_name, spec_changed};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload::{self, CONTAINERS, IMAGES, container_cells};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["sts"],
     columns: &[
-        Column::NAME,
-        Column::text("Ready", "Ready replicas, and the desired number."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Ready", "Ready replicas, and the desired number."),
+        TableColumn::AGE,
         CONTAINERS,
         IMAGES,
     ],
@@ -34,7 +34,7 @@ pub const ROW: Row = Row {
         let ready = format!("{}/{}", number("status/readyReplicas"), number("spec/replicas"));
         vec![o.name().into(), ready.into(), age(o, now), names, images]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create: |o| {
             let status = serde_json::json!({ "replicas": 0, "availableReplicas": 0 });

@@ -5,7 +5,7 @@ use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::{Map, Value, json};
 
 use crate::strategy::set_api_version;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";

@@ -8,33 +8,33 @@ use apimachinery::{Object, meta::ObjectExt};
 use serde_json::{Map, Value, json};
 
 use crate::cells::age;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROWS: &[Row] = &[Row {
+pub const ROWS: &[ResourceRow] = &[ResourceRow {
     short_names: &["hpa"],
     categories: &["all"],
     versions: &["v2", "v1"],
     columns: &[
-        Column::NAME,
-        Column::text("Reference", "Object that is scaled."),
-        Column::text("Targets", "Current and target values of the metrics."),
-        Column::text("MinPods", "Minimum number of replicas."),
-        Column::text("MaxPods", "Maximum number of replicas."),
-        Column::text("Replicas", "Existing replicas."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Reference", "Object that is scaled."),
+        TableColumn::text("Targets", "Current and target values of the metrics."),
+        TableColumn::text("MinPods", "Minimum number of replicas."),
+        TableColumn::text("MaxPods", "Maximum number of replicas."),
+        TableColumn::text("Replicas", "Existing replicas."),
+        TableColumn::AGE,
     ],
     cells,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         validate: validate::new,
         validate_update: validate::update,
         validate_status_update: validate::status,
         convert: convert::convert,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced(
+    ..ResourceRow::namespaced(
         "autoscaling",
         "v2",
         "horizontalpodautoscalers",

@@ -6,11 +6,11 @@ use apimachinery::validation::is_path_segment_name;
 use serde_json::Value;
 
 use super::METRICS;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 use crate::{check, quantity};
 
 /// Rules that depend on the object before an update.
-struct Options {
+struct HpaValidationOptions {
     target: ApiVersions,
     described: ApiVersions,
 }
@@ -25,7 +25,7 @@ enum ApiVersions {
     Grouped,
 }
 
-impl Options {
+impl HpaValidationOptions {
     fn of(spec: &Value, old: &Value) -> Self {
         let target = spec.field("scaleTargetRef");
         let before = old.field("scaleTargetRef");
@@ -62,7 +62,7 @@ pub fn status(new: &Object, _old: &Object) -> ErrorList {
 
 fn spec(spec: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let Options { target, described } = Options::of(spec, old);
+    let HpaValidationOptions { target, described } = HpaValidationOptions::of(spec, old);
     let at = Path::new("spec");
     let min = spec.int("minReplicas");
     let max = spec.int("maxReplicas").unwrap_or(0);

@@ -1,6 +1,6 @@
 //! CronJobs.
 
-use apimachinery::cron::Schedule;
+use apimachinery::cron::CronSchedule;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::time::named_time_zone;
 use apimachinery::{Object, meta::ObjectExt};
@@ -10,27 +10,27 @@ use super::job_spec;
 use crate::cells::{age, or_none, since};
 use crate::check;
 use crate::podspec::warnings::named_template_warnings;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload::{self, CONTAINERS, IMAGES, SELECTOR, container_cells, selector_cell};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["cj"],
     columns: &[
-        Column::NAME,
-        Column::text("Schedule", "Schedule on which jobs are created."),
-        Column::text("Timezone", "Time zone of the schedule."),
-        Column { type_: "boolean", ..Column::text("Suspend", "Whether the creation of jobs is suspended.") },
-        Column::integer("Active", "Number of running jobs."),
-        Column::text("Last Schedule", "When the last job was created."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Schedule", "Schedule on which jobs are created."),
+        TableColumn::text("Timezone", "Time zone of the schedule."),
+        TableColumn { type_: "boolean", ..TableColumn::text("Suspend", "Whether the creation of jobs is suspended.") },
+        TableColumn::integer("Active", "Number of running jobs."),
+        TableColumn::text("Last Schedule", "When the last job was created."),
+        TableColumn::AGE,
         CONTAINERS,
         IMAGES,
         SELECTOR,
     ],
     cells,
     cell_fields: crate::cell_fields::CRON_JOB,
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         validate,
         validate_update: |new, old| check_spec(new, Some(old.field("spec"))),
@@ -38,7 +38,7 @@ pub const ROW: Row = Row {
             let template = new.field("spec").field("jobTemplate").field("spec").field("template");
             named_template_warnings(new, old, "spec.jobTemplate.spec.template", template)
         },
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
     ..super::row("cronjobs", "cronjob", "CronJob")
 };
@@ -93,7 +93,7 @@ fn schedule(errors: &mut ErrorList, at: &Path, spec: &Value, before: Option<&Val
         errors.push(Error::required(&at, ""));
         return;
     }
-    if let Err(why) = Schedule::parse(schedule, jiff::tz::TimeZone::UTC) {
+    if let Err(why) = CronSchedule::parse(schedule, jiff::tz::TimeZone::UTC) {
         errors.push(Error::invalid(&at, schedule, why.to_string()));
     }
     let had_zone = before.is_some_and(|before| before.text("schedule").contains("TZ"));

@@ -9,17 +9,17 @@ use serde_json::{Map, Value, json};
 use super::{job_spec, job_status, job_update};
 use crate::cells::age;
 use crate::podspec::warnings::named_template_warnings;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload::{self, CONTAINERS, IMAGES, SELECTOR, container_cells, selector_cell};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     columns: &[
-        Column::NAME,
-        Column::text("Status", "State of the job."),
-        Column::text("Completions", "Succeeded pods, and the number required."),
-        Column::text("Duration", "How long the job has run."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Status", "State of the job."),
+        TableColumn::text("Completions", "Succeeded pods, and the number required."),
+        TableColumn::text("Duration", "How long the job has run."),
+        TableColumn::AGE,
         CONTAINERS,
         IMAGES,
         SELECTOR,
@@ -27,7 +27,7 @@ pub const ROW: Row = Row {
     cells,
     cell_fields: crate::cell_fields::WORKLOAD,
     selectable: &[("status.successful", |o| o.i64_at("status/succeeded").unwrap_or(0).to_string())],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create,
         validate,
@@ -35,7 +35,7 @@ pub const ROW: Row = Row {
         validate_status_update: job_status::validate,
         warnings: |new, old| named_template_warnings(new, old, "spec.template", new.field("spec").field("template")),
         orphan_by_default: true,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
     ..super::row("jobs", "job", "Job")
 };

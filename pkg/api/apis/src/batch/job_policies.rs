@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::indexes;
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Maximum number of rules in a policy, and of condition patterns in a rule.
 const RULES_MAX: usize = 20;

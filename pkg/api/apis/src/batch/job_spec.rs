@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::job_policies;
 use crate::podspec::validate_pod_template;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 use crate::{check, names};
 
 /// Checks a complete `JobSpec`.

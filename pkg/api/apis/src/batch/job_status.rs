@@ -8,11 +8,11 @@ use apimachinery::{Object, time::parse_seconds};
 use serde_json::Value;
 
 use super::indexes;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 use crate::workload;
 
 /// The status before and after the change, and the spec.
-struct Change<'a> {
+struct JobStatusChange<'a> {
     at: Path,
     spec: &'a Value,
     now: &'a Value,
@@ -31,7 +31,7 @@ fn number(status: &Value, field: &str) -> i64 {
     status.int(field).unwrap_or(0)
 }
 
-impl Change<'_> {
+impl JobStatusChange<'_> {
     /// Whether one of the conditions was added or removed.
     fn turned(&self, kinds: &[&str]) -> bool {
         kinds.iter().any(|kind| holds(self.now, kind) != holds(self.before, kind))
@@ -70,7 +70,7 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let spec = new.field("spec");
     let now = new.field("status");
     let before = old.field("status");
-    let change = Change { at: Path::new("status"), spec, now, before };
+    let change = JobStatusChange { at: Path::new("status"), spec, now, before };
     let counters = ["active", "succeeded", "failed", "ready", "terminating"];
     workload::validate_counters(&mut errors, &change.at, now, &counters);
     uncounted(&mut errors, &change);
@@ -84,7 +84,7 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
 }
 
 /// Checks the UIDs of finished pods that are not counted yet.
-fn uncounted(errors: &mut ErrorList, change: &Change<'_>) {
+fn uncounted(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let mut seen = BTreeSet::new();
     for list in ["succeeded", "failed"] {
         let at = change.at.child("uncountedTerminatedPods").child(list);
@@ -98,7 +98,7 @@ fn uncounted(errors: &mut ErrorList, change: &Change<'_>) {
     }
 }
 
-fn conditions(errors: &mut ErrorList, change: &Change<'_>) {
+fn conditions(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let complete = change.holds("Complete");
     if complete && change.holds("Failed") && change.turned(&["Complete", "Failed"]) {
         change.refuse_conditions(errors, "cannot set Complete=True and Failed=true conditions");
@@ -116,7 +116,7 @@ fn conditions(errors: &mut ErrorList, change: &Change<'_>) {
     }
 }
 
-fn completion_time(errors: &mut ErrorList, change: &Change<'_>) {
+fn completion_time(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let has_time = change.now.has("completionTime");
     if has_time != change.holds("Complete") && (change.turned(&["Complete"]) || change.changed(&["completionTime"])) {
         if has_time {
@@ -134,7 +134,7 @@ fn completion_time(errors: &mut ErrorList, change: &Change<'_>) {
     }
 }
 
-fn the_finished(errors: &mut ErrorList, change: &Change<'_>) {
+fn the_finished(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     if !finished(change.now) {
         return;
     }
@@ -154,7 +154,7 @@ fn the_finished(errors: &mut ErrorList, change: &Change<'_>) {
     }
 }
 
-fn index_lists(errors: &mut ErrorList, change: &Change<'_>) {
+fn index_lists(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let spec = change.spec;
     let now = change.now;
     let completed = now.text("completedIndexes");
@@ -191,7 +191,7 @@ fn index_lists(errors: &mut ErrorList, change: &Change<'_>) {
     }
 }
 
-fn counts(errors: &mut ErrorList, change: &Change<'_>) {
+fn counts(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let now = change.now;
     if finished(now) && number(now, "terminating") > 0 && (change.finish_turned() || change.changed(&["terminating"])) {
         change.refuse(errors, "terminating", "terminating>0 is invalid for finished job");
@@ -201,7 +201,7 @@ fn counts(errors: &mut ErrorList, change: &Change<'_>) {
     }
 }
 
-fn success(errors: &mut ErrorList, change: &Change<'_>) {
+fn success(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let met = change.holds("SuccessCriteriaMet");
     for kind in ["Failed", "FailureTarget"] {
         if met && change.holds(kind) {
@@ -215,7 +215,7 @@ fn success(errors: &mut ErrorList, change: &Change<'_>) {
 }
 
 /// Checks for changes that cannot be undone.
-fn history(errors: &mut ErrorList, change: &Change<'_>) {
+fn history(errors: &mut ErrorList, change: &JobStatusChange<'_>) {
     let spec = change.spec;
     let now = change.now;
     let before = change.before;

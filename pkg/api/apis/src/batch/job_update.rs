@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::{job_spec, job_status};
 use crate::check;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();

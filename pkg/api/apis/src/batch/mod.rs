@@ -8,17 +8,17 @@ mod job_spec;
 mod job_status;
 mod job_update;
 
-use crate::resource::{Row, Subresource};
+use crate::resource::{ResourceRow, Subresource};
 
-const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> Row {
-    Row {
+const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> ResourceRow {
+    ResourceRow {
         categories: &["all"],
         subresources: &[Subresource::STATUS],
-        ..Row::namespaced("batch", "v1", plural, singular, kind)
+        ..ResourceRow::namespaced("batch", "v1", plural, singular, kind)
     }
 }
 
-pub const ROWS: &[Row] = &[cronjob::ROW, job::ROW];
+pub const ROWS: &[ResourceRow] = &[cronjob::ROW, job::ROW];
 
 #[cfg(test)]
 mod tests;

@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::is_dns1123_subdomain;
 use apimachinery::{Object, meta::ObjectExt};
-use pki::inspect::{Block, certificate_facts, pem_blocks};
+use pki::inspect::{PemBlock, certificate_facts, pem_blocks};
 
 use super::GROUP;
 use crate::check;
 use crate::names::signer_name;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::JsonFields;
 
-pub const ROW: Row = Row {
-    columns: &[Column::NAME, Column::text("SignerName", "Signer whose certificates it trusts.")],
+pub const ROW: ResourceRow = ResourceRow {
+    columns: &[TableColumn::NAME, TableColumn::text("SignerName", "Signer whose certificates it trusts.")],
     cells: |o, _| {
         let signer = o.str_at("spec/signerName");
         vec![o.name().into(), crate::cells::or_none(signer)]
     },
     selectable: &[("spec.signerName", |o| o.str_at("spec/signerName").to_owned())],
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: |o| validate(o, None),
         validate_update: |new, old| {
             let mut errors = validate(new, Some(old));
@@ -30,9 +30,9 @@ pub const ROW: Row = Row {
         // Valid names depend on the signer, so `validate` checks them.
         validate_name: |_, _| Vec::new(),
         allow_unconditional_update: false,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "clustertrustbundles", "clustertrustbundle", "ClusterTrustBundle")
+    ..ResourceRow::cluster(GROUP, "v1", "clustertrustbundles", "clustertrustbundle", "ClusterTrustBundle")
 };
 
 const BUNDLE_MAX: usize = 1024 * 1024;
@@ -93,7 +93,7 @@ fn trust_anchors(errors: &mut ErrorList, at: &Path, text: &str) {
     }
 }
 
-fn anchor_fault(i: usize, block: &Block) -> Option<String> {
+fn anchor_fault(i: usize, block: &PemBlock) -> Option<String> {
     if block.label != "CERTIFICATE" {
         return Some(format!("entry {i} has bad block type: {}", block.label));
     }

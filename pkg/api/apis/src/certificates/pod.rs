@@ -13,10 +13,10 @@ use crate::check;
 use crate::conditions;
 use crate::names::signer_name;
 use crate::podspec::projected::user_annotations;
-use crate::resource::{Functions, Row, Subresource};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, Subresource};
+use crate::tree::{FillFields, JsonFields};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     columns: NAME_AGE,
     cells: name_age,
     selectable: &[
@@ -25,7 +25,7 @@ pub const ROW: Row = Row {
         ("spec.nodeName", |o| o.str_at("spec/nodeName").to_owned()),
     ],
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(spec) = crate::tree::spec_mut(o) {
                 spec.default_value("maxExpirationSeconds", || DAY.into());
@@ -42,9 +42,9 @@ pub const ROW: Row = Row {
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
         generation_changed: None,
         allow_unconditional_update: false,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced(GROUP, "v1", "podcertificaterequests", "podcertificaterequest", "PodCertificateRequest")
+    ..ResourceRow::namespaced(GROUP, "v1", "podcertificaterequests", "podcertificaterequest", "PodCertificateRequest")
 };
 
 /// v1beta1 has two deprecated fields, which `stubPKCS10Request` replaces.

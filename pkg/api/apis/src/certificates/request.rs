@@ -10,19 +10,19 @@ use serde_json::{Value, json};
 use super::GROUP;
 use crate::cells::age;
 use crate::names::signer_name;
-use crate::resource::{Column, Functions, Row, Subresource, SubresourceUpdate, Verbs};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, SubresourceUpdate, TableColumn, Verbs};
 use crate::strategy::{keep, keep_nested, path_segment_name};
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["csr"],
     columns: &[
-        Column::NAME,
-        Column::AGE,
-        Column::text("SignerName", "Signer of the certificate."),
-        Column::text("Requestor", "User who requested the certificate."),
-        Column::text("RequestedDuration", "Requested validity of the certificate."),
-        Column::text("Condition", "State of the request."),
+        TableColumn::NAME,
+        TableColumn::AGE,
+        TableColumn::text("SignerName", "Signer of the certificate."),
+        TableColumn::text("Requestor", "User who requested the certificate."),
+        TableColumn::text("RequestedDuration", "Requested validity of the certificate."),
+        TableColumn::text("Condition", "State of the request."),
     ],
     cells: |o, now| {
         let spec = o.field("spec");
@@ -42,11 +42,14 @@ pub const ROW: Row = Row {
             "approval",
             Verbs::STATUS.0,
             &[&["status", "conditions"]],
-            SubresourceUpdate { prepare: prepare_approval, validate: |new, old| update(new, old, Part::Approval) },
+            SubresourceUpdate {
+                prepare: prepare_approval,
+                validate: |new, old| update(new, old, CsrSubresource::Approval),
+            },
         ),
         Subresource::STATUS.without(&[&["spec"], &["status", "conditions"]]),
     ],
-    strategy: Functions {
+    strategy: KindFunctions {
         fill_from_user: Some(fill_from_user),
         prepare_for_update: |new, old| {
             keep(new, old, "spec");
@@ -54,13 +57,19 @@ pub const ROW: Row = Row {
         },
         prepare_for_status_update: prepare_status,
         validate: |o| validate(o, None),
-        validate_update: |new, old| update(new, old, Part::Main),
-        validate_status_update: |new, old| update(new, old, Part::Status),
+        validate_update: |new, old| update(new, old, CsrSubresource::Main),
+        validate_status_update: |new, old| update(new, old, CsrSubresource::Status),
         validate_name: path_segment_name,
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster(GROUP, "v1", "certificatesigningrequests", "certificatesigningrequest", "CertificateSigningRequest")
+    ..ResourceRow::cluster(
+        GROUP,
+        "v1",
+        "certificatesigningrequests",
+        "certificatesigningrequest",
+        "CertificateSigningRequest",
+    )
 };
 
 /// The requester is the authenticated user, whatever the request says.
@@ -274,13 +283,13 @@ fn certificate_fault(encoded: &str) -> Option<String> {
 
 /// The endpoint of an update.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum CsrSubresource {
     Main,
     Status,
     Approval,
 }
 
-fn update(new: &Object, old: &Object, part: Part) -> ErrorList {
+fn update(new: &Object, old: &Object, part: CsrSubresource) -> ErrorList {
     let mut errors = validate(new, Some(old));
     let at = Path::new("status").child("conditions");
     let counts = |kind: &str| (of_type(new, kind).count(), of_type(old, kind).count());
@@ -290,7 +299,7 @@ fn update(new: &Object, old: &Object, part: Part) -> ErrorList {
             errors.push(Error::forbidden(&at, format!("updates may not remove a condition of type {kind:?}")));
         }
     }
-    for kind in APPROVAL.into_iter().filter(|_| part != Part::Approval) {
+    for kind in APPROVAL.into_iter().filter(|_| part != CsrSubresource::Approval) {
         let (now, before) = counts(kind);
         if now > before {
             errors.push(Error::forbidden(&at, format!("updates may not add a condition of type {kind:?}")));
@@ -301,7 +310,7 @@ fn update(new: &Object, old: &Object, part: Part) -> ErrorList {
     let certificate = |o: &Object| o.field("status").text("certificate").to_owned();
     if certificate(new) != certificate(old) {
         let at = Path::new("status").child("certificate");
-        if part != Part::Status {
+        if part != CsrSubresource::Status {
             errors.push(Error::forbidden(&at, "updates may not set certificate content"));
         } else if !certificate(old).is_empty() {
             errors.push(Error::forbidden(&at, "updates may not modify existing certificate content"));

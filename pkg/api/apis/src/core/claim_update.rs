@@ -9,7 +9,7 @@ use crate::check;
 use crate::claim::{self, CLASS_ANNOTATION};
 use crate::podspec::resources::is_native;
 use crate::quantity;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 pub fn validate(new: &Object, old: &Object) -> ErrorList {
     let mut errors = claim::validate(new);

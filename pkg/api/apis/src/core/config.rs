@@ -7,42 +7,46 @@ use base64::Engine;
 use serde_json::Value;
 
 use crate::cells::age;
-use crate::resource::{Column, Functions, Row, Subresource, Verbs};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn, Verbs};
+use crate::tree::{FillFields, JsonFields};
 
 /// Size limit for the data of one object, in bytes.
 const DATA_MAX: usize = 1024 * 1024;
 
-pub const CONFIG_MAP: Row = Row {
+pub const CONFIG_MAP: ResourceRow = ResourceRow {
     short_names: &["cm"],
-    columns: &[Column::NAME, DATA, Column::AGE],
+    columns: &[TableColumn::NAME, DATA, TableColumn::AGE],
     cells: |o, now| vec![o.name().into(), (len(o, "data") + len(o, "binaryData")).into(), age(o, now)],
-    strategy: Functions { validate: validate_config_map, validate_update: update_config_map, ..Functions::PLAIN },
-    ..Row::namespaced("", "v1", "configmaps", "configmap", "ConfigMap")
+    strategy: KindFunctions {
+        validate: validate_config_map,
+        validate_update: update_config_map,
+        ..KindFunctions::PLAIN
+    },
+    ..ResourceRow::namespaced("", "v1", "configmaps", "configmap", "ConfigMap")
 };
 
-pub const SECRET: Row = Row {
-    columns: &[Column::NAME, Column::text("Type", "Purpose of the data."), DATA, Column::AGE],
+pub const SECRET: ResourceRow = ResourceRow {
+    columns: &[TableColumn::NAME, TableColumn::text("Type", "Purpose of the data."), DATA, TableColumn::AGE],
     cells: |o, now| vec![o.name().into(), o.text("type").into(), len(o, "data").into(), age(o, now)],
     selectable: &[("type", |o| o.text("type").to_owned())],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: default_secret,
         prepare_for_create: fold_string_data,
         prepare_for_update: |new, _| fold_string_data(new),
         validate: validate_secret,
         validate_update: update_secret,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("", "v1", "secrets", "secret", "Secret")
+    ..ResourceRow::namespaced("", "v1", "secrets", "secret", "Secret")
 };
 
-pub const SERVICE_ACCOUNT: Row = Row {
+pub const SERVICE_ACCOUNT: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["sa"],
     columns: &[
-        Column::NAME,
-        Column::text("Secrets", "Number of secrets that the account's pods may mount."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Secrets", "Number of secrets that the account's pods may mount."),
+        TableColumn::AGE,
     ],
     cells: |o, now| vec![o.name().into(), o.list("secrets").len().into(), age(o, now)],
     subresources: &[Subresource {
@@ -52,13 +56,13 @@ pub const SERVICE_ACCOUNT: Row = Row {
         update: None,
         owned: None,
     }],
-    strategy: Functions {
+    strategy: KindFunctions {
         prepare_for_create: names_of_secrets,
         prepare_for_update: |new, _| names_of_secrets(new),
         warnings: account_warnings,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("", "v1", "serviceaccounts", "serviceaccount", "ServiceAccount")
+    ..ResourceRow::namespaced("", "v1", "serviceaccounts", "serviceaccount", "ServiceAccount")
 };
 
 /// Keeps only the names in references to secrets.
@@ -77,7 +81,7 @@ fn account_warnings(new: &Object, old: Option<&Object>) -> Vec<String> {
     vec![format!("metadata.annotations[{ENFORCE}]: {why}")]
 }
 
-const DATA: Column = Column::text("Data", "Number of entries.");
+const DATA: TableColumn = TableColumn::text("Data", "Number of entries.");
 
 fn len(object: &Object, field: &str) -> usize {
     object.field(field).as_object().map_or(0, serde_json::Map::len)

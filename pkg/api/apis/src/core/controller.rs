@@ -9,11 +9,11 @@ use crate::cells::{age, labels_cell};
 use crate::check;
 use crate::podspec::warnings::{named_template_warnings, template_warnings};
 use crate::podspec::{default_pod_template, validate_pod_template};
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 use crate::workload::{self, CONTAINERS, IMAGES, SELECTOR, container_cells, count};
 
-pub const REPLICATION_CONTROLLER: Row = Row {
+pub const REPLICATION_CONTROLLER: ResourceRow = ResourceRow {
     short_names: &["rc"],
     categories: &["all"],
     columns: REPLICA_COLUMNS,
@@ -21,7 +21,7 @@ pub const REPLICATION_CONTROLLER: Row = Row {
     cells: |o, now| replica_cells(o, now, labels_cell(o.field("spec").field("selector"))),
     selectable: &[("status.replicas", replicas_text)],
     subresources: &[Subresource::SCALE, Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create: zero_replicas,
         validate,
@@ -29,24 +29,24 @@ pub const REPLICATION_CONTROLLER: Row = Row {
         validate_status_update: |new, _| validate_replica_status(new),
         warnings: |new, old| named_template_warnings(new, old, "spec.template", new.field("spec").field("template")),
         orphan_by_default: true,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced("", "v1", "replicationcontrollers", "replicationcontroller", "ReplicationController")
+    ..ResourceRow::namespaced("", "v1", "replicationcontrollers", "replicationcontroller", "ReplicationController")
 };
 
-pub const POD_TEMPLATE: Row = Row {
+pub const POD_TEMPLATE: ResourceRow = ResourceRow {
     answers_deleted: true,
     columns: &[
-        Column::NAME,
-        Column { priority: 0, ..CONTAINERS },
-        Column { priority: 0, ..IMAGES },
-        Column::text("Pod Labels", "Labels of the pods."),
+        TableColumn::NAME,
+        TableColumn { priority: 0, ..CONTAINERS },
+        TableColumn { priority: 0, ..IMAGES },
+        TableColumn::text("Pod Labels", "Labels of the pods."),
     ],
     cells: |o, _| {
         let [names, images] = container_cells(o.field("template"));
         vec![o.name().into(), names, images, labels_cell(o.field("template").field("metadata").field("labels"))]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             default_pod_template(object_mut(o).sub_or_new("template"));
         },
@@ -54,9 +54,9 @@ pub const POD_TEMPLATE: Row = Row {
         validate_update: |new, _| validate_template(new),
         warnings: |new, old| template_warnings(new, old, "template", new.field("template")),
         generation_changed: Some(|new, old| new.get("template") != old.get("template")),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("", "v1", "podtemplates", "podtemplate", "PodTemplate")
+    ..ResourceRow::namespaced("", "v1", "podtemplates", "podtemplate", "PodTemplate")
 };
 
 fn validate_template(object: &Object) -> ErrorList {
@@ -66,12 +66,12 @@ fn validate_template(object: &Object) -> ErrorList {
 }
 
 /// Columns of ReplicationControllers and ReplicaSets.
-pub const REPLICA_COLUMNS: &[Column] = &[
-    Column::NAME,
-    Column::integer("Desired", "Desired replicas."),
-    Column::integer("Current", "Existing replicas."),
-    Column::integer("Ready", "Ready replicas."),
-    Column::AGE,
+pub const REPLICA_COLUMNS: &[TableColumn] = &[
+    TableColumn::NAME,
+    TableColumn::integer("Desired", "Desired replicas."),
+    TableColumn::integer("Current", "Existing replicas."),
+    TableColumn::integer("Ready", "Ready replicas."),
+    TableColumn::AGE,
     CONTAINERS,
     IMAGES,
     SELECTOR,

@@ -8,12 +8,16 @@ use serde_json::Value;
 use super::service::validate::non_special_ip;
 use crate::cells::{age, first_three};
 use crate::check;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["ep"],
-    columns: &[Column::NAME, Column::text("Endpoints", "Addresses and ports behind the service."), Column::AGE],
+    columns: &[
+        TableColumn::NAME,
+        TableColumn::text("Endpoints", "Addresses and ports behind the service."),
+        TableColumn::AGE,
+    ],
     cells: |o, now| {
         vec![
             o.name().into(),
@@ -21,7 +25,7 @@ pub const ROW: Row = Row {
             age(o, now),
         ]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             object_mut(o).each("subsets", |subset| subset.each("ports", |port| port.default_text("protocol", "TCP")));
         },
@@ -31,9 +35,9 @@ pub const ROW: Row = Row {
             if new.get("subsets") == old.get("subsets") { Vec::new() } else { validate(new) }
         },
         warnings: |_, _| vec!["v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice".to_owned()],
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("", "v1", "endpoints", "endpoints", "Endpoints")
+    ..ResourceRow::namespaced("", "v1", "endpoints", "endpoints", "Endpoints")
 };
 
 /// `address:port` of every ready endpoint.

@@ -11,20 +11,20 @@ use serde_json::{Map, Value};
 use crate::cells::{NAME_CREATED, name_created};
 use crate::podspec::resources;
 use crate::quantity::{self, canonical_quantities};
-use crate::resource::{Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const LIMIT_RANGE: Row = Row {
+pub const LIMIT_RANGE: ResourceRow = ResourceRow {
     short_names: &["limits"],
     columns: NAME_CREATED,
     cells: name_created,
-    strategy: Functions {
+    strategy: KindFunctions {
         default: default_range,
         validate: validate_range,
         validate_update: |new, _| validate_range(new),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("", "v1", "limitranges", "limitrange", "LimitRange")
+    ..ResourceRow::namespaced("", "v1", "limitranges", "limitrange", "LimitRange")
 };
 
 const LISTS: [&str; 5] = ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"];

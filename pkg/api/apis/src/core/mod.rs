@@ -13,13 +13,13 @@ pub(crate) mod service;
 mod volume;
 mod volumes;
 
-use crate::resource::Row;
+use crate::resource::ResourceRow;
 
 const CONNECT: &[&str] = &["create", "get"];
 const PROXY: &[&str] = &["create", "delete", "get", "patch", "update"];
 
-pub const ROWS: &[Row] = &[
-    Row::namespaced("", "v1", "bindings", "binding", "Binding").review(),
+pub const ROWS: &[ResourceRow] = &[
+    ResourceRow::namespaced("", "v1", "bindings", "binding", "Binding").review(),
     node::COMPONENT_STATUS,
     config::CONFIG_MAP,
     endpoints::ROW,

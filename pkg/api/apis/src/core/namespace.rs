@@ -6,17 +6,17 @@ use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
 use serde_json::{Value, json};
 
 use crate::cells::age;
-use crate::resource::{Column, Functions, Row, Subresource, SubresourceUpdate, Verbs};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, SubresourceUpdate, TableColumn, Verbs};
 use crate::strategy::{keep, keep_all_but_status, keep_status, label_name};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["ns"],
     verbs: Verbs(&["create", "delete", "get", "list", "patch", "update", "watch"]),
     columns: &[
-        Column::NAME,
-        Column::text("Status", "Active, or Terminating while the contents are deleted."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Status", "Active, or Terminating while the contents are deleted."),
+        TableColumn::AGE,
     ],
     cells: |o, now| vec![o.name().into(), o.str_at("status/phase").into(), age(o, now)],
     selectable: &[("status.phase", |o| o.str_at("status/phase").to_owned()), ("name", |o| o.name().to_owned())],
@@ -29,7 +29,7 @@ pub const ROW: Row = Row {
         ),
         Subresource::STATUS,
     ],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: label_with_name,
         prepare_for_create,
         prepare_for_update,
@@ -38,9 +38,9 @@ pub const ROW: Row = Row {
         validate_status_update,
         validate_name: label_name,
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster("", "v1", "namespaces", "namespace", "Namespace")
+    ..ResourceRow::cluster("", "v1", "namespaces", "namespace", "Namespace")
 };
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";

@@ -10,21 +10,21 @@ use crate::cells::age;
 use crate::check::excerpt;
 use crate::podspec::resources;
 use crate::quantity::canonical_quantities;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 
-pub const RESOURCE_QUOTA: Row = Row {
+pub const RESOURCE_QUOTA: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["quota"],
     columns: &[
-        Column::NAME,
-        Column::text("Request", "Used amounts of requests and counts, and their maximum."),
-        Column::text("Limit", "Used amounts of the limits, and their maximum."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Request", "Used amounts of requests and counts, and their maximum."),
+        TableColumn::text("Limit", "Used amounts of the limits, and their maximum."),
+        TableColumn::AGE,
     ],
     cells: quota_cells,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: default_quota,
         prepare_for_create: |o| drop(object_mut(o).insert("status".to_owned(), json!({}))),
         validate: validate_quota,
@@ -44,9 +44,9 @@ pub const RESOURCE_QUOTA: Row = Row {
             errors
         },
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced("", "v1", "resourcequotas", "resourcequota", "ResourceQuota")
+    ..ResourceRow::namespaced("", "v1", "resourcequotas", "resourcequota", "ResourceQuota")
 };
 
 fn default_quota(quota: &mut Object) {

@@ -10,7 +10,7 @@ use crate::check;
 use crate::claim::{CLASS_ANNOTATION, VOLUME_MODES, access_modes, annotation_warning, positive};
 use crate::podspec::warnings::{new_node_label, node_terms, source_warnings};
 use crate::podspec::{affinity, volume_sources};
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// In the order of the checks: of two sources, the later one is refused.
 const SOURCES: &[&str] = &[
@@ -105,7 +105,7 @@ fn source(errors: &mut ErrorList, at: &Path, volume: &Object) {
             continue;
         }
         count += 1;
-        let owner = volume_sources::Owner::Persistent(volume.name());
+        let owner = volume_sources::VolumeSourceOwner::Persistent(volume.name());
         volume_sources::validate_common(errors, &at.child(kind), kind, source, owner);
         if kind == "local" && !spec.has("nodeAffinity") {
             errors.push(Error::required(&at.child("nodeAffinity"), "Local volume requires node affinity"));

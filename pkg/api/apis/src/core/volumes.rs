@@ -8,37 +8,38 @@ use crate::cells::age;
 use crate::claim::{self, ACCESS_MODES};
 use crate::podspec::defaults::{default_claim_volume, default_remote_volume};
 use crate::quantity::canonical_quantities;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-const CAPACITY: Column = Column::text("Capacity", "Size of the volume.");
-const MODES: Column = Column::text("Access Modes", "How the volume can be mounted.");
-const CLASS: Column = Column::text("StorageClass", "Storage class of the volume.");
-const ATTRIBUTES: Column = Column::text("VolumeAttributesClass", "Class of the volume's modifiable attributes.");
-const VOLUME_MODE: Column = Column::text("VolumeMode", "File system or raw block device.").wide();
+const CAPACITY: TableColumn = TableColumn::text("Capacity", "Size of the volume.");
+const MODES: TableColumn = TableColumn::text("Access Modes", "How the volume can be mounted.");
+const CLASS: TableColumn = TableColumn::text("StorageClass", "Storage class of the volume.");
+const ATTRIBUTES: TableColumn =
+    TableColumn::text("VolumeAttributesClass", "Class of the volume's modifiable attributes.");
+const VOLUME_MODE: TableColumn = TableColumn::text("VolumeMode", "File system or raw block device.").wide();
 
 /// The time of a volume's last change of phase.
 const TRANSITION: &str = "lastPhaseTransitionTime";
 
-pub const VOLUME: Row = Row {
+pub const VOLUME: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["pv"],
     columns: &[
-        Column::NAME,
+        TableColumn::NAME,
         CAPACITY,
         MODES,
-        Column::text("Reclaim Policy", "What happens to the volume when its claim is deleted."),
-        Column::text("Status", "Phase of the volume."),
-        Column::text("Claim", "Claim to which the volume is bound."),
+        TableColumn::text("Reclaim Policy", "What happens to the volume when its claim is deleted."),
+        TableColumn::text("Status", "Phase of the volume."),
+        TableColumn::text("Claim", "Claim to which the volume is bound."),
         CLASS,
         ATTRIBUTES,
-        Column::text("Reason", "Reason of the volume's state."),
-        Column::AGE,
+        TableColumn::text("Reason", "Reason of the volume's state."),
+        TableColumn::AGE,
         VOLUME_MODE,
     ],
     cells: volume_cells,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: default_volume,
         prepare_for_create: |volume| {
             pending(volume);
@@ -49,28 +50,28 @@ pub const VOLUME: Row = Row {
         validate_update: volume::validate_update,
         warnings: volume::warnings,
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster("", "v1", "persistentvolumes", "persistentvolume", "PersistentVolume")
+    ..ResourceRow::cluster("", "v1", "persistentvolumes", "persistentvolume", "PersistentVolume")
 };
 
-pub const CLAIM: Row = Row {
+pub const CLAIM: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["pvc"],
     columns: &[
-        Column::NAME,
-        Column::text("Status", "Phase of the claim."),
-        Column::text("Volume", "Volume to which the claim is bound."),
+        TableColumn::NAME,
+        TableColumn::text("Status", "Phase of the claim."),
+        TableColumn::text("Volume", "Volume to which the claim is bound."),
         CAPACITY,
         MODES,
         CLASS,
         ATTRIBUTES,
-        Column::AGE,
+        TableColumn::AGE,
         VOLUME_MODE,
     ],
     cells: claim_cells,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: default_claim,
         prepare_for_create: |claim| {
             pending(claim);
@@ -85,9 +86,9 @@ pub const CLAIM: Row = Row {
         validate_status_update: claim_update::validate_status,
         warnings: claim::warnings,
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced("", "v1", "persistentvolumeclaims", "persistentvolumeclaim", "PersistentVolumeClaim")
+    ..ResourceRow::namespaced("", "v1", "persistentvolumeclaims", "persistentvolumeclaim", "PersistentVolumeClaim")
 };
 
 fn pending(object: &mut Object) {

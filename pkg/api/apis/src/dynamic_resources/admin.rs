@@ -4,7 +4,7 @@ use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
 use serde_json::Value;
 
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Label of a namespace whose claims can request admin access.
 const LABEL: &str = "resource.kubernetes.io/admin-access";

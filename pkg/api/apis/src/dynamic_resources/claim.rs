@@ -7,15 +7,19 @@ use serde_json::Value;
 use super::{GROUP, admin, request, status};
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     answers_deleted: true,
-    columns: &[Column::NAME, Column::text("State", "Whether devices are allocated and reserved."), Column::AGE],
+    columns: &[
+        TableColumn::NAME,
+        TableColumn::text("State", "Whether devices are allocated and reserved."),
+        TableColumn::AGE,
+    ],
     cells: |o, now| vec![o.name().into(), state(o).into(), age(o, now)],
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(spec) = spec_mut(o) {
                 request::default(spec);
@@ -41,14 +45,14 @@ pub const ROW: Row = Row {
         generation_changed: None,
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced(GROUP, "v1", "resourceclaims", "resourceclaim", "ResourceClaim")
+    ..ResourceRow::namespaced(GROUP, "v1", "resourceclaims", "resourceclaim", "ResourceClaim")
 };
 
-pub const TEMPLATE: Row = Row {
+pub const TEMPLATE: ResourceRow = ResourceRow {
     answers_deleted: true,
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(spec) = spec_mut(o).and_then(|s| s.sub("spec")) {
                 request::default(spec);
@@ -72,9 +76,9 @@ pub const TEMPLATE: Row = Row {
             None => admin::check_requests(new.field("spec").field("spec"), namespace),
             Some(_) => ErrorList::new(),
         }),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced(GROUP, "v1", "resourceclaimtemplates", "resourceclaimtemplate", "ResourceClaimTemplate")
+    ..ResourceRow::namespaced(GROUP, "v1", "resourceclaimtemplates", "resourceclaimtemplate", "ResourceClaimTemplate")
 };
 
 fn unchanged(new: &Object, old: &Object) -> ErrorList {

@@ -5,18 +5,18 @@ use apimachinery::field::{Error, ErrorList, Path};
 
 use super::{GROUP, items, opaque, request};
 use crate::podspec::resources::is_extended;
-use crate::resource::{Functions, Row};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow};
+use crate::tree::JsonFields;
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     answers_deleted: true,
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: |new| validate(new, None),
         validate_update: |new, old| validate(new, Some(old)),
         generation_changed: Some(crate::strategy::spec_changed),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "deviceclasses", "deviceclass", "DeviceClass")
+    ..ResourceRow::cluster(GROUP, "v1", "deviceclasses", "deviceclass", "DeviceClass")
 };
 
 /// `old` is the class before an update: its selectors are not checked again.

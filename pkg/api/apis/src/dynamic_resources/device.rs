@@ -11,7 +11,7 @@ use super::{items, qualified_name, unique};
 use crate::check;
 use crate::podspec::affinity;
 use crate::quantity::parse;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Fields of an attribute that contain lists.
 pub const LISTS: [&str; 4] = ["bools", "ints", "strings", "versions"];

@@ -14,12 +14,12 @@ use apimachinery::validation::is_dns1123_subdomain;
 use serde_json::Value;
 
 use crate::podspec::volume_sources::driver_name;
-use crate::resource::Row;
-use crate::tree::Tree;
+use crate::resource::ResourceRow;
+use crate::tree::JsonFields;
 
 const GROUP: &str = "resource.k8s.io";
 
-pub const ROWS: &[Row] = &[class::ROW, taint::ROW, claim::ROW, claim::TEMPLATE, slice::ROW];
+pub const ROWS: &[ResourceRow] = &[class::ROW, taint::ROW, claim::ROW, claim::TEMPLATE, slice::ROW];
 
 /// Checks one item of a list or map.
 type Check<'a> = &'a dyn Fn(&mut ErrorList, &Path, &Value);

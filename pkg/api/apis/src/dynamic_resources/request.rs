@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::taint::validate_toleration;
 use super::{fully_qualified_name, items, name_key, opaque, text_key, unique};
 use crate::check;
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 const REQUESTS_MAX: usize = 32;
 const ALTERNATIVES_MAX: usize = 8;
@@ -49,9 +49,9 @@ pub fn drop_disabled(spec: &mut Map<String, Value>) {
 }
 
 /// The names of a claim's requests, and of their alternatives.
-pub struct Names<'a>(HashMap<&'a str, HashSet<&'a str>>);
+pub struct DeviceRequestNames<'a>(HashMap<&'a str, HashSet<&'a str>>);
 
-impl<'a> Names<'a> {
+impl<'a> DeviceRequestNames<'a> {
     pub fn of(spec: &'a Value) -> Self {
         let requests = spec.field("devices").list("requests").iter();
         Self(
@@ -95,7 +95,7 @@ impl<'a> Names<'a> {
 pub fn validate(errors: &mut ErrorList, at: &Path, spec: &Value) {
     let at = at.child("devices");
     let devices = spec.field("devices");
-    let names = Names::of(spec);
+    let names = DeviceRequestNames::of(spec);
     unique(errors, &at.child("requests"), devices.list("requests"), REQUESTS_MAX, name_key, &one_request);
     items(errors, &at.child("constraints"), devices.list("constraints"), CONSTRAINTS_MAX, &|errors, at, constraint| {
         names.check_list(errors, at, constraint);

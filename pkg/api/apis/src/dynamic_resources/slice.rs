@@ -12,18 +12,18 @@ use super::{GROUP, fully_qualified_name, name_key, pool_name, skipped_operations
 use crate::cells::age;
 use crate::podspec::affinity;
 use crate::podspec::volume_sources::driver_name;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::{check, dynamic_resources::taint};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     answers_deleted: true,
     columns: &[
-        Column::NAME,
-        Column::text("Node", "Node that the devices are on."),
-        Column::text("Driver", "Driver of the devices."),
-        Column::text("Pool", "Pool of the devices."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Node", "Node that the devices are on."),
+        TableColumn::text("Driver", "Driver of the devices."),
+        TableColumn::text("Pool", "Pool of the devices."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let spec = o.field("spec");
@@ -39,7 +39,7 @@ pub const ROW: Row = Row {
         ("spec.nodeName", |o| o.str_at("spec/nodeName").to_owned()),
         ("spec.driver", |o| o.str_at("spec/driver").to_owned()),
     ],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(spec) = spec_mut(o) {
                 spec.each("devices", |device| device.each("taints", taint::default_taint));
@@ -50,9 +50,9 @@ pub const ROW: Row = Row {
         validate: |o| validate(o.field("spec"), None),
         validate_update: |new, old| validate(new.field("spec"), Some(old.field("spec"))),
         generation_changed: Some(crate::strategy::spec_changed),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "resourceslices", "resourceslice", "ResourceSlice")
+    ..ResourceRow::cluster(GROUP, "v1", "resourceslices", "resourceslice", "ResourceSlice")
 };
 
 /// Lists as attribute values are behind a gate that is off; a slice that already has them keeps them.

@@ -7,13 +7,13 @@ use apimachinery::validation::is_dns1123_label;
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
 
-use super::request::Names;
+use super::request::DeviceRequestNames;
 use super::taint::validate_toleration;
 use super::{device, items, opaque, pool_name, raw_object, skipped_operations, text_key, uid, unique};
 use crate::addresses::interface_fault;
 use crate::podspec::affinity;
 use crate::podspec::volume_sources::driver_name;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 use crate::{check, conditions};
 
 const CONSUMERS_MAX: usize = 256;
@@ -56,12 +56,17 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
     if !allocation.is_null() && before.has("allocation") {
         check::immutable(&mut errors, &at, status, before, "allocation");
     } else if !allocation.is_null() {
-        validate_allocation(&mut errors, &at.child("allocation"), allocation, &Names::of(new.field("spec")));
+        validate_allocation(
+            &mut errors,
+            &at.child("allocation"),
+            allocation,
+            &DeviceRequestNames::of(new.field("spec")),
+        );
     }
     errors
 }
 
-fn validate_allocation(errors: &mut ErrorList, at: &Path, allocation: &Value, names: &Names<'_>) {
+fn validate_allocation(errors: &mut ErrorList, at: &Path, allocation: &Value, names: &DeviceRequestNames<'_>) {
     let devices_at = at.child("devices");
     let devices = allocation.field("devices");
     let results = devices.list("results");
@@ -78,7 +83,7 @@ fn validate_allocation(errors: &mut ErrorList, at: &Path, allocation: &Value, na
     }
 }
 
-fn validate_result(errors: &mut ErrorList, at: &Path, result: &Value, names: &Names<'_>) {
+fn validate_result(errors: &mut ErrorList, at: &Path, result: &Value, names: &DeviceRequestNames<'_>) {
     names.check(errors, &at.child("request"), result.text("request"));
     which_device(errors, at, result);
     device::binding_conditions(errors, at, result);

@@ -7,12 +7,12 @@ use serde_json::{Map, Value};
 
 use super::{GROUP, pool_name};
 use crate::podspec::volume_sources::driver_name;
-use crate::resource::{Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::{check, conditions};
 
-pub const ROW: Row = Row {
-    strategy: Functions {
+pub const ROW: ResourceRow = ResourceRow {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(taint) = spec_mut(o).and_then(|s| s.sub("taint")) {
                 default_taint(taint);
@@ -27,10 +27,10 @@ pub const ROW: Row = Row {
         validate: |o| validate(o, None),
         validate_update: |new, old| validate(new, Some(old)),
         validate_status_update: validate_status,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
     subresources: &[Subresource::STATUS],
-    ..Row::cluster(GROUP, "v1", "devicetaintrules", "devicetaintrule", "DeviceTaintRule")
+    ..ResourceRow::cluster(GROUP, "v1", "devicetaintrules", "devicetaintrule", "DeviceTaintRule")
 };
 
 /// Sets the time at which a taint was added.

@@ -7,18 +7,18 @@ use serde_json::{Value, json};
 use super::{conditions, row};
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     columns: &[
-        Column::NAME,
-        Column::text("Type", "Limited, or exempt from limits."),
-        Column::text("NominalConcurrencyShares", "Share of the server's concurrency."),
-        Column::text("Queues", "Number of queues for waiting requests."),
-        Column::text("HandSize", "Number of queues that one flow can use."),
-        Column::text("QueueLengthLimit", "Maximum number of requests in a queue."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Type", "Limited, or exempt from limits."),
+        TableColumn::text("NominalConcurrencyShares", "Share of the server's concurrency."),
+        TableColumn::text("Queues", "Number of queues for waiting requests."),
+        TableColumn::text("HandSize", "Number of queues that one flow can use."),
+        TableColumn::text("QueueLengthLimit", "Maximum number of requests in a queue."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let spec = o.field("spec");
@@ -38,14 +38,14 @@ pub const ROW: Row = Row {
             age(o, now),
         ]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         validate,
         validate_update: |new, _| validate(new),
         validate_status_update: |new, _| conditions(new),
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
     ..row("prioritylevelconfigurations", "prioritylevelconfiguration", "PriorityLevelConfiguration")
 };

@@ -7,17 +7,17 @@ use apimachinery::Object;
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::repeats;
 
-use crate::resource::{Row, Subresource};
-use crate::tree::Tree;
+use crate::resource::{ResourceRow, Subresource};
+use crate::tree::JsonFields;
 
-const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> Row {
-    Row {
+const fn row(plural: &'static str, singular: &'static str, kind: &'static str) -> ResourceRow {
+    ResourceRow {
         subresources: &[Subresource::STATUS],
-        ..Row::cluster("flowcontrol.apiserver.k8s.io", "v1", plural, singular, kind)
+        ..ResourceRow::cluster("flowcontrol.apiserver.k8s.io", "v1", plural, singular, kind)
     }
 }
 
-pub const ROWS: &[Row] = &[schema::ROW, level::ROW];
+pub const ROWS: &[ResourceRow] = &[schema::ROW, level::ROW];
 
 /// Checks the conditions of a status, which have their own types.
 fn conditions(object: &Object) -> ErrorList {

@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 use super::{conditions, row};
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     columns: &[
-        Column::NAME,
-        Column::text("PriorityLevel", "Priority level of matching requests."),
-        Column::text("MatchingPrecedence", "Schemas with smaller numbers are tried first."),
-        Column::text("DistinguisherMethod", "How requests are divided into flows."),
-        Column::AGE,
-        Column::text("MissingPL", "Whether the priority level is missing."),
+        TableColumn::NAME,
+        TableColumn::text("PriorityLevel", "Priority level of matching requests."),
+        TableColumn::text("MatchingPrecedence", "Schemas with smaller numbers are tried first."),
+        TableColumn::text("DistinguisherMethod", "How requests are divided into flows."),
+        TableColumn::AGE,
+        TableColumn::text("MissingPL", "Whether the priority level is missing."),
     ],
     cells: |o, now| {
         let spec = o.field("spec");
@@ -34,7 +34,7 @@ pub const ROW: Row = Row {
             dangling.into(),
         ]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(spec) = spec_mut(o) {
                 spec.default_nonzero("matchingPrecedence", 1000);
@@ -45,7 +45,7 @@ pub const ROW: Row = Row {
         validate_status_update: |new, _| conditions(new),
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
     ..row("flowschemas", "flowschema", "FlowSchema")
 };

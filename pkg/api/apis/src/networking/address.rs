@@ -10,12 +10,12 @@ use crate::addresses::{canonical_cidr_fault, canonical_ip_fault, sloppy_cidr};
 use crate::cells::age;
 use crate::check;
 use crate::names;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::JsonFields;
 
-pub const IP: Row = Row {
+pub const IP: ResourceRow = ResourceRow {
     short_names: &["ip"],
-    columns: &[Column::NAME, Column::text("ParentRef", "Object that uses the address.")],
+    columns: &[TableColumn::NAME, TableColumn::text("ParentRef", "Object that uses the address.")],
     cells: |o, _| {
         let parent = o.field("spec").field("parentRef");
         let resource = match parent.text("group") {
@@ -26,7 +26,7 @@ pub const IP: Row = Row {
         let parts: Vec<&str> = parts.into_iter().filter(|p| !p.is_empty()).collect();
         vec![o.name().into(), crate::cells::or_none(&parts.join("/"))]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: validate_ip,
         validate_update: |new, old| {
             let mut errors = ErrorList::new();
@@ -34,9 +34,9 @@ pub const IP: Row = Row {
             errors
         },
         validate_name: |name, _| canonical_ip_fault(name).into_iter().collect(),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "ipaddresses", "ipaddress", "IPAddress")
+    ..ResourceRow::cluster(GROUP, "v1", "ipaddresses", "ipaddress", "IPAddress")
 };
 
 fn validate_ip(address: &Object) -> ErrorList {
@@ -55,21 +55,21 @@ fn validate_ip(address: &Object) -> ErrorList {
     errors
 }
 
-pub const SERVICE_CIDR: Row = Row {
-    columns: &[Column::NAME, Column::text("CIDRs", "Ranges of service addresses."), Column::AGE],
+pub const SERVICE_CIDR: ResourceRow = ResourceRow {
+    columns: &[TableColumn::NAME, TableColumn::text("CIDRs", "Ranges of service addresses."), TableColumn::AGE],
     cells: |o, now| {
         let cidrs: Vec<&str> = o.field("spec").texts("cidrs").collect();
         vec![o.name().into(), cidrs.join(",").into(), age(o, now)]
     },
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: |o| validate_cidrs(o.field("spec")),
         validate_update: |new, old| update_cidrs(new.field("spec"), old.field("spec")),
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster(GROUP, "v1", "servicecidrs", "servicecidr", "ServiceCIDR")
+    ..ResourceRow::cluster(GROUP, "v1", "servicecidrs", "servicecidr", "ServiceCIDR")
 };
 
 fn validate_cidrs(spec: &Value) -> ErrorList {

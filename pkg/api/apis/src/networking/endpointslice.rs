@@ -12,19 +12,19 @@ use crate::addresses::{ip_warning, legacy_ip, sloppy_ip};
 use crate::cells::{age, first_three};
 use crate::check;
 use crate::names;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     columns: &[
-        Column::NAME,
-        Column::text("AddressType", "Type of the addresses."),
-        Column::text("Ports", "Ports of every endpoint."),
-        Column::text("Endpoints", "Addresses of the endpoints."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("AddressType", "Type of the addresses."),
+        TableColumn::text("Ports", "Ports of every endpoint."),
+        TableColumn::text("Endpoints", "Addresses of the endpoints."),
+        TableColumn::AGE,
     ],
     cells,
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             object_mut(o).each("ports", |port| {
                 port.default_value("name", || "".into());
@@ -45,9 +45,9 @@ pub const ROW: Row = Row {
         },
         warnings,
         generation_changed: Some(changed),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced("discovery.k8s.io", "v1", "endpointslices", "endpointslice", "EndpointSlice")
+    ..ResourceRow::namespaced("discovery.k8s.io", "v1", "endpointslices", "endpointslice", "EndpointSlice")
 };
 
 fn changed(new: &Object, old: &Object) -> bool {

@@ -12,22 +12,22 @@ use crate::addresses::{legacy_ip, sloppy_ip};
 use crate::cells::{age, or_none};
 use crate::check;
 use crate::names;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["ing"],
     columns: &[
-        Column::NAME,
-        Column::text("Class", "Class of the ingress, which determines its controller."),
-        Column::text("Hosts", "Hosts for which the ingress has rules."),
-        Column::text("Address", "Addresses of the load balancer."),
-        Column::text("Ports", "Ports of the ingress."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Class", "Class of the ingress, which determines its controller."),
+        TableColumn::text("Hosts", "Hosts for which the ingress has rules."),
+        TableColumn::text("Address", "Addresses of the load balancer."),
+        TableColumn::text("Ports", "Ports of the ingress."),
+        TableColumn::AGE,
     ],
     cells,
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         prepare_for_create: |o| {
             let status = serde_json::json!({ "loadBalancer": {} });
             apimachinery::meta::object_mut(o).insert("status".to_owned(), status);
@@ -45,17 +45,17 @@ pub const ROW: Row = Row {
                 || format!("annotation {CLASS_ANNOTATION:?} is deprecated, please use 'spec.ingressClassName' instead");
             annotated.then(text).into_iter().collect()
         },
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced(GROUP, "v1", "ingresses", "ingress", "Ingress")
+    ..ResourceRow::namespaced(GROUP, "v1", "ingresses", "ingress", "Ingress")
 };
 
-pub const CLASS: Row = Row {
+pub const CLASS: ResourceRow = ResourceRow {
     columns: &[
-        Column::NAME,
-        Column::text("Controller", "Controller that serves the class."),
-        Column::text("Parameters", "Object with the controller's parameters."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Controller", "Controller that serves the class."),
+        TableColumn::text("Parameters", "Object with the controller's parameters."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let parameters = match o.field("spec").field("parameters") {
@@ -67,7 +67,7 @@ pub const CLASS: Row = Row {
         };
         vec![o.name().into(), o.str_at("spec/controller").into(), parameters.into(), age(o, now)]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             if let Some(parameters) = spec_mut(o).and_then(|s| s.sub("parameters")) {
                 parameters.default_value("scope", || "Cluster".into());
@@ -81,9 +81,9 @@ pub const CLASS: Row = Row {
             errors
         },
         generation_changed: Some(crate::strategy::spec_changed),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "ingressclasses", "ingressclass", "IngressClass")
+    ..ResourceRow::cluster(GROUP, "v1", "ingressclasses", "ingressclass", "IngressClass")
 };
 
 fn validate_class(class: &Object) -> ErrorList {

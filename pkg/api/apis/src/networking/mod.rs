@@ -5,13 +5,13 @@ mod endpointslice;
 mod ingress;
 mod policy;
 
-use crate::resource::Row;
+use crate::resource::ResourceRow;
 
 const GROUP: &str = "networking.k8s.io";
 
-pub const ROWS: &[Row] = &[ingress::CLASS, ingress::ROW, address::IP, policy::ROW, address::SERVICE_CIDR];
+pub const ROWS: &[ResourceRow] = &[ingress::CLASS, ingress::ROW, address::IP, policy::ROW, address::SERVICE_CIDR];
 
-pub const DISCOVERY_ROWS: &[Row] = &[endpointslice::ROW];
+pub const DISCOVERY_ROWS: &[ResourceRow] = &[endpointslice::ROW];
 
 #[cfg(test)]
 mod tests;

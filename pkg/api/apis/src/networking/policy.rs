@@ -8,27 +8,27 @@ use super::GROUP;
 use crate::addresses::{cidr_warning, legacy_cidr, sloppy_cidr};
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 use crate::workload::selector_cell;
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     short_names: &["netpol"],
     columns: &[
-        Column::NAME,
-        Column::text("Pod-Selector", "Selects the pods to which the policy applies."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Pod-Selector", "Selects the pods to which the policy applies."),
+        TableColumn::AGE,
     ],
     cells: |o, now| vec![o.name().into(), selector_cell(o.field("spec").field("podSelector")), age(o, now)],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         validate: |o| validate(o, &[]),
         validate_update: |new, old| validate(new, &blocks(old).map(|(_, cidr)| cidr).collect::<Vec<_>>()),
         warnings: |new, _| blocks(new).filter_map(|(at, cidr)| cidr_warning(&at(), cidr)).collect(),
         generation_changed: Some(crate::strategy::spec_changed),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced(GROUP, "v1", "networkpolicies", "networkpolicy", "NetworkPolicy")
+    ..ResourceRow::namespaced(GROUP, "v1", "networkpolicies", "networkpolicy", "NetworkPolicy")
 };
 
 fn default(policy: &mut Object) {

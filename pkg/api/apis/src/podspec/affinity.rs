@@ -8,7 +8,7 @@ use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain, is_qualif
 use serde_json::Value;
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::{CONTAINER_LISTS, affinity, security};
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Marks a kubelet's API copy of a pod from a manifest.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -85,7 +85,7 @@ pub fn app_armor_profile(annotation: &str) -> Option<Value> {
 
 /// The profile that an AppArmor annotation would give to a container without its own. `None` if the annotation
 /// represents none, or the same as the pod's.
-pub fn annotated_app_armor(annotation: &str, spec: &impl Tree) -> Option<Value> {
+pub fn annotated_app_armor(annotation: &str, spec: &impl JsonFields) -> Option<Value> {
     app_armor_profile(annotation).filter(|profile| spec.field("securityContext").field("appArmorProfile") != profile)
 }
 

@@ -10,10 +10,10 @@ use super::fields::{Container, PodSpec};
 use super::volume::Volumes;
 use super::{env, probe, resources, security, volume};
 use crate::check;
-use crate::tree::{Tree, items, text};
+use crate::tree::{JsonFields, items, text};
 
 /// Data shared by the containers of one pod spec.
-pub struct Context<'a> {
+pub struct ContainerValidationContext<'a> {
     pub fields: &'a PodSpec<'a>,
     /// The volumes that they can mount.
     pub volumes: Volumes<'a>,
@@ -22,13 +22,13 @@ pub struct Context<'a> {
     pub host_users: bool,
 }
 
-impl Context<'_> {
+impl ContainerValidationContext<'_> {
     fn os(&self) -> &str {
         self.fields.os.text("name")
     }
 }
 
-pub fn validate_all(errors: &mut ErrorList, at: &Path, context: &Context<'_>) {
+pub fn validate_all(errors: &mut ErrorList, at: &Path, context: &ContainerValidationContext<'_>) {
     regular(errors, &at.child("containers"), context);
     let init_list = items(context.fields.init_containers);
     let ephemeral_list = items(context.fields.ephemeral_containers);
@@ -40,7 +40,7 @@ pub fn validate_all(errors: &mut ErrorList, at: &Path, context: &Context<'_>) {
     }
 }
 
-fn regular(errors: &mut ErrorList, at: &Path, context: &Context<'_>) {
+fn regular(errors: &mut ErrorList, at: &Path, context: &ContainerValidationContext<'_>) {
     let containers = items(context.fields.containers);
     if containers.is_empty() {
         errors.push(Error::required(at, ""));
@@ -94,7 +94,7 @@ fn restart_policy(errors: &mut ErrorList, at: &Path, container: &Value, fields: 
     }
 }
 
-fn init(errors: &mut ErrorList, list_at: &Path, containers: &[Value], context: &Context<'_>) {
+fn init(errors: &mut ErrorList, list_at: &Path, containers: &[Value], context: &ContainerValidationContext<'_>) {
     let mut names: BTreeSet<&str> = items(context.fields.containers).iter().map(|c| c.text("name")).collect();
     for (i, container) in containers.iter().enumerate() {
         let at = list_at.index(i);
@@ -149,7 +149,7 @@ fn is_set(value: &Value) -> bool {
     }
 }
 
-fn ephemeral(errors: &mut ErrorList, at: &Path, containers: &[Value], context: &Context<'_>) {
+fn ephemeral(errors: &mut ErrorList, at: &Path, containers: &[Value], context: &ContainerValidationContext<'_>) {
     let lists = [context.fields.containers, context.fields.init_containers].map(items);
     let others: BTreeSet<&str> = lists.into_iter().flatten().map(|c| c.text("name")).collect();
     let mut names = others.clone();
@@ -189,7 +189,13 @@ pub fn trimmed_image(errors: &mut ErrorList, at: impl Fn() -> Path, container: &
 }
 
 /// Rules for all types of containers.
-fn common(errors: &mut ErrorList, at: &Path, container: &Value, fields: &Container<'_>, context: &Context<'_>) {
+fn common(
+    errors: &mut ErrorList,
+    at: &Path,
+    container: &Value,
+    fields: &Container<'_>,
+    context: &ContainerValidationContext<'_>,
+) {
     check::required_value(errors, at, "name", text(fields.name), is_dns1123_label);
     if text(fields.image).is_empty() {
         errors.push(Error::required(&at.child("image"), ""));

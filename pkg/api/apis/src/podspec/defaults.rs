@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use super::CONTAINER_LISTS;
 use crate::quantity::{canonical_list, canonical_quantity};
-use crate::tree::{Fill, Tree, each_of};
+use crate::tree::{FillFields, JsonFields, each_of};
 
 type Fields = Map<String, Value>;
 
@@ -48,9 +48,9 @@ const OF_CONTAINER: [FieldDefault; 3] = [
 ];
 
 /// The defaults of fields that were not found in an object, or were null or an empty text.
-struct Missing<const N: usize>([Option<FieldDefault>; N]);
+struct MissingDefaults<const N: usize>([Option<FieldDefault>; N]);
 
-impl<const N: usize> Missing<N> {
+impl<const N: usize> MissingDefaults<N> {
     fn of(defaults: [FieldDefault; N]) -> Self {
         Self(defaults.map(Some))
     }
@@ -73,7 +73,7 @@ impl<const N: usize> Missing<N> {
 pub fn default_pod_spec(spec: &mut Fields) {
     super::gates::drop_of_spec(spec);
     default_service_account(spec);
-    let mut missing = Missing::of(OF_SPEC);
+    let mut missing = MissingDefaults::of(OF_SPEC);
     for (field, value) in spec.iter_mut() {
         missing.came_by(field, value);
         match (field.as_str(), value) {
@@ -103,7 +103,7 @@ fn default_container(container: &mut Fields) {
         let policy = apimachinery::image::default_pull_policy(container.text("image"));
         container.insert("imagePullPolicy".to_owned(), policy.into());
     }
-    let mut missing = Missing::of(OF_CONTAINER);
+    let mut missing = MissingDefaults::of(OF_CONTAINER);
     for (field, value) in container.iter_mut() {
         missing.came_by(field, value);
         match (field.as_str(), value) {

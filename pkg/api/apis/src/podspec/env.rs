@@ -10,7 +10,7 @@ use super::fields::{Container, PodSpec};
 use crate::check;
 use crate::quantity;
 use crate::strategy::subdomain_name;
-use crate::tree::{Tree, items};
+use crate::tree::{JsonFields, items};
 
 pub fn validate(errors: &mut ErrorList, container_at: &Path, container: &Container<'_>) {
     for (i, env) in items(container.env).iter().enumerate() {

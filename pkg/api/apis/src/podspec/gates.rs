@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::tree::Fill;
+use crate::tree::FillFields;
 
 type Fields = Map<String, Value>;
 

@@ -21,7 +21,7 @@ pub mod warnings;
 mod windows;
 
 pub use defaults::{default_pod_spec, default_pod_template};
-pub use validate::{Scope, validate_pod_spec, validate_pod_template};
+pub use validate::{PodSpecScope, validate_pod_spec, validate_pod_template};
 
 /// The lists of containers of a pod spec.
 pub const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];

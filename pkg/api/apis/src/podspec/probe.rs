@@ -5,7 +5,7 @@ use apimachinery::validation::is_http_header_name;
 use serde_json::Value;
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Checks the probes and hooks of a regular container or a sidecar. `os` is the pod's `spec.os.name`.
 pub fn validate_container(errors: &mut ErrorList, at: &Path, container: &Value, grace: Option<i64>, os: &str) {

@@ -10,15 +10,15 @@ use serde_json::Value;
 use super::volume_files::{downward_files, file_path, keys_to_paths, mode};
 use crate::check;
 use crate::names::signer_name;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// The files of one volume, which must not overlap.
-struct Files<'a> {
+struct ProjectedFiles<'a> {
     at: &'a Path,
     paths: BTreeSet<&'a str>,
 }
 
-impl<'a> Files<'a> {
+impl<'a> ProjectedFiles<'a> {
     /// `shown` is the value shown in the error.
     fn add(&mut self, errors: &mut ErrorList, path: &'a str, shown: &str) {
         if !self.paths.insert(path) {
@@ -29,7 +29,7 @@ impl<'a> Files<'a> {
 
 pub fn validate(errors: &mut ErrorList, at: &Path, source: &Value) {
     mode(errors, at, source, "defaultMode");
-    let mut files = Files { at, paths: BTreeSet::new() };
+    let mut files = ProjectedFiles { at, paths: BTreeSet::new() };
     for (i, projection) in source.list("sources").iter().enumerate() {
         let source_at = at.child("sources").index(i);
         let mut count = 0;
@@ -47,7 +47,7 @@ pub fn validate(errors: &mut ErrorList, at: &Path, source: &Value) {
 const KINDS: &[&str] =
     &["secret", "configMap", "downwardAPI", "serviceAccountToken", "clusterTrustBundle", "podCertificate"];
 
-fn one<'a>(errors: &mut ErrorList, at: &Path, kind: &str, source: &'a Value, files: &mut Files<'a>) {
+fn one<'a>(errors: &mut ErrorList, at: &Path, kind: &str, source: &'a Value, files: &mut ProjectedFiles<'a>) {
     match kind {
         "secret" | "configMap" => {
             check::required(errors, at, source, "name");
@@ -85,7 +85,7 @@ fn token(errors: &mut ErrorList, at: &Path, source: &Value, volume_at: &Path) {
     file_path(errors, volume_at, source);
 }
 
-fn trust_bundle<'a>(errors: &mut ErrorList, at: &Path, source: &'a Value, files: &mut Files<'a>) {
+fn trust_bundle<'a>(errors: &mut ErrorList, at: &Path, source: &'a Value, files: &mut ProjectedFiles<'a>) {
     match (source.field("name").as_str(), source.field("signerName").as_str()) {
         (Some(_), Some(_)) => {
             errors.push(Error::invalid(at, source.clone(), "only one of name and signerName may be used"));
@@ -136,7 +136,7 @@ const KEY_TYPES: &[&str] = &["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "EC
 const LIFE_MAX: i64 = 91 * 86_400;
 const OWN_LIFE_MAX: i64 = 86_400;
 
-fn certificate<'a>(errors: &mut ErrorList, at: &Path, source: &'a Value, files: &mut Files<'a>) {
+fn certificate<'a>(errors: &mut ErrorList, at: &Path, source: &'a Value, files: &mut ProjectedFiles<'a>) {
     let signer = source.text("signerName");
     signer_name(errors, &at.child("signerName"), signer);
     if source.has("userAnnotations") {

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::fields::PodSpec;
 use crate::check;
 use crate::quantity;
-use crate::tree::{Tree, items};
+use crate::tree::{JsonFields, items};
 
 /// Resource names without a domain that containers can use, besides `hugepages-*`.
 const CONTAINER: &[&str] = &["cpu", "memory", "ephemeral-storage"];
@@ -255,7 +255,7 @@ fn add(sums: &mut Sums, container: &Value, list: &str) {
 
 /// The total of `list` (`requests` or `limits`) that the containers need concurrently: regular containers and sidecars
 /// together, or the largest init container.
-pub fn aggregate(spec: &impl Tree, list: &str) -> Sums {
+pub fn aggregate(spec: &impl JsonFields, list: &str) -> Sums {
     let mut sums = Sums::new();
     let mut sidecars = Sums::new();
     let mut peak = Sums::new();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::fields::PodSpec;
 use super::{CONTAINER_LISTS, windows};
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// `securityContext` of a pod, and `shareProcessNamespace`.
 pub fn validate_pod(errors: &mut ErrorList, spec_at: &Path, spec: &Value, fields: &PodSpec<'_>) {

@@ -12,11 +12,11 @@ use serde_json::Value;
 use super::fields::PodSpec;
 use super::{affinity, annotations, container, env, resources, security, volume, windows};
 use crate::check;
-use crate::tree::{Tree, items, text};
+use crate::tree::{JsonFields, items, text};
 
 /// The context of a pod spec.
 #[derive(Clone, Copy)]
-pub struct Scope<'a> {
+pub struct PodSpecScope<'a> {
     /// It belongs to a Pod, not to a template.
     pub is_pod: bool,
     /// The pod's name, empty if it has none yet.
@@ -25,7 +25,7 @@ pub struct Scope<'a> {
     pub is_mirror: bool,
 }
 
-impl Scope<'_> {
+impl PodSpecScope<'_> {
     pub const TEMPLATE: Self = Self { is_pod: false, pod_name: "", is_mirror: false };
 }
 
@@ -40,7 +40,7 @@ pub fn validate_pod_template(errors: &mut ErrorList, at: &Path, template: &Value
         annotations::validate(errors, &annotations_at, metadata.field("annotations"), spec);
     }
     let spec_at = at.child("spec");
-    validate_pod_spec(errors, &spec_at, spec, Scope::TEMPLATE);
+    validate_pod_spec(errors, &spec_at, spec, PodSpecScope::TEMPLATE);
     annotations::match_fields(errors, &spec_at, metadata.field("annotations"), spec);
     if !spec.list("ephemeralContainers").is_empty() {
         let why = "ephemeral containers not allowed in pod template";
@@ -48,7 +48,7 @@ pub fn validate_pod_template(errors: &mut ErrorList, at: &Path, template: &Value
     }
 }
 
-pub fn validate_pod_spec(errors: &mut ErrorList, at: &Path, spec: &Value, scope: Scope<'_>) {
+pub fn validate_pod_spec(errors: &mut ErrorList, at: &Path, spec: &Value, scope: PodSpecScope<'_>) {
     let fields = &PodSpec::of(spec);
     let grace = fields.termination_grace_period_seconds.as_i64();
     if grace.is_none() {
@@ -57,7 +57,7 @@ pub fn validate_pod_spec(errors: &mut ErrorList, at: &Path, spec: &Value, scope:
     let volumes = volume::validate_all(errors, at, items(fields.volumes), scope.pod_name);
     resource_claims(errors, at, items(fields.resource_claims), scope);
     let host_users = fields.host_users != &Value::Bool(false);
-    container::validate_all(errors, at, &container::Context { fields, volumes, grace, host_users });
+    container::validate_all(errors, at, &container::ContainerValidationContext { fields, volumes, grace, host_users });
     resources::validate_pod_level(errors, at, spec, fields);
     host_network_ports(errors, at, fields, scope);
     let policies = &["Always", "OnFailure", "Never"];
@@ -155,7 +155,7 @@ fn hostname_override(errors: &mut ErrorList, at: &Path, spec: &Value, name: &str
 }
 
 /// On the host's network, a container's port is also the host's port. In templates that may still be unset.
-fn host_network_ports(errors: &mut ErrorList, at: &Path, fields: &PodSpec<'_>, scope: Scope<'_>) {
+fn host_network_ports(errors: &mut ErrorList, at: &Path, fields: &PodSpec<'_>, scope: PodSpecScope<'_>) {
     if fields.host_network != &Value::Bool(true) {
         return;
     }
@@ -171,7 +171,7 @@ fn host_network_ports(errors: &mut ErrorList, at: &Path, fields: &PodSpec<'_>, s
     }
 }
 
-fn resource_claims(errors: &mut ErrorList, spec_at: &Path, claims: &[Value], scope: Scope<'_>) {
+fn resource_claims(errors: &mut ErrorList, spec_at: &Path, claims: &[Value], scope: PodSpecScope<'_>) {
     let mut seen = BTreeSet::new();
     for (i, claim) in claims.iter().enumerate() {
         if scope.is_mirror {

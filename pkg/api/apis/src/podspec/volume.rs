@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::fields::Container;
 use super::volume_sources;
 use crate::check;
-use crate::tree::{Tree, items};
+use crate::tree::{JsonFields, items};
 
 /// The valid volumes of a pod by name, which containers can mount.
 pub type Volumes<'a> = BTreeMap<&'a str, &'a Value>;
@@ -159,8 +159,8 @@ pub fn validate_mounts(
         sub_paths(errors, owner, &at, mount);
         propagation(errors, owner, container, mount);
     }
-    let mounted = Taken { names, paths };
-    let mut earlier = Taken::default();
+    let mounted = TakenMounts { names, paths };
+    let mut earlier = TakenMounts::default();
     for (i, device) in devices.iter().enumerate() {
         one_device(errors, &owner.child("volumeDevices").index(i), device, &mounted, &mut earlier, volumes);
     }
@@ -210,7 +210,7 @@ fn propagation(errors: &mut ErrorList, owner: &Path, container: &Value, mount: &
 
 /// The volumes and paths of a container's mounts, or of its devices.
 #[derive(Default)]
-struct Taken<'a> {
+struct TakenMounts<'a> {
     names: BTreeSet<&'a str>,
     paths: BTreeSet<&'a str>,
 }
@@ -219,8 +219,8 @@ fn one_device<'a>(
     errors: &mut ErrorList,
     at: &Path,
     device: &'a Value,
-    mounted: &Taken<'_>,
-    earlier: &mut Taken<'a>,
+    mounted: &TakenMounts<'_>,
+    earlier: &mut TakenMounts<'a>,
     volumes: &Volumes<'_>,
 ) {
     let name = device.text("name");

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::env;
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Checks a file mode, 0 to 0777.
 pub fn mode(errors: &mut ErrorList, at: &Path, owner: &Value, field: &str) {

@@ -6,18 +6,18 @@ use apimachinery::validation::{inclusive_range_error, is_dns1123_label, is_dns11
 use serde_json::Value;
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// The owner of a source, because some rules differ.
 #[derive(Clone, Copy)]
-pub enum Owner<'a> {
+pub enum VolumeSourceOwner<'a> {
     /// A volume of a pod, with its name.
     Pod(&'a str),
     /// A PersistentVolume, with its name.
     Persistent(&'a str),
 }
 
-impl Owner<'_> {
+impl VolumeSourceOwner<'_> {
     fn is_persistent(self) -> bool {
         matches!(self, Self::Persistent(_))
     }
@@ -42,7 +42,7 @@ const REQUIRED: &[(&str, &[&str])] = &[
 ];
 
 /// Checks a source of the type `kind` at `at`; types that are not remote are accepted.
-pub fn validate(errors: &mut ErrorList, at: &Path, kind: &str, source: &Value, owner: Owner<'_>) {
+pub fn validate(errors: &mut ErrorList, at: &Path, kind: &str, source: &Value, owner: VolumeSourceOwner<'_>) {
     if matches!(kind, "rbd" | "cephfs") && source.list("monitors").is_empty() {
         errors.push(Error::required(&at.child("monitors"), ""));
     }
@@ -85,8 +85,8 @@ fn lun(errors: &mut ErrorList, at: &Path, number: i64) {
     }
 }
 
-fn iscsi(errors: &mut ErrorList, at: &Path, source: &Value, owner: Owner<'_>) {
-    if let Owner::Persistent(name) = owner {
+fn iscsi(errors: &mut ErrorList, at: &Path, source: &Value, owner: VolumeSourceOwner<'_>) {
+    if let VolumeSourceOwner::Persistent(name) = owner {
         let portal = source.text("targetPortal");
         iscsi_length(errors, || at.child("targetportal"), portal, name, source);
     }
@@ -118,7 +118,7 @@ pub fn iscsi_length(errors: &mut ErrorList, at: impl Fn() -> Path, shown: &str, 
 }
 
 /// `iqn.2026-01.com.example:storage`, `eui.` with 16 or `naa.` with 32 letters and digits.
-fn initiator(errors: &mut ErrorList, at: &Path, name: &str, owner: Owner<'_>) {
+fn initiator(errors: &mut ErrorList, at: &Path, name: &str, owner: VolumeSourceOwner<'_>) {
     let fixed = |length: usize| name.len() == 4 + length && name.bytes().skip(4).all(|c| c.is_ascii_alphanumeric());
     let legal = match name.get(..3) {
         Some("iqn") => is_iqn(name),
@@ -207,7 +207,7 @@ fn is_host(host: &str) -> bool {
 }
 
 /// Checks a `secretRef`, which needs a name and, in persistent volumes, a namespace.
-fn secret(errors: &mut ErrorList, at: &Path, source: &Value, owner: Owner<'_>) {
+fn secret(errors: &mut ErrorList, at: &Path, source: &Value, owner: VolumeSourceOwner<'_>) {
     if !source.has("secretRef") {
         return;
     }
@@ -218,7 +218,7 @@ fn secret(errors: &mut ErrorList, at: &Path, source: &Value, owner: Owner<'_>) {
     }
 }
 
-fn storage_os(errors: &mut ErrorList, at: &Path, source: &Value, owner: Owner<'_>) {
+fn storage_os(errors: &mut ErrorList, at: &Path, source: &Value, owner: VolumeSourceOwner<'_>) {
     check::required_text(errors, at, source, "volumeName", is_dns1123_label);
     check::optional_text(errors, at, source, "volumeNamespace", is_dns1123_label);
     secret(errors, at, source, owner);
@@ -276,7 +276,7 @@ pub fn driver_name(errors: &mut ErrorList, at: &Path, name: &str) {
 const CSI_SECRETS: &[&str] =
     &["controllerPublishSecretRef", "controllerExpandSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"];
 
-fn csi(errors: &mut ErrorList, at: &Path, source: &Value, owner: Owner<'_>) {
+fn csi(errors: &mut ErrorList, at: &Path, source: &Value, owner: VolumeSourceOwner<'_>) {
     driver_name(errors, &at.child("driver"), source.text("driver"));
     if owner.is_persistent() {
         check::required(errors, at, source, "volumeHandle");

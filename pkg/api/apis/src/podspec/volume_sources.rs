@@ -5,14 +5,14 @@ use apimachinery::validation::is_dns1123_subdomain;
 use serde_json::Value;
 
 use super::volume_files::{downward_files, keys_to_paths, mode};
-pub use super::volume_remote::{Owner, driver_name};
+pub use super::volume_remote::{VolumeSourceOwner, driver_name};
 use super::{projected, volume_remote};
 use crate::check;
 use crate::claim;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Rules for local sources that pods and persistent volumes have in common, and for remote ones.
-pub fn validate_common(errors: &mut ErrorList, at: &Path, kind: &str, source: &Value, owner: Owner<'_>) {
+pub fn validate_common(errors: &mut ErrorList, at: &Path, kind: &str, source: &Value, owner: VolumeSourceOwner<'_>) {
     match kind {
         "hostPath" => host_path(errors, at, source),
         "local" => {
@@ -49,10 +49,10 @@ pub fn validate(errors: &mut ErrorList, volume_at: &Path, kind: &str, source: &V
             check::choice(errors, &at, source, "pullPolicy", &["Always", "IfNotPresent", "Never"]);
         }
         "iscsi" => {
-            validate_common(errors, &at, kind, source, Owner::Pod(name));
+            validate_common(errors, &at, kind, source, VolumeSourceOwner::Pod(name));
             volume_remote::iscsi_length(errors, || volume_at.child("name"), name, name, source);
         }
-        kind => validate_common(errors, &at, kind, source, Owner::Pod(name)),
+        kind => validate_common(errors, &at, kind, source, VolumeSourceOwner::Pod(name)),
     }
 }
 

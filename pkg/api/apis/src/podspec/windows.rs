@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::fields::PodSpec;
 use crate::check;
-use crate::tree::{Tree, items};
+use crate::tree::{JsonFields, items};
 
 /// Size limit of a credential spec, in KiB.
 const CREDENTIAL_KIB: usize = 64;

@@ -6,7 +6,7 @@ use apimachinery::GroupVersionKind;
 use serde_json::{Value, json};
 
 use super::all;
-use crate::resource::{Row, Subresource};
+use crate::resource::{ResourceRow, Subresource};
 use crate::testing::NOW;
 
 fn no_duplicates<'a>(what: &str, names: impl Iterator<Item = &'a str>) {
@@ -18,7 +18,7 @@ fn no_duplicates<'a>(what: &str, names: impl Iterator<Item = &'a str>) {
 
 #[test]
 fn names_are_unique() {
-    let of = |f: fn(&Row) -> String| all().iter().map(f).collect::<Vec<_>>();
+    let of = |f: fn(&ResourceRow) -> String| all().iter().map(f).collect::<Vec<_>>();
     no_duplicates("resource", of(|r| format!("{}/{}", r.group, r.plural)).iter().map(String::as_str));
     no_duplicates("kind", of(|r| format!("{}/{}", r.group, r.kind)).iter().map(String::as_str));
     for row in all() {
@@ -115,7 +115,7 @@ fn parts_of_the_parent_have_update_rules() {
 }
 
 /// Unusual objects. Decoding refuses most of them, but nothing may panic.
-fn odd_objects(row: &Row) -> Vec<Value> {
+fn odd_objects(row: &ResourceRow) -> Vec<Value> {
     let api_version = row.storage_api_version();
     let head = |rest: Value| {
         let mut object = json!({ "apiVersion": api_version, "kind": row.kind, "metadata": { "name": "x" } });

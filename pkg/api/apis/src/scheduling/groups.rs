@@ -9,22 +9,22 @@ use serde_json::{Value, json};
 
 use crate::cells::age;
 use crate::check;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 
 /// The highest number of templates in a Workload.
 const TEMPLATES_MAX: usize = 8;
 
-pub const ROWS: &[Row] = &[
-    Row {
+pub const ROWS: &[ResourceRow] = &[
+    ResourceRow {
         versions: &["v1beta1"],
         subresources: &[Subresource::STATUS],
         columns: &[
-            Column::NAME,
-            Column::text("Policy", "How the pods are scheduled: one by one (Basic) or together (Gang)."),
-            Column::integer("Min-Count", "The number of pods that must fit at the same time."),
-            Column::text("Scheduled", "Whether the group was scheduled."),
-            Column::AGE,
+            TableColumn::NAME,
+            TableColumn::text("Policy", "How the pods are scheduled: one by one (Basic) or together (Gang)."),
+            TableColumn::integer("Min-Count", "The number of pods that must fit at the same time."),
+            TableColumn::text("Scheduled", "Whether the group was scheduled."),
+            TableColumn::AGE,
         ],
         cells: |o, now| {
             let policy = o.field("spec").field("schedulingPolicy");
@@ -35,7 +35,7 @@ pub const ROWS: &[Row] = &[
             let count = policy.field("gang").field("minCount").clone();
             vec![o.name().into(), name.into(), count, status.into(), age(o, now)]
         },
-        strategy: Functions {
+        strategy: KindFunctions {
             default: |o| {
                 if let Some(spec) = object_mut(o).sub("spec")
                     && !spec.contains_key("disruptionMode")
@@ -81,13 +81,13 @@ pub const ROWS: &[Row] = &[
                 }
                 errors
             },
-            ..Functions::SPEC_STATUS
+            ..KindFunctions::SPEC_STATUS
         },
-        ..Row::namespaced("scheduling.k8s.io", "v1beta1", "podgroups", "podgroup", "PodGroup")
+        ..ResourceRow::namespaced("scheduling.k8s.io", "v1beta1", "podgroups", "podgroup", "PodGroup")
     },
-    Row {
+    ResourceRow {
         versions: &["v1beta1"],
-        strategy: Functions {
+        strategy: KindFunctions {
             validate: templates,
             validate_update: |new, old| {
                 let mut errors = templates(new);
@@ -105,9 +105,9 @@ pub const ROWS: &[Row] = &[
                 errors
             },
             generation_changed: Some(|new, old| new.field("spec") != old.field("spec")),
-            ..Functions::PLAIN
+            ..KindFunctions::PLAIN
         },
-        ..Row::namespaced("scheduling.k8s.io", "v1beta1", "workloads", "workload", "Workload")
+        ..ResourceRow::namespaced("scheduling.k8s.io", "v1beta1", "workloads", "workload", "Workload")
     },
 ];
 

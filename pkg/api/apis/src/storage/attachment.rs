@@ -10,18 +10,18 @@ use crate::cells::age;
 use crate::check;
 use crate::names;
 use crate::podspec::volume_sources::driver_name;
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::JsonFields;
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     answers_deleted: true,
     columns: &[
-        Column::NAME,
-        Column { format: "name", ..Column::text("Attacher", "Driver that attaches the volume.") },
-        Column::text("PV", "Attached volume."),
-        Column::text("Node", "Node to which the volume is attached."),
-        Column { type_: "boolean", ..Column::text("Attached", "Whether the volume is attached.") },
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn { format: "name", ..TableColumn::text("Attacher", "Driver that attaches the volume.") },
+        TableColumn::text("PV", "Attached volume."),
+        TableColumn::text("Node", "Node to which the volume is attached."),
+        TableColumn { type_: "boolean", ..TableColumn::text("Attached", "Whether the volume is attached.") },
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let spec = o.field("spec");
@@ -35,7 +35,7 @@ pub const ROW: Row = Row {
         ]
     },
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: |o| {
             let mut errors = validate(o);
             new_names(&mut errors, o.field("spec"));
@@ -47,9 +47,9 @@ pub const ROW: Row = Row {
         prepare_for_status_update: crate::strategy::keep_metadata_too,
         status_reset_fields: crate::reset_fields::SPEC_AND_METADATA,
         allow_unconditional_update: false,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster(GROUP, "v1", "volumeattachments", "volumeattachment", "VolumeAttachment")
+    ..ResourceRow::cluster(GROUP, "v1", "volumeattachments", "volumeattachment", "VolumeAttachment")
 };
 
 const METADATA_MAX: usize = 256 * 1024;

@@ -10,21 +10,21 @@ use crate::cells::age;
 use crate::check;
 use crate::names;
 use crate::podspec::warnings::deprecated_node_label;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields};
 
 use std::collections::BTreeSet;
 
-pub const STORAGE: Row = Row {
+pub const STORAGE: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["sc"],
     columns: &[
-        Column::NAME,
-        Column::text("Provisioner", "Provisioner of the class's volumes."),
-        Column::text("ReclaimPolicy", "What happens to a volume when its claim is deleted."),
-        Column::text("VolumeBindingMode", "When claims are bound and volumes provisioned."),
-        Column::text("AllowVolumeExpansion", "Whether volumes of the class can be expanded."),
-        Column::AGE,
+        TableColumn::NAME,
+        TableColumn::text("Provisioner", "Provisioner of the class's volumes."),
+        TableColumn::text("ReclaimPolicy", "What happens to a volume when its claim is deleted."),
+        TableColumn::text("VolumeBindingMode", "When claims are bound and volumes provisioned."),
+        TableColumn::text("AllowVolumeExpansion", "Whether volumes of the class can be expanded."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let prefixes = &["storageclass.kubernetes.io", "storageclass.beta.kubernetes.io"];
@@ -37,7 +37,7 @@ pub const STORAGE: Row = Row {
             age(o, now),
         ]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             let root = object_mut(o);
             root.default_value("reclaimPolicy", || "Delete".into());
@@ -51,20 +51,24 @@ pub const STORAGE: Row = Row {
             errors
         },
         warnings: |new, _| topology_warnings(new.list("allowedTopologies")),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "storageclasses", "storageclass", "StorageClass")
+    ..ResourceRow::cluster(GROUP, "v1", "storageclasses", "storageclass", "StorageClass")
 };
 
-pub const ATTRIBUTES: Row = Row {
+pub const ATTRIBUTES: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["vac"],
-    columns: &[Column::NAME, Column::text("DriverName", "Driver that applies the attributes."), Column::AGE],
+    columns: &[
+        TableColumn::NAME,
+        TableColumn::text("DriverName", "Driver that applies the attributes."),
+        TableColumn::AGE,
+    ],
     cells: |o, now| {
         let prefixes = &["volumeattributesclass.alpha.kubernetes.io"];
         vec![name_cell(o, prefixes), o.text("driverName").into(), age(o, now)]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         validate: validate_attributes,
         validate_update: |new, old| {
             let mut errors = ErrorList::new();
@@ -72,9 +76,9 @@ pub const ATTRIBUTES: Row = Row {
             errors.extend(validate_attributes(new));
             errors
         },
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "volumeattributesclasses", "volumeattributesclass", "VolumeAttributesClass")
+    ..ResourceRow::cluster(GROUP, "v1", "volumeattributesclasses", "volumeattributesclass", "VolumeAttributesClass")
 };
 
 /// The name, with a mark if an annotation `<prefix>/is-default-class` makes it the default.

@@ -11,24 +11,24 @@ use crate::cells::age;
 use crate::check;
 use crate::podspec::volume_sources::driver_name;
 use crate::quantity::canonical_quantity;
-use crate::resource::{Column, Functions, Row};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::resource::{KindFunctions, ResourceRow, TableColumn};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-const fn boolean(name: &'static str, description: &'static str) -> Column {
-    Column { type_: "boolean", ..Column::text(name, description) }
+const fn boolean(name: &'static str, description: &'static str) -> TableColumn {
+    TableColumn { type_: "boolean", ..TableColumn::text(name, description) }
 }
 
-pub const DRIVER: Row = Row {
+pub const DRIVER: ResourceRow = ResourceRow {
     answers_deleted: true,
     columns: &[
-        Column::NAME,
+        TableColumn::NAME,
         boolean("AttachRequired", "Whether volumes are attached before they are mounted."),
         boolean("PodInfoOnMount", "Whether the driver is told about the pod."),
         boolean("StorageCapacity", "Whether the scheduler minds its capacity."),
-        Column::text("TokenRequests", "Audiences of the tokens that the driver receives."),
+        TableColumn::text("TokenRequests", "Audiences of the tokens that the driver receives."),
         boolean("RequiresRepublish", "Whether volumes are published again and again."),
-        Column::text("Modes", "Supported life cycles of volumes."),
-        Column::AGE,
+        TableColumn::text("Modes", "Supported life cycles of volumes."),
+        TableColumn::AGE,
     ],
     cells: |o, now| {
         let spec = o.field("spec");
@@ -47,7 +47,7 @@ pub const DRIVER: Row = Row {
             age(o, now),
         ]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: default_driver,
         validate: validate_driver,
         validate_update: |new, old| {
@@ -65,9 +65,9 @@ pub const DRIVER: Row = Row {
         },
         allow_unconditional_update: false,
         generation_changed: Some(crate::strategy::spec_changed),
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "csidrivers", "csidriver", "CSIDriver")
+    ..ResourceRow::cluster(GROUP, "v1", "csidrivers", "csidriver", "CSIDriver")
 };
 
 fn default_driver(driver: &mut Object) {
@@ -124,11 +124,11 @@ fn token_requests(errors: &mut ErrorList, at: &Path, requests: &[Value]) {
     }
 }
 
-pub const NODE: Row = Row {
+pub const NODE: ResourceRow = ResourceRow {
     answers_deleted: true,
-    columns: &[Column::NAME, Column::integer("Drivers", "Number of drivers on the node."), Column::AGE],
+    columns: &[TableColumn::NAME, TableColumn::integer("Drivers", "Number of drivers on the node."), TableColumn::AGE],
     cells: |o, now| vec![o.name().into(), o.field("spec").list("drivers").len().into(), age(o, now)],
-    strategy: Functions {
+    strategy: KindFunctions {
         // Driver health is behind a gate that is off, so nobody writes the status.
         prepare_for_create: crate::strategy::drop_status,
         prepare_for_update: crate::strategy::keep_status,
@@ -139,9 +139,9 @@ pub const NODE: Row = Row {
             errors
         },
         allow_unconditional_update: false,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::cluster(GROUP, "v1", "csinodes", "csinode", "CSINode")
+    ..ResourceRow::cluster(GROUP, "v1", "csinodes", "csinode", "CSINode")
 };
 
 /// For existing drivers, only the number of volumes can change.
@@ -188,17 +188,17 @@ fn validate_node(node: &Object) -> ErrorList {
     errors
 }
 
-pub const CAPACITY: Row = Row {
+pub const CAPACITY: ResourceRow = ResourceRow {
     columns: &[
-        Column::NAME,
-        Column::text("StorageClassName", "Storage class of the capacity."),
-        Column::text("Capacity", "Available capacity."),
+        TableColumn::NAME,
+        TableColumn::text("StorageClassName", "Storage class of the capacity."),
+        TableColumn::text("Capacity", "Available capacity."),
     ],
     cells: |o, _| {
         let capacity = o.field("capacity").as_str().unwrap_or("");
         vec![o.name().into(), o.text("storageClassName").into(), Value::from(capacity)]
     },
-    strategy: Functions {
+    strategy: KindFunctions {
         default: |o| {
             let root = apimachinery::meta::object_mut(o);
             canonical_quantity(root, "capacity");
@@ -213,9 +213,9 @@ pub const CAPACITY: Row = Row {
             errors
         },
         allow_unconditional_update: false,
-        ..Functions::PLAIN
+        ..KindFunctions::PLAIN
     },
-    ..Row::namespaced(GROUP, "v1", "csistoragecapacities", "csistoragecapacity", "CSIStorageCapacity")
+    ..ResourceRow::namespaced(GROUP, "v1", "csistoragecapacities", "csistoragecapacity", "CSIStorageCapacity")
 };
 
 fn validate_capacity(capacity: &Object) -> ErrorList {

@@ -5,13 +5,13 @@ use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain};
 use apimachinery::{Object, meta::ObjectExt};
 
 use crate::conditions::{self, is_true};
-use crate::resource::{Column, Functions, Row, Subresource};
-use crate::tree::Tree;
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
+use crate::tree::JsonFields;
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     columns: &[
-        Column { format: "", ..Column::NAME },
-        Column::text("Resource", "Resource whose objects are rewritten."),
+        TableColumn { format: "", ..TableColumn::NAME },
+        TableColumn::text("Resource", "Resource whose objects are rewritten."),
     ],
     cells: |o, _| {
         let resource = o.field("spec").field("resource");
@@ -20,15 +20,15 @@ pub const ROW: Row = Row {
         vec![o.name().into(), parts.join(".").into()]
     },
     subresources: &[Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         validate,
         validate_update,
         validate_status_update,
         generation_changed: None,
         allow_unconditional_update: false,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster(
+    ..ResourceRow::cluster(
         "storagemigration.k8s.io",
         "v1",
         "storageversionmigrations",

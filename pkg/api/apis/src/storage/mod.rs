@@ -5,13 +5,14 @@ mod class;
 mod csi;
 mod migration;
 
-use crate::resource::Row;
+use crate::resource::ResourceRow;
 
 const GROUP: &str = "storage.k8s.io";
 
-pub const ROWS: &[Row] = &[csi::DRIVER, csi::NODE, csi::CAPACITY, class::STORAGE, attachment::ROW, class::ATTRIBUTES];
+pub const ROWS: &[ResourceRow] =
+    &[csi::DRIVER, csi::NODE, csi::CAPACITY, class::STORAGE, attachment::ROW, class::ATTRIBUTES];
 
-pub const MIGRATION_ROWS: &[Row] = &[migration::ROW];
+pub const MIGRATION_ROWS: &[ResourceRow] = &[migration::ROW];
 
 #[cfg(test)]
 mod tests;

@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use admission::policy::Kinds;
+use admission::policy::KindResolver;
 use apimachinery::managed::OverlayError;
 use apimachinery::managed::overlay;
 use apimachinery::{GroupResource, GroupVersionKind};
-use model::{Resource, Version};
+use model::{Resource, ServedVersion};
 use registry::Registry;
 use serde_json::Value;
 
-pub struct Served(pub Arc<Registry>);
+pub struct ServedKinds(pub Arc<Registry>);
 
-impl Served {
-    fn with<T>(&self, kind: &GroupVersionKind, then: impl FnOnce(&Resource, &Version) -> T) -> Option<T> {
+impl ServedKinds {
+    fn with<T>(&self, kind: &GroupVersionKind, then: impl FnOnce(&Resource, &ServedVersion) -> T) -> Option<T> {
         let catalogue = self.0.catalogue();
         let resource = catalogue.of_kind(&kind.group, &kind.kind)?;
         resource.version(&kind.version).map(|version| then(resource, version))
     }
 }
 
-impl Kinds for Served {
+impl KindResolver for ServedKinds {
     fn resource_of(&self, kind: &GroupVersionKind) -> Option<(GroupResource, bool)> {
         self.with(kind, |resource, _| (resource.group_resource(), resource.namespaced))
     }

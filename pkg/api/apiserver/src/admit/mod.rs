@@ -6,17 +6,17 @@ mod versions;
 use std::sync::Arc;
 
 use admission::policy::{MutatingPolicies, ValidatingPolicies};
-use admission::settings::{MUTATING_POLICIES, Settings, SettingsError, VALIDATING_POLICIES};
-use admission::webhook::Webhooks;
-use admission::{Attributes, Chain, Kind};
+use admission::settings::{AdmissionSettings, MUTATING_POLICIES, SettingsError, VALIDATING_POLICIES};
+use admission::webhook::WebhookDispatcher;
+use admission::{Attributes, Chain, RequestKind};
 use apimachinery::ApiResult;
 use async_trait::async_trait;
-use registry::{AdmissionHook, Charge, Operation, Registry, Review};
+use registry::{AdmissionHook, AdmissionRequest, Operation, QuotaCharge, Registry};
 use serde_json::Value;
 
-use crate::outbound::Outbound;
-use crate::reader::{AdmissionReader, Permissions};
-use versions::{Converter, options};
+use crate::outbound::OutboundClient;
+use crate::reader::{AdmissionAuthorizer, AdmissionReader};
+use versions::{RequestConverter, options};
 
 /// Passes every write to the admission chain.
 pub struct ChainHook(Arc<admission::Chain>);
@@ -30,16 +30,16 @@ impl ChainHook {
     pub fn whole(
         registry: &Arc<Registry>,
         authorizer: Arc<dyn auth::authz::Authorizer>,
-        outbound: Arc<Outbound>,
-        settings: Settings,
+        outbound: Arc<OutboundClient>,
+        settings: AdmissionSettings,
     ) -> Result<Self, SettingsError> {
         let reader = Arc::new(AdmissionReader::new(registry.clone()));
-        let authorizer = Arc::new(Permissions(authorizer));
-        let kinds = Arc::new(kinds::Served(registry.clone()));
+        let authorizer = Arc::new(AdmissionAuthorizer(authorizer));
+        let kinds = Arc::new(kinds::ServedKinds(registry.clone()));
         let mutating = MutatingPolicies::new(reader.clone(), authorizer.clone(), kinds.clone());
         let validating = ValidatingPolicies::new(reader.clone(), authorizer.clone(), kinds);
-        let webhooks = Webhooks::new(reader.clone(), authorizer.clone(), outbound).without(&settings.disabled);
-        let mut chain = Chain::checked(admission::Config { reader, authorizer, settings: settings.clone() })?;
+        let webhooks = WebhookDispatcher::new(reader.clone(), authorizer.clone(), outbound).without(&settings.disabled);
+        let mut chain = Chain::checked(admission::ChainConfig { reader, authorizer, settings: settings.clone() })?;
         if settings.runs(MUTATING_POLICIES) {
             chain = chain.with_extension(Arc::new(mutating));
         }
@@ -56,43 +56,58 @@ impl AdmissionHook for ChainHook {
         self.0.has_users_rules()
     }
 
-    async fn mutate(&self, review: &Review<'_>, object: Option<&mut Value>, old: Option<&Value>) -> ApiResult<()> {
+    async fn mutate(
+        &self,
+        review: &AdmissionRequest<'_>,
+        object: Option<&mut Value>,
+        old: Option<&Value>,
+    ) -> ApiResult<()> {
         self.0.mutate(&asked(review).attributes(), object, old).await
     }
 
-    async fn validate(&self, review: &Review<'_>, object: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
+    async fn validate(
+        &self,
+        review: &AdmissionRequest<'_>,
+        object: Option<&Value>,
+        old: Option<&Value>,
+    ) -> ApiResult<()> {
         self.0.validate(&asked(review).attributes(), object, old).await
     }
 
-    async fn charge(&self, review: &Review<'_>, object: &Value, old: Option<&Value>) -> ApiResult<Charge> {
+    async fn charge(
+        &self,
+        review: &AdmissionRequest<'_>,
+        object: &Value,
+        old: Option<&Value>,
+    ) -> ApiResult<QuotaCharge> {
         let charge = self.0.charge(&asked(review).attributes(), object, old).await?;
-        let admission::quota::Charge { quotas, turn } = charge;
-        Ok(Charge { quotas, turn: turn.map(|turn| Box::new(turn) as Box<dyn Send + Sync>) })
+        let admission::quota::QuotaCharge { quotas, turn } = charge;
+        Ok(QuotaCharge { quotas, turn: turn.map(|turn| Box::new(turn) as Box<dyn Send + Sync>) })
     }
 }
 
 /// A request of the registry, with the values that the chain borrows.
-struct Asked<'a, W, O> {
-    review: &'a Review<'a>,
+struct AdmissionInput<'a, W, O> {
+    review: &'a AdmissionRequest<'a>,
     warn: W,
     options: O,
-    versions: Converter<'a>,
+    versions: RequestConverter<'a>,
 }
 
 fn asked<'a>(
-    review: &'a Review<'a>,
-) -> Asked<'a, impl Fn(String) + Send + Sync + 'a, impl Fn() -> Value + Send + Sync + 'a> {
+    review: &'a AdmissionRequest<'a>,
+) -> AdmissionInput<'a, impl Fn(String) + Send + Sync + 'a, impl Fn() -> Value + Send + Sync + 'a> {
     let warn = |text: String| review.call.warn(text);
-    Asked { review, warn, options: || options(review), versions: Converter::of(review) }
+    AdmissionInput { review, warn, options: || options(review), versions: RequestConverter::of(review) }
 }
 
-impl<W: Fn(String) + Send + Sync, O: Fn() -> Value + Send + Sync> Asked<'_, W, O> {
+impl<W: Fn(String) + Send + Sync, O: Fn() -> Value + Send + Sync> AdmissionInput<'_, W, O> {
     fn attributes(&self) -> Attributes<'_> {
         let Self { review, warn, options, versions } = self;
         let call = review.call;
         let kind = match &review.kind {
-            Some(kind) => Kind { group: &kind.group, version: &kind.version, kind: &kind.kind },
-            None => Kind { group: call.resource.group, version: call.version.name, kind: call.resource.kind },
+            Some(kind) => RequestKind { group: &kind.group, version: &kind.version, kind: &kind.kind },
+            None => RequestKind { group: call.resource.group, version: call.version.name, kind: call.resource.kind },
         };
         let is_namespace = call.resource.plural == "namespaces" && call.resource.group.is_empty();
         Attributes {

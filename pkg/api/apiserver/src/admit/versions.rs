@@ -2,30 +2,30 @@
 
 use std::borrow::Cow;
 
-use admission::{Served, Versions};
+use admission::{ServedEndpoint, VersionConverter};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupVersion, GroupVersionKind, GroupVersionResource};
-use apis::resource::Row;
+use apis::resource::ResourceRow;
 use async_trait::async_trait;
-use model::{Resource, Version};
-use registry::{Operation, Propagation, Review};
+use model::{Resource, ServedVersion};
+use registry::{AdmissionRequest, DeletionPropagation, Operation};
 use schema::Type;
 use serde_json::{Map, Value, json};
 
 use crate::resource::not_registered;
 
 /// Converts the object of a request between the versions of its kind.
-pub struct Converter<'a> {
+pub struct RequestConverter<'a> {
     resource: &'a Resource,
     /// The version of the request.
-    version: &'a Version,
+    version: &'a ServedVersion,
     subresource: &'a str,
     /// Set if the object is not of the resource's own kind; such objects have a single version.
     other: Option<&'a GroupVersionKind>,
 }
 
-impl<'a> Converter<'a> {
-    pub fn of(review: &'a Review<'_>) -> Self {
+impl<'a> RequestConverter<'a> {
+    pub fn of(review: &'a AdmissionRequest<'_>) -> Self {
         let call = review.call;
         Self {
             resource: call.resource,
@@ -37,19 +37,19 @@ impl<'a> Converter<'a> {
 }
 
 #[async_trait]
-impl Versions for Converter<'_> {
-    fn served(&self) -> Vec<Served> {
+impl VersionConverter for RequestConverter<'_> {
+    fn served(&self) -> Vec<ServedEndpoint> {
         let own = self.resource;
-        let one = |group: &str, version: &str| Served {
+        let one = |group: &str, version: &str| ServedEndpoint {
             resource: GroupVersionResource::new(group, version, own.plural),
             kind: self.other.cloned().unwrap_or_else(|| GroupVersionKind::new(group, version, own.kind)),
         };
         let serves =
-            |version: &&Version| self.subresource.is_empty() || version.subresource(self.subresource).is_some();
-        let mut served: Vec<Served> =
+            |version: &&ServedVersion| self.subresource.is_empty() || version.subresource(self.subresource).is_some();
+        let mut served: Vec<ServedEndpoint> =
             own.versions.iter().filter(serves).map(|version| one(own.group, version.name)).collect();
         // Events are served in two groups.
-        let is_view = |row: &&Row| {
+        let is_view = |row: &&ResourceRow| {
             row.plural == own.plural
                 && row.storage_group == own.storage_group
                 && row.group != own.group
@@ -104,7 +104,7 @@ impl Versions for Converter<'_> {
 }
 
 /// The options of the request, as far as the registry knows them.
-pub fn options(review: &Review<'_>) -> Value {
+pub fn options(review: &AdmissionRequest<'_>) -> Value {
     let call = review.call;
     let kind = match review.operation {
         Operation::Create => "CreateOptions",
@@ -131,9 +131,9 @@ pub fn options(review: &Review<'_>) -> Value {
         put("orphanDependents", orphan.into());
     } else if let Some(propagation) = deletion.propagation {
         let name = match propagation {
-            Propagation::Foreground => "Foreground",
-            Propagation::Background => "Background",
-            Propagation::Orphan => "Orphan",
+            DeletionPropagation::Foreground => "Foreground",
+            DeletionPropagation::Background => "Background",
+            DeletionPropagation::Orphan => "Orphan",
         };
         put("propagationPolicy", name.into());
     }

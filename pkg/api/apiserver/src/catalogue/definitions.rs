@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use apimachinery::watch::EventType;
-use customresources::Converter;
+use customresources::WebhookConverter;
 use futures::{FutureExt as _, StreamExt as _};
-use model::{Catalogue, Resource};
+use model::{Resource, ResourceCatalogue};
 use parking_lot::Mutex;
 use registry::{ListQuery, Registry, StoredObject, Watch, WatchEvent, WatchQuery};
 use serde_json::Value;
@@ -18,36 +18,36 @@ use serde_json::Value;
 pub const DEFINITIONS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefinitions");
 
 /// The definitions that this server knows.
-pub struct Definitions(Mutex<Known>);
+pub struct CrdCache(Mutex<CrdCacheState>);
 
-struct Known {
-    converter: Arc<dyn Converter>,
+struct CrdCacheState {
+    converter: Arc<dyn WebhookConverter>,
     watch: Option<Watch>,
     /// By name of the definition.
-    kinds: BTreeMap<String, Kind>,
+    kinds: BTreeMap<String, CrdEntry>,
 }
 
 /// A definition. The whole object is only kept in its stored form, which the store holds anyway.
 #[derive(Clone)]
-pub struct Definition {
+pub struct StoredCrd {
     pub stored: StoredObject,
     /// See [`apiextensions::outline()`].
     pub outline: Arc<Value>,
 }
 
 /// A definition, and its resource if it is established.
-struct Kind {
-    definition: Definition,
+struct CrdEntry {
+    definition: StoredCrd,
     resource: Option<Arc<Resource>>,
 }
 
-impl Definitions {
-    pub fn new(converter: Arc<dyn Converter>) -> Self {
-        Self(Mutex::new(Known { converter, watch: None, kinds: BTreeMap::new() }))
+impl CrdCache {
+    pub fn new(converter: Arc<dyn WebhookConverter>) -> Self {
+        Self(Mutex::new(CrdCacheState { converter, watch: None, kinds: BTreeMap::new() }))
     }
 
     /// The catalogue, including every change that was written before this call.
-    pub fn catalogue(&self, registry: &Registry) -> Arc<Catalogue> {
+    pub fn catalogue(&self, registry: &Registry) -> Arc<ResourceCatalogue> {
         let mut known = self.0.lock();
         if known.follow(registry) {
             registry.serve_custom(known.kinds.values().filter_map(|kind| kind.resource.clone()));
@@ -56,7 +56,7 @@ impl Definitions {
     }
 
     /// The definitions of all served kinds.
-    pub fn served(&self) -> Vec<Definition> {
+    pub fn served(&self) -> Vec<StoredCrd> {
         let known = self.0.lock();
         known.kinds.values().filter(|kind| kind.resource.is_some()).map(|kind| kind.definition.clone()).collect()
     }
@@ -68,7 +68,7 @@ impl Definitions {
     }
 }
 
-impl Known {
+impl CrdCacheState {
     /// Applies pending changes. Returns true if the served resources changed.
     fn follow(&mut self, registry: &Registry) -> bool {
         let mut changed = false;
@@ -110,7 +110,7 @@ impl Known {
     fn put(&mut self, stored: StoredObject) -> bool {
         let definition = stored.decode();
         let before = self.kinds.remove(name_of(&stored));
-        let is_same = |before: &Kind| customresources::defines_the_same(&before.definition.outline, &definition);
+        let is_same = |before: &CrdEntry| customresources::defines_the_same(&before.definition.outline, &definition);
         let (resource, changed) = match before {
             Some(before) if is_same(&before) => (before.resource, false),
             before => {
@@ -121,7 +121,7 @@ impl Known {
         };
         let name = name_of(&stored).to_owned();
         let outline = Arc::new(apiextensions::outline(definition));
-        self.kinds.insert(name, Kind { definition: Definition { stored, outline }, resource });
+        self.kinds.insert(name, CrdEntry { definition: StoredCrd { stored, outline }, resource });
         changed
     }
 }

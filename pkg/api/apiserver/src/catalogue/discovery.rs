@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use http::HeaderValue;
-use model::{Catalogue, Resource, Subresource, Version};
+use model::{Resource, ResourceCatalogue, ServedVersion, Subresource};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -15,39 +15,39 @@ pub const AGGREGATED: (&str, &str) = ("apidiscovery.k8s.io", "v2");
 
 /// The documents of the last requested catalogue.
 #[derive(Default)]
-pub struct Discovery(ArcSwapOption<Documents>);
+pub struct DiscoveryCache(ArcSwapOption<DiscoveryDocuments>);
 
-impl Discovery {
+impl DiscoveryCache {
     /// Returns the documents of `catalogue`, from the cache if possible.
-    pub fn of(&self, catalogue: Arc<Catalogue>) -> Arc<Documents> {
+    pub fn of(&self, catalogue: Arc<ResourceCatalogue>) -> Arc<DiscoveryDocuments> {
         if let Some(known) = self.0.load_full().filter(|known| Arc::ptr_eq(&known.catalogue, &catalogue)) {
             return known;
         }
-        let documents = Arc::new(Documents::new(catalogue));
+        let documents = Arc::new(DiscoveryDocuments::new(catalogue));
         self.0.store(Some(documents.clone()));
         documents
     }
 }
 
 /// All discovery documents of one catalogue.
-pub struct Documents {
-    catalogue: Arc<Catalogue>,
+pub struct DiscoveryDocuments {
+    catalogue: Arc<ResourceCatalogue>,
     /// By path without trailing slash: `/api`, `/apis`, `/apis/apps`, `/apis/apps/v1`.
     pub plain: BTreeMap<String, Value>,
     /// `/api` and `/apis` in the aggregated form.
-    pub aggregated: BTreeMap<&'static str, Aggregated>,
+    pub aggregated: BTreeMap<&'static str, AggregatedDiscovery>,
     /// All served paths, for `/`.
     pub paths: Vec<String>,
 }
 
 /// A document in the aggregated form, with its entity tag.
-pub struct Aggregated {
+pub struct AggregatedDiscovery {
     pub body: Bytes,
     pub etag: HeaderValue,
 }
 
 /// The groups in the order of the catalogue, each with its versions, preferred first.
-fn groups(rows: &Catalogue) -> Vec<(&'static str, Vec<&'static str>)> {
+fn groups(rows: &ResourceCatalogue) -> Vec<(&'static str, Vec<&'static str>)> {
     let mut groups: Vec<(&'static str, Vec<&'static str>)> = Vec::new();
     for row in rows.all() {
         let index = groups.iter().position(|(group, _)| *group == row.group).unwrap_or_else(|| {
@@ -71,16 +71,16 @@ fn group_version(group: &str, version: &str) -> String {
 }
 
 fn in_version<'a>(
-    rows: &'a Catalogue,
+    rows: &'a ResourceCatalogue,
     group: &'a str,
     version: &'a str,
-) -> impl Iterator<Item = (&'a Resource, &'a Version)> {
+) -> impl Iterator<Item = (&'a Resource, &'a ServedVersion)> {
     let of_group = rows.all().iter().filter(move |row| row.group == group);
     of_group.filter_map(move |row| Some((&**row, row.version(version)?)))
 }
 
-impl Documents {
-    fn new(catalogue: Arc<Catalogue>) -> Self {
+impl DiscoveryDocuments {
+    fn new(catalogue: Arc<ResourceCatalogue>) -> Self {
         let rows = &*catalogue;
         let groups = groups(rows);
         let mut plain = BTreeMap::new();
@@ -119,7 +119,7 @@ fn api_group(group: &str, versions: &[&str]) -> Value {
     json!({ "name": group, "versions": list, "preferredVersion": list.first() })
 }
 
-fn resource_list(rows: &Catalogue, group: &str, version: &str) -> Value {
+fn resource_list(rows: &ResourceCatalogue, group: &str, version: &str) -> Value {
     let mut resources = Vec::new();
     for (row, served) in in_version(rows, group, version) {
         let mut entry = json!({
@@ -170,7 +170,7 @@ fn storage_version_hash(row: &Resource) -> String {
     base64::engine::general_purpose::STANDARD.encode(&hash[..8])
 }
 
-fn aggregate(rows: &Catalogue, groups: &[&(&'static str, Vec<&'static str>)]) -> Aggregated {
+fn aggregate(rows: &ResourceCatalogue, groups: &[&(&'static str, Vec<&'static str>)]) -> AggregatedDiscovery {
     let items: Vec<Value> = groups
         .iter()
         .map(|(group, versions)| {
@@ -194,10 +194,10 @@ fn aggregate(rows: &Catalogue, groups: &[&(&'static str, Vec<&'static str>)]) ->
         "kind": "APIGroupDiscoveryList", "apiVersion": group_version(AGGREGATED.0, AGGREGATED.1), "metadata": {},
         "items": items,
     });
-    Aggregated::new(&document)
+    AggregatedDiscovery::new(&document)
 }
 
-impl Aggregated {
+impl AggregatedDiscovery {
     pub fn new(document: &Value) -> Self {
         let body = Bytes::from(serde_json::to_vec(document).unwrap_or_default());
         let etag = hash_tag(&body);
@@ -205,7 +205,7 @@ impl Aggregated {
     }
 }
 
-fn aggregated_resource(row: &Resource, served: &Version) -> Value {
+fn aggregated_resource(row: &Resource, served: &ServedVersion) -> Value {
     let version = served.name;
     let mut entry = json!({
         "resource": row.plural,

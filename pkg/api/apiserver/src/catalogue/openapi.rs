@@ -12,23 +12,23 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use model::Catalogue;
+use model::ResourceCatalogue;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
-use structural::openapi::{self, Shared};
+use structural::openapi::{self, SharedOpenApiParts};
 
-use super::aggregation::Foreign;
-use super::definitions::{Definition, Definitions};
+use super::aggregation::AggregatedOpenApiSpec;
+use super::definitions::{CrdCache, StoredCrd};
 
 /// The parts of built-in documents that those of custom kinds refer to.
-static SHARED: LazyLock<Option<Shared>> = LazyLock::new(|| {
+static SHARED: LazyLock<Option<SharedOpenApiParts>> = LazyLock::new(|| {
     let apps = apis::openapi::v3("apis/apps/v1")?;
-    unpacked(apps.json).ok().map(|document| Shared::new(&document))
+    unpacked(apps.json).ok().map(|document| SharedOpenApiParts::new(&document))
 });
 
 /// A document compressed with gzip, ready to be sent.
-pub struct Packed {
+pub struct GzippedDocument {
     /// Changes with the content.
     pub hash: String,
     pub json: Bytes,
@@ -37,27 +37,27 @@ pub struct Packed {
 
 /// The documents of the last requested catalogue.
 #[derive(Default)]
-pub struct Custom(ArcSwapOption<Documents>);
+pub struct OpenApiCache(ArcSwapOption<OpenApiDocuments>);
 
 /// The documents of one catalogue, merged with those of other servers.
-pub struct Documents {
-    catalogue: Arc<Catalogue>,
-    definitions: Vec<Definition>,
+pub struct OpenApiDocuments {
+    catalogue: Arc<ResourceCatalogue>,
+    definitions: Vec<StoredCrd>,
     /// The documents of other servers; the first one takes precedence.
-    foreign: Vec<Arc<Foreign>>,
+    foreign: Vec<Arc<AggregatedOpenApiSpec>>,
     /// By path below `/openapi/v3`; the v2 document has the empty path.
-    made: Mutex<HashMap<String, Arc<Packed>>>,
+    made: Mutex<HashMap<String, Arc<GzippedDocument>>>,
 }
 
-impl Custom {
+impl OpenApiCache {
     /// Returns the documents of `catalogue` and of other servers, from the cache if possible.
     pub fn of(
         &self,
-        catalogue: Arc<Catalogue>,
-        definitions: &Definitions,
-        foreign: Vec<Arc<Foreign>>,
-    ) -> Arc<Documents> {
-        let is_same = |known: &Arc<Documents>| {
+        catalogue: Arc<ResourceCatalogue>,
+        definitions: &CrdCache,
+        foreign: Vec<Arc<AggregatedOpenApiSpec>>,
+    ) -> Arc<OpenApiDocuments> {
+        let is_same = |known: &Arc<OpenApiDocuments>| {
             let mut pairs = known.foreign.iter().zip(&foreign);
             Arc::ptr_eq(&known.catalogue, &catalogue)
                 && known.foreign.len() == foreign.len()
@@ -67,13 +67,13 @@ impl Custom {
             return known;
         }
         let definitions = definitions.served();
-        let documents = Arc::new(Documents { catalogue, definitions, foreign, made: Mutex::default() });
+        let documents = Arc::new(OpenApiDocuments { catalogue, definitions, foreign, made: Mutex::default() });
         self.0.store(Some(documents.clone()));
         documents
     }
 }
 
-impl Documents {
+impl OpenApiDocuments {
     /// Entries of the v3 index; empty without custom kinds.
     pub fn index(&self) -> Map<String, Value> {
         let mut versions: Vec<(&str, &str)> = self.served().collect();
@@ -89,27 +89,27 @@ impl Documents {
 
     /// Group and version of all served custom kinds, with duplicates.
     fn served(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.definitions.iter().flat_map(|Definition { outline, .. }| {
+        self.definitions.iter().flat_map(|StoredCrd { outline, .. }| {
             let served = outline.array_at("spec/versions").iter().filter(|version| version["served"] == true);
             served.map(|version| (outline.str_at("spec/group"), version.str_at("name")))
         })
     }
 
-    fn of_group<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Definition> {
+    fn of_group<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a StoredCrd> {
         self.definitions.iter().filter(move |definition| definition.outline.str_at("spec/group") == group)
     }
 
     /// Changes with any definition in the group: it covers the generation of each.
     fn hash(&self, group: &str) -> String {
         let mut hash = Sha256::new();
-        for Definition { outline, .. } in self.of_group(group) {
+        for StoredCrd { outline, .. } in self.of_group(group) {
             hash.update(format!("{} {} ", outline.uid(), outline.generation()));
         }
         short(&hash.finalize())
     }
 
     /// The document of a group version; `None` if it has no custom kinds.
-    pub fn v3(&self, path: &str) -> ApiResult<Option<Arc<Packed>>> {
+    pub fn v3(&self, path: &str) -> ApiResult<Option<Arc<GzippedDocument>>> {
         let names = path.strip_prefix("apis/").and_then(|rest| rest.split_once('/'));
         let Some((group, version)) = names.filter(|names| self.served().any(|one| one == *names)) else {
             return Ok(None);
@@ -123,7 +123,7 @@ impl Documents {
     }
 
     /// The document of all kinds; `None` if there are only built-in ones.
-    pub fn v2(&self) -> ApiResult<Option<Arc<Packed>>> {
+    pub fn v2(&self) -> ApiResult<Option<Arc<GzippedDocument>>> {
         if self.definitions.is_empty() && self.foreign.is_empty() {
             return Ok(None);
         }
@@ -141,7 +141,7 @@ impl Documents {
         self.keep("", make).map(Some)
     }
 
-    fn keep(&self, path: &str, make: impl FnOnce() -> ApiResult<Packed>) -> ApiResult<Arc<Packed>> {
+    fn keep(&self, path: &str, make: impl FnOnce() -> ApiResult<GzippedDocument>) -> ApiResult<Arc<GzippedDocument>> {
         // Holds the lock, so that concurrent requests for the same document wait instead of building it again.
         let mut made = self.made.lock();
         if let Some(known) = made.get(path) {
@@ -153,12 +153,12 @@ impl Documents {
     }
 }
 
-fn shared() -> ApiResult<&'static Shared> {
+fn shared() -> ApiResult<&'static SharedOpenApiParts> {
     SHARED.as_ref().ok_or_else(|| ApiError::internal("the OpenAPI document of apps/v1 is missing"))
 }
 
 /// The complete `spec` of a definition. It takes more memory than its text, so it is only decoded to build a document.
-fn spec(definition: &Definition) -> Value {
+fn spec(definition: &StoredCrd) -> Value {
     definition.stored.decode()["spec"].take()
 }
 
@@ -166,14 +166,14 @@ fn short(hash: &[u8]) -> String {
     hex::encode_upper(&hash[..8])
 }
 
-fn pack(hash: String, document: &Value, protobuf: Vec<u8>) -> ApiResult<Packed> {
+fn pack(hash: String, document: &Value, protobuf: Vec<u8>) -> ApiResult<GzippedDocument> {
     let packed = |bytes: &[u8]| {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(bytes)?;
         encoder.finish().map(Bytes::from)
     };
     let json = packed(document.to_string().as_bytes()).map_err(ApiError::internal)?;
-    Ok(Packed { hash, json, protobuf: packed(&protobuf).map_err(ApiError::internal)? })
+    Ok(GzippedDocument { hash, json, protobuf: packed(&protobuf).map_err(ApiError::internal)? })
 }
 
 fn unpacked(gzip: &[u8]) -> ApiResult<Value> {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use apimachinery::ApiResult;
 use futures::{FutureExt as _, StreamExt as _};
 use model::Resource;
-use registry::{Change, StoredObject};
+use registry::{ObjectChange, StoredObject};
 use serde_json::{Value, json};
 
-use super::writer::{Pending, Writer, all, unless_gone};
+use super::writer::{LoopbackWriter, Pending, all, unless_gone};
 use crate::catalogue::aggregation::{CUSTOM_GROUP_PRIORITY, group_priority, version_priority};
-use crate::state::State;
+use crate::state::ServerState;
 
 pub const GROUP: &str = "apiregistration.k8s.io";
 pub const PLURAL: &str = "apiservices";
@@ -38,7 +38,7 @@ fn want<'r>(wanted: &mut Wanted, resource: &'r Resource, priority: impl Fn(&'r s
 }
 
 /// Writes those of the built-in groups.
-pub async fn write(server: &State) -> ApiResult<()> {
+pub async fn write(server: &ServerState) -> ApiResult<()> {
     let mut wanted = Wanted::new();
     for resource in server.config.registry.built_in().all().iter().filter(|resource| resource.group != GROUP) {
         let group = resource.group;
@@ -49,9 +49,9 @@ pub async fn write(server: &State) -> ApiResult<()> {
 }
 
 /// Maintains those of custom groups until shutdown.
-pub async fn run(server: Arc<State>) -> ApiResult<()> {
+pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     let registry = &server.config.registry;
-    let mut registrations = Writer::of(&server).watch(GROUP, PLURAL)?;
+    let mut registrations = LoopbackWriter::of(&server).watch(GROUP, PLURAL)?;
     let mut kinds = registry.kinds();
     let mut right = Right::new();
     loop {
@@ -80,7 +80,7 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
 /// Creates, updates and removes APIServices to match what is served. Those without the label belong to users, even if
 /// they name another server for a group version of this one.
 async fn settle(
-    server: &State,
+    server: &ServerState,
     label: &str,
     stored: &[StoredObject],
     mut wanted: Wanted,
@@ -88,7 +88,7 @@ async fn settle(
 ) -> ApiResult<()> {
     let before = std::mem::take(right);
     let is_ours = |kept: &str| kept == AT_START || kept == ALWAYS;
-    let writer = Writer::of(server);
+    let writer = LoopbackWriter::of(server);
     let mut writes: Vec<Pending<'_>> = Vec::new();
     for one in stored {
         let name = one.key().rsplit('/').next().unwrap_or_default();
@@ -115,12 +115,12 @@ async fn settle(
     all(writes).await
 }
 
-async fn mend(writer: &Writer<'_>, name: &str, spec: Value) -> ApiResult<()> {
+async fn mend(writer: &LoopbackWriter<'_>, name: &str, spec: Value) -> ApiResult<()> {
     let object = json!({ "metadata": { "name": name } });
     let call = writer.call(writer.found(GROUP, PLURAL)?, &object);
     let put = |mut current: Value| {
         current["spec"] = spec.clone();
         Ok(current)
     };
-    unless_gone(writer.registry.update(&call, Change::Patch(&put)).await.map(drop))
+    unless_gone(writer.registry.update(&call, ObjectChange::Patch(&put)).await.map(drop))
 }

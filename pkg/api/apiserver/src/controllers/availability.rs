@@ -14,35 +14,35 @@ use component_base::backoff::Backoff;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use registry::{Call, Change, Watch, WatchEvent, set_condition};
+use registry::{ObjectChange, Watch, WatchEvent, WriteCall, set_condition};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::api_services::{self, GROUP, PLURAL};
-use super::availability_check::{Served, Verdict, check};
-use super::writer::Writer;
-use crate::catalogue::aggregation::Remote;
-use crate::state::{State, metrics};
+use super::availability_check::{AvailabilityVerdict, RemoteDiscovery, check};
+use super::writer::LoopbackWriter;
+use crate::catalogue::aggregation::RemoteApi;
+use crate::state::{ServerState, metrics};
 
 /// The interval for servers that respond, and the maximum for those that do not. Both are upstream's.
 const INTERVAL: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 
 /// A server, with the time of its next check.
-struct Known {
-    remote: Remote,
+struct ApiServiceSchedule {
+    remote: RemoteApi,
     next: Instant,
     retry: Backoff,
     /// A check is running. Changes during the check cause another one.
     busy: bool,
 }
 
-type Running = FuturesUnordered<BoxFuture<'static, (Remote, Verdict)>>;
+type Running = FuturesUnordered<BoxFuture<'static, (RemoteApi, AvailabilityVerdict)>>;
 
 /// Runs the checks until shutdown.
-pub async fn run(server: Arc<State>) -> ApiResult<()> {
+pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     api_services::write(&server).await?;
-    let writer = Writer::of(&server);
+    let writer = LoopbackWriter::of(&server);
     let mut registrations = writer.watch(GROUP, PLURAL)?;
     let mut known = BTreeMap::new();
     let mut running = Running::new();
@@ -78,7 +78,7 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
     }
 }
 
-fn is_behind(remote: &Remote, namespace: &str, name: &str) -> bool {
+fn is_behind(remote: &RemoteApi, namespace: &str, name: &str) -> bool {
     remote.service.str_at("name") == name && remote.service.str_at("namespace") == namespace
 }
 
@@ -110,24 +110,24 @@ async fn changed(backends: &mut Option<(Watch, Watch)>) -> ApiResult<Option<(Str
     }
 }
 
-fn note_change(server: &State, known: &mut BTreeMap<String, Known>, object: &Value) {
+fn note_change(server: &ServerState, known: &mut BTreeMap<String, ApiServiceSchedule>, object: &Value) {
     // Most events are about APIServices of this server.
-    if !known.contains_key(object.name()) && Remote::of(object).is_none() {
+    if !known.contains_key(object.name()) && RemoteApi::of(object).is_none() {
         return;
     }
     read(server, known);
     // Clients trust the status, so this server must not wait for its next retry if another one has succeeded.
     if let Some(one) = known.get_mut(object.name()).filter(|one| !one.remote.available)
-        && Remote::is_reached_by_any(object)
+        && RemoteApi::is_reached_by_any(object)
     {
         one.next = Instant::now();
     }
 }
 
 /// Updates `known` from the stored APIServices.
-fn read(server: &State, known: &mut BTreeMap<String, Known>) {
+fn read(server: &ServerState, known: &mut BTreeMap<String, ApiServiceSchedule>) {
     let stored = server.config.registry.read_all(GROUP, PLURAL, "");
-    let remotes: Vec<Remote> = stored.iter().filter_map(|stored| Remote::of(&stored.decode())).collect();
+    let remotes: Vec<RemoteApi> = stored.iter().filter_map(|stored| RemoteApi::of(&stored.decode())).collect();
     for (name, _) in known.extract_if(.., |name, _| remotes.iter().all(|remote| remote.name != *name)) {
         metrics::set_available(&name, None);
     }
@@ -135,12 +135,16 @@ fn read(server: &State, known: &mut BTreeMap<String, Known>) {
         match known.get_mut(&remote.name) {
             Some(one) if is_same(&one.remote, &remote) => {}
             Some(one) => {
-                one.remote = Remote { resources: one.remote.resources.take(), ..remote };
+                one.remote = RemoteApi { resources: one.remote.resources.take(), ..remote };
                 one.next = Instant::now();
             }
             None => {
-                let one =
-                    Known { next: Instant::now(), retry: Backoff::new(FIRST_RETRY, INTERVAL), busy: false, remote };
+                let one = ApiServiceSchedule {
+                    next: Instant::now(),
+                    retry: Backoff::new(FIRST_RETRY, INTERVAL),
+                    busy: false,
+                    remote,
+                };
                 known.insert(one.remote.name.clone(), one);
             }
         }
@@ -149,8 +153,8 @@ fn read(server: &State, known: &mut BTreeMap<String, Known>) {
 }
 
 /// Returns true if two versions of an APIService refer to the same server, ignoring results of checks.
-fn is_same(one: &Remote, other: &Remote) -> bool {
-    let bare = |remote: &Remote| Remote {
+fn is_same(one: &RemoteApi, other: &RemoteApi) -> bool {
+    let bare = |remote: &RemoteApi| RemoteApi {
         available: false,
         resources: Value::Null,
         document: String::new(),
@@ -160,12 +164,12 @@ fn is_same(one: &Remote, other: &Remote) -> bool {
     bare(one) == bare(other)
 }
 
-fn publish(server: &State, known: &BTreeMap<String, Known>) {
+fn publish(server: &ServerState, known: &BTreeMap<String, ApiServiceSchedule>) {
     let remotes = known.values().map(|one| Arc::new(one.remote.clone())).collect();
     server.aggregation.publish(remotes);
 }
 
-fn ask_due(server: &Arc<State>, known: &mut BTreeMap<String, Known>, running: &mut Running) {
+fn ask_due(server: &Arc<ServerState>, known: &mut BTreeMap<String, ApiServiceSchedule>, running: &mut Running) {
     let now = Instant::now();
     for one in known.values_mut().filter(|one| !one.busy && one.next <= now) {
         one.busy = true;
@@ -181,7 +185,12 @@ fn ask_due(server: &Arc<State>, known: &mut BTreeMap<String, Known>, running: &m
     }
 }
 
-async fn settle(server: &State, known: &mut BTreeMap<String, Known>, asked: Remote, verdict: Verdict) -> ApiResult<()> {
+async fn settle(
+    server: &ServerState,
+    known: &mut BTreeMap<String, ApiServiceSchedule>,
+    asked: RemoteApi,
+    verdict: AvailabilityVerdict,
+) -> ApiResult<()> {
     let Some(one) = known.get_mut(&asked.name) else { return Ok(()) };
     one.busy = false;
     if !is_same(&one.remote, &asked) {
@@ -195,7 +204,7 @@ async fn settle(server: &State, known: &mut BTreeMap<String, Known>, asked: Remo
     }
     one.remote.available = available;
     metrics::set_available(&asked.name, Some(available));
-    if let Some(Served { resources, document, foreign }) = verdict.served {
+    if let Some(RemoteDiscovery { resources, document, foreign }) = verdict.served {
         (one.remote.resources, one.remote.document, one.remote.foreign) = (resources, document, foreign);
     }
     publish(server, known);
@@ -203,15 +212,15 @@ async fn settle(server: &State, known: &mut BTreeMap<String, Known>, asked: Remo
 }
 
 /// Writes the result into the status if it has changed.
-async fn write_condition(server: &State, name: &str, condition: Value) -> ApiResult<()> {
-    let writer = Writer::of(server);
+async fn write_condition(server: &ServerState, name: &str, condition: Value) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let object = json!({ "metadata": { "name": name } });
-    let call = Call { subresource: "status", ..writer.call(writer.found(GROUP, PLURAL)?, &object) };
+    let call = WriteCall { subresource: "status", ..writer.call(writer.found(GROUP, PLURAL)?, &object) };
     let put = |mut current: Value| {
         set_condition(&mut current, condition.clone());
         Ok(current)
     };
-    match writer.registry.update(&call, Change::Patch(&put)).await {
+    match writer.registry.update(&call, ObjectChange::Patch(&put)).await {
         // Deleted in the meantime.
         Err(error) if error.reason() == "NotFound" => Ok(()),
         other => other.map(drop),

@@ -12,10 +12,10 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::catalogue::aggregation::{Foreign, Remote, document_key, resources_of};
+use crate::catalogue::aggregation::{AggregatedOpenApiSpec, RemoteApi, document_key, resources_of};
 use crate::outbound::identity::identify;
 use crate::outbound::{go_text, pods};
-use crate::state::State;
+use crate::state::ServerState;
 
 /// Like upstream, expects a fast response, and accepts one success out of several attempts.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,23 +23,23 @@ const TRIES: usize = 3;
 const ANSWER_MAX: usize = 8 << 20;
 
 /// The result of a check.
-pub struct Verdict {
+pub struct AvailabilityVerdict {
     /// The condition `Available`.
     pub condition: Value,
-    pub served: Option<Served>,
+    pub served: Option<RemoteDiscovery>,
 }
 
 /// What the server offers.
-pub struct Served {
+pub struct RemoteDiscovery {
     /// The resources in the form of aggregated discovery.
     pub resources: Value,
     /// The URL of its OpenAPI v3 document; empty if there is none.
     pub document: String,
-    pub foreign: Option<Arc<Foreign>>,
+    pub foreign: Option<Arc<AggregatedOpenApiSpec>>,
 }
 
 /// A complete response.
-struct Answer {
+struct BufferedResponse {
     status: StatusCode,
     tag: String,
     body: Bytes,
@@ -49,9 +49,11 @@ fn condition(status: &str, reason: &str, message: impl Into<String>) -> Value {
     json!({ "type": "Available", "status": status, "reason": reason, "message": message.into() })
 }
 
-pub async fn check(server: &State, remote: &Remote) -> Verdict {
-    let unavailable =
-        |reason: &str, message: String| Verdict { condition: condition("False", reason, message), served: None };
+pub async fn check(server: &ServerState, remote: &RemoteApi) -> AvailabilityVerdict {
+    let unavailable = |reason: &str, message: String| AvailabilityVerdict {
+        condition: condition("False", reason, message),
+        served: None,
+    };
     if let Err((reason, message)) = find_backend(server, remote) {
         return unavailable(reason, message);
     }
@@ -61,9 +63,10 @@ pub async fn check(server: &State, remote: &Remote) -> Verdict {
             Ok(list) => {
                 // Concurrently, so that a slow response for one does not delay the other.
                 let (document, foreign) = futures::join!(document_of(server, remote), foreign_of(server, remote));
-                let served = Served { resources: resources_of(&list), document: document.unwrap_or_default(), foreign };
+                let served =
+                    RemoteDiscovery { resources: resources_of(&list), document: document.unwrap_or_default(), foreign };
                 let condition = condition("True", "Passed", "all checks passed");
-                return Verdict { condition, served: Some(served) };
+                return AvailabilityVerdict { condition, served: Some(served) };
             }
             Err(why) => failed = why,
         }
@@ -72,7 +75,7 @@ pub async fn check(server: &State, remote: &Remote) -> Verdict {
 }
 
 /// Checks that the Service exists and has endpoints.
-fn find_backend(server: &State, remote: &Remote) -> Result<(), (&'static str, String)> {
+fn find_backend(server: &ServerState, remote: &RemoteApi) -> Result<(), (&'static str, String)> {
     let registry = &server.config.registry;
     let namespace = remote.service.str_at("namespace");
     let name = remote.service.str_at("name");
@@ -103,7 +106,7 @@ fn find_backend(server: &State, remote: &Remote) -> Result<(), (&'static str, St
 }
 
 /// Sends a GET request and parses the response, which must be successful.
-async fn ask(server: &State, remote: &Remote, path: &str) -> Result<Value, String> {
+async fn ask(server: &ServerState, remote: &RemoteApi, path: &str) -> Result<Value, String> {
     let answer = fetch(server, remote, path, "").await?;
     if !answer.status.is_success() {
         let url = format!("https://{}{path}", remote.place());
@@ -117,7 +120,7 @@ async fn ask(server: &State, remote: &Remote, path: &str) -> Result<Value, Strin
 
 /// Sends a GET request as an administrator. `known` is the entity tag of a cached response, which is still valid after
 /// 304.
-async fn fetch(server: &State, remote: &Remote, path: &str, known: &str) -> Result<Answer, String> {
+async fn fetch(server: &ServerState, remote: &RemoteApi, path: &str, known: &str) -> Result<BufferedResponse, String> {
     let url = format!("https://{}{path}", remote.place());
     let failed = |why: String| format!("failing or missing response from {url}: {why}");
     let client =
@@ -141,7 +144,7 @@ async fn fetch(server: &State, remote: &Remote, path: &str, known: &str) -> Resu
         let status = response.status();
         let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok()).unwrap_or("").to_owned();
         let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await.map_err(|error| error.to_string())?;
-        Ok(Answer { status, tag, body: body.to_bytes() })
+        Ok(BufferedResponse { status, tag, body: body.to_bytes() })
     };
     match tokio::time::timeout(TIMEOUT, answer).await {
         Ok(answer) => answer.map_err(failed),
@@ -150,7 +153,7 @@ async fn fetch(server: &State, remote: &Remote, path: &str, known: &str) -> Resu
 }
 
 /// Fetches its OpenAPI v2 document. Keeps the previous one if that fails.
-async fn foreign_of(server: &State, remote: &Remote) -> Option<Arc<Foreign>> {
+async fn foreign_of(server: &ServerState, remote: &RemoteApi) -> Option<Arc<AggregatedOpenApiSpec>> {
     let known = remote.foreign.clone();
     let tag = known.as_ref().map_or("", |known| known.tag.as_str());
     let answer = match fetch(server, remote, "/openapi/v2", tag).await {
@@ -163,7 +166,7 @@ async fn foreign_of(server: &State, remote: &Remote) -> Option<Arc<Foreign>> {
     if known.as_ref().is_some_and(|known| known.tag == tag) {
         return known;
     }
-    let read = Foreign::read(&answer.body, tag, &remote.group, &remote.version);
+    let read = AggregatedOpenApiSpec::read(&answer.body, tag, &remote.group, &remote.version);
     if read.is_none() {
         tracing::warn!(
             server = remote.name,
@@ -174,7 +177,7 @@ async fn foreign_of(server: &State, remote: &Remote) -> Option<Arc<Foreign>> {
 }
 
 /// The URL of its OpenAPI v3 document, if there is one.
-async fn document_of(server: &State, remote: &Remote) -> Option<String> {
+async fn document_of(server: &ServerState, remote: &RemoteApi) -> Option<String> {
     let index = ask(server, remote, "/openapi/v3").await.ok()?;
     let entry = index.get("paths")?.get(document_key(remote))?;
     Some(entry.get("serverRelativeURL")?.as_str()?.to_owned())

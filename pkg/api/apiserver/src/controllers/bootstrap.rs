@@ -7,12 +7,12 @@ use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use registry::{Call, Change};
+use registry::{ObjectChange, WriteCall};
 use serde_json::{Value, json};
 
 use super::endpoints::{self, SERVICE};
-use super::writer::{Pending, Writer, all};
-use crate::state::{Config, State};
+use super::writer::{LoopbackWriter, Pending, all};
+use crate::state::{Config, ServerState};
 
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 /// Name, value, description.
@@ -31,8 +31,8 @@ const PRIORITY_CLASSES: [(&str, i64, &str); 2] = [
 const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// Creates missing objects and corrects those that must have a specific content, in the order of their dependencies.
-pub async fn write(server: &State) -> ApiResult<()> {
-    let writer = Writer::of(server);
+pub async fn write(server: &ServerState) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     writer.namespaces().await?;
     let classes = PRIORITY_CLASSES.map(|(name, value, description)| {
         let object = json!({
@@ -63,23 +63,23 @@ pub async fn write(server: &State) -> ApiResult<()> {
 
 /// Recreates the objects that a running cluster needs: system namespaces, and the Service and endpoints of the API
 /// servers.
-pub async fn restore(server: &State) -> ApiResult<()> {
-    let writer = Writer::of(server);
+pub async fn restore(server: &ServerState) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     writer.namespaces().await?;
     writer.client_authorities(&server.config).await?;
     writer.way_to_here(&server.config, &endpoints::at_start(server)).await
 }
 
-pub async fn publish_authorities(server: &State) -> ApiResult<()> {
-    Writer::of(server).client_authorities(&server.config).await
+pub async fn publish_authorities(server: &ServerState) -> ApiResult<()> {
+    LoopbackWriter::of(server).client_authorities(&server.config).await
 }
 
 /// Updates the rules of aggregating ClusterRoles.
-pub async fn write_aggregated(server: &State) -> ApiResult<()> {
-    let writer = Writer::of(server);
+pub async fn write_aggregated(server: &ServerState) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let found = writer.found(RBAC, "clusterroles")?;
     for (name, rules) in server.config.policy.aggregated() {
-        let wanted = auth::rbac::Rule::list_value(&rules);
+        let wanted = auth::rbac::RbacRule::list_value(&rules);
         let object = json!({ "metadata": { "name": name } });
         let call = writer.call(found, &object);
         let put = |mut role: Value| {
@@ -89,11 +89,11 @@ pub async fn write_aggregated(server: &State) -> ApiResult<()> {
             // Another server may have written newer rules than `wanted`, and revoked ones must not return.
             server.feeds.apply(&server.config)?;
             if let Some((_, rules)) = server.config.policy.aggregated().iter().find(|(other, _)| *other == name) {
-                role["rules"] = auth::rbac::Rule::list_value(rules);
+                role["rules"] = auth::rbac::RbacRule::list_value(rules);
             }
             Ok(role)
         };
-        match writer.registry.update(&call, Change::Patch(&put)).await {
+        match writer.registry.update(&call, ObjectChange::Patch(&put)).await {
             // Deleted in the meantime.
             Err(error) if error.reason() == "NotFound" => {}
             other => drop(other?),
@@ -102,7 +102,7 @@ pub async fn write_aggregated(server: &State) -> ApiResult<()> {
     Ok(())
 }
 
-impl Writer<'_> {
+impl LoopbackWriter<'_> {
     async fn ensure_all(&self, objects: impl Iterator<Item = (&'static str, &'static str, Value)>) -> ApiResult<()> {
         let writes = objects.map(|(group, plural, object)| Box::pin(self.ensure(group, plural, object)) as Pending<'_>);
         all(writes.collect()).await
@@ -123,7 +123,7 @@ impl Writer<'_> {
             return self.ensure(RBAC, plural, wanted.clone()).await;
         }
         let mend = |current: Value| Ok(auth::bootstrap::reconcile(&current, &wanted).unwrap_or(current));
-        self.registry.update(&call, Change::Patch(&mend)).await.map(drop)
+        self.registry.update(&call, ObjectChange::Patch(&mend)).await.map(drop)
     }
 
     /// Publishes the ranges of Service addresses as a ServiceCIDR.
@@ -138,8 +138,8 @@ impl Writer<'_> {
         self.ensure(group, plural, object.clone()).await?;
         let found = self.found(group, plural)?;
         let call = self.call(found, &object);
-        self.registry.update(&call, Change::Patch(&|current| Ok(with_second_range(current, &ranges)))).await?;
-        let call = Call { subresource: "status", ..self.call(found, &object) };
+        self.registry.update(&call, ObjectChange::Patch(&|current| Ok(with_second_range(current, &ranges)))).await?;
+        let call = WriteCall { subresource: "status", ..self.call(found, &object) };
         let ready = |mut current: Value| {
             if current["spec"]["cidrs"] != json!(ranges) {
                 tracing::warn!(
@@ -155,7 +155,7 @@ impl Writer<'_> {
             }
             Ok(current)
         };
-        self.registry.update(&call, Change::Patch(&ready)).await.map(drop)
+        self.registry.update(&call, ObjectChange::Patch(&ready)).await.map(drop)
     }
 
     /// Publishes the CAs for clients, so that extension API servers, schedulers and controller managers can

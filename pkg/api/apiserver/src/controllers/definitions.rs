@@ -4,20 +4,20 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use apiextensions::deletion::{self, Step};
+use apiextensions::deletion::{self, CrdDeletionStep};
 use apimachinery::ApiResult;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::time::now_rfc3339;
 use futures::StreamExt as _;
-use registry::{Call, Change, ListQuery, Registry, WatchEvent, WatchQuery};
+use registry::{ListQuery, ObjectChange, Registry, WatchEvent, WatchQuery, WriteCall};
 use serde_json::Value;
 
-use super::writer::{Pending, Writer, all};
+use super::writer::{LoopbackWriter, Pending, all};
 use crate::catalogue::definitions::{DEFINITIONS, name_of};
-use crate::state::State;
+use crate::state::ServerState;
 
 /// Follows definitions until shutdown.
-pub async fn run(server: Arc<State>) -> ApiResult<()> {
+pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     let registry = &*server.config.registry;
     let Some(found) = registry.built_in().newest(DEFINITIONS.0, DEFINITIONS.1) else { return Ok(()) };
     let query = WatchQuery { resource_version: registry.revision().to_string(), ..WatchQuery::default() };
@@ -60,13 +60,13 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
 
 /// Updates a definition that may no longer exist.
 async fn change(
-    writer: &Writer<'_>,
+    writer: &LoopbackWriter<'_>,
     definition: &Value,
     subresource: &str,
     how: &(dyn Fn(&mut Value) + Send + Sync),
 ) -> ApiResult<()> {
     let found = writer.found(DEFINITIONS.0, DEFINITIONS.1)?;
-    let call = Call { subresource, ..writer.call(found, definition) };
+    let call = WriteCall { subresource, ..writer.call(found, definition) };
     let uid = definition.uid();
     let patch = |mut current: Value| {
         if current.uid() == uid {
@@ -74,13 +74,13 @@ async fn change(
         }
         Ok(current)
     };
-    match writer.registry.update(&call, Change::Patch(&patch)).await {
+    match writer.registry.update(&call, ObjectChange::Patch(&patch)).await {
         Err(error) if error.reason() != "NotFound" => Err(error),
         _ => Ok(()),
     }
 }
 
-async fn tell_status(server: &State, definition: &Value, all: &[&Value]) -> ApiResult<()> {
+async fn tell_status(server: &ServerState, definition: &Value, all: &[&Value]) -> ApiResult<()> {
     let now = now_rfc3339();
     if apiextensions::status(definition, all, &now).is_none() {
         return Ok(());
@@ -90,11 +90,11 @@ async fn tell_status(server: &State, definition: &Value, all: &[&Value]) -> ApiR
             object_mut(current).insert("status".to_owned(), status);
         }
     };
-    change(&Writer::of(server), definition, "status", &put).await
+    change(&LoopbackWriter::of(server), definition, "status", &put).await
 }
 
 /// Deletes the objects of a definition, then removes its finalizer.
-async fn end(server: &State, definition: &Value) {
+async fn end(server: &ServerState, definition: &Value) {
     let mut step = deletion::first_step(definition);
     while !step.is_last() {
         if let Err(error) = tell_step(server, definition, &step).await {
@@ -102,20 +102,20 @@ async fn end(server: &State, definition: &Value) {
         }
         step = match server.shutdown.race(clear(server, definition)).await {
             None => return,
-            Some(Ok(())) => Step::Completed,
+            Some(Ok(())) => CrdDeletionStep::Completed,
             Some(Err(error)) => {
                 tracing::warn!(definition = definition.name(), %error, "cannot delete the objects of a definition yet, retrying");
                 if server.shutdown.race(tokio::time::sleep(RETRY)).await.is_none() {
                     return;
                 }
-                Step::NotDeleted(error.message().to_owned())
+                CrdDeletionStep::NotDeleted(error.message().to_owned())
             }
         };
     }
     let release = |current: &mut Value| {
         deletion::tell(current, &step, &now_rfc3339());
     };
-    if let Err(error) = change(&Writer::of(server), definition, "", &release).await {
+    if let Err(error) = change(&LoopbackWriter::of(server), definition, "", &release).await {
         tracing::warn!(definition = definition.name(), %error, "cannot remove the finalizer of a definition");
     }
 }
@@ -123,16 +123,16 @@ async fn end(server: &State, definition: &Value) {
 /// The delay after a failure.
 const RETRY: std::time::Duration = std::time::Duration::from_secs(5);
 
-async fn tell_step(server: &State, definition: &Value, step: &Step) -> ApiResult<()> {
+async fn tell_step(server: &ServerState, definition: &Value, step: &CrdDeletionStep) -> ApiResult<()> {
     let put = |current: &mut Value| {
         deletion::tell(current, step, &now_rfc3339());
     };
-    change(&Writer::of(server), definition, "status", &put).await
+    change(&LoopbackWriter::of(server), definition, "status", &put).await
 }
 
 /// Deletes all objects of a kind, and waits for those with finalizers.
-async fn clear(server: &State, definition: &Value) -> ApiResult<()> {
-    let writer = Writer::of(server);
+async fn clear(server: &ServerState, definition: &Value) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let registry = writer.registry;
     loop {
         let catalogue = server.definitions.catalogue(registry);

@@ -12,12 +12,12 @@ use std::time::Duration;
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use futures::StreamExt as _;
-use registry::{DeleteOptions, Selection, WatchQuery};
+use registry::{DeleteOptions, SelectionPredicate, WatchQuery};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::writer::Writer;
-use crate::state::{Config, State};
+use super::writer::LoopbackWriter;
+use crate::state::{Config, ServerState};
 
 pub const SERVICE: &str = "kubernetes";
 
@@ -38,7 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(9);
 
 /// The last observed change of a server's Lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Sighting {
+struct LeaseObservation {
     renewed: String,
     address: String,
     at: Instant,
@@ -46,9 +46,9 @@ struct Sighting {
 
 /// The observed Leases of all servers.
 #[derive(Default)]
-struct Sightings(BTreeMap<String, Sighting>);
+struct LeaseObservations(BTreeMap<String, LeaseObservation>);
 
-impl Sightings {
+impl LeaseObservations {
     fn update(&mut self, leases: &[Value], now: Instant) {
         let seen: BTreeSet<&str> = leases.iter().map(|lease| lease.name()).collect();
         self.0.retain(|name, _| seen.contains(name.as_str()));
@@ -57,7 +57,10 @@ impl Sightings {
             let known = self.0.get(lease.name()).is_some_and(|known| known.renewed == renewed);
             if !known {
                 let address = address_of(lease).unwrap_or_default().to_owned();
-                self.0.insert(lease.name().to_owned(), Sighting { renewed: renewed.to_owned(), address, at: now });
+                self.0.insert(
+                    lease.name().to_owned(),
+                    LeaseObservation { renewed: renewed.to_owned(), address, at: now },
+                );
             }
         }
     }
@@ -91,31 +94,31 @@ fn address_of(lease: &Value) -> Option<&str> {
     lease.annotations()?.get(ADDRESS)?.as_str().filter(|address| !address.is_empty())
 }
 
-fn leases(server: &State) -> Vec<Value> {
+fn leases(server: &ServerState) -> Vec<Value> {
     let stored = server.config.registry.read_all(GROUP, "leases", NAMESPACE);
     let ours = stored.iter().filter(|stored| stored.attributes().label(LABEL) == Some(LABEL_VALUE));
     ours.map(registry::StoredObject::decode).collect()
 }
 
 /// The addresses at startup: this server's own, and those in all existing Leases.
-pub fn at_start(server: &State) -> BTreeSet<String> {
+pub fn at_start(server: &ServerState) -> BTreeSet<String> {
     let leases = leases(server);
     let own = server.config.advertise_address.to_string();
     leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect()
 }
 
 /// Watches the Leases of all servers, starting at the newest revision.
-pub fn watch_leases(server: &State) -> ApiResult<registry::Watch> {
-    let writer = Writer::of(server);
+pub fn watch_leases(server: &ServerState) -> ApiResult<registry::Watch> {
+    let writer = LoopbackWriter::of(server);
     let registry = writer.registry;
     let found = writer.found(GROUP, "leases")?;
-    let selection = Selection::parse(found.resource, SELECTOR, "")?;
+    let selection = SelectionPredicate::parse(found.resource, SELECTOR, "")?;
     let query = WatchQuery { selection, resource_version: registry.revision().to_string(), ..WatchQuery::default() };
     registry.watch(found.resource, Some(NAMESPACE), query)
 }
 
 /// Maintains the endpoints until shutdown.
-pub async fn run(server: Arc<State>) -> ApiResult<()> {
+pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     if server.config.advertise_address.is_loopback() {
         // Pods cannot reach a loopback address, and validation refuses it in Endpoints.
         server.shutdown.triggered().await;
@@ -123,7 +126,7 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
     }
     let own = format!("{PREFIX}{}", server.config.name);
     let mut watch = watch_leases(&server)?;
-    let mut seen = Sightings::default();
+    let mut seen = LeaseObservations::default();
     let mut next_renewal = Instant::now();
     let mut renewed = Instant::now();
     loop {
@@ -164,7 +167,7 @@ pub async fn run(server: Arc<State>) -> ApiResult<()> {
 }
 
 /// Removes this server from the endpoints at shutdown, unless it is the only one.
-pub async fn leave(server: &State) -> ApiResult<()> {
+pub async fn leave(server: &ServerState) -> ApiResult<()> {
     let own = format!("{PREFIX}{}", server.config.name);
     let leases = leases(server);
     let others = leases.iter().filter(|lease| lease.name() != own).filter_map(address_of);
@@ -177,7 +180,7 @@ pub async fn leave(server: &State) -> ApiResult<()> {
     publish(server, &others).await
 }
 
-async fn renew(server: &State, own: &str) -> ApiResult<()> {
+async fn renew(server: &ServerState, own: &str) -> ApiResult<()> {
     let now = apimachinery::time::now_micro();
     let object = json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
@@ -189,13 +192,13 @@ async fn renew(server: &State, own: &str) -> ApiResult<()> {
             "holderIdentity": server.config.name, "leaseDurationSeconds": ALIVE.as_secs(), "renewTime": now,
         },
     });
-    let writer = Writer::of(server);
+    let writer = LoopbackWriter::of(server);
     writer.ensure(GROUP, "leases", object.clone()).await?;
     writer.replace_with_annotations(GROUP, "leases", object).await
 }
 
-async fn remove(server: &State, name: &str) -> ApiResult<()> {
-    let writer = Writer::of(server);
+async fn remove(server: &ServerState, name: &str) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let object = json!({ "metadata": { "name": name, "namespace": NAMESPACE } });
     let call = writer.call(writer.found(GROUP, "leases")?, &object);
     match writer.registry.delete(&call, &DeleteOptions::default()).await {
@@ -205,13 +208,13 @@ async fn remove(server: &State, name: &str) -> ApiResult<()> {
 }
 
 /// Writes the endpoints if they have changed.
-async fn publish(server: &State, addresses: &BTreeSet<String>) -> ApiResult<()> {
+async fn publish(server: &ServerState, addresses: &BTreeSet<String>) -> ApiResult<()> {
     let slice = server.config.registry.read("discovery.k8s.io", "endpointslices", "default", "kubernetes");
     let published: BTreeSet<String> = slice.iter().flat_map(published_in).collect();
     if published == *addresses {
         return Ok(());
     }
-    write(&Writer::of(server), &server.config, addresses).await
+    write(&LoopbackWriter::of(server), &server.config, addresses).await
 }
 
 fn published_in(slice: &Value) -> Vec<String> {
@@ -221,7 +224,7 @@ fn published_in(slice: &Value) -> Vec<String> {
 }
 
 /// Sets the endpoints of the `kubernetes` Service.
-pub async fn write(writer: &Writer<'_>, config: &Config, addresses: &BTreeSet<String>) -> ApiResult<()> {
+pub async fn write(writer: &LoopbackWriter<'_>, config: &Config, addresses: &BTreeSet<String>) -> ApiResult<()> {
     let port = json!([{ "name": "https", "port": config.secure_port, "protocol": "TCP" }]);
     let plain: Vec<Value> = addresses.iter().map(|address| json!({ "ip": address })).collect();
     writer
@@ -269,8 +272,8 @@ mod tests {
     #[test]
     fn a_server_expires_when_its_lease_stays_unchanged() {
         let start = Instant::now();
-        let mut seen = Sightings::default();
-        let alive = |seen: &Sightings, after: u64| {
+        let mut seen = LeaseObservations::default();
+        let alive = |seen: &LeaseObservations, after: u64| {
             let now = start + Duration::from_secs(after);
             seen.alive("apiserver-a", now).map(str::to_owned).collect::<Vec<_>>()
         };
@@ -290,7 +293,7 @@ mod tests {
     #[test]
     fn a_thawed_server_does_not_take_the_others_for_dead() {
         let start = Instant::now();
-        let mut seen = Sightings::default();
+        let mut seen = LeaseObservations::default();
         seen.update(&[lease("apiserver-b", "10.0.0.2", "x")], start);
         let thawed = start + 4 * ALIVE;
         seen.excuse_pause(start, thawed);

@@ -9,17 +9,17 @@ use component_base::task::supervise;
 use fairness::defaults::{self, AUTO_UPDATE, GROUP, MANDATORY};
 use futures::stream::select;
 use futures::{FutureExt as _, StreamExt as _};
-use registry::{Call, Change, DeleteOptions, Registry, WatchQuery, set_condition};
+use registry::{DeleteOptions, ObjectChange, Registry, WatchQuery, WriteCall, set_condition};
 use serde_json::{Value, json};
 
-use super::writer::{self, Pending, Writer};
-use crate::state::State;
+use super::writer::{self, LoopbackWriter, Pending};
+use crate::state::ServerState;
 
 const LEVELS: &str = "prioritylevelconfigurations";
 const SCHEMAS: &str = "flowschemas";
 
 /// Loads the stored objects and follows changes until shutdown. The defaults have already been written.
-pub fn start(server: &Arc<State>) {
+pub fn start(server: &Arc<ServerState>) {
     load(server);
     let following = server.clone();
     supervise("priority-and-fairness", &server.shutdown, move || {
@@ -32,12 +32,12 @@ fn all(registry: &Registry, plural: &str) -> Vec<Value> {
     registry.read_all(GROUP, plural, "").iter().map(|stored| stored.decode()).collect()
 }
 
-fn load(server: &State) {
+fn load(server: &ServerState) {
     let registry = &server.config.registry;
     server.fairness.configure(&all(registry, LEVELS), &all(registry, SCHEMAS));
 }
 
-async fn follow(server: &State) -> ApiResult<()> {
+async fn follow(server: &ServerState) -> ApiResult<()> {
     let registry = &*server.config.registry;
     let from = registry.revision();
     let watch = |plural: &str| {
@@ -62,8 +62,8 @@ async fn follow(server: &State) -> ApiResult<()> {
 }
 
 /// Creates missing defaults, updates those that follow this release, and removes defaults of other releases.
-pub async fn write(server: &State) -> ApiResult<()> {
-    let writer = Writer::of(server);
+pub async fn write(server: &ServerState) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let kinds = [(LEVELS, defaults::levels()), (SCHEMAS, defaults::schemas())];
     let mut writes: Vec<Pending<'_>> = Vec::new();
     for (plural, objects) in kinds {
@@ -84,15 +84,15 @@ fn auto_update(object: &Value) -> Option<bool> {
     text.and_then(|text| text.parse().ok())
 }
 
-async fn keep(server: &State, plural: &str, wanted: Value) -> ApiResult<()> {
-    let writer = Writer::of(server);
+async fn keep(server: &ServerState, plural: &str, wanted: Value) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let found = writer.found(GROUP, plural)?;
     let call = writer.call(found, &wanted);
     if writer.registry.get(found.resource, "", call.name).is_err() {
         return writer.ensure(GROUP, plural, wanted.clone()).await;
     }
     let mend = |current: Value| Ok(mended(current, &wanted));
-    gone_is_fine(writer.registry.update(&call, Change::Patch(&mend)).await.map(drop))
+    gone_is_fine(writer.registry.update(&call, ObjectChange::Patch(&mend)).await.map(drop))
 }
 
 /// Updates a default object. Without the annotation, an object that a user has edited is left as it is.
@@ -113,8 +113,8 @@ fn mended(mut current: Value, wanted: &Value) -> Value {
     current
 }
 
-async fn remove(server: &State, plural: &str, object: Value) -> ApiResult<()> {
-    let writer = Writer::of(server);
+async fn remove(server: &ServerState, plural: &str, object: Value) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let found = writer.found(GROUP, plural)?;
     let options = DeleteOptions {
         uid: Some(object.uid().to_owned()),
@@ -136,8 +136,8 @@ fn gone_is_fine(outcome: ApiResult<()>) -> ApiResult<()> {
 }
 
 /// Updates the condition `Dangling` of all schemas.
-async fn state_dangling(server: &State) -> ApiResult<()> {
-    let writer = Writer::of(server);
+async fn state_dangling(server: &ServerState) -> ApiResult<()> {
+    let writer = LoopbackWriter::of(server);
     let found = writer.found(GROUP, SCHEMAS)?;
     let levels = all(writer.registry, LEVELS);
     for schema in all(writer.registry, SCHEMAS) {
@@ -146,12 +146,12 @@ async fn state_dangling(server: &State) -> ApiResult<()> {
         if is_stated(&schema, &dangling(&level, exists)) {
             continue;
         }
-        let call = Call { subresource: "status", ..writer.call(found, &schema) };
+        let call = WriteCall { subresource: "status", ..writer.call(found, &schema) };
         let put = |mut current: Value| {
             set_condition(&mut current, dangling(&level, exists));
             Ok(current)
         };
-        gone_is_fine(writer.registry.update(&call, Change::Patch(&put)).await.map(drop))?;
+        gone_is_fine(writer.registry.update(&call, ObjectChange::Patch(&put)).await.map(drop))?;
     }
     Ok(())
 }

@@ -20,18 +20,18 @@ use std::sync::Arc;
 use apimachinery::ApiResult;
 use component_base::task::supervise;
 
-use crate::state::State;
+use crate::state::ServerState;
 
 pub use endpoints::SELECTOR;
-pub use writer::Writer;
+pub use writer::LoopbackWriter;
 
 /// Writes the bootstrap objects, loads the authorizers and starts all tasks. The server is ready when this returns.
-pub async fn start(server: &Arc<State>) -> ApiResult<()> {
+pub async fn start(server: &Arc<ServerState>) -> ApiResult<()> {
     futures::try_join!(bootstrap::write(server), flow_control::write(server))?;
     flow_control::start(server);
     server.feeds.apply(&server.config)?;
     restore::start(server);
-    let run = |name, task: fn(Arc<State>) -> futures::future::BoxFuture<'static, ApiResult<()>>| {
+    let run = |name, task: fn(Arc<ServerState>) -> futures::future::BoxFuture<'static, ApiResult<()>>| {
         let state = server.clone();
         supervise(name, &server.shutdown, move || task(state.clone()));
     };
@@ -51,14 +51,14 @@ pub async fn start(server: &Arc<State>) -> ApiResult<()> {
 }
 
 /// Writes the effective rules into every aggregating ClusterRole whenever ClusterRoles change.
-async fn aggregate_roles(server: Arc<State>) -> ApiResult<()> {
+async fn aggregate_roles(server: Arc<ServerState>) -> ApiResult<()> {
     loop {
         bootstrap::write_aggregated(&server).await?;
         server.feeds.roles_changed.notified().await;
     }
 }
 
-fn leave_endpoints_at_shutdown(server: Arc<State>) {
+fn leave_endpoints_at_shutdown(server: Arc<ServerState>) {
     server.shutdown.clone().spawn(async move {
         server.shutdown.triggered().await;
         if let Err(error) = endpoints::leave(&server).await {

@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::endpoints;
-use crate::state::State;
+use crate::state::ServerState;
 
 /// No event tells that changes have stopped arriving, so the server asks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -18,12 +18,12 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Longer than the store looks for a leader, so that its error can name the missing servers.
 const LIMIT: Duration = Duration::from_secs(6);
 
-pub fn start(server: &Arc<State>) {
+pub fn start(server: &Arc<ServerState>) {
     let state = server.clone();
     supervise("majority", &server.shutdown, move || run(state.clone()));
 }
 
-async fn run(server: Arc<State>) -> ApiResult<()> {
+async fn run(server: Arc<ServerState>) -> ApiResult<()> {
     loop {
         let cause = match timeout(LIMIT, server.config.registry.catch_up()).await {
             Ok(outcome) => outcome.err().map(|error| error.message().to_owned()),

@@ -7,10 +7,10 @@ use apimachinery::ApiResult;
 use apimachinery::watch::EventType;
 use component_base::task::supervise;
 use futures::StreamExt as _;
-use registry::{Selection, WatchEvent, WatchQuery};
+use registry::{SelectionPredicate, WatchEvent, WatchQuery};
 
 use super::bootstrap;
-use crate::state::State;
+use crate::state::ServerState;
 
 /// Group, resource, namespace, name. The other system namespaces cannot be deleted.
 type Kept = (&'static str, &'static str, Option<&'static str>, &'static str);
@@ -24,7 +24,7 @@ const KEPT: [Kept; 5] = [
 ];
 
 /// Watches these objects until shutdown.
-pub fn start(server: &Arc<State>) {
+pub fn start(server: &Arc<ServerState>) {
     let publishing = server.clone();
     supervise("client-authorities", &server.shutdown, move || publish_authorities(publishing.clone()));
     // There are no endpoints if this server only has a loopback address.
@@ -40,7 +40,7 @@ pub fn start(server: &Arc<State>) {
 }
 
 /// Updates the ConfigMap for extension API servers when the CAs are replaced.
-async fn publish_authorities(server: Arc<State>) -> ApiResult<()> {
+async fn publish_authorities(server: Arc<ServerState>) -> ApiResult<()> {
     let authorities = &server.config.client_authorities;
     let mut clients = authorities.clients.roots().changes();
     let mut proxies = authorities.request_header.changes();
@@ -53,10 +53,10 @@ async fn publish_authorities(server: Arc<State>) -> ApiResult<()> {
     }
 }
 
-async fn keep(server: &State, (group, plural, namespace, name): Kept) -> ApiResult<()> {
+async fn keep(server: &ServerState, (group, plural, namespace, name): Kept) -> ApiResult<()> {
     let registry = &*server.config.registry;
     let Some(found) = registry.built_in().newest(group, plural) else { return Ok(()) };
-    let selection = Selection::parse(found.resource, "", &format!("metadata.name={name}"))?;
+    let selection = SelectionPredicate::parse(found.resource, "", &format!("metadata.name={name}"))?;
     // Starts at the newest revision: startup, or the restore below, has written everything up to then.
     let from = registry.revision();
     let query = WatchQuery { selection, resource_version: from.to_string(), ..WatchQuery::default() };

@@ -4,10 +4,12 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, UserInfo};
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use registry::{Call, Change, DeleteOptions, Found, NoAdmission, Registry, StoredObject, Watch, WatchQuery};
+use registry::{
+    DeleteOptions, NoAdmission, ObjectChange, Registry, StoredObject, VersionedResource, Watch, WatchQuery, WriteCall,
+};
 use serde_json::Value;
 
-use crate::state::State;
+use crate::state::ServerState;
 
 const WRITES_AT_ONCE: usize = 64;
 
@@ -24,29 +26,29 @@ pub fn unless_gone(outcome: ApiResult<()>) -> ApiResult<()> {
 }
 
 /// Writes with the server's own identity.
-pub struct Writer<'a> {
+pub struct LoopbackWriter<'a> {
     pub registry: &'a Registry,
     user: UserInfo,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> LoopbackWriter<'a> {
     pub fn new(registry: &'a Registry) -> Self {
         Self { registry, user: UserInfo::new("system:apiserver", ["system:masters"]) }
     }
 
-    pub fn of(server: &'a State) -> Self {
+    pub fn of(server: &'a ServerState) -> Self {
         Self::new(&server.config.registry)
     }
 }
 
-impl Writer<'_> {
-    pub fn found(&self, group: &str, plural: &str) -> ApiResult<Found<'_>> {
+impl LoopbackWriter<'_> {
+    pub fn found(&self, group: &str, plural: &str) -> ApiResult<VersionedResource<'_>> {
         let missing = || ApiError::internal(format!("{plural} are not served"));
         self.registry.built_in().newest(group, plural).ok_or_else(missing)
     }
 
-    pub fn call<'c>(&'c self, found: Found<'c>, object: &'c Value) -> Call<'c> {
-        Call {
+    pub fn call<'c>(&'c self, found: VersionedResource<'c>, object: &'c Value) -> WriteCall<'c> {
+        WriteCall {
             resource: found.resource,
             version: found.version,
             subresource: "",
@@ -81,7 +83,7 @@ impl Writer<'_> {
     }
 
     /// Deletes this very object, and never a later one with its name.
-    pub async fn remove(&self, found: Found<'_>, stored: &StoredObject) -> ApiResult<()> {
+    pub async fn remove(&self, found: VersionedResource<'_>, stored: &StoredObject) -> ApiResult<()> {
         let object = stored.decode();
         let options = DeleteOptions { uid: Some(object.uid().to_owned()), ..DeleteOptions::default() };
         unless_gone(self.registry.delete(&self.call(found, &object), &options).await.map(drop))
@@ -94,7 +96,7 @@ impl Writer<'_> {
             current["metadata"]["labels"][name] = value.into();
             Ok(current)
         };
-        self.registry.update(&call, Change::Patch(&put)).await.map(drop)
+        self.registry.update(&call, ObjectChange::Patch(&put)).await.map(drop)
     }
 
     /// Replaces the spec and annotations of an existing object.
@@ -105,7 +107,7 @@ impl Writer<'_> {
             current["spec"] = object["spec"].clone();
             Ok(current)
         };
-        self.registry.update(&call, Change::Patch(&put)).await.map(drop)
+        self.registry.update(&call, ObjectChange::Patch(&put)).await.map(drop)
     }
 
     /// Creates `object`, or replaces everything except the metadata of the existing one.
@@ -121,6 +123,6 @@ impl Writer<'_> {
             }
             Ok(current)
         };
-        self.registry.update(&call, Change::Patch(&put)).await.map(drop)
+        self.registry.update(&call, ObjectChange::Patch(&put)).await.map(drop)
     }
 }

@@ -6,7 +6,7 @@ const ENTRIES_MAX: usize = 64;
 
 /// A media type with parameters.
 #[derive(Debug, Default, PartialEq)]
-pub struct Entry<'a> {
+pub struct AcceptEntry<'a> {
     type_: &'a str,
     subtype: &'a str,
     quality: f32,
@@ -14,7 +14,7 @@ pub struct Entry<'a> {
     parameters: &'a str,
 }
 
-impl<'a> Entry<'a> {
+impl<'a> AcceptEntry<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let (media, parameters) = text.split_once(';').unwrap_or((text, ""));
         let (type_, subtype) = match media.split_once('/') {
@@ -55,8 +55,9 @@ fn trim(text: &str) -> &str {
 }
 
 /// The entries by quality, then wildcards last, then as written.
-pub fn entries(accept: &str) -> Vec<Entry<'_>> {
-    let mut entries: Vec<Entry<'_>> = accept.split(',').filter_map(Entry::parse).take(ENTRIES_MAX).collect();
+pub fn entries(accept: &str) -> Vec<AcceptEntry<'_>> {
+    let mut entries: Vec<AcceptEntry<'_>> =
+        accept.split(',').filter_map(AcceptEntry::parse).take(ENTRIES_MAX).collect();
     // Insertion sort, because the order is not transitive: a wildcard of higher quality and a name each precede the
     // other.
     for end in 1..entries.len() {

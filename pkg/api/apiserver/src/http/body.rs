@@ -12,7 +12,7 @@ use http_body_util::BodyExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
 
-use super::received::{Received, Unread};
+use super::received::{ReceivedBody, UnreadBodySlot};
 
 pub use component_base::http::BoxError;
 
@@ -23,7 +23,7 @@ pub const REQUEST_BODY_MAX: usize = 3 * 1024 * 1024;
 pub enum RequestBody {
     Network(Incoming),
     /// From a network connection that may carry further requests.
-    Received(Received),
+    Received(ReceivedBody),
     InProcess(UnsyncBoxBody<Bytes, BoxError>),
     /// Read already.
     Whole(Bytes),
@@ -105,9 +105,9 @@ impl RequestBody {
 type BoxStream = Pin<Box<dyn Stream<Item = Result<Bytes, BoxError>> + Send>>;
 
 /// The body of a response.
-pub struct ResponseBody(Kind);
+pub struct ResponseBody(BodyKind);
 
-enum Kind {
+enum BodyKind {
     Full(Bytes),
     Stream(BoxStream),
     /// The response of another server.
@@ -116,15 +116,15 @@ enum Kind {
 
 impl ResponseBody {
     pub fn empty() -> Self {
-        Self(Kind::Full(Bytes::new()))
+        Self(BodyKind::Full(Bytes::new()))
     }
 
     pub fn full(bytes: impl Into<Bytes>) -> Self {
-        Self(Kind::Full(bytes.into()))
+        Self(BodyKind::Full(bytes.into()))
     }
 
     pub fn stream(stream: impl Stream<Item = Result<Bytes, BoxError>> + Send + 'static) -> Self {
-        Self(Kind::Stream(Box::pin(stream)))
+        Self(BodyKind::Stream(Box::pin(stream)))
     }
 
     pub fn foreign<B>(body: B) -> Self
@@ -132,13 +132,13 @@ impl ResponseBody {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        Self(Kind::Foreign(body.map_err(Into::into).boxed_unsync()))
+        Self(BodyKind::Foreign(body.map_err(Into::into).boxed_unsync()))
     }
 
     /// The bytes, if the body is complete.
     pub fn as_full(&self) -> Option<&Bytes> {
         match &self.0 {
-            Kind::Full(bytes) => Some(bytes),
+            BodyKind::Full(bytes) => Some(bytes),
             _ => None,
         }
     }
@@ -153,36 +153,36 @@ impl http_body::Body for ResponseBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Self::Data>, Self::Error>>> {
         match &mut self.get_mut().0 {
-            Kind::Full(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Kind::Full(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Kind::Stream(stream) => stream.as_mut().poll_next(context).map_ok(Frame::data),
-            Kind::Foreign(body) => Pin::new(body).poll_frame(context),
+            BodyKind::Full(bytes) if bytes.is_empty() => Poll::Ready(None),
+            BodyKind::Full(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            BodyKind::Stream(stream) => stream.as_mut().poll_next(context).map_ok(Frame::data),
+            BodyKind::Foreign(body) => Pin::new(body).poll_frame(context),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.0 {
-            Kind::Full(bytes) => bytes.is_empty(),
-            Kind::Stream(_) => false,
-            Kind::Foreign(body) => body.is_end_stream(),
+            BodyKind::Full(bytes) => bytes.is_empty(),
+            BodyKind::Stream(_) => false,
+            BodyKind::Foreign(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
-            Kind::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Kind::Stream(_) => SizeHint::default(),
-            Kind::Foreign(body) => body.size_hint(),
+            BodyKind::Full(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            BodyKind::Stream(_) => SizeHint::default(),
+            BodyKind::Foreign(body) => body.size_hint(),
         }
     }
 }
 
 /// Wraps the request's body; `None` if it is empty.
-pub fn receive(request: Request<Incoming>) -> (Request<RequestBody>, Option<Unread>) {
+pub fn receive(request: Request<Incoming>) -> (Request<RequestBody>, Option<UnreadBodySlot>) {
     if http_body::Body::is_end_stream(request.body()) {
         return (request.map(RequestBody::Network), None);
     }
     let (parts, body) = request.into_parts();
-    let (body, unread) = Received::new(body, &parts.headers);
+    let (body, unread) = ReceivedBody::new(body, &parts.headers);
     (Request::from_parts(parts, RequestBody::Received(body)), Some(unread))
 }

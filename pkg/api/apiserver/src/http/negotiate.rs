@@ -8,10 +8,10 @@ use http::HeaderMap;
 use http::header::{ACCEPT, USER_AGENT};
 
 use super::accept::entries;
-use super::query::Query;
+use super::query::QueryParameters;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Format {
+pub enum WireFormat {
     #[default]
     Json,
     Yaml,
@@ -19,8 +19,8 @@ pub enum Format {
 }
 
 /// In the order in which wildcards are resolved.
-pub const FORMATS: [(Format, &str); 3] =
-    [(Format::Json, "json"), (Format::Yaml, "yaml"), (Format::Protobuf, "vnd.kubernetes.protobuf")];
+pub const FORMATS: [(WireFormat, &str); 3] =
+    [(WireFormat::Json, "json"), (WireFormat::Yaml, "yaml"), (WireFormat::Protobuf, "vnd.kubernetes.protobuf")];
 
 /// The supported media types, as error messages list them.
 pub const MEDIA_TYPES: &str = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
@@ -29,7 +29,7 @@ const STREAM_MEDIA_TYPES: &str = "application/json;stream=watch, application/vnd
 
 /// The object itself, or another representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Form {
+pub enum Representation {
     #[default]
     Whole,
     Table,
@@ -55,9 +55,9 @@ impl MetaVersion {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Media {
-    pub format: Format,
-    pub form: Form,
+pub struct NegotiatedMedia {
+    pub format: WireFormat,
+    pub form: Representation,
     /// The version of the form, if that is not the whole object.
     pub version: MetaVersion,
     pub pretty: bool,
@@ -65,7 +65,7 @@ pub struct Media {
 
 /// The formats that an endpoint supports.
 #[derive(Clone, Copy, Debug)]
-pub struct Offer {
+pub struct SupportedFormats {
     /// Also tables and partial objects.
     pub forms: bool,
     /// The kind can be encoded in protobuf.
@@ -79,16 +79,20 @@ pub fn accept(headers: &HeaderMap) -> &str {
 }
 
 /// Picks the format for a built-in kind. With `forms`, tables and partial objects are allowed.
-pub fn negotiate(headers: &HeaderMap, query: &Query<'_>, forms: bool) -> ApiResult<Media> {
-    negotiate_offer(headers, query, Offer { forms, protobuf: true, stream: false })
+pub fn negotiate(headers: &HeaderMap, query: &QueryParameters<'_>, forms: bool) -> ApiResult<NegotiatedMedia> {
+    negotiate_offer(headers, query, SupportedFormats { forms, protobuf: true, stream: false })
 }
 
 /// Picks the format of a response.
-pub fn negotiate_offer(headers: &HeaderMap, query: &Query<'_>, offer: Offer) -> ApiResult<Media> {
+pub fn negotiate_offer(
+    headers: &HeaderMap,
+    query: &QueryParameters<'_>,
+    offer: SupportedFormats,
+) -> ApiResult<NegotiatedMedia> {
     let pretty = is_pretty(headers, query);
     let accept = accept(headers);
     if matches!(accept, "" | "*/*" | "application/json") {
-        return Ok(Media { pretty, ..Media::default() });
+        return Ok(NegotiatedMedia { pretty, ..NegotiatedMedia::default() });
     }
     for entry in entries(accept) {
         for (format, subtype) in FORMATS {
@@ -96,7 +100,7 @@ pub fn negotiate_offer(headers: &HeaderMap, query: &Query<'_>, offer: Offer) -> 
                 && let Some((form, version)) = form(&entry, format, offer)
             {
                 let pretty = pretty || entry.parameter("pretty") == Some("1");
-                return Ok(Media { format, form, version, pretty });
+                return Ok(NegotiatedMedia { format, form, version, pretty });
             }
         }
     }
@@ -104,18 +108,22 @@ pub fn negotiate_offer(headers: &HeaderMap, query: &Query<'_>, offer: Offer) -> 
 }
 
 /// The form that an entry requests; `None` if this format does not support it.
-fn form(entry: &super::accept::Entry<'_>, format: Format, offer: Offer) -> Option<(Form, MetaVersion)> {
+fn form(
+    entry: &super::accept::AcceptEntry<'_>,
+    format: WireFormat,
+    offer: SupportedFormats,
+) -> Option<(Representation, MetaVersion)> {
     let named = |name: &str| entry.parameter(name).filter(|value| !value.is_empty());
-    if named("stream").is_some_and(|stream| stream != "watch" || format == Format::Yaml)
+    if named("stream").is_some_and(|stream| stream != "watch" || format == WireFormat::Yaml)
         || named("sv").is_some_and(|version| !offer.forms || version != "v1")
-        || (offer.stream && format == Format::Yaml)
+        || (offer.stream && format == WireFormat::Yaml)
     {
         return None;
     }
     let wanted = ["as", "g", "v"].map(|name| entry.parameter(name));
     if wanted == [None; 3] {
-        let served = format != Format::Protobuf || offer.protobuf;
-        return served.then_some((Form::Whole, MetaVersion::V1));
+        let served = format != WireFormat::Protobuf || offer.protobuf;
+        return served.then_some((Representation::Whole, MetaVersion::V1));
     }
     let version = match (wanted[1], wanted[2]) {
         (Some("meta.k8s.io"), Some("v1")) => MetaVersion::V1,
@@ -124,9 +132,9 @@ fn form(entry: &super::accept::Entry<'_>, format: Format, offer: Offer) -> Optio
     };
     let form = match wanted[0] {
         // Cells can hold any JSON value, which protobuf has no message for.
-        Some("Table") if format != Format::Protobuf => Form::Table,
-        Some("PartialObjectMetadata") => Form::Partial,
-        Some("PartialObjectMetadataList") => Form::PartialList,
+        Some("Table") if format != WireFormat::Protobuf => Representation::Table,
+        Some("PartialObjectMetadata") => Representation::Partial,
+        Some("PartialObjectMetadataList") => Representation::PartialList,
         _ => return None,
     };
     offer.forms.then_some((form, version))
@@ -137,7 +145,7 @@ pub fn not_acceptable(accepted: &str) -> ApiError {
 }
 
 /// Requested, or a client whose output a person reads: browsers, curl, wget.
-fn is_pretty(headers: &HeaderMap, query: &Query<'_>) -> bool {
+fn is_pretty(headers: &HeaderMap, query: &QueryParameters<'_>) -> bool {
     if let Some(value) = query.find("pretty").filter(|value| !value.is_empty()) {
         return matches!(value, "1" | "t" | "T" | "true" | "TRUE" | "True");
     }
@@ -149,21 +157,21 @@ fn is_pretty(headers: &HeaderMap, query: &Query<'_>) -> bool {
 mod tests {
     use super::*;
 
-    const RESOURCE: Offer = Offer { forms: true, protobuf: true, stream: false };
-    const WATCH: Offer = Offer { stream: true, ..RESOURCE };
-    const CUSTOM: Offer = Offer { protobuf: false, ..RESOURCE };
-    const PLAIN: Offer = Offer { forms: false, ..RESOURCE };
+    const RESOURCE: SupportedFormats = SupportedFormats { forms: true, protobuf: true, stream: false };
+    const WATCH: SupportedFormats = SupportedFormats { stream: true, ..RESOURCE };
+    const CUSTOM: SupportedFormats = SupportedFormats { protobuf: false, ..RESOURCE };
+    const PLAIN: SupportedFormats = SupportedFormats { forms: false, ..RESOURCE };
     const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
-    fn picked(accept: &str, query: &str, offer: Offer) -> Result<Media, String> {
+    fn picked(accept: &str, query: &str, offer: SupportedFormats) -> Result<NegotiatedMedia, String> {
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, accept.parse().unwrap());
-        negotiate_offer(&headers, &Query::parse(query), offer).map_err(|error| error.message().to_owned())
+        negotiate_offer(&headers, &QueryParameters::parse(query), offer).map_err(|error| error.message().to_owned())
     }
 
     #[test]
     fn the_first_supported_entry_wins() {
-        use {Form::*, Format::*};
+        use {Representation::*, WireFormat::*};
         let table = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
         let partial = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
         for (accept, offer, want) in [
@@ -216,7 +224,7 @@ mod tests {
         assert!(pretty("application/json;pretty=1", ""));
         let mut headers = HeaderMap::new();
         headers.insert(USER_AGENT, "curl/8".parse().unwrap());
-        assert!(negotiate(&headers, &Query::default(), true).unwrap().pretty);
-        assert!(!negotiate(&headers, &Query::parse("pretty=false"), true).unwrap().pretty);
+        assert!(negotiate(&headers, &QueryParameters::default(), true).unwrap().pretty);
+        assert!(!negotiate(&headers, &QueryParameters::parse("pretty=false"), true).unwrap().pretty);
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use admin_api::paths::SNAPSHOTS_PATH;
 use http::Method;
 
-use super::query::Query;
+use super::query::QueryParameters;
 
 /// The parsed path and method of a request.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct RequestInfo<'a> {
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
 impl<'a> RequestInfo<'a> {
-    pub fn parse(method: &Method, path: &'a str, query: &Query<'_>) -> Self {
+    pub fn parse(method: &Method, path: &'a str, query: &QueryParameters<'_>) -> Self {
         let mut info = Self { path, verb: lower_case(method), ..Self::default() };
         let mut rest = path.strip_prefix('/').unwrap_or(path);
         match next(&mut rest) {
@@ -82,7 +82,7 @@ impl<'a> RequestInfo<'a> {
     }
 
     /// Without a name, GET becomes list or watch, and DELETE becomes deletecollection.
-    fn settle_verb(&mut self, query: &Query<'_>) {
+    fn settle_verb(&mut self, query: &QueryParameters<'_>) {
         if !self.name.is_empty() {
             return;
         }
@@ -193,7 +193,7 @@ mod tests {
             (Method::POST, "/healthz", "", ["n", "post", "", "", "", "", "", "", ""]),
         ];
         for (method, path, query, want) in cases {
-            let info = RequestInfo::parse(&method, path, &Query::parse(query));
+            let info = RequestInfo::parse(&method, path, &QueryParameters::parse(query));
             let kind = if info.is_resource { "r" } else { "n" };
             let got = [
                 kind,

@@ -7,9 +7,9 @@ use percent_encoding::percent_decode_str;
 
 /// The parameters in order. Most requests have at most two, so a list is faster than a map.
 #[derive(Debug, Default)]
-pub struct Query<'a>(Vec<(&'a str, Cow<'a, str>)>);
+pub struct QueryParameters<'a>(Vec<(&'a str, Cow<'a, str>)>);
 
-impl<'a> Query<'a> {
+impl<'a> QueryParameters<'a> {
     pub fn parse(text: &'a str) -> Self {
         if text.is_empty() {
             return Self::default();

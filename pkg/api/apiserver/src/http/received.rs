@@ -23,24 +23,24 @@ const REFUSED_MAX: usize = 256 << 20;
 const REFUSED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A body that returns its unread rest to the connection when it is dropped.
-pub struct Received {
+pub struct ReceivedBody {
     body: Option<Incoming>,
     ended: bool,
     begun: bool,
-    unread: Unread,
+    unread: UnreadBodySlot,
 }
 
 /// Receives the rest of a body; empty while the handler owns the body.
 #[derive(Clone, Default)]
-pub struct Unread(Arc<Mutex<Option<Rest>>>);
+pub struct UnreadBodySlot(Arc<Mutex<Option<BodyRemainder>>>);
 
-struct Rest {
+struct BodyRemainder {
     body: Incoming,
     /// The handler began to read. A client that waits for `100 Continue` has received it by then.
     begun: bool,
 }
 
-impl Unread {
+impl UnreadBodySlot {
     /// Skips the rest of the body, or announces in the response that the connection closes.
     pub async fn settle<B>(self, response: &mut Response<B>) {
         let rest = self.0.lock().take();
@@ -76,9 +76,9 @@ async fn skip(mut body: Incoming, limit: usize) -> bool {
     true
 }
 
-impl Received {
-    pub fn new(body: Incoming, headers: &HeaderMap) -> (Self, Unread) {
-        let unread = Unread::default();
+impl ReceivedBody {
+    pub fn new(body: Incoming, headers: &HeaderMap) -> (Self, UnreadBodySlot) {
+        let unread = UnreadBodySlot::default();
         let begun = !headers.contains_key(EXPECT);
         (Self { body: Some(body), ended: false, begun, unread: unread.clone() }, unread)
     }
@@ -100,12 +100,12 @@ impl Received {
     }
 }
 
-impl Drop for Received {
+impl Drop for ReceivedBody {
     fn drop(&mut self) {
         if !self.is_end_stream()
             && let Some(body) = self.body.take()
         {
-            *self.unread.0.lock() = Some(Rest { body, begun: self.begun });
+            *self.unread.0.lock() = Some(BodyRemainder { body, begun: self.begun });
         }
     }
 }

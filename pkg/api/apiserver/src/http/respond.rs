@@ -1,6 +1,6 @@
 //! Builds responses in the client's format: objects, or errors as `Status`.
 
-use apimachinery::managed::Ordered;
+use apimachinery::managed::OrderedTree;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::body::ResponseBody;
 use super::compress;
-use super::negotiate::{Format, Media, negotiate};
-use super::query::Query;
+use super::negotiate::{NegotiatedMedia, WireFormat, negotiate};
+use super::query::QueryParameters;
 
 pub type Response = http::Response<ResponseBody>;
 
@@ -49,16 +49,16 @@ pub fn stream(kind: HeaderValue, body: ResponseBody) -> Response {
 }
 
 /// The media type of complete bodies.
-pub fn content_type(format: Format) -> HeaderValue {
+pub fn content_type(format: WireFormat) -> HeaderValue {
     match format {
-        Format::Json => JSON,
-        Format::Yaml => YAML,
-        Format::Protobuf => PROTOBUF,
+        WireFormat::Json => JSON,
+        WireFormat::Yaml => YAML,
+        WireFormat::Protobuf => PROTOBUF,
     }
 }
 
 pub fn json(code: StatusCode, value: &Value) -> Response {
-    json_bytes(code, serde_json::to_vec(&Ordered(value)).unwrap_or_default().into())
+    json_bytes(code, serde_json::to_vec(&OrderedTree(value)).unwrap_or_default().into())
 }
 
 /// A document that is not an API object: indented JSON, regardless of the requested format.
@@ -83,19 +83,19 @@ pub fn typed(kind: HeaderValue, bytes: impl Into<Bytes>) -> Response {
 }
 
 /// A response with an object in the client's format.
-pub fn value(code: StatusCode, value: &Value, media: Media) -> ApiResult<Response> {
+pub fn value(code: StatusCode, value: &Value, media: NegotiatedMedia) -> ApiResult<Response> {
     match media.format {
-        Format::Json if media.pretty => {
-            let mut bytes = serde_json::to_vec_pretty(&Ordered(value)).map_err(ApiError::internal)?;
+        WireFormat::Json if media.pretty => {
+            let mut bytes = serde_json::to_vec_pretty(&OrderedTree(value)).map_err(ApiError::internal)?;
             bytes.push(b'\n');
             Ok(json_bytes(code, bytes.into()))
         }
-        Format::Json => Ok(json(code, value)),
-        Format::Yaml => {
+        WireFormat::Json => Ok(json(code, value)),
+        WireFormat::Yaml => {
             let yaml = serde_saphyr::to_string(value).map_err(ApiError::internal)?;
             Ok(answer(code, YAML, ResponseBody::full(yaml)))
         }
-        Format::Protobuf => {
+        WireFormat::Protobuf => {
             let bytes = protobuf::encode(value).ok_or_else(|| no_message(value))?;
             Ok(protobuf_bytes(code, bytes))
         }
@@ -119,8 +119,8 @@ pub fn error(request: &Parts, error: &ApiError) -> Response {
 pub fn status(request: &Parts, error: &ApiError, status: &Value) -> Response {
     let code = StatusCode::from_u16(error.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     // If negotiation fails, the error is sent as JSON: the client must see it, not an error about its format.
-    let unreadable = Media { pretty: true, ..Media::default() };
-    let query = Query::parse(request.uri.query().unwrap_or(""));
+    let unreadable = NegotiatedMedia { pretty: true, ..NegotiatedMedia::default() };
+    let query = QueryParameters::parse(request.uri.query().unwrap_or(""));
     let media = negotiate(&request.headers, &query, false).unwrap_or(unreadable);
     let mut response = value(code, status, media).unwrap_or_else(|_| json(code, status));
     if let Some(seconds) = error.retry_after_seconds() {

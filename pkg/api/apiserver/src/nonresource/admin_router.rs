@@ -19,7 +19,7 @@ use serde_json::Value;
 use super::routes;
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
-use crate::state::{Context, State, method_not_allowed};
+use crate::state::{RequestContext, ServerState, method_not_allowed};
 
 /// The last segment of a route, for any name.
 pub const NAME: &str = "{name}";
@@ -29,7 +29,7 @@ pub const NAME: &str = "{name}";
 pub struct AdminCall<T> {
     /// The interface to the process that runs this server.
     pub api: T,
-    pub server: Arc<State>,
+    pub server: Arc<ServerState>,
     pub user: Arc<UserInfo>,
 }
 
@@ -72,7 +72,7 @@ impl AdminRouter {
     }
 
     /// Without an `api`, the paths do not exist.
-    pub async fn serve<T>(&self, context: &Context<'_>, api: Option<T>, body: RequestBody) -> ApiResult<Response>
+    pub async fn serve<T>(&self, context: &RequestContext<'_>, api: Option<T>, body: RequestBody) -> ApiResult<Response>
     where
         T: Clone + Send + Sync + 'static,
     {

@@ -12,7 +12,7 @@ use http::{Method, StatusCode};
 use super::health::PLAIN_METRICS;
 use super::routes;
 use crate::http::respond::{self, Response};
-use crate::state::{Component, Context, method_not_allowed};
+use crate::state::{MetricsComponent, RequestContext, method_not_allowed};
 
 /// The beginnings of the names that both have.
 const COMMON: [&str; 3] = ["process_", "kubernetes_build_info", "rest_client_"];
@@ -30,13 +30,13 @@ fn router(own: &'static str) -> Router {
         .fallback(async || Extension(ApiError::page_not_found()))
 }
 
-pub async fn serve(context: &Context<'_>, component: Component) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, component: MetricsComponent) -> ApiResult<Response> {
     if !matches!(context.parts.method, Method::GET | Method::HEAD) {
         return Err(method_not_allowed());
     }
     let router = match component {
-        Component::Scheduler => &SCHEDULER,
-        Component::ControllerManager => &CONTROLLER_MANAGER,
+        MetricsComponent::Scheduler => &SCHEDULER,
+        MetricsComponent::ControllerManager => &CONTROLLER_MANAGER,
     };
     routes::get_from(router, context, context.parts.uri.clone()).await
 }

@@ -10,20 +10,20 @@ use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 
 use crate::catalogue::aggregation;
-use crate::catalogue::discovery::{AGGREGATED, Aggregated};
+use crate::catalogue::discovery::{AGGREGATED, AggregatedDiscovery};
 use crate::http::accept::entries;
 use crate::http::body::ResponseBody;
-use crate::http::negotiate::{self, FORMATS, Format, Media};
+use crate::http::negotiate::{self, FORMATS, NegotiatedMedia, WireFormat};
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// `/`: lists all paths.
-pub fn root(context: &Context<'_>) -> ApiResult<Response> {
+pub fn root(context: &RequestContext<'_>) -> ApiResult<Response> {
     respond::document(&json!({ "paths": context.server.discovery().paths }))
 }
 
 /// Any other path: a discovery document or 404.
-pub fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
+pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
     let documents = context.server.discovery();
     let remotes = context.server.aggregation.remotes();
     let Some(document) = documents.plain.get(path) else {
@@ -50,7 +50,7 @@ pub fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
             return aggregated(context, found, format);
         }
         let own = serde_json::from_slice(&found.body).map_err(ApiError::internal)?;
-        return aggregated(context, &Aggregated::new(&aggregation::with_items(&own, &remotes)), format);
+        return aggregated(context, &AggregatedDiscovery::new(&aggregation::with_items(&own, &remotes)), format);
     }
     let mut document =
         if others { Cow::Owned(aggregation::with_groups(document, &remotes)) } else { Cow::Borrowed(document) };
@@ -65,7 +65,7 @@ pub fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
 }
 
 /// Returns the format if the first supported entry of the Accept header requests the aggregated form.
-fn aggregated_format(context: &Context<'_>) -> Option<Format> {
+fn aggregated_format(context: &RequestContext<'_>) -> Option<WireFormat> {
     for entry in entries(negotiate::accept(context.headers())) {
         let wanted = ["as", "g", "v"].map(|name| entry.parameter(name));
         let format = FORMATS.into_iter().find(|(_, subtype)| entry.matches("application", subtype));
@@ -83,26 +83,26 @@ fn aggregated_format(context: &Context<'_>) -> Option<Format> {
 }
 
 /// The aggregated form. JSON is cached; other formats are rarely requested and encoded on demand.
-fn aggregated(context: &Context<'_>, found: &Aggregated, format: Format) -> ApiResult<Response> {
+fn aggregated(context: &RequestContext<'_>, found: &AggregatedDiscovery, format: WireFormat) -> ApiResult<Response> {
     let (group, version) = AGGREGATED;
     let mut kind = respond::content_type(format).as_bytes().to_vec();
     kind.extend_from_slice(format!(";g={group};v={version};as=APIGroupDiscoveryList").as_bytes());
     let kind = HeaderValue::from_bytes(&kind).map_err(ApiError::internal)?;
-    if format == Format::Json {
+    if format == WireFormat::Json {
         return Ok(tagged(context, &found.body, &found.etag, kind));
     }
     let document: Value = serde_json::from_slice(&found.body).map_err(ApiError::internal)?;
-    let made = respond::value(StatusCode::OK, &document, Media { format, ..Media::default() })?;
+    let made = respond::value(StatusCode::OK, &document, NegotiatedMedia { format, ..NegotiatedMedia::default() })?;
     let body = made.body().as_full().cloned().unwrap_or_default();
     Ok(tagged(context, &body, &found.etag, kind))
 }
 
-fn media(context: &Context<'_>) -> ApiResult<Media> {
+fn media(context: &RequestContext<'_>) -> ApiResult<NegotiatedMedia> {
     negotiate::negotiate(context.headers(), &context.query, false)
 }
 
 /// A response with an entity tag, or 304 if the client has the same version.
-pub fn tagged(context: &Context<'_>, body: &Bytes, etag: &HeaderValue, kind: HeaderValue) -> Response {
+pub fn tagged(context: &RequestContext<'_>, body: &Bytes, etag: &HeaderValue, kind: HeaderValue) -> Response {
     let known = context.headers().get(IF_NONE_MATCH).is_some_and(|tag| tag == etag);
     let mut response = respond::typed(kind.clone(), if known { Bytes::new() } else { body.clone() });
     if known {

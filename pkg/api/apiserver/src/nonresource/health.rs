@@ -8,10 +8,10 @@ use apimachinery::ApiError;
 use axum::Extension;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 
-use crate::http::query::Query;
+use crate::http::query::QueryParameters;
 use crate::http::respond::{self, Response};
 use crate::http::{accept, negotiate};
-use crate::state::State;
+use crate::state::ServerState;
 
 /// Why a check fails.
 #[derive(Debug, thiserror::Error)]
@@ -31,8 +31,8 @@ enum HealthError {
 }
 
 /// The path is `/livez`, `/readyz` or `/healthz`, optionally followed by a slash and the name of a check.
-pub async fn serve(Extension(server): Extension<Arc<State>>, uri: Uri) -> Result<Response, Extension<ApiError>> {
-    let query = Query::parse(uri.query().unwrap_or(""));
+pub async fn serve(Extension(server): Extension<Arc<ServerState>>, uri: Uri) -> Result<Response, Extension<ApiError>> {
+    let query = QueryParameters::parse(uri.query().unwrap_or(""));
     let what = uri.path().trim_start_matches('/');
     let (endpoint, only) = what.split_once('/').unwrap_or((what, ""));
     let mut checks = run_checks(&server, endpoint).await;
@@ -52,7 +52,7 @@ pub async fn serve(Extension(server): Extension<Arc<State>>, uri: Uri) -> Result
     Ok(response)
 }
 
-async fn run_checks(server: &State, endpoint: &str) -> Vec<(&'static str, Result<(), HealthError>)> {
+async fn run_checks(server: &ServerState, endpoint: &str) -> Vec<(&'static str, Result<(), HealthError>)> {
     let mut checks = vec![("ping", Ok(())), ("log", Ok(()))];
     if endpoint != "livez" {
         checks.push(("etcd", store(server).await));
@@ -67,7 +67,7 @@ async fn run_checks(server: &State, endpoint: &str) -> Vec<(&'static str, Result
 }
 
 /// `/metrics/slis`: the present result of each check.
-pub async fn slis(Extension(server): Extension<Arc<State>>) -> Response {
+pub async fn slis(Extension(server): Extension<Arc<ServerState>>) -> Response {
     let mut text =
         "# HELP kubernetes_healthcheck Result of a health check\n# TYPE kubernetes_healthcheck gauge\n".to_owned();
     for endpoint in ["healthz", "livez", "readyz"] {
@@ -90,7 +90,7 @@ const OPEN_METRICS: HeaderValue =
 /// The store counts as not ready after this time, which is longer than an election.
 const STORE_LIMIT: Duration = Duration::from_secs(3);
 
-async fn store(server: &State) -> Result<(), HealthError> {
+async fn store(server: &ServerState) -> Result<(), HealthError> {
     if server.readiness.is_cut_off() {
         return Err(HealthError::NoQuorum);
     }
@@ -100,13 +100,13 @@ async fn store(server: &State) -> Result<(), HealthError> {
     }
 }
 
-fn integrity(server: &State) -> Result<(), HealthError> {
+fn integrity(server: &ServerState) -> Result<(), HealthError> {
     let joining = server.config.joining.as_ref();
     joining.and_then(|joining| joining.store_problem()).map(HealthError::Integrity).map_or(Ok(()), Err)
 }
 
 /// Adds problems of the store and, with `verbose`, its warnings.
-fn with_store(server: &State, response: Response, verbose: bool) -> Response {
+fn with_store(server: &ServerState, response: Response, verbose: bool) -> Response {
     let Some(joining) = &server.config.joining else { return response };
     let mut lines: Vec<_> = joining.store_problem().map(|problem| format!("store: {problem}\n")).into_iter().collect();
     if verbose {
@@ -121,7 +121,7 @@ fn with_text(response: &Response, more: &str) -> Response {
 }
 
 /// Adds the names of servers that do not respond, which have to be repaired.
-async fn with_missing(server: &State, response: Response) -> Response {
+async fn with_missing(server: &ServerState, response: Response) -> Response {
     let Some(joining) = &server.config.joining else { return response };
     let missing = joining.missing().await;
     if missing.is_empty() {
@@ -130,16 +130,16 @@ async fn with_missing(server: &State, response: Response) -> Response {
     with_text(&response, &format!("servers that do not respond: {}\n", missing.join(", ")))
 }
 
-fn started(server: &State) -> Result<(), HealthError> {
+fn started(server: &ServerState) -> Result<(), HealthError> {
     if server.readiness.is_started() { Ok(()) } else { Err(HealthError::Starting) }
 }
 
-fn process_started(server: &State) -> Result<(), HealthError> {
+fn process_started(server: &ServerState) -> Result<(), HealthError> {
     let has_started = server.config.joining.as_ref().is_none_or(|joining| joining.has_started());
     if has_started { Ok(()) } else { Err(HealthError::Starting) }
 }
 
-fn running(server: &State) -> Result<(), HealthError> {
+fn running(server: &ServerState) -> Result<(), HealthError> {
     if server.shutdown.is_triggered() { Err(HealthError::Stopping) } else { Ok(()) }
 }
 
@@ -166,7 +166,7 @@ fn report(endpoint: &str, checks: &[(&str, Result<(), HealthError>)], verbose: b
 }
 
 /// Like upstream, sends plain text unless the client prefers OpenMetrics.
-pub async fn metrics(Extension(server): Extension<Arc<State>>, headers: HeaderMap) -> Response {
+pub async fn metrics(Extension(server): Extension<Arc<ServerState>>, headers: HeaderMap) -> Response {
     server.fairness.observe();
     let accept = accept::entries(negotiate::accept(&headers));
     let is_open = accept.iter().find_map(|entry| {

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, KEYS_PATH, SERVERS_PATH, STORE_PATH, server_path};
 use admin_api::servers::ChangedServer;
-use apimachinery::status::Details;
+use apimachinery::status::StatusDetails;
 use apimachinery::{ApiError, ApiResult};
 use auth::authn::join_token::SERVER_USER;
 use axum::Extension;
@@ -19,10 +19,10 @@ use serde_json::Value;
 use super::admin_router::{AdminCall, AdminRouter, HandlerResult, NAME, name_in, read_message, reply};
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
-use crate::state::joining::Joining;
-use crate::state::{Context, State};
+use crate::state::joining::ClusterAdminApi;
+use crate::state::{RequestContext, ServerState};
 
-type JoinCall = Extension<AdminCall<Arc<dyn Joining>>>;
+type JoinCall = Extension<AdminCall<Arc<dyn ClusterAdminApi>>>;
 
 static ROUTER: LazyLock<AdminRouter> = LazyLock::new(|| {
     AdminRouter::default()
@@ -39,13 +39,13 @@ pub fn is_path(path: &str) -> bool {
     ROUTER.has(path)
 }
 
-pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     Box::pin(ROUTER.serve(context, context.server.config.joining.clone(), body)).await
 }
 
 /// The response to joining machines while this server starts. Roles and tokens are not loaded yet, so authorization
 /// would refuse them.
-pub fn not_yet(server: &State, parts: &Parts) -> Option<ApiError> {
+pub fn not_yet(server: &ServerState, parts: &Parts) -> Option<ApiError> {
     let path = parts.uri.path();
     let asks_for_servers = path.starts_with(SERVERS_PATH) && is_path(path);
     let of_joiners = matches!(path, AUTHORITY_PATH | CONFIG_PATH) || (asks_for_servers && parts.method == Method::POST);
@@ -53,7 +53,7 @@ pub fn not_yet(server: &State, parts: &Parts) -> Option<ApiError> {
     if server.readiness.is_started() && joining.has_started() {
         return None;
     }
-    let again = Details { retry_after_seconds: 1, ..Details::default() };
+    let again = StatusDetails { retry_after_seconds: 1, ..StatusDetails::default() };
     Some(ApiError::service_unavailable("the server is starting").with_details(again))
 }
 
@@ -91,11 +91,12 @@ async fn rotate_keys(call: JoinCall, body: Body) -> HandlerResult {
 }
 
 /// Reads the request of a joining server. It must have the server token itself: roles and impersonation are not enough.
-async fn joiner(server: &State, parts: &Parts, body: Body) -> ApiResult<Value> {
+async fn joiner(server: &ServerState, parts: &Parts, body: Body) -> ApiResult<Value> {
     let token = auth::authn::bearer_of(parts);
     let verified = token.and_then(|token| server.config.tokens.review(&token, &[]).ok().flatten());
     if verified.is_none_or(|verified| verified.user.name != SERVER_USER) {
-        let why = "servers need the server token to join: see server/token in the data directory of a server".to_owned();
+        let why =
+            "servers need the server token to join: see server/token in the data directory of a server".to_owned();
         return Err(ApiError::new(403, "Forbidden", why));
     }
     read_message(body).await

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use apimachinery::meta::object_mut;
 use apimachinery::{ApiError, ApiResult};
-use apis::openapi::{Document, V2_PROTOBUF_SUBTYPES, V3_PROTOBUF_SUBTYPES};
+use apis::openapi::{OpenApiDocument, V2_PROTOBUF_SUBTYPES, V3_PROTOBUF_SUBTYPES};
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_ENCODING, EXPIRES, LOCATION};
 use http::{HeaderValue, StatusCode};
@@ -14,12 +14,12 @@ use jiff::{Timestamp, ToSpan as _};
 use super::discovery::tagged;
 use crate::catalogue::aggregation;
 use crate::catalogue::discovery::hash_tag;
-use crate::catalogue::openapi::Packed;
+use crate::catalogue::openapi::GzippedDocument;
 use crate::http::accept::entries;
 use crate::http::compress::accepts_gzip;
 use crate::http::negotiate;
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const V2_PROTOBUF: HeaderValue = HeaderValue::from_static(apis::openapi::V2_PROTOBUF_TYPE);
@@ -29,12 +29,12 @@ static INDEX: LazyLock<Bytes> = LazyLock::new(|| apis::openapi::v3_index().to_st
 
 /// The encoding of a document.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum OpenApiEncoding {
     Json,
     Protobuf,
 }
 
-pub fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
+pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
     match path {
         "/openapi/v2" => v2(context),
         // The index is always JSON.
@@ -50,7 +50,7 @@ pub fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
 }
 
 /// The URL of each group version's document.
-fn index(context: &Context<'_>) -> Bytes {
+fn index(context: &RequestContext<'_>) -> Bytes {
     let mut custom = context.server.openapi().index();
     let remotes = context.server.aggregation.remotes();
     if custom.is_empty() && remotes.is_empty() {
@@ -62,26 +62,26 @@ fn index(context: &Context<'_>) -> Bytes {
 }
 
 /// The first supported entry of the Accept header. JSON also matches wildcards.
-fn form(context: &Context<'_>, protobuf: &[&str]) -> ApiResult<Form> {
+fn form(context: &RequestContext<'_>, protobuf: &[&str]) -> ApiResult<OpenApiEncoding> {
     let accept = negotiate::accept(context.headers());
     if accept.is_empty() {
-        return Ok(Form::Json);
+        return Ok(OpenApiEncoding::Json);
     }
     for entry in entries(accept) {
         if entry.matches("application", "json") {
-            return Ok(Form::Json);
+            return Ok(OpenApiEncoding::Json);
         }
         if protobuf.iter().any(|subtype| entry.matches("application", subtype)) {
-            return Ok(Form::Protobuf);
+            return Ok(OpenApiEncoding::Protobuf);
         }
     }
     Err(negotiate::not_acceptable(negotiate::MEDIA_TYPES))
 }
 
 /// A single document for all kinds.
-fn v2(context: &Context<'_>) -> ApiResult<Response> {
+fn v2(context: &RequestContext<'_>) -> ApiResult<Response> {
     let form = form(context, &V2_PROTOBUF_SUBTYPES)?;
-    let kind = if form == Form::Json { JSON } else { V2_PROTOBUF };
+    let kind = if form == OpenApiEncoding::Json { JSON } else { V2_PROTOBUF };
     if let Some(all) = context.server.openapi().v2()? {
         return packed(context, &all.hash, of_custom(&all, form), kind);
     }
@@ -90,7 +90,7 @@ fn v2(context: &Context<'_>) -> ApiResult<Response> {
 }
 
 /// The document of one group version.
-fn v3(context: &Context<'_>, group_version: &str) -> ApiResult<Response> {
+fn v3(context: &RequestContext<'_>, group_version: &str) -> ApiResult<Response> {
     let form = form(context, &V3_PROTOBUF_SUBTYPES)?;
     let (current, gzip) = match apis::openapi::v3(group_version) {
         Some(document) => (document.hash.to_owned(), of_static(document, form)),
@@ -107,7 +107,7 @@ fn v3(context: &Context<'_>, group_version: &str) -> ApiResult<Response> {
         response.headers_mut().insert(LOCATION, HeaderValue::from_str(&place).map_err(ApiError::internal)?);
         return Ok(response);
     }
-    let kind = if form == Form::Json { JSON } else { V3_PROTOBUF };
+    let kind = if form == OpenApiEncoding::Json { JSON } else { V3_PROTOBUF };
     let mut response = packed(context, &current, gzip, kind)?;
     if !hash.is_empty() {
         // The hash is part of the URL, so the response can be cached forever.
@@ -126,17 +126,17 @@ fn next_year() -> ApiResult<HeaderValue> {
 }
 
 /// A compressed document of built-in kinds.
-fn of_static(document: &Document, form: Form) -> Bytes {
-    Bytes::from_static(if form == Form::Json { document.json } else { document.protobuf })
+fn of_static(document: &OpenApiDocument, form: OpenApiEncoding) -> Bytes {
+    Bytes::from_static(if form == OpenApiEncoding::Json { document.json } else { document.protobuf })
 }
 
 /// A compressed document of custom kinds.
-fn of_custom(document: &Packed, form: Form) -> Bytes {
-    if form == Form::Json { document.json.clone() } else { document.protobuf.clone() }
+fn of_custom(document: &GzippedDocument, form: OpenApiEncoding) -> Bytes {
+    if form == OpenApiEncoding::Json { document.json.clone() } else { document.protobuf.clone() }
 }
 
 /// Sends a compressed document, decompressed if necessary.
-fn packed(context: &Context<'_>, hash: &str, gzip: Bytes, kind: HeaderValue) -> ApiResult<Response> {
+fn packed(context: &RequestContext<'_>, hash: &str, gzip: Bytes, kind: HeaderValue) -> ApiResult<Response> {
     let etag = HeaderValue::from_str(&format!("\"{hash}\"")).map_err(ApiError::internal)?;
     if accepts_gzip(context.headers()) {
         let mut response = tagged(context, &gzip, &etag, kind);

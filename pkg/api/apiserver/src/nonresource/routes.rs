@@ -17,7 +17,7 @@ use tower::ServiceExt as _;
 use super::{health, tokens};
 use crate::http::body::ResponseBody;
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 static ROUTER: LazyLock<Router> = LazyLock::new(|| {
     Router::new()
@@ -36,13 +36,13 @@ static ROUTER: LazyLock<Router> = LazyLock::new(|| {
 });
 
 /// Serves a GET or HEAD request. `path` has no trailing slash.
-pub async fn serve(context: &Context<'_>, path: &str) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
     let target = context.parts.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
     get_from(&ROUTER, context, target.parse().map_err(ApiError::internal)?).await
 }
 
 /// Calls a router with GET, also for HEAD: the connection removes that body. Handlers get the server as an extension.
-pub async fn get_from(router: &Router, context: &Context<'_>, uri: Uri) -> ApiResult<Response> {
+pub async fn get_from(router: &Router, context: &RequestContext<'_>, uri: Uri) -> ApiResult<Response> {
     let mut request = Request::new(Body::empty());
     *request.uri_mut() = uri;
     *request.headers_mut() = context.headers().clone();

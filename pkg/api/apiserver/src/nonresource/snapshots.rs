@@ -17,12 +17,12 @@ use http::Uri;
 
 use super::admin_router::{AdminCall, AdminRouter, HandlerResult, NAME, name_in, read_message, reply};
 use crate::http::body::{RequestBody, ResponseBody};
-use crate::http::negotiate::Format;
+use crate::http::negotiate::WireFormat;
 use crate::http::respond::{self, Response};
-use crate::state::Context;
-use crate::state::snapshots::Snapshots;
+use crate::state::RequestContext;
+use crate::state::snapshots::SnapshotService;
 
-type SnapshotCall = Extension<AdminCall<Arc<dyn Snapshots>>>;
+type SnapshotCall = Extension<AdminCall<Arc<dyn SnapshotService>>>;
 
 static ROUTER: LazyLock<AdminRouter> = LazyLock::new(|| {
     AdminRouter::default()
@@ -37,7 +37,7 @@ pub fn is_path(path: &str) -> bool {
     ROUTER.has(path)
 }
 
-pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     Box::pin(ROUTER.serve(context, context.server.config.snapshots.clone(), body)).await
 }
 
@@ -52,7 +52,7 @@ async fn save(call: SnapshotCall, body: Body) -> HandlerResult {
     };
     let ended = call.server.shutdown.token().cancelled_owned();
     let body = ResponseBody::stream(events.map(line).take_until(ended));
-    Ok(respond::stream(respond::content_type(Format::Json), body))
+    Ok(respond::stream(respond::content_type(WireFormat::Json), body))
 }
 
 async fn prune(call: SnapshotCall, body: Body) -> HandlerResult {

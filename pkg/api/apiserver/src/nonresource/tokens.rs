@@ -9,14 +9,14 @@ use http::HeaderValue;
 use http::header::CACHE_CONTROL;
 
 use crate::http::respond::{self, Response};
-use crate::state::State;
+use crate::state::ServerState;
 
-pub async fn jwks(Extension(server): Extension<Arc<State>>) -> Response {
+pub async fn jwks(Extension(server): Extension<Arc<ServerState>>) -> Response {
     let keys = auth::token::jwks(&server.config.issuer.verifying_keys());
     public(HeaderValue::from_static("application/jwk-set+json"), &keys)
 }
 
-pub async fn openid_configuration(Extension(server): Extension<Arc<State>>) -> Response {
+pub async fn openid_configuration(Extension(server): Extension<Arc<ServerState>>) -> Response {
     let config = &server.config;
     let own = || keys_uri(SocketAddr::new(config.advertise_address, config.secure_port));
     let uri = config.jwks_uri.clone().unwrap_or_else(own);

@@ -18,10 +18,10 @@ use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::dial::Abrupt;
+use super::dial::LenientTlsStream;
 use super::dial::{self, BoxStream};
-use super::pods::{self, Pods};
-use super::{Destination, Way, trust};
+use super::pods::{self, PodDialer};
+use super::{HttpsDestination, ServiceDialer, trust};
 use crate::http::body::BoxError;
 
 /// Why a server cannot be reached, in Go's words. No variant has a source: [`super::go_text`] shows only the deepest one.
@@ -60,25 +60,27 @@ const TRIES: usize = 3;
 
 /// Connects to a fixed server, regardless of the URL of the request.
 #[derive(Clone)]
-pub struct Connector(Arc<Inner>);
+pub struct OutboundConnector(Arc<ConnectorState>);
 
-struct Inner {
-    way: Arc<Way>,
-    place: Destination,
+struct ConnectorState {
+    service_dialer: Arc<ServiceDialer>,
+    place: HttpsDestination,
     tls: Arc<rustls::ClientConfig>,
 }
 
-impl Connector {
-    pub fn new(way: Arc<Way>, place: Destination, tls: Arc<rustls::ClientConfig>) -> Self {
-        Self(Arc::new(Inner { way, place, tls }))
+impl OutboundConnector {
+    pub fn new(service_dialer: Arc<ServiceDialer>, place: HttpsDestination, tls: Arc<rustls::ClientConfig>) -> Self {
+        Self(Arc::new(ConnectorState { service_dialer, place, tls }))
     }
 
     /// Connects and verifies the server's certificate.
     pub async fn connect(&self) -> Result<TlsStream<BoxStream>, ConnectError> {
-        let Inner { way, place, tls } = &*self.0;
+        let ConnectorState { service_dialer, place, tls } = &*self.0;
         let stream = match place {
-            Destination::Service { namespace, name, port } => way.to_service(namespace, name, *port).await?,
-            Destination::Host { name, port } => to_host(name, *port).await?,
+            HttpsDestination::Service { namespace, name, port } => {
+                service_dialer.to_service(namespace, name, *port).await?
+            }
+            HttpsDestination::Host { name, port } => to_host(name, *port).await?,
         };
         let name = ServerName::try_from(place.server_name()).map_err(ConnectError::ServerName)?;
         let handshake = TlsConnector::from(tls.clone()).connect(name, stream);
@@ -103,7 +105,7 @@ async fn to_host(name: &str, port: u16) -> Result<BoxStream, ConnectError> {
     Err(failed)
 }
 
-impl Way {
+impl ServiceDialer {
     async fn to_service(&self, namespace: &str, name: &str, port: u16) -> Result<BoxStream, ConnectError> {
         let service = self.registry.read("", "services", namespace, name);
         let service = service.ok_or_else(|| ConnectError::NoService(name.to_owned()))?;
@@ -115,7 +117,8 @@ impl Way {
         let port_name = found.ok_or_else(|| ConnectError::NoPort(port, name.to_owned()))?.str_at("name");
         let mut endpoints = pods::endpoints(&self.registry, namespace, name, port_name);
         endpoints.shuffle(&mut rand::rng());
-        let pods = Pods { registry: &self.registry, kubelets: &self.kubelets, on_their_network: self.on_pod_network };
+        let pods =
+            PodDialer { registry: &self.registry, kubelets: &self.kubelets, on_their_network: self.on_pod_network };
         let mut failed = ConnectError::NoEndpoints(name.to_owned());
         for endpoint in endpoints.iter().take(TRIES) {
             match pods.connect(endpoint).await {
@@ -133,10 +136,10 @@ fn bare(error: &ApiError) -> &str {
     message.strip_prefix("error trying to reach service: ").unwrap_or(message)
 }
 
-impl tower::Service<Uri> for Connector {
-    type Response = Secure;
+impl tower::Service<Uri> for OutboundConnector {
+    type Response = TlsConnection;
     type Error = BoxError;
-    type Future = Pin<Box<dyn Future<Output = Result<Secure, BoxError>> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Result<TlsConnection, BoxError>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
         Poll::Ready(Ok(()))
@@ -144,14 +147,14 @@ impl tower::Service<Uri> for Connector {
 
     fn call(&mut self, _: Uri) -> Self::Future {
         let connector = self.clone();
-        Box::pin(async move { Ok(Secure(TokioIo::new(Abrupt(connector.connect().await?)))) })
+        Box::pin(async move { Ok(TlsConnection(TokioIo::new(LenientTlsStream(connector.connect().await?)))) })
     }
 }
 
 /// A TLS connection that reports the negotiated HTTP version.
-pub struct Secure(TokioIo<Abrupt<TlsStream<BoxStream>>>);
+pub struct TlsConnection(TokioIo<LenientTlsStream<TlsStream<BoxStream>>>);
 
-impl Connection for Secure {
+impl Connection for TlsConnection {
     fn connected(&self) -> Connected {
         let (_, session) = self.0.inner().0.get_ref();
         let connected = Connected::new();
@@ -159,13 +162,13 @@ impl Connection for Secure {
     }
 }
 
-impl Read for Secure {
+impl Read for TlsConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buffer)
     }
 }
 
-impl Write for Secure {
+impl Write for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buffer)
     }

@@ -3,14 +3,14 @@
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, OnceLock};
 
-use admission::webhook::Caller as _;
+use admission::webhook::WebhookCaller as _;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{GroupVersion, Object};
-use customresources::{ConversionError, Converter};
+use customresources::{ConversionError, WebhookConverter};
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
-use super::Outbound;
+use super::OutboundClient;
 use crate::lanes;
 
 /// Upstream's timeout for a response.
@@ -18,14 +18,14 @@ const SECONDS: u64 = 30;
 
 /// Calls conversion webhooks. Conversion happens within synchronous reads, so the reading thread blocks, and the calls
 /// run on a separate runtime.
-pub struct Conversion {
-    outbound: Arc<Outbound>,
+pub struct ConversionWebhookClient {
+    outbound: Arc<OutboundClient>,
     /// Started on first use; `None` if that failed.
     runtime: OnceLock<Option<Runtime>>,
 }
 
-impl Conversion {
-    pub fn new(outbound: Arc<Outbound>) -> Self {
+impl ConversionWebhookClient {
+    pub fn new(outbound: Arc<OutboundClient>) -> Self {
         Self { outbound, runtime: OnceLock::new() }
     }
 
@@ -43,7 +43,7 @@ impl Conversion {
     }
 }
 
-impl Drop for Conversion {
+impl Drop for ConversionWebhookClient {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take().flatten() {
             runtime.shutdown_background();
@@ -51,7 +51,7 @@ impl Drop for Conversion {
     }
 }
 
-impl Converter for Conversion {
+impl WebhookConverter for ConversionWebhookClient {
     fn convert(
         &self,
         webhook: &Value,

@@ -30,10 +30,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KUBELET_PORT: u16 = 10250;
 
 /// A byte stream, with or without TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
-pub type BoxStream = Box<dyn Stream>;
+pub type BoxStream = Box<dyn ByteStream>;
 
 /// Connects to kubelets with this server's client certificate.
 pub struct KubeletDialer(TlsConnector);
@@ -157,7 +157,7 @@ pub async fn tls(stream: BoxStream, address: IpAddr) -> ApiResult<BoxStream> {
     let connector = TlsConnector::from(Arc::new(config));
     let handshake = connector.connect(ServerName::IpAddress(address.into()), stream);
     match tokio::time::timeout(CONNECT_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => Ok(Box::new(Abrupt(stream))),
+        Ok(Ok(stream)) => Ok(Box::new(LenientTlsStream(stream))),
         Ok(Err(error)) => Err(failed(&error)),
         Err(_) => Err(failed(&"no answer in time")),
     }
@@ -165,9 +165,9 @@ pub async fn tls(stream: BoxStream, address: IpAddr) -> ApiResult<BoxStream> {
 
 /// A TLS stream whose other side may close without `close_notify`, as many servers do. HTTP detects truncated bodies by
 /// their length.
-pub(super) struct Abrupt<S>(pub(super) S);
+pub(super) struct LenientTlsStream<S>(pub(super) S);
 
-impl<S: AsyncRead + Unpin> AsyncRead for Abrupt<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for LenientTlsStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.0).poll_read(context, buf) {
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -176,7 +176,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Abrupt<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Abrupt<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for LenientTlsStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(context, buf)
     }
@@ -281,7 +281,7 @@ mod tests {
         let cut = [Ok(Bytes::from_static(b"all")), Err(io::Error::from(io::ErrorKind::UnexpectedEof))];
         let mut text = String::new();
         let reader = tokio_util::io::StreamReader::new(futures::stream::iter(cut));
-        Abrupt(reader).read_to_string(&mut text).await.unwrap();
+        LenientTlsStream(reader).read_to_string(&mut text).await.unwrap();
         assert_eq!(text, "all");
     }
 

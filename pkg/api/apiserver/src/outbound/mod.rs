@@ -2,7 +2,7 @@
 //! kubelets. All use HTTPS, to a Service of the cluster or a configured URL.
 //!
 //! Connections are reused, with HTTP/2 if the server supports it. Only issuers may redirect. Start reading at
-//! [`Outbound`]; `place` identifies a server, `trust` verifies it, and `webhook` sends a request.
+//! [`OutboundClient`]; `place` identifies a server, `trust` verifies it, and `webhook` sends a request.
 
 mod connector;
 mod conversion;
@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use connector::{ConnectError, Connector};
+use connector::{ConnectError, OutboundConnector};
 use dial::BoxStream;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper_util::client::legacy::Client as HttpClient;
@@ -32,15 +32,15 @@ use trust::TrustError;
 
 use crate::http::body::BoxError;
 
-pub use conversion::Conversion;
+pub use conversion::ConversionWebhookClient;
 pub use dial::KubeletDialer;
-pub use place::{Destination, webhook_path};
-pub use trust::Trust;
+pub use place::{HttpsDestination, webhook_path};
+pub use trust::ServerTrust;
 
 /// The body of a request.
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
 /// An HTTP client for one server.
-pub type Client = HttpClient<Connector, Body>;
+pub type Client = HttpClient<OutboundConnector, Body>;
 
 /// The number of cached clients. A cluster has a few dozen.
 const CLIENTS_MAX: usize = 512;
@@ -50,29 +50,33 @@ const SILENT: Duration = Duration::from_secs(30);
 const PING: Duration = Duration::from_secs(15);
 
 /// Sends requests to other servers.
-pub struct Outbound {
-    way: Arc<Way>,
+pub struct OutboundClient {
+    service_dialer: Arc<ServiceDialer>,
     /// The client certificate for aggregated servers; webhooks do not get one.
-    identity: OnceLock<pki::Identity>,
-    clients: Mutex<HashMap<(Destination, Trust), Client>>,
+    identity: OnceLock<pki::TlsIdentity>,
+    clients: Mutex<HashMap<(HttpsDestination, ServerTrust), Client>>,
 }
 
 /// The data needed to reach a Service.
-pub struct Way {
+pub struct ServiceDialer {
     registry: Arc<Registry>,
     kubelets: KubeletDialer,
     on_pod_network: bool,
 }
 
-impl Outbound {
+impl OutboundClient {
     /// `kubelet_tls` and `on_pod_network` are those of [`crate::Config`].
     pub fn new(registry: Arc<Registry>, kubelet_tls: Arc<rustls::ClientConfig>, on_pod_network: bool) -> Arc<Self> {
-        let way = Way { registry, kubelets: KubeletDialer::new(kubelet_tls), on_pod_network };
-        Arc::new(Self { way: Arc::new(way), identity: OnceLock::new(), clients: Mutex::default() })
+        let service_dialer = ServiceDialer { registry, kubelets: KubeletDialer::new(kubelet_tls), on_pod_network };
+        Arc::new(Self {
+            service_dialer: Arc::new(service_dialer),
+            identity: OnceLock::new(),
+            clients: Mutex::default(),
+        })
     }
 
     /// Sets the client certificate. Only the first call has an effect.
-    pub fn identify(&self, identity: pki::Identity) {
+    pub fn identify(&self, identity: pki::TlsIdentity) {
         let _ = self.identity.set(identity);
     }
 
@@ -81,14 +85,23 @@ impl Outbound {
     /// # Errors
     ///
     /// Says why the connection failed.
-    pub(crate) async fn connect(&self, place: &Destination, trust: &Trust) -> Result<BoxStream, ConnectError> {
+    pub(crate) async fn connect(
+        &self,
+        place: &HttpsDestination,
+        trust: &ServerTrust,
+    ) -> Result<BoxStream, ConnectError> {
         Ok(Box::new(self.connector(place, trust, &[b"http/1.1"]).map_err(ConnectError::Trust)?.connect().await?))
     }
 
-    fn connector(&self, place: &Destination, trust: &Trust, protocols: &[&[u8]]) -> Result<Connector, TrustError> {
+    fn connector(
+        &self,
+        place: &HttpsDestination,
+        trust: &ServerTrust,
+        protocols: &[&[u8]],
+    ) -> Result<OutboundConnector, TrustError> {
         let mut tls = trust.config(self.identity.get())?;
         tls.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
-        Ok(Connector::new(self.way.clone(), place.clone(), Arc::new(tls)))
+        Ok(OutboundConnector::new(self.service_dialer.clone(), place.clone(), Arc::new(tls)))
     }
 
     /// Returns the client for a server, which is cached with its connections.
@@ -96,7 +109,7 @@ impl Outbound {
     /// # Errors
     ///
     /// Reports an invalid `trust`.
-    pub(crate) fn client(&self, place: &Destination, trust: &Trust) -> Result<Client, TrustError> {
+    pub(crate) fn client(&self, place: &HttpsDestination, trust: &ServerTrust) -> Result<Client, TrustError> {
         let key = (place.clone(), trust.clone());
         if let Some(client) = self.clients.lock().get(&key) {
             return Ok(client.clone());

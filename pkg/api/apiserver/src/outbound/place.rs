@@ -17,7 +17,7 @@ pub enum WebhookUrlError {
 
 /// An HTTPS server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Destination {
+pub enum HttpsDestination {
     Service {
         namespace: String,
         name: String,
@@ -63,7 +63,7 @@ pub fn webhook_path(configured: &str) -> String {
     format!("/{}", percent_encode(&segments.join(&b'/'), ESCAPED))
 }
 
-impl Destination {
+impl HttpsDestination {
     /// Parses the `clientConfig` of a webhook. Also returns the path of its URL.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ impl Destination {
 }
 
 /// The URL form, with a port where upstream shows it.
-impl fmt::Display for Destination {
+impl fmt::Display for HttpsDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.server_name();
         match self {
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn paths_are_cleaned() {
-        let path_of = |config| Destination::of_client_config(&config).unwrap().1;
+        let path_of = |config| HttpsDestination::of_client_config(&config).unwrap().1;
         for (configured, called) in [
             ("//a", "/a"),
             ("/a/", "/a"),
@@ -149,9 +149,9 @@ mod tests {
             (json!({"service": {"name": "s", "namespace": "n", "path": "/p"}}), "s.n.svc:443/p", "s.n.svc"),
             (json!({"service": {"name": "s", "namespace": "n", "port": 99}}), "s.n.svc:99/", "s.n.svc"),
         ] {
-            let (place, path) = Destination::of_client_config(&config).unwrap();
+            let (place, path) = HttpsDestination::of_client_config(&config).unwrap();
             assert_eq!((format!("{place}{path}"), place.server_name()), (url.to_owned(), name.to_owned()));
         }
-        assert!(Destination::of_client_config(&json!({"url": "http://localhost/a"})).is_err());
+        assert!(HttpsDestination::of_client_config(&json!({"url": "http://localhost/a"})).is_err());
     }
 }

@@ -15,7 +15,7 @@ use super::dial::{self, BoxStream, KubeletDialer};
 
 /// An address that requests can be forwarded to.
 #[derive(Clone, Debug)]
-pub struct Endpoint {
+pub struct PodEndpoint {
     pub address: IpAddr,
     pub port: u16,
     /// The node of the pod; empty if it is unknown.
@@ -23,15 +23,15 @@ pub struct Endpoint {
 }
 
 /// Connects to pods.
-pub struct Pods<'a> {
+pub struct PodDialer<'a> {
     pub registry: &'a Registry,
     pub kubelets: &'a KubeletDialer,
     /// This machine can reach pod addresses.
     pub on_their_network: bool,
 }
 
-impl Pods<'_> {
-    pub async fn connect(&self, endpoint: &Endpoint) -> ApiResult<BoxStream> {
+impl PodDialer<'_> {
+    pub async fn connect(&self, endpoint: &PodEndpoint) -> ApiResult<BoxStream> {
         let target = SocketAddr::new(endpoint.address, endpoint.port);
         dial::check(target.ip())?;
         // An endpoint without a node was added by hand. It is not a pod, and reachable from anywhere.
@@ -44,7 +44,7 @@ impl Pods<'_> {
 }
 
 /// The ready endpoints of a service port.
-pub fn endpoints(registry: &Registry, namespace: &str, service: &str, port_name: &str) -> Vec<Endpoint> {
+pub fn endpoints(registry: &Registry, namespace: &str, service: &str, port_name: &str) -> Vec<PodEndpoint> {
     let slices = registry.read_all("discovery.k8s.io", "endpointslices", namespace);
     let mut found = Vec::new();
     for stored in slices {
@@ -61,7 +61,7 @@ pub fn endpoints(registry: &Registry, namespace: &str, service: &str, port_name:
         found.extend(ready.flat_map(|endpoint| {
             let addresses = endpoint.array_at("addresses").iter().filter_map(Value::as_str);
             let node = endpoint.str_at("nodeName").to_owned();
-            addresses.filter_map(|text| text.parse().ok()).map(move |address| Endpoint {
+            addresses.filter_map(|text| text.parse().ok()).map(move |address| PodEndpoint {
                 address,
                 port,
                 node: node.clone(),

@@ -25,16 +25,16 @@ pub enum TrustError {
 
 /// How the certificate of a server is verified.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Trust {
+pub enum ServerTrust {
     /// With these CAs (PEM), or this machine's trusted CAs if empty.
     Authorities(Vec<u8>),
     /// Not at all (`insecureSkipTLSVerify`).
     Anyone,
 }
 
-impl Trust {
+impl ServerTrust {
     /// The TLS configuration; `identity` is the client certificate, if any.
-    pub fn config(&self, identity: Option<&pki::Identity>) -> Result<ClientConfig, TrustError> {
+    pub fn config(&self, identity: Option<&pki::TlsIdentity>) -> Result<ClientConfig, TrustError> {
         let finish = |builder: ConfigBuilder<ClientConfig, WantsClientCert>| match identity {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
             None => builder.with_no_client_auth(),
@@ -44,7 +44,7 @@ impl Trust {
         };
         let (roots, own) = if pem.is_empty() { (of_this_machine(), Vec::new()) } else { of_bundle(pem)? };
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), pki::tls::provider());
-        let verifier = Verifier { by_authorities: verifier.build()?, own };
+        let verifier = OutboundCertVerifier { by_authorities: verifier.build()?, own };
         let config = ClientConfig::builder_with_provider(pki::tls::provider())
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
         Ok(finish(config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))))
@@ -67,7 +67,7 @@ fn of_bundle(pem: &[u8]) -> Result<(RootCertStore, Vec<CertificateDer<'static>>)
 /// Accepts a certificate that a CA signed and, like Go, one that is itself in the bundle. Many webhooks create
 /// a self-signed certificate that is marked as a CA, which the usual rules refuse.
 #[derive(Debug)]
-struct Verifier {
+struct OutboundCertVerifier {
     by_authorities: Arc<WebPkiServerVerifier>,
     own: Vec<CertificateDer<'static>>,
 }
@@ -79,7 +79,7 @@ fn check_alone(certificate: &CertificateDer<'_>, name: &ServerName<'_>, now: Uni
     if (facts.not_before..=facts.not_after).contains(&now) { Ok(()) } else { Err(CertificateError::Expired.into()) }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for OutboundCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -36,7 +36,7 @@ pub type PodKey = (String, String);
 
 /// What a container or a node used.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Used {
+pub struct ResourceUsage {
     /// Milliseconds since 1970.
     pub at: i64,
     /// The time over which CPU usage was measured.
@@ -49,40 +49,40 @@ pub struct Used {
 
 /// The usage of the whole cluster.
 #[derive(Default)]
-pub struct Usages {
+pub struct ClusterUsage {
     /// By name.
-    pub nodes: HashMap<String, Used>,
+    pub nodes: HashMap<String, ResourceUsage>,
     /// The containers of each pod.
-    pub pods: HashMap<PodKey, Vec<(String, Used)>>,
+    pub pods: HashMap<PodKey, Vec<(String, ResourceUsage)>>,
 }
 
 /// A measured value: CPU seconds since the start, and memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Counter {
+struct UsageSample {
     at: i64,
     seconds: f64,
     memory: f64,
 }
 
 /// The measurement of one node. The node itself has an empty key.
-type Counters = HashMap<(String, String, String), Counter>;
+type Counters = HashMap<(String, String, String), UsageSample>;
 
 #[derive(Default)]
-struct Last {
+struct LastUsageScrape {
     at: Option<Instant>,
     counters: HashMap<String, Counters>,
-    usages: Arc<Usages>,
+    usages: Arc<ClusterUsage>,
 }
 
 #[derive(Default)]
-pub struct Collector {
+pub struct UsageCollector {
     /// Concurrent requests wait for the same measurement.
-    last: tokio::sync::Mutex<Last>,
+    last: tokio::sync::Mutex<LastUsageScrape>,
 }
 
-impl Collector {
+impl UsageCollector {
     /// Returns the usage of these nodes. Nodes that do not respond are left out.
-    pub async fn usages(&self, kubelets: &KubeletDialer, nodes: &[Value]) -> Arc<Usages> {
+    pub async fn usages(&self, kubelets: &KubeletDialer, nodes: &[Value]) -> Arc<ClusterUsage> {
         let mut last = self.last.lock().await;
         if last.at.is_some_and(|at| at.elapsed() < FRESH) {
             return last.usages.clone();
@@ -165,8 +165,8 @@ fn label<'a>(labels: &'a str, name: &str) -> &'a str {
 }
 
 /// Computes the usage between two measurements.
-fn compare(before: &HashMap<String, Counters>, now: &HashMap<String, Counters>) -> Usages {
-    let mut usages = Usages::default();
+fn compare(before: &HashMap<String, Counters>, now: &HashMap<String, Counters>) -> ClusterUsage {
+    let mut usages = ClusterUsage::default();
     for (node, counters) in now {
         let Some(earlier) = before.get(node) else { continue };
         for (key, counter) in counters {
@@ -184,11 +184,16 @@ fn compare(before: &HashMap<String, Counters>, now: &HashMap<String, Counters>) 
 }
 
 /// The counters of a restarted container begin anew; then there is no usage yet.
-fn between(before: &Counter, now: &Counter) -> Option<Used> {
+fn between(before: &UsageSample, now: &UsageSample) -> Option<ResourceUsage> {
     let millis = u64::try_from(now.at - before.at).ok().filter(|millis| *millis > 0)?;
     let span = Duration::from_millis(millis);
     let cores = (now.seconds - before.seconds) / span.as_secs_f64();
-    (cores >= 0.0).then_some(Used { at: now.at, span, nanocores: (cores * 1e9) as u64, memory: now.memory as u64 })
+    (cores >= 0.0).then_some(ResourceUsage {
+        at: now.at,
+        span,
+        nanocores: (cores * 1e9) as u64,
+        memory: now.memory as u64,
+    })
 }
 
 #[cfg(test)]
@@ -218,7 +223,12 @@ resource_scrape_error 0
             .replace("} 1 ", "} 0.5 ");
         let usages =
             compare(&before, &HashMap::from([("one".to_owned(), parse(&later)), ("two".to_owned(), parse(METRICS))]));
-        let used = |nanocores, memory| Used { at: 1_767_225_602_000, span: Duration::from_secs(2), nanocores, memory };
+        let used = |nanocores, memory| ResourceUsage {
+            at: 1_767_225_602_000,
+            span: Duration::from_secs(2),
+            nanocores,
+            memory,
+        };
         assert_eq!(usages.nodes, HashMap::from([("one".to_owned(), used(1_500_000_000, 1_500_000_000))]));
         let pod = ("a".to_owned(), "web".to_owned());
         assert_eq!(usages.pods, HashMap::from([(pod, vec![("main".to_owned(), used(500_000_000, 4_096_000))])]));

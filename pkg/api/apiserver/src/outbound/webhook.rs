@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admission::webhook::{CallError, Caller};
+use admission::webhook::{CallError, WebhookCaller};
 use apimachinery::meta::ObjectExt as _;
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -13,7 +13,7 @@ use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use serde_json::Value;
 
-use super::{Destination, Outbound, Trust, go_text};
+use super::{HttpsDestination, OutboundClient, ServerTrust, go_text};
 
 /// Conversion handles whole lists, so responses can be large.
 const ANSWER_MAX: usize = 64 << 20;
@@ -21,15 +21,15 @@ const ANSWER_MAX: usize = 64 << 20;
 const RETRIES: usize = 10;
 
 #[async_trait]
-impl Caller for Outbound {
+impl WebhookCaller for OutboundClient {
     async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, CallError> {
-        let (place, path) =
-            Destination::of_client_config(client_config).map_err(|error| CallError::ClientConfig(error.to_string()))?;
+        let (place, path) = HttpsDestination::of_client_config(client_config)
+            .map_err(|error| CallError::ClientConfig(error.to_string()))?;
         let url = format!("https://{place}{path}?timeout={seconds}s");
         let bundle = STANDARD
             .decode(client_config.str_at("caBundle"))
             .map_err(|error| CallError::ClientConfig(error.to_string()))?;
-        let trust = Trust::Authorities(bundle);
+        let trust = ServerTrust::Authorities(bundle);
         let asked = self.ask(&place, &trust, &url, body.into());
         let answer = tokio::time::timeout(Duration::from_secs(seconds), asked).await;
         let late = |_| CallError::Connection { url: url.clone(), why: "context deadline exceeded".to_owned() };
@@ -37,8 +37,14 @@ impl Caller for Outbound {
     }
 }
 
-impl Outbound {
-    async fn ask(&self, place: &Destination, trust: &Trust, url: &str, body: Bytes) -> Result<Bytes, CallError> {
+impl OutboundClient {
+    async fn ask(
+        &self,
+        place: &HttpsDestination,
+        trust: &ServerTrust,
+        url: &str,
+        body: Bytes,
+    ) -> Result<Bytes, CallError> {
         let client = self.client(place, trust).map_err(|error| CallError::ClientConfig(error.to_string()))?;
         for _ in 0..RETRIES {
             let request = Request::post(url)

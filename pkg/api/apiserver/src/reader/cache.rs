@@ -35,18 +35,18 @@ const BYTES_MAX: usize = 4 << 20;
 const ANSWER_BYTES: usize = 256;
 
 /// The cached kinds.
-pub struct Cache(Vec<Kind>);
+pub struct AdmissionCache(Vec<KindCache>);
 
 /// The cache of one kind.
-pub struct Kind {
+pub struct KindCache {
     resource: Arc<Resource>,
-    answers: Mutex<Answers>,
+    answers: Mutex<CachedReads>,
 }
 
 /// The store queues every change for its watches before it becomes readable. The watch is polled before each read, so
 /// an entry is current until the watch reports a change.
 #[derive(Default)]
-struct Answers {
+struct CachedReads {
     watch: Option<Watch>,
     /// By namespace. The empty name holds cluster-scoped objects, and lists of all namespaces.
     places: HashMap<String, CachedObjects>,
@@ -59,18 +59,18 @@ struct CachedObjects {
     list: Option<Vec<Arc<Value>>>,
 }
 
-impl Cache {
+impl AdmissionCache {
     pub fn new(registry: &Registry) -> Self {
         let rows = KINDS.iter().filter_map(|(group, plural)| registry.built_in().newest(group, plural));
-        Self(rows.map(|found| Kind { resource: found.resource.clone(), answers: Mutex::default() }).collect())
+        Self(rows.map(|found| KindCache { resource: found.resource.clone(), answers: Mutex::default() }).collect())
     }
 
-    pub fn of(&self, resource: &GroupResource) -> Option<&Kind> {
+    pub fn of(&self, resource: &GroupResource) -> Option<&KindCache> {
         self.0.iter().find(|kind| kind.resource.plural == resource.resource && kind.resource.group == resource.group)
     }
 }
 
-impl Kind {
+impl KindCache {
     /// The current state of an object.
     pub fn get(&self, registry: &Registry, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let namespace = self.place_of(namespace);
@@ -104,7 +104,7 @@ impl Kind {
     }
 }
 
-impl Answers {
+impl CachedReads {
     /// Removes outdated entries. The caller holds the lock, so that no other reader can consume an event first.
     fn forget_changed(&mut self, registry: &Registry, resource: &Arc<Resource>) {
         while let Some(watch) = &mut self.watch {
@@ -144,7 +144,7 @@ impl Answers {
 mod tests {
     use apimachinery::UserInfo;
     use apimachinery::meta::ObjectExt as _;
-    use registry::{Call, DeleteOptions, NoAdmission, Options, ServiceOptions};
+    use registry::{DeleteOptions, NoAdmission, Options, ServiceOptions, WriteCall};
     use serde_json::json;
 
     use super::*;
@@ -152,7 +152,7 @@ mod tests {
     /// A registry with its cache.
     struct World {
         registry: Arc<Registry>,
-        kept: Cache,
+        kept: AdmissionCache,
         user: UserInfo,
         _dir: tempfile::TempDir,
     }
@@ -163,12 +163,12 @@ mod tests {
             let storage = storage::Storage::open(storage::Config::new(dir.path())).await.unwrap();
             let options = Options { storage, resources: apis::resources(), services: ServiceOptions::default() };
             let registry = Registry::new(options).unwrap();
-            Self { kept: Cache::new(&registry), registry, user: UserInfo::new("admin", []), _dir: dir }
+            Self { kept: AdmissionCache::new(&registry), registry, user: UserInfo::new("admin", []), _dir: dir }
         }
 
-        fn call<'a>(&'a self, plural: &str, namespace: &'a str, name: &'a str) -> Call<'a> {
+        fn call<'a>(&'a self, plural: &str, namespace: &'a str, name: &'a str) -> WriteCall<'a> {
             let found = self.registry.built_in().newest("", plural).unwrap();
-            Call {
+            WriteCall {
                 resource: found.resource,
                 version: found.version,
                 subresource: "",
@@ -193,7 +193,7 @@ mod tests {
             self.registry.delete(&self.call(plural, namespace, name), &DeleteOptions::default()).await.unwrap();
         }
 
-        fn kind(&self, plural: &str) -> &Kind {
+        fn kind(&self, plural: &str) -> &KindCache {
             self.kept.of(&GroupResource::new("", plural)).unwrap()
         }
 

@@ -5,23 +5,23 @@ mod cache;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use admission::{Access, Verdict};
+use admission::{AccessDecision, AccessRequest};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::time::parse_seconds;
 use apimachinery::{ApiResult, GroupResource, UserInfo};
 use async_trait::async_trait;
-use auth::Attributes;
+use auth::RequestAttributes;
 use auth::authn::bootstrap_token::{Data, SECRET_PREFIX, SECRET_TYPE};
 use auth::authz::{Authorizer, Decision};
-use auth::token::{BoundObject, INVALID_SINCE, LAST_USED, Lister};
+use auth::token::{BoundObject, BoundObjectLister, INVALID_SINCE, LAST_USED};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use registry::Registry;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use self::cache::Cache;
-use crate::controllers::Writer;
+use self::cache::AdmissionCache;
+use crate::controllers::LoopbackWriter;
 
 /// Reads the objects that tokens are bound to.
 pub struct TokenLister(pub Arc<Registry>);
@@ -34,7 +34,7 @@ impl TokenLister {
     /// Reads only what tokens are compared with, because this happens for every request.
     fn bound(&self, plural: &str, namespace: &str, name: &str) -> Option<BoundObject> {
         #[derive(Deserialize)]
-        struct Stored<'a> {
+        struct StoredIdentity<'a> {
             #[serde(borrow)]
             metadata: Metadata<'a>,
         }
@@ -46,13 +46,13 @@ impl TokenLister {
             deletion_timestamp: Option<Cow<'a, str>>,
         }
         let stored = self.0.read_stored("", plural, namespace, name)?;
-        let Stored { metadata } = serde_json::from_slice(stored.body()).ok()?;
+        let StoredIdentity { metadata } = serde_json::from_slice(stored.body()).ok()?;
         let deletion_timestamp = metadata.deletion_timestamp.and_then(|text| parse_seconds(&text));
         Some(BoundObject { uid: metadata.uid.into_owned(), deletion_timestamp, ..BoundObject::default() })
     }
 }
 
-impl Lister for TokenLister {
+impl BoundObjectLister for TokenLister {
     fn service_account(&self, namespace: &str, name: &str) -> Option<BoundObject> {
         self.bound("serviceaccounts", namespace, name)
     }
@@ -79,7 +79,7 @@ impl Lister for TokenLister {
         let registry = self.0.clone();
         let object = json!({ "metadata": { "namespace": namespace, "name": secret } });
         tokio::spawn(async move {
-            if let Err(error) = Writer::new(&registry).label("", "secrets", object, LAST_USED, &day).await {
+            if let Err(error) = LoopbackWriter::new(&registry).label("", "secrets", object, LAST_USED, &day).await {
                 tracing::warn!(%error, "cannot write the day of a token's last use");
             }
         });
@@ -108,17 +108,17 @@ fn data_of(secret: &Value) -> Data {
 /// Reads objects for admission.
 pub struct AdmissionReader {
     registry: Arc<Registry>,
-    cache: Cache,
+    cache: AdmissionCache,
 }
 
 impl AdmissionReader {
     pub fn new(registry: Arc<Registry>) -> Self {
-        Self { cache: Cache::new(&registry), registry }
+        Self { cache: AdmissionCache::new(&registry), registry }
     }
 }
 
 #[async_trait]
-impl admission::Reader for AdmissionReader {
+impl admission::ObjectReader for AdmissionReader {
     fn get(&self, resource: &GroupResource, namespace: &str, name: &str) -> Option<Arc<Value>> {
         match self.cache.of(resource) {
             Some(kind) => kind.get(&self.registry, namespace, name),
@@ -148,38 +148,38 @@ impl admission::Reader for AdmissionReader {
 }
 
 /// Checks permissions for admission.
-pub struct Permissions(pub Arc<dyn Authorizer>);
+pub struct AdmissionAuthorizer(pub Arc<dyn Authorizer>);
 
-impl admission::Authorizer for Permissions {
-    fn is_allowed(&self, asked: &admission::Permission<'_>) -> bool {
-        let attributes = Attributes::resource(asked.user, asked.verb, asked.group, asked.resource)
+impl admission::Authorizer for AdmissionAuthorizer {
+    fn is_allowed(&self, asked: &admission::PermissionCheck<'_>) -> bool {
+        let attributes = RequestAttributes::resource(asked.user, asked.verb, asked.group, asked.resource)
             .sub(asked.subresource)
             .in_namespace(asked.namespace)
             .named(asked.name);
         self.0.authorize(&attributes).is_allowed()
     }
 
-    fn authorize(&self, user: &UserInfo, access: &Access) -> Verdict {
+    fn authorize(&self, user: &UserInfo, access: &AccessRequest) -> AccessDecision {
         let account = access.service_account.as_ref().map(|(namespace, name)| {
             let own = format!("system:serviceaccounts:{namespace}");
             UserInfo::new(format!("system:serviceaccount:{namespace}:{name}"), ["system:serviceaccounts", own.as_str()])
         });
         let user = account.as_ref().unwrap_or(user);
         let attributes = if access.path.is_empty() {
-            Attributes {
+            RequestAttributes {
                 field_selector: access.field_selector.as_deref().unwrap_or_default(),
-                ..Attributes::resource(user, &access.verb, &access.group, &access.resource)
+                ..RequestAttributes::resource(user, &access.verb, &access.group, &access.resource)
                     .sub(&access.subresource)
                     .in_namespace(&access.namespace)
                     .named(&access.name)
             }
         } else {
-            Attributes::non_resource(user, &access.verb, &access.path)
+            RequestAttributes::non_resource(user, &access.verb, &access.path)
         };
         let (allowed, reason) = match self.0.authorize(&attributes) {
             Decision::Allow(reason) => (true, reason.to_string()),
             Decision::Deny(reason) | Decision::NoOpinion(reason) => (false, reason),
         };
-        Verdict { allowed, reason, error: None }
+        AccessDecision { allowed, reason, error: None }
     }
 }

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use apimachinery::annotate::Annotate as _;
+use apimachinery::annotate::AuditAnnotator as _;
 use apimachinery::decode::{ContentType, decode};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, GroupVersionKind};
-use audit::{Auditor, Level, Received, Stage, Trail};
-use auth::Attributes;
+use audit::{Auditor, Level, ReceivedRequest, RequestAudit, Stage};
+use auth::RequestAttributes;
 use auth::authz::Decision;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -21,7 +21,7 @@ use jiff::Timestamp;
 use schema::protobuf;
 use serde_json::Value;
 
-use super::peer::Peer;
+use super::peer::ConnectionPeer;
 use crate::http::body::{BoxError, REQUEST_BODY_MAX, ResponseBody};
 use crate::http::respond::Response;
 
@@ -31,13 +31,13 @@ const ID_MAX: usize = 64;
 const OBJECT_MAX: usize = REQUEST_BODY_MAX;
 
 /// The event of a running request. If the client leaves or a stream ends, its drop records the last stage.
-pub struct Audited {
-    pub trail: Arc<Trail>,
+pub struct AuditedRequest {
+    pub trail: Arc<RequestAudit>,
     last: Stage,
     is_finished: bool,
 }
 
-impl Drop for Audited {
+impl Drop for AuditedRequest {
     fn drop(&mut self) {
         if !self.is_finished {
             self.trail.record_detached(self.last);
@@ -45,13 +45,13 @@ impl Drop for Audited {
     }
 }
 
-impl Audited {
+impl AuditedRequest {
     /// `None` if the policy leaves the request out.
     pub fn begin(
         auditor: &Arc<Auditor>,
         parts: &Parts,
-        peer: &Peer,
-        attributes: &Attributes<'_>,
+        peer: &ConnectionPeer,
+        attributes: &RequestAttributes<'_>,
         started: Instant,
     ) -> Option<Self> {
         let header = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -59,7 +59,7 @@ impl Audited {
         let mut sources: Vec<IpAddr> =
             stated.filter_map(|text| text.trim().parse().ok()).chain([peer.address()]).collect();
         sources.dedup();
-        let received = Received {
+        let received = ReceivedRequest {
             id: Some(header(AUDIT_ID.as_str())).filter(|id| (1..=ID_MAX).contains(&id.len())),
             uri: parts.uri.path_and_query().map_or("/", |target| target.as_str()),
             agent: header(USER_AGENT.as_str()),
@@ -153,7 +153,7 @@ async fn read_ahead(body: &mut ResponseBody) -> Option<Bytes> {
 }
 
 /// Notes what the authorizers have decided.
-pub fn note_decision(trail: &Trail, decision: &Decision) {
+pub fn note_decision(trail: &RequestAudit, decision: &Decision) {
     let (verdict, reason) = match decision {
         Decision::Allow(reason) => ("allow", &**reason),
         Decision::Deny(reason) | Decision::NoOpinion(reason) => ("forbid", reason.as_str()),

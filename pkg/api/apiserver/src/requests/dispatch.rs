@@ -8,10 +8,10 @@ use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
 use crate::nonresource::{discovery, joining, openapi, routes, snapshots};
 use crate::resource;
-use crate::state::{Context, method_not_allowed};
+use crate::state::{RequestContext, method_not_allowed};
 use crate::stream::aggregated;
 
-pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     if context.is_caught_up && context.found.is_none() {
         Box::pin(aggregated::await_own_check(context)).await;
     }

@@ -11,15 +11,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{dispatch, limits};
 use crate::http::path::RequestInfo;
-use crate::http::query::Query;
-use crate::state::State;
+use crate::http::query::QueryParameters;
+use crate::state::ServerState;
 
 /// How long a request waits that also works without a quorum.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How much a request depends on the newest state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub enum FreshnessNeed {
     Nothing,
     /// Without a quorum, the last known state will do.
     Preferred,
@@ -27,9 +27,9 @@ pub enum Need {
     Write,
 }
 
-impl Need {
+impl FreshnessNeed {
     /// `is_loop`: the caller is a loop of this process.
-    pub fn of(info: &RequestInfo<'_>, query: &Query<'_>, is_loop: bool) -> Self {
+    pub fn of(info: &RequestInfo<'_>, query: &QueryParameters<'_>, is_loop: bool) -> Self {
         if matches!(info.group, "authentication.k8s.io" | "authorization.k8s.io") {
             // Even a loop asks these for somebody else.
             return Self::Preferred;
@@ -49,16 +49,16 @@ impl Need {
 }
 
 /// Returns whether this server has caught up. An error means that the request must not use the store.
-pub async fn catch_up(server: &State, need: Need, deadline: Option<Instant>) -> ApiResult<bool> {
+pub async fn catch_up(server: &ServerState, need: FreshnessNeed, deadline: Option<Instant>) -> ApiResult<bool> {
     let registry = &server.config.registry;
     let wait = async {
         match need {
-            Need::Nothing => Ok(false),
-            Need::Preferred if server.readiness.is_cut_off() => Ok(false),
-            Need::Preferred => Ok(matches!(timeout(PATIENCE, registry.catch_up()).await, Ok(Ok(true)))),
-            Need::Read => registry.catch_up().await,
+            FreshnessNeed::Nothing => Ok(false),
+            FreshnessNeed::Preferred if server.readiness.is_cut_off() => Ok(false),
+            FreshnessNeed::Preferred => Ok(matches!(timeout(PATIENCE, registry.catch_up()).await, Ok(Ok(true)))),
+            FreshnessNeed::Read => registry.catch_up().await,
             // The store waits twice as long for a leader before it gives up a write.
-            Need::Write => match registry.catch_up().await {
+            FreshnessNeed::Write => match registry.catch_up().await {
                 Err(_) => registry.catch_up().await,
                 caught_up => caught_up,
             },
@@ -77,22 +77,32 @@ mod tests {
     #[test]
     fn only_writes_and_consistent_reads_need_a_quorum() {
         for (method, path, query, of_client, of_loop) in [
-            ("POST", "/api/v1/namespaces/a/pods", "", Need::Write, Need::Nothing),
-            ("POST", "/api/v1/namespaces/a/serviceaccounts/b/token", "", Need::Write, Need::Nothing),
-            ("DELETE", "/api/v1/namespaces/a/pods", "resourceVersion=0", Need::Write, Need::Nothing),
-            ("GET", "/api/v1/pods", "", Need::Read, Need::Nothing),
-            ("GET", "/api/v1/pods", "resourceVersion=0", Need::Preferred, Need::Nothing),
-            ("GET", "/api/v1/pods", "watch=1", Need::Preferred, Need::Nothing),
-            ("POST", "/api/v1/namespaces/a/pods/b/exec", "", Need::Preferred, Need::Nothing),
-            ("POST", "/apis/authentication.k8s.io/v1/tokenreviews", "", Need::Preferred, Need::Preferred),
-            ("GET", "/apis", "", Need::Preferred, Need::Nothing),
-            ("GET", "/v1-coracle/config", "", Need::Preferred, Need::Nothing),
-            ("GET", "/livez", "", Need::Nothing, Need::Nothing),
+            ("POST", "/api/v1/namespaces/a/pods", "", FreshnessNeed::Write, FreshnessNeed::Nothing),
+            ("POST", "/api/v1/namespaces/a/serviceaccounts/b/token", "", FreshnessNeed::Write, FreshnessNeed::Nothing),
+            ("DELETE", "/api/v1/namespaces/a/pods", "resourceVersion=0", FreshnessNeed::Write, FreshnessNeed::Nothing),
+            ("GET", "/api/v1/pods", "", FreshnessNeed::Read, FreshnessNeed::Nothing),
+            ("GET", "/api/v1/pods", "resourceVersion=0", FreshnessNeed::Preferred, FreshnessNeed::Nothing),
+            ("GET", "/api/v1/pods", "watch=1", FreshnessNeed::Preferred, FreshnessNeed::Nothing),
+            ("POST", "/api/v1/namespaces/a/pods/b/exec", "", FreshnessNeed::Preferred, FreshnessNeed::Nothing),
+            (
+                "POST",
+                "/apis/authentication.k8s.io/v1/tokenreviews",
+                "",
+                FreshnessNeed::Preferred,
+                FreshnessNeed::Preferred,
+            ),
+            ("GET", "/apis", "", FreshnessNeed::Preferred, FreshnessNeed::Nothing),
+            ("GET", "/v1-coracle/config", "", FreshnessNeed::Preferred, FreshnessNeed::Nothing),
+            ("GET", "/livez", "", FreshnessNeed::Nothing, FreshnessNeed::Nothing),
         ] {
             let method = method.parse().unwrap();
-            let query = Query::parse(query);
+            let query = QueryParameters::parse(query);
             let info = RequestInfo::parse(&method, path, &query);
-            assert_eq!([false, true].map(|is_loop| Need::of(&info, &query, is_loop)), [of_client, of_loop], "{path}");
+            assert_eq!(
+                [false, true].map(|is_loop| FreshnessNeed::of(&info, &query, is_loop)),
+                [of_client, of_loop],
+                "{path}"
+            );
         }
     }
 }

@@ -21,10 +21,10 @@ use tracing::Instrument as _;
 use super::{dispatch, limits};
 use crate::http::body::{REQUEST_BODY_MAX, RequestBody};
 use crate::http::path::RequestInfo;
-use crate::http::query::Query;
+use crate::http::query::QueryParameters;
 use crate::http::respond::Response;
 use crate::lanes::{RequestKind, SLOW_LANE};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// From this weight on, a request takes milliseconds.
 const HEAVY: usize = 1 << 20;
@@ -33,7 +33,7 @@ const LARGE_BODY: usize = 64 << 10;
 /// A request that keeps its thread for this long is slow.
 const SLOW: Duration = Duration::from_millis(100);
 
-pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     let info = &context.info;
     if context.found.is_none() || info.is_long_running() {
         return dispatch::serve(context, body).await;
@@ -53,13 +53,13 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
     Box::pin(in_slow_lane(context, body, trees)).await
 }
 
-fn kind_of(context: &Context<'_>) -> RequestKind {
+fn kind_of(context: &RequestContext<'_>) -> RequestKind {
     (context.user.name.clone(), context.info.verb, context.info.resource.to_owned())
 }
 
 /// Reads the body of a write. Returns it with the weight of the request, and its share of the buffers.
 async fn weigh<'a>(
-    context: &Context<'a>,
+    context: &RequestContext<'a>,
     body: RequestBody,
 ) -> ApiResult<(RequestBody, usize, Option<SemaphorePermit<'a>>)> {
     let announced = body.size_hint().exact().and_then(|length| u32::try_from(length).ok());
@@ -87,7 +87,7 @@ fn weight_of_body(bytes: &Bytes) -> usize {
 }
 
 /// Serves a request on this thread, and notes its kind if it is slow.
-async fn timed(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+async fn timed(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     let mut work = pin!(dispatch::serve(context, body));
     let poll = std::future::poll_fn(|waker| {
         let started = Instant::now();
@@ -101,7 +101,11 @@ async fn timed(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> 
 }
 
 /// `share` is released when the work ends, which can be after the client has left.
-async fn in_slow_lane(context: &Context<'_>, body: RequestBody, share: impl Send + 'static) -> ApiResult<Response> {
+async fn in_slow_lane(
+    context: &RequestContext<'_>,
+    body: RequestBody,
+    share: impl Send + 'static,
+) -> ApiResult<Response> {
     let Some(lane) = &*SLOW_LANE else { return timed(context, body).await };
     let server = Arc::clone(context.server);
     let parts = context.parts.clone();
@@ -112,11 +116,11 @@ async fn in_slow_lane(context: &Context<'_>, body: RequestBody, share: impl Send
     let home = Handle::current();
     let work = async move {
         let _share = share;
-        let query = Query::parse(parts.uri.query().unwrap_or(""));
+        let query = QueryParameters::parse(parts.uri.query().unwrap_or(""));
         let info = RequestInfo::parse(&parts.method, parts.uri.path(), &query);
         let catalogue = server.catalogue();
         let found = catalogue.find(info.group, info.version, info.resource);
-        let context = Context {
+        let context = RequestContext {
             server: &server,
             parts: &parts,
             info,

@@ -5,13 +5,13 @@ use std::time::Duration;
 use apimachinery::duration::parse_go_duration;
 use apimachinery::{ApiError, ApiResult};
 
-use crate::http::query::Query;
+use crate::http::query::QueryParameters;
 
 /// The limit for requests that are not long-running; clients may ask for less.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time limit of a request, from its `timeout` parameter.
-pub fn deadline(query: &Query<'_>) -> ApiResult<Duration> {
+pub fn deadline(query: &QueryParameters<'_>) -> ApiResult<Duration> {
     let text = query.get("timeout");
     if text.is_empty() {
         return Ok(REQUEST_TIMEOUT);
@@ -59,10 +59,10 @@ mod tests {
             ("timeout=10ms", 0.01),
             ("timeout=-3s", 0.0),
         ] {
-            assert_eq!(deadline(&Query::parse(query)).unwrap().as_secs_f64(), seconds, "{query}");
+            assert_eq!(deadline(&QueryParameters::parse(query)).unwrap().as_secs_f64(), seconds, "{query}");
         }
         for query in ["timeout=34", "timeout=soon", "timeout=s"] {
-            let text = deadline(&Query::parse(query)).unwrap_err().message().to_owned();
+            let text = deadline(&QueryParameters::parse(query)).unwrap_err().message().to_owned();
             assert!(text.starts_with("invalid timeout specified in the request URL - time: "), "{text}");
         }
     }

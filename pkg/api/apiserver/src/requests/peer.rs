@@ -8,21 +8,21 @@ use apimachinery::UserInfo;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
-use crate::state::Component;
+use crate::state::MetricsComponent;
 
 /// A certificate is verified again after this time.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
-pub struct Peer {
+pub struct ConnectionPeer {
     /// `None` for a caller in this process.
     address: Option<IpAddr>,
     /// The owner of the port, unless it is the API's.
-    component: Option<Component>,
+    component: Option<MetricsComponent>,
     certificates: Vec<CertificateDer<'static>>,
     user: Mutex<Option<(Arc<UserInfo>, Instant)>>,
 }
 
-impl Peer {
+impl ConnectionPeer {
     /// A caller in this process, which may state its user.
     pub fn in_process() -> Self {
         Self { address: None, component: None, certificates: Vec::new(), user: Mutex::new(None) }
@@ -32,11 +32,11 @@ impl Peer {
         Self { address: Some(address), component: None, certificates, user: Mutex::new(None) }
     }
 
-    pub fn at(self, component: Option<Component>) -> Self {
+    pub fn at(self, component: Option<MetricsComponent>) -> Self {
         Self { component, ..self }
     }
 
-    pub fn component(&self) -> Option<Component> {
+    pub fn component(&self) -> Option<MetricsComponent> {
         self.component
     }
 

@@ -7,51 +7,51 @@ use std::time::{Duration, Instant};
 
 use apimachinery::{ApiError, ApiResult, UserInfo};
 use audit::Stage;
-use auth::Attributes;
+use auth::RequestAttributes;
 use bytes::Bytes;
-use fairness::{Flow, Ticket};
+use fairness::{RequestTicket, SchemaWithLevel};
 use futures::FutureExt as _;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
-use registry::Found;
+use registry::VersionedResource;
 
-use super::auditing::{self, Audited};
-use super::freshness::{self, Need};
-use super::peer::Peer;
+use super::auditing::{self, AuditedRequest};
+use super::freshness::{self, FreshnessNeed};
+use super::peer::ConnectionPeer;
 use super::{dispatch, isolation, limits, width};
 use crate::http::body::RequestBody;
 use crate::http::path::RequestInfo;
-use crate::http::query::Query;
+use crate::http::query::QueryParameters;
 use crate::http::respond::{self, Response};
 use crate::nonresource::{components, joining};
-use crate::state::{Context, State, attributes_of, metrics};
+use crate::state::{RequestContext, ServerState, attributes_of, metrics};
 
 const FLOW_SCHEMA: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
 /// Marks responses that users read live and may pause: logs, consoles, forwarded streams.
 #[derive(Clone, Copy)]
-pub struct Patient;
+pub struct LongRunningResponse;
 
 /// Values that are set during a request and outlive its handler.
-struct Admitted {
+struct RequestGuards {
     started: Instant,
     /// See [`freshness::catch_up`].
     caught_up: ApiResult<bool>,
-    audited: OnceLock<Audited>,
-    flow: OnceLock<Arc<Flow>>,
-    ticket: OnceLock<Ticket>,
+    audited: OnceLock<AuditedRequest>,
+    flow: OnceLock<Arc<SchemaWithLevel>>,
+    ticket: OnceLock<RequestTicket>,
 }
 
 /// Serves one request. Every error becomes a `Status`. The span leaves out the query, which can hold a command's secrets.
 #[tracing::instrument(name = "request", level = "debug", skip_all, fields(method = %request.method(), path = request.uri().path()))]
-pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<Peer>) -> Response {
+pub async fn serve(server: Arc<ServerState>, request: Request<RequestBody>, peer: Arc<ConnectionPeer>) -> Response {
     let started = Instant::now();
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>();
-    let query = Query::parse(parts.uri.query().unwrap_or(""));
+    let query = QueryParameters::parse(parts.uri.query().unwrap_or(""));
     let info = RequestInfo::parse(&parts.method, parts.uri.path(), &query);
     if !server.readiness.is_started()
         && let Err(error) = Box::pin(wait_for_start(&server, &parts, &peer)).await
@@ -63,7 +63,7 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     let caught_up = if server.config.registry.is_alone() {
         Ok(false)
     } else {
-        let need = Need::of(&info, &query, stated_user(&parts, &peer).is_some());
+        let need = FreshnessNeed::of(&info, &query, stated_user(&parts, &peer).is_some());
         Box::pin(freshness::catch_up(&server, need, deadline)).await
     };
     let catalogue;
@@ -76,7 +76,7 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     let patient = info.is_long_running() && info.verb != "watch";
     let is_long_running = info.is_long_running();
     let mut admitted =
-        Admitted { started, caught_up, audited: OnceLock::new(), flow: OnceLock::new(), ticket: OnceLock::new() };
+        RequestGuards { started, caught_up, audited: OnceLock::new(), flow: OnceLock::new(), ticket: OnceLock::new() };
     let outcome = match limit {
         Ok(limit) => {
             let work = run(&server, &parts, info, found, query, body, upgrade, &peer, limit, &admitted);
@@ -94,7 +94,7 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
     let mut audited = admitted.audited.take();
     let outcome = outcome.unwrap_or_else(|_| {
         tracing::error!(path = parts.uri.path(), "request handler panicked");
-        audited.iter_mut().for_each(Audited::panicked);
+        audited.iter_mut().for_each(AuditedRequest::panicked);
         Err(ApiError::internal("the server failed to handle this request"))
     });
     let (mut response, error) =
@@ -111,14 +111,14 @@ pub async fn serve(server: Arc<State>, request: Request<RequestBody>, peer: Arc<
         server.metrics.terminated(&served, 429);
     }
     if patient {
-        response.extensions_mut().insert(Patient);
+        response.extensions_mut().insert(LongRunningResponse);
     }
     server.metrics.done(&served, response.status().as_u16(), started.elapsed());
     response
 }
 
 /// Holds a request back until the server has started. Only administrators, who need no roles, may ask how it is doing.
-async fn wait_for_start(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<()> {
+async fn wait_for_start(server: &ServerState, parts: &Parts, peer: &ConnectionPeer) -> ApiResult<()> {
     if let Some(starting) = joining::not_yet(server, parts) {
         return Err(starting);
     }
@@ -134,16 +134,16 @@ fn uid(text: &Bytes) -> HeaderValue {
 }
 
 async fn run<'a>(
-    server: &'a Arc<State>,
+    server: &'a Arc<ServerState>,
     parts: &'a Parts,
     info: RequestInfo<'a>,
-    found: Option<Found<'a>>,
-    query: Query<'a>,
+    found: Option<VersionedResource<'a>>,
+    query: QueryParameters<'a>,
     body: RequestBody,
     upgrade: Option<OnUpgrade>,
-    peer: &Peer,
+    peer: &ConnectionPeer,
     limit: Option<Duration>,
-    admitted: &Admitted,
+    admitted: &RequestGuards,
 ) -> ApiResult<Response> {
     if let Some(starting) = joining::not_yet(server, parts) {
         return Err(starting);
@@ -153,7 +153,7 @@ async fn run<'a>(
     let trail = server.config.auditor.as_ref().and_then(|auditor| {
         let nobody = UserInfo::default();
         let attributes = attributes_of(user.as_deref().unwrap_or(&nobody), &info, &query, name.as_deref());
-        let audited = Audited::begin(auditor, parts, peer, &attributes, admitted.started)?;
+        let audited = AuditedRequest::begin(auditor, parts, peer, &attributes, admitted.started)?;
         Some(admitted.audited.get_or_init(|| audited).trail.clone())
     });
     let user = user?;
@@ -172,7 +172,7 @@ async fn run<'a>(
     };
     let is_in_process = peer.is_in_process();
     let is_caught_up = matches!(admitted.caught_up, Ok(true));
-    let context = Context {
+    let context = RequestContext {
         server,
         parts,
         info,
@@ -205,10 +205,10 @@ async fn run<'a>(
 
 /// Waits for a seat. Callers in this process have no `patience` and wait as long as necessary.
 async fn enter(
-    context: &Context<'_>,
-    attributes: &Attributes<'_>,
+    context: &RequestContext<'_>,
+    attributes: &RequestAttributes<'_>,
     patience: Option<Duration>,
-    admitted: &Admitted,
+    admitted: &RequestGuards,
 ) -> ApiResult<()> {
     let count = || context.found.map_or(0, |found| context.registry().count(found.resource, context.scope(found)));
     let width = width::width(&context.info, &context.query, count);
@@ -223,7 +223,7 @@ async fn enter(
 }
 
 /// The user that a loop of this process stated.
-fn stated_user(parts: &Parts, peer: &Peer) -> Option<Arc<UserInfo>> {
+fn stated_user(parts: &Parts, peer: &ConnectionPeer) -> Option<Arc<UserInfo>> {
     if !peer.is_in_process() {
         return None;
     }
@@ -232,7 +232,7 @@ fn stated_user(parts: &Parts, peer: &Peer) -> Option<Arc<UserInfo>> {
 }
 
 /// The user that an in-process caller stated, or that of the credentials.
-async fn authenticate(server: &State, parts: &Parts, peer: &Peer) -> ApiResult<Arc<UserInfo>> {
+async fn authenticate(server: &ServerState, parts: &Parts, peer: &ConnectionPeer) -> ApiResult<Arc<UserInfo>> {
     if let Some(user) = stated_user(parts, peer) {
         return Ok(user);
     }
@@ -258,7 +258,7 @@ fn has_token(headers: &HeaderMap) -> bool {
 }
 
 /// A list with `metadata.name=x` is authorized like a request for that object.
-fn selected_name(info: &RequestInfo<'_>, query: &Query<'_>) -> Option<String> {
+fn selected_name(info: &RequestInfo<'_>, query: &QueryParameters<'_>) -> Option<String> {
     if !matches!(info.verb, "list" | "watch") || !info.name.is_empty() {
         return None;
     }

@@ -5,12 +5,12 @@
 //! also charges writes for the watchers that they wake. Here a watcher only costs a pointer, so writes take one seat.
 
 use crate::http::path::RequestInfo;
-use crate::http::query::Query;
+use crate::http::query::QueryParameters;
 
 const OBJECTS_PER_SEAT: usize = 100;
 
 /// `count` returns the number of objects in the requested range.
-pub fn width(info: &RequestInfo<'_>, query: &Query<'_>, count: impl FnOnce() -> usize) -> u32 {
+pub fn width(info: &RequestInfo<'_>, query: &QueryParameters<'_>, count: impl FnOnce() -> usize) -> u32 {
     let lists = match info.verb {
         "list" => true,
         "watch" => match query.get("sendInitialEvents") {
@@ -54,11 +54,11 @@ mod tests {
             (Method::POST, "/api/v1/namespaces/a/pods", "", 1),
             (Method::GET, "/apis", "", 1),
         ] {
-            let query = Query::parse(query);
+            let query = QueryParameters::parse(query);
             let info = RequestInfo::parse(&method, path, &query);
             assert_eq!(width(&info, &query, || 2500), want, "{path} {query:?}");
         }
-        let query = Query::parse("");
+        let query = QueryParameters::parse("");
         assert_eq!(width(&RequestInfo::parse(&Method::GET, "/api/v1/pods", &query), &query, || 0), 1);
     }
 }

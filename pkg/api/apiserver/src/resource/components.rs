@@ -7,18 +7,18 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
-use registry::Found;
+use registry::VersionedResource;
 use serde_json::{Value, json};
 
 use super::{list, render};
 use crate::http::respond::Response;
-use crate::state::Context;
+use crate::state::RequestContext;
 
 const STORE: &str = "etcd-0";
 /// Components with a leader election Lease of this name.
 const LEADERS: [&str; 2] = ["controller-manager", "scheduler"];
 
-pub async fn serve(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Response> {
     let media = render::negotiate(context, found, false)?;
     let name = &*context.info.name;
     if context.info.verb == "get" {
@@ -50,7 +50,7 @@ fn status(name: &str, health: Result<(), String>) -> Value {
     })
 }
 
-fn status_of_leader(context: &Context<'_>, component: &str) -> Value {
+fn status_of_leader(context: &RequestContext<'_>, component: &str) -> Value {
     let name = format!("kube-{component}");
     let lease = context.registry().read("coordination.k8s.io", "leases", "kube-system", &name);
     status(component, health_of(&name, lease.as_ref(), Timestamp::now()))
@@ -71,7 +71,7 @@ fn health_of(name: &str, lease: Option<&Value>, now: Timestamp) -> Result<(), St
     }
 }
 
-async fn status_of_store(context: &Context<'_>) -> Value {
+async fn status_of_store(context: &RequestContext<'_>) -> Value {
     status(STORE, context.registry().ready().await.map_err(|error| error.message().to_owned()))
 }
 

@@ -1,7 +1,7 @@
 //! Decodes request bodies: media type, kind, unknown fields, types.
 
-use apimachinery::annotate::Annotate as _;
-use apimachinery::decode::{ContentType, Decoded, decode};
+use apimachinery::annotate::AuditAnnotator as _;
+use apimachinery::decode::{ContentType, DecodedBody, decode};
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, GroupVersion, GroupVersionKind, field, text, yaml_keys};
 use bytes::Bytes;
@@ -9,21 +9,21 @@ use http::header::CONTENT_TYPE;
 use schema::protobuf;
 use serde_json::Value;
 
-use super::expected::Expected;
+use super::expected::ExpectedKind;
 use super::go::not_registered;
 use super::render::go_package;
 use crate::http::body::RequestBody;
 use crate::http::negotiate;
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// A decoded body, with warnings.
-pub struct Body {
+pub struct SubmittedObject {
     pub object: Value,
     pub warnings: Vec<String>,
 }
 
 /// The media type of the body, without parameters.
-pub fn media_type<'a>(context: &'a Context<'_>) -> &'a str {
+pub fn media_type<'a>(context: &'a RequestContext<'_>) -> &'a str {
     let text = context.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
     text.split(';').next().unwrap_or("").trim()
 }
@@ -35,27 +35,27 @@ pub fn unsupported(accepted: &str) -> ApiError {
 }
 
 /// Decodes a body in any supported encoding. `kind` is the expected one.
-pub fn tree(context: &Context<'_>, kind: &GroupVersionKind, bytes: &[u8]) -> ApiResult<Decoded> {
+pub fn tree(context: &RequestContext<'_>, kind: &GroupVersionKind, bytes: &[u8]) -> ApiResult<DecodedBody> {
     read_tree(context, kind, bytes, |why| unrecognized(kind, why, bytes))
 }
 
 /// The same for options, whose errors are returned unchanged.
-pub fn bare_tree(context: &Context<'_>, kind: &GroupVersionKind, bytes: &[u8]) -> ApiResult<Decoded> {
+pub fn bare_tree(context: &RequestContext<'_>, kind: &GroupVersionKind, bytes: &[u8]) -> ApiResult<DecodedBody> {
     read_tree(context, kind, bytes, |why| ApiError::bad_request(why))
 }
 
 fn read_tree(
-    context: &Context<'_>,
+    context: &RequestContext<'_>,
     kind: &GroupVersionKind,
     bytes: &[u8],
     refuse: impl Fn(&str) -> ApiError,
-) -> ApiResult<Decoded> {
+) -> ApiResult<DecodedBody> {
     let unreadable = |error: ApiError| if error.code() == 413 { error } else { refuse(error.message()) };
     match media_type(context) {
         "" | "application/json" | "*/*" => decode(bytes, ContentType::Json).map_err(unreadable),
         YAML => decode(bytes, ContentType::Yaml).map_err(unreadable),
         protobuf::MEDIA_TYPE => match protobuf::decode(bytes, kind) {
-            Ok(object) => Ok(Decoded { object, duplicates: Vec::new() }),
+            Ok(object) => Ok(DecodedBody { object, duplicates: Vec::new() }),
             Err((_, protobuf::ProtobufError::TooLarge(limit))) => Err(limit.into()),
             Err((None, why)) => Err(refuse(&why.to_string())),
             Err((Some(named), why)) => Err(ApiError::bad_request(format!(
@@ -100,48 +100,52 @@ fn summary(bytes: &[u8]) -> String {
 
 /// Reads an object of the kind that the endpoint accepts.
 pub async fn object<'e>(
-    context: &Context<'_>,
-    expected: impl Into<Expected<'e>>,
+    context: &RequestContext<'_>,
+    expected: impl Into<ExpectedKind<'e>>,
     body: RequestBody,
-) -> ApiResult<Body> {
+) -> ApiResult<SubmittedObject> {
     let expected = expected.into();
     let bytes = body.read().await?;
     object_of_bytes(context, &expected, &bytes)
 }
 
-fn object_of_bytes(context: &Context<'_>, expected: &Expected<'_>, bytes: &Bytes) -> ApiResult<Body> {
+fn object_of_bytes(
+    context: &RequestContext<'_>,
+    expected: &ExpectedKind<'_>,
+    bytes: &Bytes,
+) -> ApiResult<SubmittedObject> {
     let kind = &expected.kind;
     let validation = field_validation(context);
-    let Decoded { mut object, duplicates } = tree(context, kind, bytes)?;
+    let DecodedBody { mut object, duplicates } = tree(context, kind, bytes)?;
     let repeated = match duplicates.is_empty() {
-        false if media_type(context) == YAML => Repeated::in_yaml(duplicates, bytes),
-        _ => Repeated::Paths(duplicates),
+        false if media_type(context) == YAML => DuplicateKeys::in_yaml(duplicates, bytes),
+        _ => DuplicateKeys::Paths(duplicates),
     };
     if let Some(why) = kind_fault(&object) {
         return Err(unrecognized(kind, &format!("couldn't get version/kind; json parse error: {why}"), bytes));
     }
     settle_kind(&mut object, expected)?;
-    let warnings = settle(&mut object, expected, &repeated, validation).map_err(|misfit| match misfit {
-        Misfit::Type(why) => schema::decode_error(kind, &why),
-        Misfit::Strict(texts) => schema::strict_error(kind, &texts),
+    let warnings = settle(&mut object, expected, &repeated, validation).map_err(|decode_error| match decode_error {
+        KindDecodeError::Type(why) => schema::decode_error(kind, &why),
+        KindDecodeError::Strict(texts) => schema::strict_error(kind, &texts),
     })?;
     if let Some(trail) = &context.trail {
         trail.request_object(&expected.defaulted(&object, trail.has_objects()));
     }
-    Ok(Body { object, warnings })
+    Ok(SubmittedObject { object, warnings })
 }
 
 const YAML: &str = "application/yaml";
 
 /// Duplicate keys in a body, as strict validation reports them.
-pub enum Repeated {
+pub enum DuplicateKeys {
     /// In JSON, their paths.
     Paths(Vec<String>),
     /// In YAML, the message of Go's parser for each.
     Lines(Vec<String>),
 }
 
-impl Repeated {
+impl DuplicateKeys {
     pub const NONE: Self = Self::Paths(Vec::new());
 
     /// Finds the lines in YAML, if there are any `duplicates`.
@@ -183,7 +187,7 @@ impl Repeated {
 }
 
 /// Why an object does not fit its kind.
-pub enum Misfit {
+pub enum KindDecodeError {
     /// A value of the wrong type.
     Type(String),
     /// Unknown and duplicate fields, with strict validation.
@@ -194,19 +198,19 @@ pub enum Misfit {
 /// warnings.
 pub fn settle(
     object: &mut Value,
-    expected: &Expected<'_>,
-    repeated: &Repeated,
+    expected: &ExpectedKind<'_>,
+    repeated: &DuplicateKeys,
     validation: FieldValidation,
-) -> Result<Vec<String>, Misfit> {
+) -> Result<Vec<String>, KindDecodeError> {
     keep_reset(object);
-    let unknown = expected.conform(object).map_err(|error| Misfit::Type(error.0))?;
+    let unknown = expected.conform(object).map_err(|error| KindDecodeError::Type(error.0))?;
     if unknown.is_empty() && repeated.is_empty() {
         return Ok(Vec::new());
     }
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Warn => Ok(repeated.warnings(&unknown)),
-        FieldValidation::Strict => Err(Misfit::Strict(repeated.refusals(&unknown))),
+        FieldValidation::Strict => Err(KindDecodeError::Strict(repeated.refusals(&unknown))),
     }
 }
 
@@ -221,7 +225,7 @@ fn keep_reset(object: &mut Value) {
 }
 
 /// Sets a missing apiVersion and kind, and refuses others than the endpoint's.
-fn settle_kind(object: &mut Value, expected: &Expected<'_>) -> ApiResult<()> {
+fn settle_kind(object: &mut Value, expected: &ExpectedKind<'_>) -> ApiResult<()> {
     let kind = &expected.kind;
     let api_version = object.api_version();
     let name = object.kind();
@@ -299,7 +303,7 @@ pub const VALIDATIONS: [(&str, FieldValidation); 4] = [
 ];
 
 /// The `fieldValidation` option. `options::check_write` has refused unknown values.
-pub fn field_validation(context: &Context<'_>) -> FieldValidation {
+pub fn field_validation(context: &RequestContext<'_>) -> FieldValidation {
     let asked = context.query.get("fieldValidation");
     VALIDATIONS.iter().find(|(name, _)| *name == asked).map_or(FieldValidation::Warn, |(_, mode)| *mode)
 }

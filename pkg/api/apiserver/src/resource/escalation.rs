@@ -4,16 +4,21 @@ use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiResult, UserInfo};
-use registry::Found;
+use registry::VersionedResource;
 use serde_json::Value;
 
-use crate::state::{Context, State};
+use crate::state::{RequestContext, ServerState};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// Checks a new role or binding; accepts all other objects.
-pub fn check(context: &Context<'_>, found: Found<'_>, new: &Value, old: Option<&Value>) -> ApiResult<()> {
-    match Guarded::new(context, found) {
+pub fn check(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    new: &Value,
+    old: Option<&Value>,
+) -> ApiResult<()> {
+    match EscalationCheck::new(context, found) {
         Some(guard) => guard.check(&in_namespace(new, &context.info.namespace), old),
         None => Ok(()),
     }
@@ -29,14 +34,14 @@ fn in_namespace(object: &Value, namespace: &str) -> Value {
 }
 
 /// The check for updates, which runs again whenever the object was reread.
-pub struct Guarded {
-    server: Arc<State>,
+pub struct EscalationCheck {
+    server: Arc<ServerState>,
     user: Arc<UserInfo>,
 }
 
-impl Guarded {
+impl EscalationCheck {
     /// `None` for kinds that grant nothing, and for administrators.
-    pub fn new(context: &Context<'_>, found: Found<'_>) -> Option<Self> {
+    pub fn new(context: &RequestContext<'_>, found: VersionedResource<'_>) -> Option<Self> {
         if found.resource.group != GROUP || context.user.in_group("system:masters") {
             return None;
         }

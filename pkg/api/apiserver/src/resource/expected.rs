@@ -4,17 +4,17 @@ use std::borrow::Cow;
 
 use apimachinery::GroupVersionKind;
 use apimachinery::decode::TypeError;
-use registry::Found;
+use registry::VersionedResource;
 use serde_json::Value;
 
 /// A kind, with the conversion to its canonical form.
-pub struct Expected<'a> {
+pub struct ExpectedKind<'a> {
     pub kind: GroupVersionKind,
     /// `None` for kinds without their own resource: Scale, Binding and the like.
-    found: Option<Found<'a>>,
+    found: Option<VersionedResource<'a>>,
 }
 
-impl Expected<'_> {
+impl ExpectedKind<'_> {
     /// Brings an object into canonical form. Returns the paths of unknown fields, which are removed, or an error if the
     /// object does not fit the kind.
     pub fn conform(&self, object: &mut Value) -> Result<Vec<String>, TypeError> {
@@ -28,7 +28,8 @@ impl Expected<'_> {
     pub fn defaulted<'o>(&self, object: &'o Value, has_objects: bool) -> Cow<'o, Value> {
         let mut object = Cow::Borrowed(object);
         // Built-in kinds have defaults only for their storage version.
-        let has_defaults = |found: &Found<'_>| self.is_custom() || found.version.name == found.resource.storage_version;
+        let has_defaults =
+            |found: &VersionedResource<'_>| self.is_custom() || found.version.name == found.resource.storage_version;
         if let Some(found) = self.found.filter(|found| has_objects && has_defaults(found)) {
             found.resource.strategy.default(object.to_mut());
         }
@@ -40,13 +41,13 @@ impl Expected<'_> {
     }
 }
 
-impl<'a> From<Found<'a>> for Expected<'a> {
-    fn from(found: Found<'a>) -> Self {
+impl<'a> From<VersionedResource<'a>> for ExpectedKind<'a> {
+    fn from(found: VersionedResource<'a>) -> Self {
         Self { kind: found.resource.gvk(found.version.name), found: Some(found) }
     }
 }
 
-impl From<&GroupVersionKind> for Expected<'_> {
+impl From<&GroupVersionKind> for ExpectedKind<'_> {
     fn from(kind: &GroupVersionKind) -> Self {
         Self { kind: kind.clone(), found: None }
     }

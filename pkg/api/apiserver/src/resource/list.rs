@@ -3,17 +3,17 @@
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use http::StatusCode;
-use registry::{Found, ListError, ListPage};
+use registry::{ListError, ListPage, VersionedResource};
 use serde_json::{Map, Value, json};
 
 use super::partial::partial;
 use super::render::{self, api_version, needed_tree};
 use super::{options, splice, table, untyped};
-use crate::http::negotiate::{Form, Media};
+use crate::http::negotiate::{NegotiatedMedia, Representation};
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
-pub async fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response> {
+pub async fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Response> {
     let media = render::negotiate(context, found, false)?;
     let query = options::list(context, found)?;
     if !(context.is_caught_up && query.resource_version.is_empty() && query.continue_token.is_empty()) {
@@ -24,10 +24,10 @@ pub async fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response
 
 /// Builds the response in the requested form.
 pub fn answer(
-    context: &Context<'_>,
-    found: Found<'_>,
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
     listed: Result<ListPage, ListError>,
-    media: Media,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     let page = match listed {
         Ok(page) => page,
@@ -42,14 +42,14 @@ pub fn answer(
         "kind": found.resource.list_kind, "apiVersion": api_version(found),
         "metadata": list_metadata(&page),
     });
-    if render::is_stored_json(found, media) && media.form != Form::Partial {
+    if render::is_stored_json(found, media) && media.form != Representation::Partial {
         return spliced(context, found, &head, &page, media);
     }
     if render::is_message(media) {
         let messages: ApiResult<Vec<Bytes>> = page.items.iter().map(|item| render::message(found, item)).collect();
         return splice::protobuf(context.headers(), &head, messages?);
     }
-    if render::is_partial_message(found, media) && media.form == Form::PartialList {
+    if render::is_partial_message(found, media) && media.form == Representation::PartialList {
         let messages: ApiResult<_> = page.items.iter().map(|item| render::partial_message(item.body())).collect();
         return splice::protobuf(context.headers(), &partial_head(&head, media), messages?);
     }
@@ -60,51 +60,53 @@ pub fn answer(
 
 /// A list, a table or a list of metadata that is made of pieces of the stored bytes.
 fn spliced(
-    context: &Context<'_>,
-    found: Found<'_>,
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
     head: &Value,
     page: &ListPage,
-    media: Media,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     let headers = context.headers();
     let bodies = page.items.iter().map(|item| item.body());
     Ok(match media.form {
-        Form::Whole => splice::json(headers, head, "items", bodies.cloned().collect(), is_built_in(found)),
-        Form::Table => {
-            let options = table::Options::from_query(context, media.version)?;
+        Representation::Whole => splice::json(headers, head, "items", bodies.cloned().collect(), is_built_in(found)),
+        Representation::Table => {
+            let options = table::TableOptions::from_query(context, media.version)?;
             let now = jiff::Timestamp::now().as_second();
             let rows: ApiResult<_> =
                 bodies.map(|body| table::stored_row(found, options, body, now).map(Bytes::from)).collect();
             splice::json(headers, &table::head(found, options, head), "rows", rows?, false)
         }
-        Form::Partial | Form::PartialList => {
+        Representation::Partial | Representation::PartialList => {
             let items: ApiResult<_> = bodies.map(|body| render::cut(body, media.version).map(Bytes::from)).collect();
             splice::json(headers, &partial_head(head, media), "items", items?, false)
         }
     })
 }
 
-fn partial_head(head: &Value, media: Media) -> Value {
+fn partial_head(head: &Value, media: NegotiatedMedia) -> Value {
     json!({ "kind": "PartialObjectMetadataList", "apiVersion": media.version.api_version(), "metadata": head["metadata"] })
 }
 
 /// A list of trees in the requested form.
 pub fn shaped(
-    context: &Context<'_>,
-    found: Found<'_>,
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
     head: Value,
     items: Vec<Value>,
-    media: Media,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     let answer = match media.form {
-        Form::Whole if is_built_in(found) => with_items(head, items.into_iter().map(untyped::tree).collect()),
-        Form::Whole => with_items(head, items),
-        Form::Table => table::of(found, table::Options::from_query(context, media.version)?, &items, &head),
-        Form::PartialList => {
+        Representation::Whole if is_built_in(found) => with_items(head, items.into_iter().map(untyped::tree).collect()),
+        Representation::Whole => with_items(head, items),
+        Representation::Table => {
+            table::of(found, table::TableOptions::from_query(context, media.version)?, &items, &head)
+        }
+        Representation::PartialList => {
             let items = items.iter().map(|item| partial(item, media.version)).collect();
             with_items(partial_head(&head, media), items)
         }
-        Form::Partial => {
+        Representation::Partial => {
             let name = render::go_type(found, "List");
             return Err(ApiError::not_acceptable(format!(
                 "you requested PartialObjectMetadata, but the requested object is a list ({name})"
@@ -115,7 +117,7 @@ pub fn shaped(
 }
 
 /// Only the items of custom resources name their kind.
-fn is_built_in(found: Found<'_>) -> bool {
+fn is_built_in(found: VersionedResource<'_>) -> bool {
     render::type_of(found).is_some()
 }
 

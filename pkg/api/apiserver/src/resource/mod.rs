@@ -22,12 +22,12 @@ mod write;
 
 use apimachinery::{ApiError, ApiResult};
 use http::StatusCode;
-use registry::Found;
+use registry::VersionedResource;
 
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
-use crate::state::{Context, method_not_allowed};
+use crate::state::{RequestContext, method_not_allowed};
 use crate::stream::websocket;
 
 pub use go::not_registered;
@@ -39,7 +39,7 @@ const DEPRECATED: [(&str, &str); 2] = [
     ("componentstatuses", "v1 ComponentStatus is deprecated in v1.19+"),
 ];
 
-pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     let answer = answer(context, body).await;
     let deprecated =
         DEPRECATED.iter().find(|(plural, _)| context.info.group.is_empty() && context.info.resource == *plural);
@@ -51,7 +51,7 @@ pub async fn serve(context: &Context<'_>, body: RequestBody) -> ApiResult<Respon
     Ok(response)
 }
 
-async fn answer(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
+async fn answer(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
     let info = &context.info;
     let Some(found) = context.found else {
         let known = info.group.is_empty() || context.registry().catalogue().has_group(info.group);
@@ -90,7 +90,7 @@ async fn answer(context: &Context<'_>, body: RequestBody) -> ApiResult<Response>
 }
 
 /// Checks that name and namespace match the scope of the resource.
-fn check_scope(context: &Context<'_>, found: Found<'_>) -> ApiResult<()> {
+fn check_scope(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<()> {
     let info = &context.info;
     let namespaced = found.resource.namespaced;
     if !namespaced && !info.namespace.is_empty() && info.resource != "namespaces" {
@@ -107,7 +107,7 @@ fn check_scope(context: &Context<'_>, found: Found<'_>) -> ApiResult<()> {
     Ok(())
 }
 
-async fn get(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response> {
+async fn get(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Response> {
     let media = render::negotiate(context, found, false)?;
     reach_version(context).await?;
     let stored = context.registry().get(found.resource, &context.info.namespace, &context.info.name)?;
@@ -115,7 +115,7 @@ async fn get(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response> {
 }
 
 /// Waits until the state is as new as a GET request requires.
-async fn reach_version(context: &Context<'_>) -> ApiResult<()> {
+async fn reach_version(context: &RequestContext<'_>) -> ApiResult<()> {
     let version = context.query.get("resourceVersion");
     let registry = context.registry();
     // Boxed, because a single server never waits unless the client asks for a revision.

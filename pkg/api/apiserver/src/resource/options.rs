@@ -4,13 +4,13 @@ use apimachinery::fields::FieldSelector;
 use apimachinery::managed::MANAGER_LENGTH_MAX;
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind, field};
-use auth::Attributes;
+use auth::RequestAttributes;
 use auth::authz::Decision;
-use registry::{DeleteOptions, Found, ListQuery, Propagation, Selection, WatchQuery};
+use registry::{DeleteOptions, DeletionPropagation, ListQuery, SelectionPredicate, VersionedResource, WatchQuery};
 use serde_json::{Map, Value};
 
 use crate::http::body::RequestBody;
-use crate::state::{Context, META};
+use crate::state::{META, RequestContext};
 
 use super::decode::{self, VALIDATIONS};
 
@@ -21,7 +21,7 @@ pub fn invalid(kind: &str, error: field::Error) -> ApiError {
 
 /// Validates the options of a create, update or patch request and reports all errors at once. Other verbs do not have
 /// these options.
-pub fn check_write(context: &Context<'_>) -> ApiResult<()> {
+pub fn check_write(context: &RequestContext<'_>) -> ApiResult<()> {
     if !matches!(context.info.verb, "create" | "update" | "patch") {
         return Ok(());
     }
@@ -56,23 +56,23 @@ fn manager_errors(name: &str) -> field::ErrorList {
     errors
 }
 
-fn selection(context: &Context<'_>, found: Found<'_>) -> ApiResult<Selection> {
+fn selection(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<SelectionPredicate> {
     let labels = context.query.get("labelSelector");
     let fields = context.query.get("fieldSelector");
     if labels.is_empty() && fields.is_empty() {
-        return Ok(Selection::default());
+        return Ok(SelectionPredicate::default());
     }
-    Ok(Selection::parse(found.resource, labels, fields)?.in_version(found.version.name))
+    Ok(SelectionPredicate::parse(found.resource, labels, fields)?.in_version(found.version.name))
 }
 
 /// Whether the client may be the proxy or DNS of an agent of 0.1.0, which cannot read the null lists of an EndpointSlice.
 /// The store has none. Kubernetes' own programs add a version to these names.
-fn reads_as_stored(context: &Context<'_>, found: Found<'_>) -> bool {
+fn reads_as_stored(context: &RequestContext<'_>, found: VersionedResource<'_>) -> bool {
     let agent = context.headers().get(http::header::USER_AGENT);
     found.resource.group == "discovery.k8s.io" && agent.is_some_and(|agent| agent == "kube-proxy" || agent == "coredns")
 }
 
-pub fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<ListQuery> {
+pub fn list(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<ListQuery> {
     let query = &context.query;
     let limit = query.number("limit")?.unwrap_or(0);
     Ok(ListQuery {
@@ -86,7 +86,7 @@ pub fn list(context: &Context<'_>, found: Found<'_>) -> ApiResult<ListQuery> {
     })
 }
 
-pub fn watch(context: &Context<'_>, found: Found<'_>) -> ApiResult<WatchQuery> {
+pub fn watch(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<WatchQuery> {
     let query = &context.query;
     let send_initial_events = query.find("sendInitialEvents").map(|_| query.is_true("sendInitialEvents"));
     Ok(WatchQuery {
@@ -101,7 +101,7 @@ pub fn watch(context: &Context<'_>, found: Found<'_>) -> ApiResult<WatchQuery> {
 }
 
 /// The selection of a watch. The deprecated path `/watch/…/name` also selects an object.
-fn watched(context: &Context<'_>, found: Found<'_>) -> ApiResult<Selection> {
+fn watched(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<SelectionPredicate> {
     let selection = selection(context, found)?;
     let name = &*context.info.name;
     if name.is_empty() {
@@ -109,7 +109,7 @@ fn watched(context: &Context<'_>, found: Found<'_>) -> ApiResult<Selection> {
     }
     if context.query.get("fieldSelector").is_empty() {
         let named = FieldSelector::equals("metadata.name", name).to_string();
-        let selection = Selection::parse(found.resource, context.query.get("labelSelector"), &named)?;
+        let selection = SelectionPredicate::parse(found.resource, context.query.get("labelSelector"), &named)?;
         return Ok(selection.in_version(found.version.name));
     }
     if selection.single_name() != Some(name) {
@@ -119,7 +119,7 @@ fn watched(context: &Context<'_>, found: Found<'_>) -> ApiResult<Selection> {
 }
 
 /// The options of a deletion, from the body or, without one, from the query. Also returns whether it is a dry run.
-pub async fn delete(context: &Context<'_>, body: RequestBody) -> ApiResult<(DeleteOptions, bool)> {
+pub async fn delete(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<(DeleteOptions, bool)> {
     let bytes = body.read().await?;
     let tree = if bytes.is_empty() {
         delete_of_query(context)?
@@ -147,12 +147,12 @@ pub async fn delete(context: &Context<'_>, body: RequestBody) -> ApiResult<(Dele
     Ok((options, !tree.array_at("dryRun").is_empty()))
 }
 
-fn dry_runs<'c>(context: &'c Context<'_>) -> Vec<&'c str> {
+fn dry_runs<'c>(context: &'c RequestContext<'_>) -> Vec<&'c str> {
     context.query.all("dryRun").collect()
 }
 
 /// The query parameters as DeleteOptions.
-fn delete_of_query(context: &Context<'_>) -> ApiResult<Value> {
+fn delete_of_query(context: &RequestContext<'_>) -> ApiResult<Value> {
     let query = &context.query;
     let mut tree = Map::new();
     if let Some(seconds) = query.number("gracePeriodSeconds")? {
@@ -174,8 +174,11 @@ fn delete_of_query(context: &Context<'_>) -> ApiResult<Value> {
 }
 
 const IGNORE_READ_ERROR: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
-const POLICIES: [(&str, Propagation); 3] =
-    [("Foreground", Propagation::Foreground), ("Background", Propagation::Background), ("Orphan", Propagation::Orphan)];
+const POLICIES: [(&str, DeletionPropagation); 3] = [
+    ("Foreground", DeletionPropagation::Foreground),
+    ("Background", DeletionPropagation::Background),
+    ("Orphan", DeletionPropagation::Orphan),
+];
 
 /// Parses DeleteOptions, and refuses contradictory ones.
 pub fn delete_of_tree(tree: &Value) -> ApiResult<DeleteOptions> {
@@ -202,7 +205,7 @@ pub fn delete_of_tree(tree: &Value) -> ApiResult<DeleteOptions> {
     if !errors.is_empty() {
         return Err(ApiError::invalid(&GroupVersionKind::new(META, "v1", "DeleteOptions"), "", &errors));
     }
-    let orphaning = |orphan| if orphan { Propagation::Orphan } else { Propagation::Background };
+    let orphaning = |orphan| if orphan { DeletionPropagation::Orphan } else { DeletionPropagation::Background };
     let text = |path: &str| tree.at(path).and_then(Value::as_str).map(str::to_owned);
     Ok(DeleteOptions {
         grace_period_seconds: tree.i64_at("gracePeriodSeconds"),
@@ -233,7 +236,7 @@ fn unsafe_deletion_errors(tree: &Value) -> field::ErrorList {
 }
 
 /// Refuses to delete unreadable objects without permission, or several at once.
-pub fn check_unsafe_deletion(context: &Context<'_>, options: &DeleteOptions) -> ApiResult<()> {
+pub fn check_unsafe_deletion(context: &RequestContext<'_>, options: &DeleteOptions) -> ApiResult<()> {
     const VERB: &str = "unsafe-delete-ignore-read-errors";
     if !options.only_unreadable {
         return Ok(());
@@ -243,7 +246,7 @@ pub fn check_unsafe_deletion(context: &Context<'_>, options: &DeleteOptions) -> 
         let why = "is not allowed with DELETECOLLECTION, try again after removing the option";
         return Err(invalid("DeleteOptions", field::Error::invalid(&field::Path::new(IGNORE_READ_ERROR), true, why)));
     }
-    let wanted = Attributes { verb: VERB, ..context.attributes(None) };
+    let wanted = RequestAttributes { verb: VERB, ..context.attributes(None) };
     match context.server.config.authorizer.authorize(&wanted) {
         Decision::Allow(_) => Ok(()),
         Decision::Deny(reason) | Decision::NoOpinion(reason) => {

@@ -14,13 +14,13 @@ const INTERVAL: Duration = Duration::from_millis(5);
 const FREE: u32 = 8;
 
 #[derive(Default)]
-pub struct Pace {
+pub struct WatchPace {
     /// When the last batch would have been sent at an even pace; `None` before the first.
     even: Option<Instant>,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl Pace {
+impl WatchPace {
     /// Records that everything was sent that was ready.
     pub fn sent(&mut self) {
         let now = Instant::now();
@@ -50,7 +50,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_long_bursts_are_slowed_down() {
-        let mut pace = Pace::default();
+        let mut pace = WatchPace::default();
         let started = Instant::now();
         for _ in 0..FREE {
             poll_fn(|context| pace.poll(context)).await;

@@ -7,23 +7,25 @@ use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::decode::{FieldValidation, Misfit, Repeated, field_validation, media_type, settle, unsupported};
-use super::expected::Expected;
+use super::decode::{
+    DuplicateKeys, FieldValidation, KindDecodeError, field_validation, media_type, settle, unsupported,
+};
+use super::expected::ExpectedKind;
 use super::go;
 use super::options::invalid;
-use crate::state::Context;
+use crate::state::RequestContext;
 
-enum Operation {
+enum PatchBody {
     Json(JsonPatch),
     Merge(Value),
     Strategic(Value),
 }
 
 /// A parsed patch, which can be applied repeatedly.
-pub struct Patch<'a> {
-    operation: Operation,
-    expected: Expected<'a>,
-    repeated: Repeated,
+pub struct ParsedPatch<'a> {
+    operation: PatchBody,
+    expected: ExpectedKind<'a>,
+    repeated: DuplicateKeys,
     /// Errors of strict validation in the operations of a JSON patch.
     faults: Vec<String>,
     validation: FieldValidation,
@@ -35,19 +37,19 @@ const ACCEPTED: &str = "application/json-patch+json, application/merge-patch+jso
 const ACCEPTED_FOR_CUSTOM: &str =
     "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
-fn audit(context: &Context<'_>, patch: &Bytes) {
+fn audit(context: &RequestContext<'_>, patch: &Bytes) {
     let parsed = || decode_bytes(patch, ContentType::Json).or_else(|_| decode_bytes(patch, ContentType::Yaml)).ok();
     context.trail.iter().for_each(|trail| trail.request_body(|| parsed().map(|decoded| decoded.object)));
 }
 
 /// The type of the patch in the body.
-pub fn type_of(context: &Context<'_>) -> ApiResult<PatchType> {
+pub fn type_of(context: &RequestContext<'_>) -> ApiResult<PatchType> {
     PatchType::from_content_type(media_type(context)).ok_or_else(|| unsupported(ACCEPTED))
 }
 
-impl<'a> Patch<'a> {
-    /// Parses any patch except server-side apply, which is a [`Configuration`].
-    pub fn read(context: &Context<'_>, expected: impl Into<Expected<'a>>, bytes: &Bytes) -> ApiResult<Self> {
+impl<'a> ParsedPatch<'a> {
+    /// Parses any patch except server-side apply, which is a [`ApplyConfiguration`].
+    pub fn read(context: &RequestContext<'_>, expected: impl Into<ExpectedKind<'a>>, bytes: &Bytes) -> ApiResult<Self> {
         audit(context, bytes);
         let expected = expected.into();
         let validation = field_validation(context);
@@ -56,57 +58,59 @@ impl<'a> Patch<'a> {
             return Err(invalid("PatchOptions", field::Error::forbidden(&field::Path::new("force"), why)));
         }
         let (operation, duplicates) = match type_of(context)? {
-            PatchType::Json => (Operation::Json(JsonPatch::parse(bytes)?), Vec::new()),
+            PatchType::Json => (PatchBody::Json(JsonPatch::parse(bytes)?), Vec::new()),
             PatchType::Merge => {
                 let decoded = decode_bytes(bytes, ContentType::Json)?;
-                (Operation::Merge(decoded.object), decoded.duplicates)
+                (PatchBody::Merge(decoded.object), decoded.duplicates)
             }
             // Upstream does not support strategic merge patches for custom kinds.
             PatchType::Strategic if expected.is_custom() => return Err(unsupported(ACCEPTED_FOR_CUSTOM)),
             PatchType::Strategic => {
                 let decoded = decode_bytes(bytes, ContentType::Json)?;
-                (Operation::Strategic(decoded.object), decoded.duplicates)
+                (PatchBody::Strategic(decoded.object), decoded.duplicates)
             }
             PatchType::Apply => return Err(unsupported(ACCEPTED)),
         };
-        let strict = validation != FieldValidation::Ignore && matches!(operation, Operation::Json(_));
+        let strict = validation != FieldValidation::Ignore && matches!(operation, PatchBody::Json(_));
         let faults = if strict { operation_faults(bytes)? } else { Vec::new() };
-        let repeated = Repeated::Paths(duplicates);
+        let repeated = DuplicateKeys::Paths(duplicates);
         Ok(Self { operation, expected, repeated, faults, validation })
     }
 
     /// Returns the patched object and warnings.
     pub fn apply(&self, mut current: Value) -> ApiResult<(Value, Vec<String>)> {
         match &self.operation {
-            Operation::Json(patch) => patch.apply(&mut current)?,
-            Operation::Merge(patch) => merge_patch(&mut current, patch)?,
-            Operation::Strategic(patch) => {
+            PatchBody::Json(patch) => patch.apply(&mut current)?,
+            PatchBody::Merge(patch) => merge_patch(&mut current, patch)?,
+            PatchBody::Strategic(patch) => {
                 let root = schema::type_of(&self.expected.kind).ok_or_else(|| unsupported(ACCEPTED))?;
-                strategic::merge(&mut current, patch.clone(), &schema::Schema, root)?;
+                strategic::merge(&mut current, patch.clone(), &schema::BuiltinSchema, root)?;
             }
         }
         let with_faults = |texts: Vec<String>| self.faults.iter().cloned().chain(texts).collect();
         match settle(&mut current, &self.expected, &self.repeated, self.validation) {
             Ok(_) if self.validation == FieldValidation::Strict && !self.faults.is_empty() => {
-                Err(self.refusal(&current, Misfit::Strict(self.faults.clone())))
+                Err(self.refusal(&current, KindDecodeError::Strict(self.faults.clone())))
             }
             Ok(warnings) => Ok((current, with_faults(warnings))),
-            Err(Misfit::Strict(texts)) => Err(self.refusal(&current, Misfit::Strict(with_faults(texts)))),
-            Err(misfit) => Err(self.refusal(&current, misfit)),
+            Err(KindDecodeError::Strict(texts)) => {
+                Err(self.refusal(&current, KindDecodeError::Strict(with_faults(texts))))
+            }
+            Err(decode_error) => Err(self.refusal(&current, decode_error)),
         }
     }
 
     /// The error if the result does not fit the kind. It shows a strategic merge patch itself, and the result of other
     /// patches.
-    fn refusal(&self, result: &Value, misfit: Misfit) -> ApiError {
+    fn refusal(&self, result: &Value, decode_error: KindDecodeError) -> ApiError {
         let strategic = match &self.operation {
-            Operation::Strategic(patch) => Some(patch),
+            PatchBody::Strategic(patch) => Some(patch),
             _ => None,
         };
-        let why = match misfit {
-            Misfit::Type(why) if strategic.is_some() => go::restore_error(&why).unwrap_or(why),
-            Misfit::Type(why) => why,
-            Misfit::Strict(texts) => format!("strict decoding error: {}", texts.join(", ")),
+        let why = match decode_error {
+            KindDecodeError::Type(why) if strategic.is_some() => go::restore_error(&why).unwrap_or(why),
+            KindDecodeError::Type(why) => why,
+            KindDecodeError::Strict(texts) => format!("strict decoding error: {}", texts.join(", ")),
         };
         let value = strategic.map_or_else(|| result.to_string(), go_text);
         let error = field::Error::invalid(&field::Path::new("patch"), value, why);
@@ -130,17 +134,17 @@ fn operation_faults(bytes: &Bytes) -> ApiResult<Vec<String>> {
 }
 
 /// The body and options of a server-side apply request.
-pub struct Configuration {
+pub struct ApplyConfiguration {
     /// As the client wrote it: fields that it omits are not affected.
     pub object: Value,
     pub force: bool,
-    repeated: Repeated,
+    repeated: DuplicateKeys,
     validation: FieldValidation,
 }
 
-impl Configuration {
+impl ApplyConfiguration {
     /// Parses YAML or JSON.
-    pub fn read(context: &Context<'_>, bytes: &Bytes) -> ApiResult<Self> {
+    pub fn read(context: &RequestContext<'_>, bytes: &Bytes) -> ApiResult<Self> {
         audit(context, bytes);
         let validation = field_validation(context);
         if context.query.get("fieldManager").is_empty() {
@@ -161,7 +165,7 @@ impl Configuration {
         }
         let force = context.query.is_true("force");
         // Duplicates in JSON are also reported as those of YAML.
-        let repeated = Repeated::in_yaml(decoded.duplicates, bytes);
+        let repeated = DuplicateKeys::in_yaml(decoded.duplicates, bytes);
         Ok(Self { object: decoded.object, force, repeated, validation })
     }
 

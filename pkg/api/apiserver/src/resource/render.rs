@@ -4,49 +4,55 @@
 //! limit for all objects. Generated structs would be a second form of every kind; objects stored as protobuf would have
 //! to be decoded for every selector and patch.
 
-use apimachinery::compact::Cursor;
+use apimachinery::compact::JsonCursor;
 use apimachinery::{ApiError, ApiResult, GroupVersion};
 use bytes::Bytes;
 use http::StatusCode;
-use registry::{Found, StoredObject};
+use registry::{StoredObject, VersionedResource};
 use schema::Type;
-use schema::protobuf::{self, Envelope};
+use schema::protobuf::{self, ProtobufEnvelope};
 use serde_json::Value;
 
 use super::partial::{malformed, partial, put_partial};
 use super::table;
-use crate::http::negotiate::{Form, Format, Media, MetaVersion, Offer, negotiate_offer};
+use crate::http::negotiate::{
+    MetaVersion, NegotiatedMedia, Representation, SupportedFormats, WireFormat, negotiate_offer,
+};
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// Negotiates the format of a response with objects of this resource.
-pub fn negotiate(context: &Context<'_>, found: Found<'_>, stream: bool) -> ApiResult<Media> {
-    let offer = Offer { forms: true, protobuf: type_of(found).is_some(), stream };
+pub fn negotiate(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    stream: bool,
+) -> ApiResult<NegotiatedMedia> {
+    let offer = SupportedFormats { forms: true, protobuf: type_of(found).is_some(), stream };
     negotiate_offer(context.headers(), &context.query, offer)
 }
 
 /// The type of the objects; `None` if the type table does not have it, which excludes protobuf.
-pub fn type_of(found: Found<'_>) -> Option<Type> {
+pub fn type_of(found: VersionedResource<'_>) -> Option<Type> {
     Type::lookup(found.resource.group, found.version.name, found.resource.kind)
 }
 
 /// Returns true if the client wants the stored bytes unchanged.
-pub fn is_verbatim(found: Found<'_>, media: Media) -> bool {
-    is_stored_json(found, media) && media.form == Form::Whole
+pub fn is_verbatim(found: VersionedResource<'_>, media: NegotiatedMedia) -> bool {
+    is_stored_json(found, media) && media.form == Representation::Whole
 }
 
 /// Returns true if the response can be made of pieces of the stored bytes.
-pub fn is_stored_json(found: Found<'_>, media: Media) -> bool {
-    found.is_stored_form() && media.format == Format::Json && !media.pretty
+pub fn is_stored_json(found: VersionedResource<'_>, media: NegotiatedMedia) -> bool {
+    found.is_stored_form() && media.format == WireFormat::Json && !media.pretty
 }
 
 /// Returns true if the client wants whole objects in protobuf.
-pub fn is_message(media: Media) -> bool {
-    media.format == Format::Protobuf && media.form == Form::Whole
+pub fn is_message(media: NegotiatedMedia) -> bool {
+    media.format == WireFormat::Protobuf && media.form == Representation::Whole
 }
 
 /// The protobuf encoding of a stored object in the requested version, cached if that is the storage version.
-pub fn message(found: Found<'_>, stored: &StoredObject) -> ApiResult<Bytes> {
+pub fn message(found: VersionedResource<'_>, stored: &StoredObject) -> ApiResult<Bytes> {
     let type_ = type_of(found).ok_or_else(ApiError::page_not_found)?;
     if found.is_stored_form() {
         return Ok(stored.encoding(|stored| protobuf::message(type_, &stored.decode()).into()));
@@ -56,27 +62,27 @@ pub fn message(found: Found<'_>, stored: &StoredObject) -> ApiResult<Bytes> {
 
 /// A response with one stored object.
 pub fn stored(
-    context: &Context<'_>,
-    found: Found<'_>,
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
     stored: &StoredObject,
     code: StatusCode,
-    media: Media,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     if !is_message(media) {
         return object(context, found, stored.body().clone(), code, media);
     }
     let message = message(found, stored)?;
-    let envelope = Envelope { api_version: &api_version(found), kind: found.resource.kind };
+    let envelope = ProtobufEnvelope { api_version: &api_version(found), kind: found.resource.kind };
     Ok(respond::protobuf_bytes(code, envelope.around(&message)))
 }
 
 /// A response with one object, given as stored bytes.
 pub fn object(
-    context: &Context<'_>,
-    found: Found<'_>,
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
     body: Bytes,
     code: StatusCode,
-    media: Media,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     if is_verbatim(found, media) {
         return Ok(respond::json_bytes(code, body));
@@ -86,20 +92,20 @@ pub fn object(
 
 /// A response with a tree in the requested version.
 pub fn tree(
-    context: &Context<'_>,
-    found: Found<'_>,
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
     tree: Value,
     code: StatusCode,
-    media: Media,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     let answer = match media.form {
-        Form::Whole => tree,
-        Form::Partial => partial(&tree, media.version),
-        Form::Table => {
-            let options = table::Options::from_query(context, media.version)?;
+        Representation::Whole => tree,
+        Representation::Partial => partial(&tree, media.version),
+        Representation::Table => {
+            let options = table::TableOptions::from_query(context, media.version)?;
             table::of(found, options, std::slice::from_ref(&tree), &tree)
         }
-        Form::PartialList => {
+        Representation::PartialList => {
             let name = go_type(found, "");
             return Err(ApiError::not_acceptable(format!(
                 "you requested PartialObjectMetadataList, but the requested object is not a list ({name})"
@@ -110,7 +116,7 @@ pub fn tree(
 }
 
 /// A stored object as a tree in the requested version.
-pub fn tree_of(found: Found<'_>, body: &[u8]) -> ApiResult<Value> {
+pub fn tree_of(found: VersionedResource<'_>, body: &[u8]) -> ApiResult<Value> {
     let mut tree: Value = serde_json::from_slice(body).map_err(ApiError::internal)?;
     if !found.is_stored_form() {
         found.resource.to_version(&mut tree, found.version.name)?;
@@ -127,13 +133,13 @@ pub fn go_package(group: &str) -> &str {
 }
 
 /// Go's type name of the objects, or with the suffix `List` that of their lists.
-pub fn go_type(found: Found<'_>, suffix: &str) -> String {
+pub fn go_type(found: VersionedResource<'_>, suffix: &str) -> String {
     format!("*{}.{}{suffix}", go_package(found.resource.group), found.resource.kind)
 }
 
 /// A cursor before the metadata of a stored object, which always has some.
-fn at_metadata(body: &[u8]) -> ApiResult<Cursor<'_>> {
-    let mut cursor = Cursor::new(body);
+fn at_metadata(body: &[u8]) -> ApiResult<JsonCursor<'_>> {
+    let mut cursor = JsonCursor::new(body);
     cursor.find("metadata").ok_or_else(malformed)?;
     Ok(cursor)
 }
@@ -152,22 +158,24 @@ pub fn partial_message(body: &[u8]) -> ApiResult<Bytes> {
 }
 
 /// Returns true if the response is protobuf, and can be made of the stored metadata.
-pub fn is_partial_message(found: Found<'_>, media: Media) -> bool {
+pub fn is_partial_message(found: VersionedResource<'_>, media: NegotiatedMedia) -> bool {
     found.is_stored_form()
-        && media.format == Format::Protobuf
-        && matches!(media.form, Form::Partial | Form::PartialList)
+        && media.format == WireFormat::Protobuf
+        && matches!(media.form, Representation::Partial | Representation::PartialList)
 }
 
 /// A stored object as a tree in the requested version; only its metadata if the client wants no more.
-pub fn needed_tree(found: Found<'_>, body: &[u8], media: Media) -> ApiResult<Value> {
+pub fn needed_tree(found: VersionedResource<'_>, body: &[u8], media: NegotiatedMedia) -> ApiResult<Value> {
     match media.form {
-        Form::Partial | Form::PartialList if found.is_stored_form() => tree_of(found, &cut(body, media.version)?),
+        Representation::Partial | Representation::PartialList if found.is_stored_form() => {
+            tree_of(found, &cut(body, media.version)?)
+        }
         _ => tree_of(found, body),
     }
 }
 
 /// The `apiVersion` of objects at this endpoint.
-pub fn api_version(found: Found<'_>) -> String {
+pub fn api_version(found: VersionedResource<'_>) -> String {
     GroupVersion::new(found.resource.group, found.version.name).to_string()
 }
 
@@ -202,7 +210,7 @@ mod tests {
             "ownerReferences": [{ "apiVersion": "v1", "controller": true, "kind": "K", "name": "o", "uid": "u" }],
         });
         let object = json!({ "data": { "metadata": "{}" }, "metadata": metadata, "spec": {} });
-        let envelope = Envelope { api_version: "meta.k8s.io/v1", kind: "PartialObjectMetadata" };
+        let envelope = ProtobufEnvelope { api_version: "meta.k8s.io/v1", kind: "PartialObjectMetadata" };
         let kind = GroupVersion::parse(envelope.api_version).with_kind(envelope.kind);
         let direct = envelope.around(&partial_message(object.to_string().as_bytes()).unwrap());
         let by_tree = protobuf::encode(&partial(&object, MetaVersion::V1)).unwrap();

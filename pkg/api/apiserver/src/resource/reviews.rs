@@ -5,7 +5,7 @@ use apimachinery::{ApiError, ApiResult, UserInfo};
 use auth::authz::{ReviewedAccess, access_of_review};
 use auth::rbac::rules_of_review;
 use http::StatusCode;
-use registry::Found;
+use registry::VersionedResource;
 use serde_json::{Value, json};
 
 use super::{decode, subresource};
@@ -13,12 +13,16 @@ use crate::http::body::RequestBody;
 use crate::http::negotiate::negotiate;
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
-use crate::state::{Context, method_not_allowed};
+use crate::state::{RequestContext, method_not_allowed};
 
-pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     // Reviews have no table form.
     let media = negotiate(context.headers(), &context.query, false)?;
-    let decode::Body { mut object, warnings } = decode::object(context, found, body).await?;
+    let decode::SubmittedObject { mut object, warnings } = decode::object(context, found, body).await?;
     if found.resource.plural == "bindings" {
         return subresource::bind_named(context, found, object).await;
     }
@@ -43,7 +47,7 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
     Ok(response)
 }
 
-async fn token_review(context: &Context<'_>, review: &Value) -> ApiResult<Value> {
+async fn token_review(context: &RequestContext<'_>, review: &Value) -> ApiResult<Value> {
     let token = review.str_at("spec/token");
     if token.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
@@ -64,7 +68,7 @@ async fn token_review(context: &Context<'_>, review: &Value) -> ApiResult<Value>
 }
 
 /// A review about a namespace must be sent to that namespace.
-fn settle_namespace(context: &Context<'_>, found: Found<'_>, review: &mut Value) -> ApiResult<()> {
+fn settle_namespace(context: &RequestContext<'_>, found: VersionedResource<'_>, review: &mut Value) -> ApiResult<()> {
     if !found.resource.namespaced {
         return Ok(());
     }
@@ -79,11 +83,11 @@ fn settle_namespace(context: &Context<'_>, found: Found<'_>, review: &mut Value)
     Ok(())
 }
 
-fn access_review(context: &Context<'_>, review: &Value, me: Option<&UserInfo>) -> Value {
+fn access_review(context: &RequestContext<'_>, review: &Value, me: Option<&UserInfo>) -> Value {
     access_of_review(&*context.server.config.authorizer, &ReviewedAccess::read(review, me))
 }
 
-fn rules_review(context: &Context<'_>, review: &Value) -> ApiResult<Value> {
+fn rules_review(context: &RequestContext<'_>, review: &Value) -> ApiResult<Value> {
     let namespace = review.str_at("spec/namespace");
     if namespace.is_empty() {
         return Err(ApiError::bad_request("no namespace on request"));

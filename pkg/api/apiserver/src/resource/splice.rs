@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::http::body::{BoxError, ResponseBody};
 use crate::http::compress::{self, COMPRESS_FROM};
-use crate::http::negotiate::{Format, Media};
+use crate::http::negotiate::{NegotiatedMedia, WireFormat};
 use crate::http::respond::{self, Response};
 
 /// Smaller lists are sent as a whole, larger ones in chunks of about this size.
@@ -23,7 +23,7 @@ const CHUNK: usize = 128 * 1024;
 
 /// `{head…,"field":[…]}`. With `untyped`, the items lose their `apiVersion` and `kind`.
 pub fn json(headers: &HeaderMap, head: &Value, field: &str, items: Vec<Bytes>, untyped: bool) -> Response {
-    send(headers, Format::Json, Splicer::new(opened(head, field), items, Between::Commas { untyped }))
+    send(headers, WireFormat::Json, ListSplicer::new(opened(head, field), items, ListFraming::Commas { untyped }))
 }
 
 /// `{head…,"field":[`
@@ -39,13 +39,17 @@ pub fn opened(head: &Value, field: &str) -> Vec<u8> {
 pub fn protobuf(headers: &HeaderMap, head: &Value, items: Vec<Bytes>) -> ApiResult<Response> {
     let Some(list) = ListHead::new(head, items.iter().map(Bytes::len)) else {
         // Returns the error for kinds without a protobuf encoding, which negotiation should have excluded.
-        return respond::value(StatusCode::OK, head, Media { format: Format::Protobuf, ..Media::default() });
+        return respond::value(
+            StatusCode::OK,
+            head,
+            NegotiatedMedia { format: WireFormat::Protobuf, ..NegotiatedMedia::default() },
+        );
     };
     let (start, prefix) = list.into_bytes();
-    Ok(send(headers, Format::Protobuf, Splicer::new(start, items, Between::Prefixes(prefix))))
+    Ok(send(headers, WireFormat::Protobuf, ListSplicer::new(start, items, ListFraming::Prefixes(prefix))))
 }
 
-fn send(headers: &HeaderMap, format: Format, mut splicer: Splicer) -> Response {
+fn send(headers: &HeaderMap, format: WireFormat, mut splicer: ListSplicer) -> Response {
     let kind = respond::content_type(format);
     if splicer.size <= CHUNK {
         return respond::stream(kind, ResponseBody::full(splicer.next_chunk().unwrap_or_default()));
@@ -63,7 +67,7 @@ fn send(headers: &HeaderMap, format: Format, mut splicer: Splicer) -> Response {
 }
 
 fn compressed_chunk(
-    splicer: &mut Splicer,
+    splicer: &mut ListSplicer,
     encoder: &mut Option<GzEncoder<Vec<u8>>>,
 ) -> Option<Result<Bytes, BoxError>> {
     loop {
@@ -83,16 +87,16 @@ fn compressed_chunk(
 
 /// The bytes around the items.
 #[derive(Clone, Copy)]
-enum Between {
+enum ListFraming {
     /// Commas between the items, and the end of the list and its object after the last.
     Commas { untyped: bool },
     /// A prefix before each item.
     Prefixes(ItemPrefix),
 }
 
-struct Splicer {
+struct ListSplicer {
     items: IntoIter<Bytes>,
-    between: Between,
+    between: ListFraming,
     first: bool,
     /// The bytes before the first item, until they have been sent.
     start: Option<Vec<u8>>,
@@ -101,8 +105,8 @@ struct Splicer {
     size: usize,
 }
 
-impl Splicer {
-    fn new(start: Vec<u8>, items: Vec<Bytes>, between: Between) -> Self {
+impl ListSplicer {
+    fn new(start: Vec<u8>, items: Vec<Bytes>, between: ListFraming) -> Self {
         let size = start.len() + items.iter().map(|item| item.len() + 4).sum::<usize>();
         Self { items: items.into_iter(), between, first: true, start: Some(start), ended: false, size }
     }
@@ -117,18 +121,18 @@ impl Splicer {
         while chunk.len() < CHUNK {
             let Some(item) = self.items.next() else {
                 self.ended = true;
-                if matches!(self.between, Between::Commas { .. }) {
+                if matches!(self.between, ListFraming::Commas { .. }) {
                     chunk.extend_from_slice(b"]}\n");
                 }
                 break;
             };
             match self.between {
-                Between::Commas { .. } if std::mem::take(&mut self.first) => {}
-                Between::Commas { .. } => chunk.push(b','),
-                Between::Prefixes(prefix) => prefix.put(&mut chunk, item.len()),
+                ListFraming::Commas { .. } if std::mem::take(&mut self.first) => {}
+                ListFraming::Commas { .. } => chunk.push(b','),
+                ListFraming::Prefixes(prefix) => prefix.put(&mut chunk, item.len()),
             }
             match self.between {
-                Between::Commas { untyped: true } => super::untyped::put(&item, &mut chunk),
+                ListFraming::Commas { untyped: true } => super::untyped::put(&item, &mut chunk),
                 _ => chunk.extend_from_slice(&item),
             }
         }
@@ -142,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    fn whole(mut splicer: Splicer) -> (Vec<u8>, usize) {
+    fn whole(mut splicer: ListSplicer) -> (Vec<u8>, usize) {
         let mut bytes = Vec::new();
         let mut pieces = 0;
         while let Some(chunk) = splicer.next_chunk() {
@@ -158,7 +162,7 @@ mod tests {
             let items: Vec<Bytes> =
                 (0..count).map(|i| Bytes::from(format!("{{\"n\":{i},\"s\":\"{i:0100}\"}}"))).collect();
             let (bytes, pieces) =
-                whole(Splicer::new(b"{\"items\":[".to_vec(), items, Between::Commas { untyped: false }));
+                whole(ListSplicer::new(b"{\"items\":[".to_vec(), items, ListFraming::Commas { untyped: false }));
             let list: Value = serde_json::from_slice(&bytes).unwrap();
             assert_eq!(list["items"].as_array().unwrap().len(), count);
             assert_eq!(pieces > 1, count == 3000, "{count}");
@@ -170,7 +174,7 @@ mod tests {
         let items: Vec<Bytes> = (0..200).map(|i| Bytes::from(vec![0; i * 40])).collect();
         let head = json!({"apiVersion": "v1", "kind": "PodList", "metadata": {}});
         let (start, prefix) = ListHead::new(&head, items.iter().map(Bytes::len)).unwrap().into_bytes();
-        let splicer = Splicer::new(start, items, Between::Prefixes(prefix));
+        let splicer = ListSplicer::new(start, items, ListFraming::Prefixes(prefix));
         let size = splicer.size;
         assert!(whole(splicer).0.len() <= size);
     }

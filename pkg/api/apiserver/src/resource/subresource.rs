@@ -1,12 +1,12 @@
 //! Subresources: scale, binding, eviction, token, and parts of objects with their own rules.
 
-use apimachinery::annotate::Annotate as _;
+use apimachinery::annotate::AuditAnnotator as _;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::PatchType;
-use apimachinery::tree::Fill as _;
+use apimachinery::tree::FillFields as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use http::StatusCode;
-use registry::{Application, Call, Change, Found, Replacement};
+use registry::{ApplyRequest, ObjectChange, ReplacementObject, VersionedResource, WriteCall};
 use serde_json::{Value, json};
 
 use super::{decode, get, options, patch, reach_version, write};
@@ -14,10 +14,14 @@ use crate::http::body::RequestBody;
 use crate::http::negotiate::negotiate;
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
-use crate::state::{Context, method_not_allowed};
+use crate::state::{RequestContext, method_not_allowed};
 use crate::stream;
 
-pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let info = &context.info;
     let sub = found.version.subresource(info.subresource).ok_or_else(ApiError::page_not_found)?;
     let streams = matches!(sub.name, "exec" | "attach" | "portforward" | "log" | "proxy");
@@ -43,7 +47,7 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
     }
 }
 
-fn created(context: &Context<'_>, call: &Call<'_>) -> ApiResult<Response> {
+fn created(context: &RequestContext<'_>, call: &WriteCall<'_>) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, false)?;
     let status = json!({ "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Success", "code": 201 });
     let mut response = respond::value(StatusCode::CREATED, &status, media)?;
@@ -51,9 +55,9 @@ fn created(context: &Context<'_>, call: &Call<'_>) -> ApiResult<Response> {
     Ok(response)
 }
 
-async fn binding(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+async fn binding(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
     let kind = GroupVersionKind::new("", "v1", "Binding");
-    let decode::Body { mut object, warnings } = decode::object(context, &kind, body).await?;
+    let decode::SubmittedObject { mut object, warnings } = decode::object(context, &kind, body).await?;
     let call = context.call(found, "binding")?;
     admit(context, &call, &kind, &mut object).await?;
     warnings.into_iter().for_each(|text| call.warn(text));
@@ -65,27 +69,40 @@ async fn binding(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> 
 }
 
 /// The deprecated endpoint `bindings`, where the body names the pod.
-pub async fn bind_named(context: &Context<'_>, found: Found<'_>, mut binding: Value) -> ApiResult<Response> {
+pub async fn bind_named(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    mut binding: Value,
+) -> ApiResult<Response> {
     let name = binding.name().to_owned();
-    let own = Call { name: &name, ..context.call(found, "")? };
+    let own = WriteCall { name: &name, ..context.call(found, "")? };
     admit(context, &own, &GroupVersionKind::new("", "v1", "Binding"), &mut binding).await?;
     let pods = context.registry().built_in().newest("", "pods").ok_or_else(ApiError::page_not_found)?;
-    let call = Call { name: binding.name(), ..context.call(pods, "binding")? };
+    let call = WriteCall { name: binding.name(), ..context.call(pods, "binding")? };
     context.registry().bind(&call, &binding).await?;
     created(context, &own)
 }
 
 /// Runs admission for the body of a POST that is not stored.
-async fn admit(context: &Context<'_>, call: &Call<'_>, kind: &GroupVersionKind, object: &mut Value) -> ApiResult<()> {
+async fn admit(
+    context: &RequestContext<'_>,
+    call: &WriteCall<'_>,
+    kind: &GroupVersionKind,
+    object: &mut Value,
+) -> ApiResult<()> {
     if object.namespace().is_empty() {
         object.metadata_mut().insert("namespace".to_owned(), call.namespace.into());
     }
     context.registry().admit_create(call, kind, object).await
 }
 
-async fn eviction(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+async fn eviction(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let kind = GroupVersionKind::new("policy", "v1", "Eviction");
-    let decode::Body { mut object, warnings } = decode::object(context, &kind, body).await?;
+    let decode::SubmittedObject { mut object, warnings } = decode::object(context, &kind, body).await?;
     let call = context.call(found, "eviction")?;
     admit(context, &call, &kind, &mut object).await?;
     if object.name() != context.info.name {
@@ -93,16 +110,16 @@ async fn eviction(context: &Context<'_>, found: Found<'_>, body: RequestBody) ->
     }
     let deletion = object.get("deleteOptions").cloned().unwrap_or(Value::Null);
     let dry_run = context.query.dry_run() || !deletion.array_at("dryRun").is_empty();
-    let call = Call { dry_run, ..call };
+    let call = WriteCall { dry_run, ..call };
     warnings.into_iter().for_each(|text| call.warn(text));
     context.registry().evict(&call, &options::delete_of_tree(&deletion)?).await?;
     created(context, &call)
 }
 
-async fn token(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+async fn token(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, false)?;
     let kind = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
-    let decode::Body { mut object, warnings } = decode::object(context, &kind, body).await?;
+    let decode::SubmittedObject { mut object, warnings } = decode::object(context, &kind, body).await?;
     let registry = context.registry();
     let account = registry.get(found.resource, &context.info.namespace, &context.info.name)?.decode();
     let call = context.call(found, "token")?;
@@ -148,7 +165,7 @@ fn settle_token_owner(kind: &GroupVersionKind, request: &mut Value, account: &Va
     Ok(())
 }
 
-async fn scale(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+async fn scale(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, false)?;
     let kind = GroupVersionKind::new("autoscaling", "v1", "Scale");
     let call = context.call(found, "scale")?;
@@ -159,24 +176,24 @@ async fn scale(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> Ap
             registry.get_scale(found, call.namespace, call.name)?
         }
         "update" => {
-            let decode::Body { object, warnings } = decode::object(context, &kind, body).await?;
+            let decode::SubmittedObject { object, warnings } = decode::object(context, &kind, body).await?;
             warnings.into_iter().for_each(|text| call.warn(text));
-            let change = Change::Replace(Replacement { object: &object, check: &|_, _| Ok(()) });
+            let change = ObjectChange::Replace(ReplacementObject { object: &object, check: &|_, _| Ok(()) });
             registry.update_scale(&call, change).await?
         }
         _ => {
             let patch_type = patch::type_of(context)?;
             let bytes = body.read().await?;
             if patch_type == PatchType::Apply {
-                let configuration = patch::Configuration::read(context, &bytes)?;
+                let configuration = patch::ApplyConfiguration::read(context, &bytes)?;
                 let check = |_: &Value, _: Option<&Value>| configuration.warnings().map(drop);
                 let config = &configuration.object;
                 let force = configuration.force;
-                registry.update_scale(&call, Change::Apply(Application { config, force, check: &check })).await?
+                registry.update_scale(&call, ObjectChange::Apply(ApplyRequest { config, force, check: &check })).await?
             } else {
-                let patch = patch::Patch::read(context, &kind, &bytes)?;
+                let patch = patch::ParsedPatch::read(context, &kind, &bytes)?;
                 let apply = |current: Value| patch.apply(current).map(|(new, _)| new);
-                registry.update_scale(&call, Change::Patch(&apply)).await?
+                registry.update_scale(&call, ObjectChange::Patch(&apply)).await?
             }
         }
     };

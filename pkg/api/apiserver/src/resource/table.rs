@@ -1,20 +1,20 @@
 //! Tables, which `kubectl get` prints.
 
-use apimachinery::compact::{Cursor, Projection};
+use apimachinery::compact::{FieldProjection, JsonCursor};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, field};
-use model::Column;
-use registry::{Found, StoredObject};
+use model::TableColumn;
+use registry::{StoredObject, VersionedResource};
 use serde_json::{Map, Value, json};
 
 use super::partial::{malformed, partial, put_partial};
 use super::splice;
 use crate::http::negotiate::MetaVersion;
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// What a row contains besides its cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rows {
+enum IncludeObject {
     None,
     Metadata,
     Object,
@@ -22,19 +22,19 @@ enum Rows {
 
 /// Options of a table.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
-    rows: Rows,
+pub struct TableOptions {
+    rows: IncludeObject,
     /// Without column definitions, because the client already has them.
     pub no_headers: bool,
     version: MetaVersion,
 }
 
-impl Options {
-    pub fn from_query(context: &Context<'_>, version: MetaVersion) -> ApiResult<Self> {
+impl TableOptions {
+    pub fn from_query(context: &RequestContext<'_>, version: MetaVersion) -> ApiResult<Self> {
         let rows = match context.query.get("includeObject") {
-            "" | "Metadata" => Rows::Metadata,
-            "None" => Rows::None,
-            "Object" => Rows::Object,
+            "" | "Metadata" => IncludeObject::Metadata,
+            "None" => IncludeObject::None,
+            "Object" => IncludeObject::Object,
             other => {
                 let path = field::Path::new("includeObject");
                 let known = ["Metadata", "None", "Object", ""];
@@ -47,7 +47,7 @@ impl Options {
 }
 
 /// A table of `objects`. Its metadata is that of `list`, which is a list or the single object.
-pub fn of(found: Found<'_>, options: Options, objects: &[Value], list: &Value) -> Value {
+pub fn of(found: VersionedResource<'_>, options: TableOptions, objects: &[Value], list: &Value) -> Value {
     let now = jiff::Timestamp::now().as_second();
     let mut table = head(found, options, list);
     table["rows"] = objects.iter().map(|object| row(found, options, object, now)).collect();
@@ -55,7 +55,7 @@ pub fn of(found: Found<'_>, options: Options, objects: &[Value], list: &Value) -
 }
 
 /// A table without its rows.
-pub fn head(found: Found<'_>, options: Options, list: &Value) -> Value {
+pub fn head(found: VersionedResource<'_>, options: TableOptions, list: &Value) -> Value {
     let mut metadata = Map::new();
     for field in ["resourceVersion", "continue", "remainingItemCount"] {
         if let Some(value) = list.at("metadata").and_then(|m| m.get(field)) {
@@ -71,29 +71,29 @@ pub fn head(found: Found<'_>, options: Options, list: &Value) -> Value {
 }
 
 /// The row of an object in its stored version, as JSON. The object's part is copied from the stored bytes.
-pub fn stored_row(found: Found<'_>, options: Options, body: &[u8], now: i64) -> ApiResult<Vec<u8>> {
+pub fn stored_row(found: VersionedResource<'_>, options: TableOptions, body: &[u8], now: i64) -> ApiResult<Vec<u8>> {
     let (tree, metadata) = read(body, found.resource.strategy.cell_fields()).ok_or_else(malformed)?;
     let mut row = Vec::with_capacity(metadata.len() + 512);
     row.extend_from_slice(br#"{"cells":"#);
     let cells = found.resource.strategy.cells(found.version, &tree, now);
     serde_json::to_writer(&mut row, &cells).map_err(ApiError::internal)?;
-    if options.rows != Rows::None {
+    if options.rows != IncludeObject::None {
         row.extend_from_slice(br#","object":"#);
     }
     match options.rows {
-        Rows::None => {}
-        Rows::Metadata => put_partial(metadata, options.version, &mut row),
-        Rows::Object => row.extend_from_slice(body),
+        IncludeObject::None => {}
+        IncludeObject::Metadata => put_partial(metadata, options.version, &mut row),
+        IncludeObject::Object => row.extend_from_slice(body),
     }
     row.push(b'}');
     Ok(row)
 }
 
 /// The needed parts of a stored object as a tree, and the text of its metadata.
-fn read(body: &[u8], needed: Projection) -> Option<(Value, &[u8])> {
+fn read(body: &[u8], needed: FieldProjection) -> Option<(Value, &[u8])> {
     let mut fields = Map::new();
     let mut metadata = &b"{}"[..];
-    Cursor::new(body).fields(|cursor, name| {
+    JsonCursor::new(body).fields(|cursor, name| {
         let rest = cursor.rest();
         cursor.project_field(needed, name, &mut fields)?;
         if name == b"metadata" {
@@ -105,7 +105,7 @@ fn read(body: &[u8], needed: Projection) -> Option<(Value, &[u8])> {
 }
 
 /// The table of one object in its stored version, as JSON.
-pub fn of_stored(found: Found<'_>, options: Options, stored: &StoredObject) -> ApiResult<Vec<u8>> {
+pub fn of_stored(found: VersionedResource<'_>, options: TableOptions, stored: &StoredObject) -> ApiResult<Vec<u8>> {
     let list = json!({ "metadata": { "resourceVersion": stored.revision().to_string() } });
     let mut table = splice::opened(&head(found, options, &list), "rows");
     table.extend(stored_row(found, options, stored.body(), jiff::Timestamp::now().as_second())?);
@@ -113,7 +113,7 @@ pub fn of_stored(found: Found<'_>, options: Options, stored: &StoredObject) -> A
     Ok(table)
 }
 
-fn row(found: Found<'_>, options: Options, object: &Value, now: i64) -> Value {
+fn row(found: VersionedResource<'_>, options: TableOptions, object: &Value, now: i64) -> Value {
     let strategy = &found.resource.strategy;
     // The cells of built-in kinds are computed from the stored form.
     let cells = if found.is_stored_form() || found.resource.form.is_some() {
@@ -125,13 +125,13 @@ fn row(found: Found<'_>, options: Options, object: &Value, now: i64) -> Value {
         strategy.cells(found.version, &stored, now)
     };
     match options.rows {
-        Rows::None => json!({ "cells": cells }),
-        Rows::Metadata => json!({ "cells": cells, "object": partial(object, options.version) }),
-        Rows::Object => json!({ "cells": cells, "object": object }),
+        IncludeObject::None => json!({ "cells": cells }),
+        IncludeObject::Metadata => json!({ "cells": cells, "object": partial(object, options.version) }),
+        IncludeObject::Object => json!({ "cells": cells, "object": object }),
     }
 }
 
-fn definition(column: &Column) -> Value {
+fn definition(column: &TableColumn) -> Value {
     json!({
         "name": column.name, "type": column.type_, "format": column.format, "description": column.description,
         "priority": column.priority,

@@ -1,7 +1,7 @@
 //! Removes `apiVersion` and `kind` from the items of built-in lists, as upstream does. Typed clients compare such items
 //! with objects that have neither.
 
-use apimachinery::compact::Cursor;
+use apimachinery::compact::JsonCursor;
 use serde_json::Value;
 
 pub fn tree(mut item: Value) -> Value {
@@ -18,7 +18,7 @@ pub fn put(stored: &[u8], out: &mut Vec<u8>) {
     out.push(b'{');
     let mut rest = stored.get(1..).unwrap_or_default();
     loop {
-        let mut cursor = Cursor::new(rest);
+        let mut cursor = JsonCursor::new(rest);
         // The last field, which has no comma, is never one of the two.
         let Some(name) = cursor.name().filter(|_| cursor.skip().is_some() && cursor.take(b',')) else { break };
         if name != b"kind" && name != b"apiVersion" {

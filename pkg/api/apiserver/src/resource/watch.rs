@@ -12,21 +12,21 @@ use futures::Stream;
 use http::HeaderValue;
 use model::Resource;
 use rand::Rng as _;
-use registry::{Found, StoredObject, WatchEvent};
+use registry::{StoredObject, VersionedResource, WatchEvent};
 use schema::Type;
-use schema::protobuf::{self, Envelope, WatchFrame};
+use schema::protobuf::{self, ProtobufEnvelope, WatchFrame};
 use serde_json::{Value, json};
 use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::pace::Pace;
+use super::pace::WatchPace;
 use super::partial::partial;
 use super::render::{self, api_version, needed_tree};
 use super::{options, table};
 use crate::http::body::{BoxError, ResponseBody};
-use crate::http::negotiate::{Form, Format, Media};
+use crate::http::negotiate::{NegotiatedMedia, Representation, WireFormat};
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// Watches without a timeout end after a random time between this and twice as long.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1800);
@@ -34,13 +34,13 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1800);
 /// need new pages each time.
 const BATCH: usize = 8 * 1024;
 
-pub async fn serve(context: &Context<'_>, found: Found<'_>) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Response> {
     let media = render::negotiate(context, found, true)?;
-    let tables = table::Options::from_query(context, media.version)?;
+    let tables = table::TableOptions::from_query(context, media.version)?;
     let query = options::watch(context, found)?;
     let timeout = context.query.number("timeoutSeconds")?.and_then(|n| u64::try_from(n).ok()).filter(|n| *n > 0);
     let timeout = timeout.map_or_else(random_timeout, Duration::from_secs);
-    let encoder = Encoder {
+    let encoder = WatchEncoder {
         resource: found.resource.clone(),
         version: found.version.name,
         api_version: api_version(found),
@@ -64,10 +64,10 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>) -> ApiResult<Respons
         }
         Err(error) => return Err(error),
     };
-    let frames = Frames {
+    let frames = WatchFrames {
         encoder,
         events,
-        pace: Pace::default(),
+        pace: WatchPace::default(),
         timeout: Box::pin(tokio::time::sleep(timeout)),
         shutdown: Box::pin(end.token().cancelled_owned()),
     };
@@ -77,10 +77,10 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>) -> ApiResult<Respons
 }
 
 /// The media type of events.
-fn stream_type(media: Media) -> HeaderValue {
+fn stream_type(media: NegotiatedMedia) -> HeaderValue {
     match media.format {
-        Format::Protobuf => HeaderValue::from_static("application/vnd.kubernetes.protobuf;stream=watch"),
-        _ => respond::content_type(Format::Json),
+        WireFormat::Protobuf => HeaderValue::from_static("application/vnd.kubernetes.protobuf;stream=watch"),
+        _ => respond::content_type(WireFormat::Json),
     }
 }
 
@@ -88,15 +88,15 @@ fn random_timeout() -> Duration {
     TIMEOUT_MIN.mul_f64(1.0 + rand::rng().random::<f64>())
 }
 
-struct Frames {
-    encoder: Encoder,
+struct WatchFrames {
+    encoder: WatchEncoder,
     events: Option<registry::Watch>,
-    pace: Pace,
+    pace: WatchPace,
     timeout: Pin<Box<Sleep>>,
     shutdown: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl Stream for Frames {
+impl Stream for WatchFrames {
     type Item = Result<Bytes, BoxError>;
 
     fn poll_next(self: Pin<&mut Self>, poller: &mut Poller<'_>) -> Poll<Option<Self::Item>> {
@@ -143,24 +143,24 @@ impl Stream for Frames {
 }
 
 /// Encodes events in the client's format.
-struct Encoder {
+struct WatchEncoder {
     resource: Arc<Resource>,
     version: &'static str,
     api_version: String,
-    media: Media,
-    tables: table::Options,
+    media: NegotiatedMedia,
+    tables: table::TableOptions,
 }
 
-impl Encoder {
+impl WatchEncoder {
     fn put(&mut self, event: &WatchEvent, out: &mut Vec<u8>) {
         // The resource never changes, so it still has the version.
         let resource = self.resource.clone();
         if let Some(version) = resource.version(self.version) {
-            self.put_event(Found { resource: &resource, version }, event, out);
+            self.put_event(VersionedResource { resource: &resource, version }, event, out);
         }
     }
 
-    fn put_event(&mut self, found: Found<'_>, event: &WatchEvent, out: &mut Vec<u8>) {
+    fn put_event(&mut self, found: VersionedResource<'_>, event: &WatchEvent, out: &mut Vec<u8>) {
         match event {
             WatchEvent::Change { kind, object } => {
                 if let Err(error) = self.put_change(found, *kind, object, out) {
@@ -176,27 +176,28 @@ impl Encoder {
 
     fn put_change(
         &mut self,
-        found: Found<'_>,
+        found: VersionedResource<'_>,
         kind: EventType,
         object: &StoredObject,
         out: &mut Vec<u8>,
     ) -> ApiResult<()> {
         if render::is_stored_json(found, self.media) {
             match self.media.form {
-                Form::Whole => put_line(out, kind, object.body()),
-                Form::Partial | Form::PartialList => {
+                Representation::Whole => put_line(out, kind, object.body()),
+                Representation::Partial | Representation::PartialList => {
                     put_line(out, kind, &render::cut(object.body(), self.media.version)?)
                 }
-                Form::Table => {
+                Representation::Table => {
                     put_line(out, kind, &table::of_stored(found, self.tables, object)?);
                     self.tables.no_headers = true;
                 }
             }
         } else if render::is_message(self.media) {
-            let envelope = Envelope { api_version: &self.api_version, kind: found.resource.kind };
+            let envelope = ProtobufEnvelope { api_version: &self.api_version, kind: found.resource.kind };
             WatchFrame { event: kind.as_str(), envelope }.put(&render::message(found, object)?, out);
         } else if render::is_partial_message(found, self.media) {
-            let envelope = Envelope { api_version: self.media.version.api_version(), kind: "PartialObjectMetadata" };
+            let envelope =
+                ProtobufEnvelope { api_version: self.media.version.api_version(), kind: "PartialObjectMetadata" };
             WatchFrame { event: kind.as_str(), envelope }.put(&render::partial_message(object.body())?, out);
         } else {
             let tree = self.shaped(found, needed_tree(found, object.body(), self.media)?);
@@ -208,10 +209,10 @@ impl Encoder {
     /// Encodes a tree that is already in the requested form.
     fn put_tree(&self, kind: EventType, object: &Value, out: &mut Vec<u8>) {
         let text = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or_default();
-        if self.media.format != Format::Protobuf {
+        if self.media.format != WireFormat::Protobuf {
             return put_line(out, kind, object.to_string().as_bytes());
         }
-        let envelope = Envelope { api_version: text("apiVersion"), kind: text("kind") };
+        let envelope = ProtobufEnvelope { api_version: text("apiVersion"), kind: text("kind") };
         let (group, version) = envelope.api_version.split_once('/').unwrap_or(("", envelope.api_version));
         // Negotiation only allows protobuf for known types.
         if let Some(type_) = Type::lookup(group, version, envelope.kind) {
@@ -223,11 +224,11 @@ impl Encoder {
         self.put_tree(EventType::Error, &error.to_status(), out);
     }
 
-    fn shaped(&mut self, found: Found<'_>, tree: Value) -> Value {
+    fn shaped(&mut self, found: VersionedResource<'_>, tree: Value) -> Value {
         match self.media.form {
-            Form::Whole => tree,
-            Form::Partial | Form::PartialList => partial(&tree, self.media.version),
-            Form::Table => {
+            Representation::Whole => tree,
+            Representation::Partial | Representation::PartialList => partial(&tree, self.media.version),
+            Representation::Table => {
                 let table = table::of(found, self.tables, std::slice::from_ref(&tree), &tree);
                 self.tables.no_headers = true;
                 table
@@ -235,7 +236,7 @@ impl Encoder {
         }
     }
 
-    fn bookmark(&mut self, found: Found<'_>, revision: u64, initial_end: bool) -> Value {
+    fn bookmark(&mut self, found: VersionedResource<'_>, revision: u64, initial_end: bool) -> Value {
         let mut metadata = json!({ "resourceVersion": revision.to_string() });
         if initial_end {
             metadata["annotations"] = json!({ "k8s.io/initial-events-end": "true" });
@@ -246,7 +247,7 @@ impl Encoder {
         if let Some(type_) = render::type_of(found) {
             schema::complete(type_, &mut object);
         }
-        if self.media.form != Form::Table {
+        if self.media.form != Representation::Table {
             return self.shaped(found, object);
         }
         let mut table = table::of(found, self.tables, &[], &object);

@@ -3,49 +3,63 @@
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::PatchType;
-use apimachinery::status::{Details, success};
-use auth::Attributes;
+use apimachinery::status::{StatusDetails, success};
+use auth::RequestAttributes;
 use bytes::Bytes;
 use http::StatusCode;
-use registry::{Application, Call, Change, Found, Replacement, Written};
+use registry::{ApplyRequest, ObjectChange, ReplacementObject, VersionedResource, WriteCall, WrittenObject};
 use serde_json::Value;
 
 use super::render::tree_of;
 use super::{decode, escalation, list, options, patch, render};
 use crate::http::body::RequestBody;
-use crate::http::negotiate::{Media, negotiate};
+use crate::http::negotiate::{NegotiatedMedia, negotiate};
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
-use crate::state::Context;
+use crate::state::RequestContext;
 
-pub async fn create(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn create(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, true)?;
-    let decode::Body { object, warnings } = decode::object(context, found, body).await?;
+    let decode::SubmittedObject { object, warnings } = decode::object(context, found, body).await?;
     escalation::check(context, found, &object, None)?;
     let call = context.call(found, "")?;
     let body = context.registry().create(&call, object).await?;
-    answer(context, &call, found, Written { body, created: true }, media, warnings)
+    answer(context, &call, found, WrittenObject { body, created: true }, media, warnings)
 }
 
-pub async fn update(context: &Context<'_>, found: Found<'_>, body: RequestBody, sub: &str) -> ApiResult<Response> {
+pub async fn update(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+    sub: &str,
+) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, true)?;
-    let decode::Body { object, warnings } = decode::object(context, found, body).await?;
+    let decode::SubmittedObject { object, warnings } = decode::object(context, found, body).await?;
     let call = context.call(found, sub)?;
     let check = |new: &Value, old: Option<&Value>| escalation::check(context, found, new, old);
-    let change = Change::Replace(Replacement { object: &object, check: &check });
+    let change = ObjectChange::Replace(ReplacementObject { object: &object, check: &check });
     let written = context.registry().update(&call, change).await?;
     answer(context, &call, found, written, media, warnings)
 }
 
-pub async fn patch(context: &Context<'_>, found: Found<'_>, body: RequestBody, sub: &str) -> ApiResult<Response> {
+pub async fn patch(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+    sub: &str,
+) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, true)?;
     let patch_type = patch::type_of(context)?;
     let bytes = body.read().await?;
     if patch_type == PatchType::Apply {
         return apply(context, found, &bytes, sub, media).await;
     }
-    let patch = patch::Patch::read(context, found, &bytes)?;
-    let guarded = escalation::Guarded::new(context, found);
+    let patch = patch::ParsedPatch::read(context, found, &bytes)?;
+    let guarded = escalation::EscalationCheck::new(context, found);
     let warnings = parking_lot::Mutex::new(Vec::new());
     let apply = |current: Value| {
         let old = guarded.as_ref().map(|_| current.clone());
@@ -57,34 +71,40 @@ pub async fn patch(context: &Context<'_>, found: Found<'_>, body: RequestBody, s
         Ok(new)
     };
     let call = context.call(found, sub)?;
-    let written = context.registry().update(&call, Change::Patch(&apply)).await?;
+    let written = context.registry().update(&call, ObjectChange::Patch(&apply)).await?;
     let warnings = warnings.into_inner();
     answer(context, &call, found, written, media, warnings)
 }
 
 /// Server-side apply. To create an object, the user also needs the `create` permission.
-async fn apply(context: &Context<'_>, found: Found<'_>, bytes: &Bytes, sub: &str, media: Media) -> ApiResult<Response> {
-    let configuration = patch::Configuration::read(context, bytes)?;
+async fn apply(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    bytes: &Bytes,
+    sub: &str,
+    media: NegotiatedMedia,
+) -> ApiResult<Response> {
+    let configuration = patch::ApplyConfiguration::read(context, bytes)?;
     let check = |new: &Value, old: Option<&Value>| {
         configuration.warnings()?;
         if old.is_none() {
-            let wanted = Attributes { verb: "create", ..context.attributes(None) };
+            let wanted = RequestAttributes { verb: "create", ..context.attributes(None) };
             auth::authz::require(&*context.server.config.authorizer, &wanted)?;
         }
         escalation::check(context, found, new, old)
     };
-    let application = Application { config: &configuration.object, force: configuration.force, check: &check };
+    let application = ApplyRequest { config: &configuration.object, force: configuration.force, check: &check };
     let call = context.call(found, sub)?;
-    let written = context.registry().update(&call, Change::Apply(application)).await?;
+    let written = context.registry().update(&call, ObjectChange::Apply(application)).await?;
     answer(context, &call, found, written, media, configuration.warnings()?)
 }
 
 fn answer(
-    context: &Context<'_>,
-    call: &Call<'_>,
-    found: Found<'_>,
-    written: Written,
-    media: Media,
+    context: &RequestContext<'_>,
+    call: &WriteCall<'_>,
+    found: VersionedResource<'_>,
+    written: WrittenObject,
+    media: NegotiatedMedia,
     mut warnings: Vec<String>,
 ) -> ApiResult<Response> {
     let code = if written.created { StatusCode::CREATED } else { StatusCode::OK };
@@ -94,14 +114,18 @@ fn answer(
     Ok(response)
 }
 
-pub async fn delete(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn delete(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, true)?;
     let (options, dry_run) = options::delete(context, body).await?;
     options::check_unsafe_deletion(context, &options)?;
-    let call = Call { dry_run, ..context.call(found, "")? };
+    let call = WriteCall { dry_run, ..context.call(found, "")? };
     let deleted = context.registry().delete(&call, &options).await?;
     let mut response = if options.only_unreadable {
-        let details = Details { name: call.name.to_owned(), ..of_kind(found) };
+        let details = StatusDetails { name: call.name.to_owned(), ..of_kind(found) };
         respond::value(StatusCode::OK, &success(details), media)?
     } else if !deleted.gone || found.resource.answers_deleted {
         let waits = !deleted.gone && options.orphan_dependents == Some(false);
@@ -114,24 +138,28 @@ pub async fn delete(context: &Context<'_>, found: Found<'_>, body: RequestBody) 
     Ok(response)
 }
 
-fn deletion_status(found: Found<'_>, body: &Bytes, media: Media) -> ApiResult<Response> {
+fn deletion_status(found: VersionedResource<'_>, body: &Bytes, media: NegotiatedMedia) -> ApiResult<Response> {
     let object = tree_of(found, body)?;
-    let details = Details { name: object.name().to_owned(), uid: object.uid().to_owned(), ..of_kind(found) };
+    let details = StatusDetails { name: object.name().to_owned(), uid: object.uid().to_owned(), ..of_kind(found) };
     respond::value(StatusCode::OK, &success(details), media)
 }
 
-fn of_kind(found: Found<'_>) -> Details {
+fn of_kind(found: VersionedResource<'_>) -> StatusDetails {
     let group = found.resource.group.to_owned();
     let kind = found.resource.plural.to_owned();
-    Details { group, kind, ..Details::default() }
+    StatusDetails { group, kind, ..StatusDetails::default() }
 }
 
-pub async fn delete_collection(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn delete_collection(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let media = negotiate(context.headers(), &context.query, true)?;
     let query = options::list(context, found)?;
     let (options, dry_run) = options::delete(context, body).await?;
     options::check_unsafe_deletion(context, &options)?;
-    let call = Call { dry_run, ..context.call(found, "")? };
+    let call = WriteCall { dry_run, ..context.call(found, "")? };
     let listed = context.registry().delete_collection(&call, &query, &options).await;
     list::answer(context, found, listed, media)
 }

@@ -7,21 +7,21 @@ use auth::authn::Authenticator;
 use auth::authz::Authorizer;
 use registry::{AdmissionHook, Registry};
 
-use super::joining::Joining;
-use super::snapshots::Snapshots;
+use super::joining::ClusterAdminApi;
+use super::snapshots::SnapshotService;
 
 pub struct Config {
     pub registry: Arc<Registry>,
     pub authenticator: Arc<dyn Authenticator>,
     pub authorizer: Arc<dyn Authorizer>,
     /// RBAC rules, for reviews and the escalation check. `state::feeds` keeps them up to date.
-    pub policy: Arc<auth::rbac::Policy>,
+    pub policy: Arc<auth::rbac::RbacAuthorizer>,
     /// The objects that each node may read. `state::feeds` keeps them up to date.
     pub node_graph: Arc<auth::node::NodeGraph>,
     /// Authenticates bearer tokens, also for TokenReview.
     pub tokens: Arc<auth::authn::BearerToken>,
     /// Signs ServiceAccount tokens.
-    pub issuer: Arc<auth::token::Issuer>,
+    pub issuer: Arc<auth::token::TokenIssuer>,
     /// The address of its public keys in the discovery document; by default that of this server.
     pub jwks_uri: Option<String>,
     /// See [`crate::ChainHook`].
@@ -46,9 +46,9 @@ pub struct Config {
     /// The address of the `kubernetes` Service.
     pub service_address: IpAddr,
     /// Handles requests of joining machines; `None` if none can join.
-    pub joining: Option<Arc<dyn Joining>>,
+    pub joining: Option<Arc<dyn ClusterAdminApi>>,
     /// Manages snapshots; `None` if there are none.
-    pub snapshots: Option<Arc<dyn Snapshots>>,
+    pub snapshots: Option<Arc<dyn SnapshotService>>,
 }
 
 /// The CAs that sign client certificates. Extension API servers read them from the ConfigMap
@@ -62,13 +62,13 @@ pub struct ClientAuthorities {
 
 impl ClientAuthorities {
     pub fn of(pki: &pki::Pki) -> Self {
-        Self { clients: pki.client_verifier(), request_header: pki.roots(pki::Ca::RequestHeader) }
+        Self { clients: pki.client_verifier(), request_header: pki.roots(pki::CaRole::RequestHeader) }
     }
 }
 
 /// A part of the server that has a port of its own for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Component {
+pub enum MetricsComponent {
     Scheduler,
     ControllerManager,
 }

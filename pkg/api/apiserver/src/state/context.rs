@@ -4,41 +4,41 @@ use std::sync::Arc;
 
 use apimachinery::managed::MANAGER_LENGTH_MAX;
 use apimachinery::{ApiError, ApiResult, UserInfo};
-use auth::Attributes;
+use auth::RequestAttributes;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
-use registry::{Call, Found, Registry, Stated};
+use registry::{AdmissionRequestInfo, Registry, VersionedResource, WriteCall};
 
-use super::State;
+use super::ServerState;
 use crate::http::path::RequestInfo;
-use crate::http::query::Query;
+use crate::http::query::QueryParameters;
 
 /// The API group of options, for errors.
 pub const META: &str = "meta.k8s.io";
 
 /// Borrowed values of one request.
-pub struct Context<'a> {
-    pub server: &'a Arc<State>,
+pub struct RequestContext<'a> {
+    pub server: &'a Arc<ServerState>,
     pub parts: &'a Parts,
     pub info: RequestInfo<'a>,
     /// The requested resource; `None` if it is not served, or the path is not a resource.
-    pub found: Option<Found<'a>>,
-    pub query: Query<'a>,
+    pub found: Option<VersionedResource<'a>>,
+    pub query: QueryParameters<'a>,
     pub user: Arc<UserInfo>,
     /// Whether the caller is a part of this process.
     pub is_in_process: bool,
     /// Whether this server has waited for the writes that other servers acknowledged before the request.
     pub is_caught_up: bool,
     /// The audit event, if the policy wants one.
-    pub trail: Option<Arc<audit::Trail>>,
+    pub trail: Option<Arc<audit::RequestAudit>>,
     /// The connection, for requests that change the protocol. It can be taken once.
     pub upgrade: Mutex<Option<OnUpgrade>>,
 }
 
-impl Context<'_> {
+impl RequestContext<'_> {
     pub fn registry(&self) -> &Registry {
         &self.server.config.registry
     }
@@ -48,8 +48,8 @@ impl Context<'_> {
     }
 
     /// The request in the form that the registry expects.
-    pub fn call<'s>(&'s self, found: Found<'s>, subresource: &'s str) -> ApiResult<Call<'s>> {
-        Ok(Call {
+    pub fn call<'s>(&'s self, found: VersionedResource<'s>, subresource: &'s str) -> ApiResult<WriteCall<'s>> {
+        Ok(WriteCall {
             resource: found.resource,
             version: found.version,
             subresource,
@@ -57,7 +57,7 @@ impl Context<'_> {
             name: &self.info.name,
             user: &self.user,
             field_manager: self.field_manager(),
-            stated: Stated {
+            stated: AdmissionRequestInfo {
                 field_manager: self.query.get("fieldManager"),
                 field_validation: self.query.get("fieldValidation"),
                 annotations: self.trail.as_deref().map(|trail| trail as _),
@@ -88,12 +88,12 @@ impl Context<'_> {
 
     /// The attributes for authorization. `name` replaces the one in the path, for a selector that matches a single
     /// object.
-    pub fn attributes<'c>(&'c self, name: Option<&'c str>) -> Attributes<'c> {
+    pub fn attributes<'c>(&'c self, name: Option<&'c str>) -> RequestAttributes<'c> {
         attributes_of(&self.user, &self.info, &self.query, name)
     }
 
     /// The namespace of a list, watch or deletecollection request; `None` means all.
-    pub fn scope(&self, found: Found<'_>) -> Option<&str> {
+    pub fn scope(&self, found: VersionedResource<'_>) -> Option<&str> {
         Some(&*self.info.namespace).filter(|namespace| found.resource.namespaced && !namespace.is_empty())
     }
 }
@@ -102,10 +102,10 @@ impl Context<'_> {
 pub fn attributes_of<'a>(
     user: &'a UserInfo,
     info: &'a RequestInfo<'_>,
-    query: &'a Query<'_>,
+    query: &'a QueryParameters<'_>,
     name: Option<&'a str>,
-) -> Attributes<'a> {
-    Attributes {
+) -> RequestAttributes<'a> {
+    RequestAttributes {
         user,
         verb: info.verb,
         api_group: info.group,

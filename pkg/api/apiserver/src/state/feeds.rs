@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use apimachinery::ApiResult;
 use apimachinery::watch::EventType;
-use auth::node::{Kind, NodeGraph};
+use auth::node::{NodeGraph, VertexKind};
 use futures::StreamExt as _;
 use model::Resource;
 use parking_lot::Mutex;
@@ -21,41 +21,42 @@ use super::Config;
 const RBAC: &str = "rbac.authorization.k8s.io";
 const RBAC_KINDS: [&str; 4] = ["clusterroles", "roles", "clusterrolebindings", "rolebindings"];
 /// The kinds in the node authorizer's graph.
-const NODE_KINDS: [(&str, &str, Kind); 4] = [
-    ("", "pods", Kind::Pod),
-    ("", "persistentvolumes", Kind::Volume),
-    ("storage.k8s.io", "volumeattachments", Kind::VolumeAttachment),
-    ("resource.k8s.io", "resourceslices", Kind::ResourceSlice),
+const NODE_KINDS: [(&str, &str, VertexKind); 4] = [
+    ("", "pods", VertexKind::Pod),
+    ("", "persistentvolumes", VertexKind::Volume),
+    ("storage.k8s.io", "volumeattachments", VertexKind::VolumeAttachment),
+    ("resource.k8s.io", "resourceslices", VertexKind::ResourceSlice),
 ];
 
-pub struct Feeds {
+pub struct AuthorizerFeeds {
     /// All changes up to this revision are applied.
     applied: AtomicU64,
-    watches: Mutex<Watches>,
+    watches: Mutex<FeedWatches>,
     /// Signals that a ClusterRole has changed, so that aggregating ones are updated.
     pub roles_changed: Notify,
 }
 
-struct Watches {
-    feeds: Vec<Feed>,
+struct FeedWatches {
+    feeds: Vec<ResourceFeed>,
     /// That of the background task. Requests poll with it too, because a watch wakes only the last one that polled it.
     waker: Waker,
 }
 
 /// The changes of one resource.
-struct Feed {
+struct ResourceFeed {
     group: &'static str,
     plural: &'static str,
     is_loaded: bool,
     watch: Option<Watch>,
 }
 
-impl Feeds {
+impl AuthorizerFeeds {
     pub fn new() -> Self {
         let kinds = RBAC_KINDS.map(|plural| (RBAC, plural)).into_iter();
         let kinds = kinds.chain(NODE_KINDS.map(|(group, plural, _)| (group, plural)));
-        let feeds = kinds.map(|(group, plural)| Feed { group, plural, is_loaded: false, watch: None }).collect();
-        let watches = Mutex::new(Watches { feeds, waker: Waker::noop().clone() });
+        let feeds =
+            kinds.map(|(group, plural)| ResourceFeed { group, plural, is_loaded: false, watch: None }).collect();
+        let watches = Mutex::new(FeedWatches { feeds, waker: Waker::noop().clone() });
         Self { applied: AtomicU64::new(0), watches, roles_changed: Notify::new() }
     }
 
@@ -81,7 +82,7 @@ impl Feeds {
     }
 
     /// Returns whether all watches go on.
-    fn drain(&self, config: &Config, Watches { feeds, waker }: &mut Watches) -> ApiResult<bool> {
+    fn drain(&self, config: &Config, FeedWatches { feeds, waker }: &mut FeedWatches) -> ApiResult<bool> {
         // The store queues every change for its watches before it shows the revision.
         let revision = config.registry.revision();
         let mut go_on = true;
@@ -111,7 +112,7 @@ impl Feeds {
     }
 }
 
-impl Feed {
+impl ResourceFeed {
     /// Passes on the pending changes. Returns false if there is no watch, or if it has ended.
     fn drain(&mut self, waker: &Waker, pass: impl Fn(EventType, &StoredObject)) -> bool {
         while let Some(watch) = &mut self.watch {

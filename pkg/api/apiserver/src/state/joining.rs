@@ -9,7 +9,7 @@ use serde_json::Value;
 /// Implemented by the process that runs this server. Each `Value` is a message of `join::protocol` or `rotation`: these
 /// crates are clients of the API, so the API server does not depend on them.
 #[async_trait]
-pub trait Joining: Send + Sync {
+pub trait ClusterAdminApi: Send + Sync {
     /// The certificate of the servers' CA, PEM.
     fn authority(&self) -> String;
 

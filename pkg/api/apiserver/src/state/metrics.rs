@@ -11,13 +11,13 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use registry::Found;
+use registry::VersionedResource;
 
 use crate::http::path::RequestInfo;
 
 /// The labels of a request, made for fast comparison and hashing.
 #[derive(Clone, Copy)]
-struct Endpoint {
+struct EndpointKey {
     verb: &'static str,
     /// Both are empty for paths that are not resources.
     group: &'static str,
@@ -29,8 +29,8 @@ struct Endpoint {
 
 /// An endpoint with a response code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Answered {
-    endpoint: Endpoint,
+struct ResponseKey {
+    endpoint: EndpointKey,
     code: u16,
 }
 
@@ -49,7 +49,7 @@ struct CodeLabel {
     code: u16,
 }
 
-impl Endpoint {
+impl EndpointKey {
     fn labels(&self) -> EndpointLabels {
         let Self { verb, group, resource, version, subresource, scope } = *self;
         EndpointLabels { verb, group, version, resource, subresource, scope }
@@ -61,7 +61,7 @@ impl Endpoint {
     }
 }
 
-impl PartialEq for Endpoint {
+impl PartialEq for EndpointKey {
     fn eq(&self, other: &Self) -> bool {
         self.addresses() == other.addresses()
             && (self.verb, self.version, self.subresource, self.scope)
@@ -69,28 +69,28 @@ impl PartialEq for Endpoint {
     }
 }
 
-impl Eq for Endpoint {}
+impl Eq for EndpointKey {}
 
-impl Hash for Endpoint {
+impl Hash for EndpointKey {
     /// Hashes the parts that distinguish nearly all endpoints.
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.addresses().0, self.verb).hash(state);
     }
 }
 
-impl fmt::Debug for Endpoint {
+impl fmt::Debug for EndpointKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.labels().fmt(f)
     }
 }
 
-impl EncodeLabelSet for Endpoint {
+impl EncodeLabelSet for EndpointKey {
     fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> fmt::Result {
         self.labels().encode(encoder)
     }
 }
 
-impl EncodeLabelSet for Answered {
+impl EncodeLabelSet for ResponseKey {
     fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> fmt::Result {
         self.endpoint.encode(encoder)?;
         CodeLabel { code: self.code }.encode(encoder)
@@ -102,20 +102,20 @@ struct KindLabels {
     request_kind: &'static str,
 }
 
-type Durations = Family<Endpoint, Histogram, fn() -> Histogram>;
+type Durations = Family<EndpointKey, Histogram, fn() -> Histogram>;
 
 /// Handles of the metrics, which are cheap to clone and registered once per process.
 #[derive(Clone)]
-pub struct Metrics {
-    requests: Family<Answered, Counter>,
-    terminations: Family<Answered, Counter>,
+pub struct RequestMetrics {
+    requests: Family<ResponseKey, Counter>,
+    terminations: Family<ResponseKey, Counter>,
     durations: Durations,
     read_only: Gauge,
     mutating: Gauge,
     long_running: Gauge,
 }
 
-static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
+static METRICS: LazyLock<RequestMetrics> = LazyLock::new(|| {
     let in_flight: Family<KindLabels, Gauge> =
         register("apiserver_current_inflight_requests", "Requests in execution.", Family::default());
     let kind = |request_kind| in_flight.get_or_create_owned(&KindLabels { request_kind });
@@ -123,7 +123,7 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
     let durations = Family::new_with_constructor(duration_buckets as fn() -> Histogram);
     // Upstream leaves the time in queues and webhooks out of this one.
     register("apiserver_request_sli_duration_seconds", help, durations.clone());
-    Metrics {
+    RequestMetrics {
         terminations: register("apiserver_request_terminations", "Requests that were cut short.", Family::default()),
         requests: register("apiserver_request", "Requests by verb, resource and code.", Family::default()),
         durations: register("apiserver_request_duration_seconds", help, durations),
@@ -163,43 +163,43 @@ fn duration_buckets() -> Histogram {
 }
 
 /// A request in progress.
-pub struct Served {
-    endpoint: Endpoint,
+pub struct InFlightRequest {
+    endpoint: EndpointKey,
     running: Gauge,
     long_running: bool,
 }
 
-impl Metrics {
+impl RequestMetrics {
     pub fn new() -> Self {
         METRICS.clone()
     }
 
     /// Counts the start of a request. Labels only contain names of served resources, so clients cannot create new ones.
-    pub fn start(&self, info: &RequestInfo<'_>, found: Option<Found<'_>>) -> Served {
+    pub fn start(&self, info: &RequestInfo<'_>, found: Option<VersionedResource<'_>>) -> InFlightRequest {
         let (group, resource) = found.map_or(("", ""), |found| (found.resource.group, found.resource.plural));
         let version = found.map(|found| found.version);
         let subresource = version.and_then(|version| version.subresource(info.subresource)).map_or("", |s| s.name);
         let version = version.map_or("", |version| version.name);
         let verb = upper_case(info.verb);
-        let endpoint = Endpoint { verb, group, resource, version, subresource, scope: scope(info) };
+        let endpoint = EndpointKey { verb, group, resource, version, subresource, scope: scope(info) };
         let long_running = info.is_long_running();
         let running = if long_running { self.long_running.clone() } else { self.running(info.verb) };
         running.inc();
-        Served { endpoint, running, long_running }
+        InFlightRequest { endpoint, running, long_running }
     }
 
     /// Counts the end of a request.
-    pub fn done(&self, served: &Served, code: u16, took: Duration) {
-        let Served { endpoint, long_running, .. } = *served;
-        self.requests.get_or_create(&Answered { endpoint, code }).inc();
+    pub fn done(&self, served: &InFlightRequest, code: u16, took: Duration) {
+        let InFlightRequest { endpoint, long_running, .. } = *served;
+        self.requests.get_or_create(&ResponseKey { endpoint, code }).inc();
         if !long_running {
             self.durations.get_or_create(&endpoint).observe(took.as_secs_f64());
         }
     }
 
     /// Counts a request that the server ended because it had no time or no seat.
-    pub fn terminated(&self, served: &Served, code: u16) {
-        self.terminations.get_or_create(&Answered { endpoint: served.endpoint, code }).inc();
+    pub fn terminated(&self, served: &InFlightRequest, code: u16) {
+        self.terminations.get_or_create(&ResponseKey { endpoint: served.endpoint, code }).inc();
     }
 
     fn running(&self, verb: &str) -> Gauge {
@@ -210,7 +210,7 @@ impl Metrics {
     }
 }
 
-impl Drop for Served {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         self.running.dec();
     }

@@ -11,55 +11,56 @@ pub mod snapshots;
 use std::sync::Arc;
 
 use component_base::Shutdown;
-use fairness::Fairness;
-use model::Catalogue;
+use fairness::FlowController;
+use model::ResourceCatalogue;
 
-use crate::catalogue::aggregation::Aggregation;
-use crate::catalogue::definitions::Definitions;
+use crate::catalogue::aggregation::AggregatedApis;
+use crate::catalogue::definitions::CrdCache;
 use crate::catalogue::{discovery, openapi};
 use crate::lanes;
-use crate::outbound::usage::Collector;
-use crate::outbound::{Conversion, KubeletDialer, Outbound};
-use feeds::Feeds;
-use metrics::Metrics;
+use crate::outbound::usage::UsageCollector;
+use crate::outbound::{ConversionWebhookClient, KubeletDialer, OutboundClient};
+use feeds::AuthorizerFeeds;
+use metrics::RequestMetrics;
 use readiness::Readiness;
 
-pub use config::{ClientAuthorities, Component, Config};
-pub use context::{Context, META, attributes_of, method_not_allowed};
+pub use config::{ClientAuthorities, Config, MetricsComponent};
+pub use context::{META, RequestContext, attributes_of, method_not_allowed};
 
 /// A running server.
-pub struct State {
+pub struct ServerState {
     pub config: Config,
-    pub metrics: Metrics,
-    pub fairness: Arc<Fairness>,
-    pub lanes: lanes::Lanes,
+    pub metrics: RequestMetrics,
+    pub fairness: Arc<FlowController>,
+    pub lanes: lanes::RequestLanes,
     pub kubelets: KubeletDialer,
-    pub definitions: Definitions,
-    pub aggregation: Aggregation,
-    pub usage: Collector,
-    discovery: discovery::Discovery,
-    openapi: openapi::Custom,
+    pub definitions: CrdCache,
+    pub aggregation: AggregatedApis,
+    pub usage: UsageCollector,
+    discovery: discovery::DiscoveryCache,
+    openapi: openapi::OpenApiCache,
     /// The data of the authorizers.
-    pub feeds: Feeds,
+    pub feeds: AuthorizerFeeds,
     pub readiness: Readiness,
     /// Ends watches and other long responses.
     pub shutdown: Shutdown,
 }
 
-impl State {
+impl ServerState {
     pub fn new(config: Config, shutdown: Shutdown) -> Self {
-        let outbound = || Outbound::new(config.registry.clone(), config.kubelet_tls.clone(), config.on_pod_network);
+        let outbound =
+            || OutboundClient::new(config.registry.clone(), config.kubelet_tls.clone(), config.on_pod_network);
         Self {
-            metrics: Metrics::new(),
+            metrics: RequestMetrics::new(),
             fairness: Arc::default(),
-            lanes: lanes::Lanes::default(),
+            lanes: lanes::RequestLanes::default(),
             kubelets: KubeletDialer::new(config.kubelet_tls.clone()),
-            definitions: Definitions::new(Arc::new(Conversion::new(outbound()))),
-            aggregation: Aggregation::new(outbound()),
-            usage: Collector::default(),
-            discovery: discovery::Discovery::default(),
-            openapi: openapi::Custom::default(),
-            feeds: Feeds::new(),
+            definitions: CrdCache::new(Arc::new(ConversionWebhookClient::new(outbound()))),
+            aggregation: AggregatedApis::new(outbound()),
+            usage: UsageCollector::default(),
+            discovery: discovery::DiscoveryCache::default(),
+            openapi: openapi::OpenApiCache::default(),
+            feeds: AuthorizerFeeds::new(),
             readiness: Readiness::new(&shutdown),
             config,
             shutdown,
@@ -67,17 +68,17 @@ impl State {
     }
 
     /// All kinds that this server serves now.
-    pub fn catalogue(&self) -> Arc<Catalogue> {
+    pub fn catalogue(&self) -> Arc<ResourceCatalogue> {
         self.definitions.catalogue(&self.config.registry)
     }
 
     /// The discovery documents of this server's own kinds.
-    pub fn discovery(&self) -> Arc<discovery::Documents> {
+    pub fn discovery(&self) -> Arc<discovery::DiscoveryDocuments> {
         self.discovery.of(self.catalogue())
     }
 
     /// The OpenAPI documents of custom kinds, merged with those of aggregated servers.
-    pub fn openapi(&self) -> Arc<openapi::Documents> {
+    pub fn openapi(&self) -> Arc<openapi::OpenApiDocuments> {
         self.openapi.of(self.catalogue(), &self.definitions, self.aggregation.documents())
     }
 }

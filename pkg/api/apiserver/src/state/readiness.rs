@@ -6,14 +6,14 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Default)]
-struct Facts {
+struct ReadinessFacts {
     /// Bootstrap objects are written and policies are loaded.
     is_started: bool,
     is_cut_off: bool,
 }
 
 pub struct Readiness {
-    facts: watch::Sender<Facts>,
+    facts: watch::Sender<ReadinessFacts>,
     shutdown: Shutdown,
     /// Ends the watches that other processes have now.
     watches: Mutex<Shutdown>,
@@ -57,7 +57,7 @@ impl Readiness {
         self.until(|facts| (facts.is_started && !facts.is_cut_off) == is_ready).await;
     }
 
-    async fn until(&self, holds: impl FnMut(&Facts) -> bool) {
+    async fn until(&self, holds: impl FnMut(&ReadinessFacts) -> bool) {
         // It cannot fail, as the sender is here.
         let _ = self.facts.subscribe().wait_for(holds).await;
     }
@@ -70,7 +70,7 @@ impl Readiness {
 }
 
 fn no_quorum() -> ApiError {
-    ApiError::service_unavailable("this server cannot reach a quorum of the servers")
+    ApiError::service_unavailable("this server cannot reach a majority of the servers")
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub type Saving = Pin<Box<dyn Stream<Item = ApiResult<SaveEvent>> + Send>>;
 
 /// Implemented by the process that runs this server. The results are those that `coracle snapshot` prints.
 #[async_trait]
-pub trait Snapshots: Send + Sync {
+pub trait SnapshotService: Send + Sync {
     /// Lists all snapshots.
     async fn list(&self) -> ApiResult<SnapshotList>;
 

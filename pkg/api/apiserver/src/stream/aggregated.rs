@@ -10,14 +10,14 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use model::Resource;
 
-use super::forward::{self, Onward, passed_on, strip_hop};
+use super::forward::{self, ForwardTarget, passed_on, strip_hop};
 use super::usage;
-use crate::catalogue::aggregation::Remote;
+use crate::catalogue::aggregation::RemoteApi;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::respond::{self, Response};
 use crate::outbound::go_text;
 use crate::outbound::identity::identify;
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// Clients query all group versions in sequence, so none may delay them for long.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the other server that serves the requested group version, if any. Built-in kinds take precedence over
 /// aggregated ones, and these over custom kinds.
-pub fn find(context: &Context<'_>) -> Option<Arc<Remote>> {
+pub fn find(context: &RequestContext<'_>) -> Option<Arc<RemoteApi>> {
     if context.found.is_some_and(|found| found.resource.form.is_none()) {
         return None;
     }
@@ -46,21 +46,21 @@ fn group_version(path: &str) -> Option<(&str, &str)> {
 }
 
 /// If another API server has reported the requested group version as available, waits for the check of this one.
-pub async fn await_own_check(context: &Context<'_>) {
+pub async fn await_own_check(context: &RequestContext<'_>) {
     let Some((group, version)) = group_version(context.info.path) else { return };
     if find(context).is_some_and(|remote| remote.available) {
         return;
     }
     let name = format!("{version}.{group}");
     let registered = context.registry().read("apiregistration.k8s.io", "apiservices", "", &name);
-    if registered.as_ref().is_some_and(Remote::is_reached_by_any) {
+    if registered.as_ref().is_some_and(RemoteApi::is_reached_by_any) {
         // After that, the client gets this server's own result.
         let _ = tokio::time::timeout(CHECK_TIMEOUT, context.server.aggregation.reached(&name)).await;
     }
 }
 
 /// Forwards the request.
-pub async fn forward(context: &Context<'_>, remote: &Remote, body: RequestBody) -> ApiResult<Response> {
+pub async fn forward(context: &RequestContext<'_>, remote: &RemoteApi, body: RequestBody) -> ApiResult<Response> {
     if remote.is_own() {
         return usage::serve(context).await;
     }
@@ -79,8 +79,8 @@ pub async fn forward(context: &Context<'_>, remote: &Remote, body: RequestBody) 
         let mut identity = HeaderMap::new();
         identify(&mut identity, &context.user)?;
         let host = place.to_string();
-        let onward = Onward { stream, host: &host, path, upgrades: true, headers: identity };
-        forward::forward(context, onward, body).await?
+        let forward_target = ForwardTarget { stream, host: &host, path, upgrades: true, headers: identity };
+        forward::forward(context, forward_target, body).await?
     } else {
         let client = outbound.client(&place, &remote.trust).map_err(ApiError::internal)?;
         let mut request = Request::new(body.boxed_unsync());
@@ -125,7 +125,7 @@ fn failed(code: StatusCode, why: &str) -> Response {
 }
 
 /// The client's headers with its identity instead of its credentials.
-fn headers(context: &Context<'_>) -> ApiResult<HeaderMap> {
+fn headers(context: &RequestContext<'_>) -> ApiResult<HeaderMap> {
     let asked = context.headers();
     let mut headers = passed_on(asked, false);
     for (name, value) in

@@ -2,13 +2,13 @@
 
 use apimachinery::{ApiError, ApiResult, GroupVersionKind};
 use model::Subresource;
-use registry::{Found, Operation, Review};
+use registry::{AdmissionRequest, Operation, VersionedResource};
 use serde_json::{Map, Value, json};
 
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// Runs admission for a connection.
-pub async fn admit(context: &Context<'_>, found: Found<'_>, sub: &Subresource) -> ApiResult<()> {
+pub async fn admit(context: &RequestContext<'_>, found: VersionedResource<'_>, sub: &Subresource) -> ApiResult<()> {
     let call = context.call(found, sub.name)?;
     let (group, version, kind) = sub.kind.ok_or_else(ApiError::page_not_found)?;
     let kind = GroupVersionKind::new(group, version, kind);
@@ -16,7 +16,7 @@ pub async fn admit(context: &Context<'_>, found: Found<'_>, sub: &Subresource) -
     let mut object = asked.clone();
     let operation = Operation::Connect;
     let name = call.name;
-    let review = Review { call: &call, operation, name, kind: Some(kind), deletion: None };
+    let review = AdmissionRequest { call: &call, operation, name, kind: Some(kind), deletion: None };
     call.admission.mutate(&review, Some(&mut object), None).await?;
     if object != asked {
         // The client's query determines the connection, so changes would be ignored.
@@ -26,7 +26,7 @@ pub async fn admit(context: &Context<'_>, found: Found<'_>, sub: &Subresource) -
 }
 
 /// Converts query and path to an object of `kind`.
-fn options(context: &Context<'_>, kind: &GroupVersionKind) -> Value {
+fn options(context: &RequestContext<'_>, kind: &GroupVersionKind) -> Value {
     let query = &context.query;
     let mut map = Map::new();
     map.insert("kind".to_owned(), kind.kind.as_str().into());

@@ -12,14 +12,14 @@ use hyper_util::rt::TokioIo;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::respond::Response;
 use crate::outbound::dial::{self, BoxStream};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// Hop-by-hop headers, which are never forwarded.
 const HOP: [HeaderName; 7] =
     [CONNECTION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
 
 /// The target of a forwarded request.
-pub struct Onward<'a> {
+pub struct ForwardTarget<'a> {
     pub stream: BoxStream,
     pub host: &'a str,
     /// Including the query.
@@ -31,7 +31,7 @@ pub struct Onward<'a> {
 }
 
 /// Forwards the request.
-pub async fn forward(context: &Context<'_>, to: Onward<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn forward(context: &RequestContext<'_>, to: ForwardTarget<'_>, body: RequestBody) -> ApiResult<Response> {
     let failed = |e: hyper::Error| ApiError::service_unavailable(format!("error trying to reach service: {e}"));
     let mut sender = dial::http1(to.stream).await.map_err(failed)?;
     let upgrades = to.upgrades && context.headers().contains_key(UPGRADE);
@@ -50,7 +50,7 @@ pub async fn forward(context: &Context<'_>, to: Onward<'_>, body: RequestBody) -
     }
     let (mut parts, body) = response.into_parts();
     strip_hop(&mut parts.headers);
-    Ok(Response::from_parts(parts, ResponseBody::foreign(Kept { body, _sender: sender })))
+    Ok(Response::from_parts(parts, ResponseBody::foreign(BodyWithConnection { body, _sender: sender })))
 }
 
 /// Removes headers that only concern the connection to the other server.
@@ -59,12 +59,12 @@ pub fn strip_hop(headers: &mut HeaderMap) {
 }
 
 /// Keeps the connection alive while the response is read.
-struct Kept {
+struct BodyWithConnection {
     body: Incoming,
     _sender: hyper::client::conn::http1::SendRequest<RequestBody>,
 }
 
-impl http_body::Body for Kept {
+impl http_body::Body for BodyWithConnection {
     type Data = bytes::Bytes;
     type Error = hyper::Error;
 
@@ -85,7 +85,7 @@ impl http_body::Body for Kept {
 }
 
 /// Both sides have agreed on another protocol: copies bytes in each direction until it ends.
-fn switch(context: &Context<'_>, response: &mut http::Response<Incoming>) -> ApiResult<Response> {
+fn switch(context: &RequestContext<'_>, response: &mut http::Response<Incoming>) -> ApiResult<Response> {
     let client = context.upgrade.lock().take();
     let client = client.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
     let backend = hyper::upgrade::on(&mut *response);

@@ -13,16 +13,20 @@ mod usage;
 pub mod websocket;
 
 use apimachinery::{ApiError, ApiResult};
-use auth::Attributes;
+use auth::RequestAttributes;
 use http::Method;
-use registry::Found;
+use registry::VersionedResource;
 
 use crate::http::body::RequestBody;
 use crate::http::respond::Response;
-use crate::state::{Context, method_not_allowed};
+use crate::state::{RequestContext, method_not_allowed};
 
 /// Handles `log`, `exec`, `attach`, `portforward` and `proxy`.
-pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn serve(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let info = &context.info;
     let sub = found.version.subresource(info.subresource).ok_or_else(ApiError::page_not_found)?;
     // OPTIONS has no verb, but applications may use it.
@@ -46,17 +50,17 @@ pub async fn serve(context: &Context<'_>, found: Found<'_>, body: RequestBody) -
 }
 
 /// A WebSocket starts with GET but has the effect of POST, so the user needs both permissions.
-fn require_create(context: &Context<'_>) -> ApiResult<()> {
+fn require_create(context: &RequestContext<'_>) -> ApiResult<()> {
     let info = &context.info;
     if context.parts.method != Method::GET || !matches!(info.subresource, "exec" | "attach" | "portforward") {
         return Ok(());
     }
-    let attributes = Attributes {
+    let attributes = RequestAttributes {
         namespace: &info.namespace,
         subresource: info.subresource,
         name: &info.name,
         api_version: info.version,
-        ..Attributes::resource(&context.user, "create", info.group, info.resource)
+        ..RequestAttributes::resource(&context.user, "create", info.group, info.resource)
     };
     auth::authz::require(&*context.server.config.authorizer, &attributes)
 }

@@ -6,20 +6,20 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
 use http::header::UPGRADE;
 use http::{HeaderMap, StatusCode};
-use registry::Found;
+use registry::VersionedResource;
 use serde_json::Value;
 
-use super::forward::{Onward, forward};
+use super::forward::{ForwardTarget, forward};
 use super::{errors, websocket};
 use crate::http::body::RequestBody;
 use crate::http::respond::{self, Response};
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// The log options that kubelets support.
 const LOG_OPTIONS: [&str; 8] =
     ["follow", "previous", "sinceSeconds", "sinceTime", "timestamps", "tailLines", "limitBytes", "stream"];
 
-pub async fn log(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn log(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
     let pod = pod(context, found)?;
     check_log_options(context)?;
     let container = container_of(context, &pod)?;
@@ -39,7 +39,12 @@ pub async fn log(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> 
     websocket::log(context, errors::or_answer(answer).await?)
 }
 
-pub async fn exec(context: &Context<'_>, found: Found<'_>, body: RequestBody, what: &str) -> ApiResult<Response> {
+pub async fn exec(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+    what: &str,
+) -> ApiResult<Response> {
     let pod = pod(context, found)?;
     let container = container_of(context, &pod)?;
     let mut query = String::new();
@@ -56,7 +61,11 @@ pub async fn exec(context: &Context<'_>, found: Found<'_>, body: RequestBody, wh
     errors::or_upgrade(to_kubelet(context, &pod, &path, body, true).await?).await
 }
 
-pub async fn port_forward(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
+pub async fn port_forward(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let pod = pod(context, found)?;
     let mut query = String::new();
     for ports in context.query.all("ports") {
@@ -66,7 +75,7 @@ pub async fn port_forward(context: &Context<'_>, found: Found<'_>, body: Request
     errors::or_upgrade(to_kubelet(context, &pod, &path, body, true).await?).await
 }
 
-fn require_upgrade(context: &Context<'_>) -> ApiResult<()> {
+fn require_upgrade(context: &RequestContext<'_>) -> ApiResult<()> {
     if context.headers().contains_key(UPGRADE) {
         Ok(())
     } else {
@@ -74,13 +83,13 @@ fn require_upgrade(context: &Context<'_>) -> ApiResult<()> {
     }
 }
 
-fn pod(context: &Context<'_>, found: Found<'_>) -> ApiResult<Value> {
+fn pod(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<Value> {
     let stored = context.registry().get(found.resource, &context.info.namespace, &context.info.name)?;
     Ok(stored.decode())
 }
 
 async fn to_kubelet(
-    context: &Context<'_>,
+    context: &RequestContext<'_>,
     pod: &Value,
     path: &str,
     body: RequestBody,
@@ -96,11 +105,11 @@ async fn to_kubelet(
     let nodes = apimachinery::GroupResource::new("", "nodes");
     let node = context.registry().read("", "nodes", "", name).ok_or_else(|| ApiError::not_found(&nodes, name))?;
     let stream = context.server.kubelets.dial(&node).await?;
-    forward(context, Onward { stream, host: name, path, upgrades, headers: HeaderMap::new() }, body).await
+    forward(context, ForwardTarget { stream, host: name, path, upgrades, headers: HeaderMap::new() }, body).await
 }
 
 /// The requested container, or the only one.
-fn container_of(context: &Context<'_>, pod: &Value) -> ApiResult<String> {
+fn container_of(context: &RequestContext<'_>, pod: &Value) -> ApiResult<String> {
     let names = |field: &str| -> Vec<String> {
         pod.array_at(field).iter().map(|container| container.str_at("name").to_owned()).collect()
     };
@@ -130,7 +139,7 @@ fn container_of(context: &Context<'_>, pod: &Value) -> ApiResult<String> {
     Err(ApiError::bad_request(why))
 }
 
-fn check_log_options(context: &Context<'_>) -> ApiResult<()> {
+fn check_log_options(context: &RequestContext<'_>) -> ApiResult<()> {
     let query = &context.query;
     let invalid = |field: &str, value: i64, why: &str| {
         let kind = apimachinery::GroupVersionKind::new("", "v1", "PodLogOptions");

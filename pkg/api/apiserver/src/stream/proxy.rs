@@ -8,25 +8,25 @@ use http::header::{HOST, LOCATION};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use rand::seq::IndexedRandom as _;
-use registry::Found;
+use registry::VersionedResource;
 use serde_json::Value;
 
-use super::forward::{Onward, forward};
+use super::forward::{ForwardTarget, forward};
 use super::rewrite::{self, ProxyTarget};
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::respond::Response;
 use crate::outbound::dial::{self, BoxStream};
-use crate::outbound::pods::{self, Endpoint, Pods};
-use crate::state::Context;
+use crate::outbound::pods::{self, PodDialer, PodEndpoint};
+use crate::state::RequestContext;
 
 /// The target in a proxy path: `[scheme:]name[:port]`.
-struct Target<'a> {
+struct ProxyPathTarget<'a> {
     https: bool,
     name: &'a str,
     port: &'a str,
 }
 
-impl<'a> Target<'a> {
+impl<'a> ProxyPathTarget<'a> {
     /// `what` is the kind of target for errors: pod, service or node.
     fn parse(text: &'a str, what: &str) -> ApiResult<Self> {
         let parts: Vec<&str> = text.split(':').collect();
@@ -44,7 +44,7 @@ impl<'a> Target<'a> {
 }
 
 /// Redirects to the path with a trailing slash, so that relative links work.
-fn slash_redirect(context: &Context<'_>) -> Option<Response> {
+fn slash_redirect(context: &RequestContext<'_>) -> Option<Response> {
     let path = context.info.path;
     let reads = matches!(context.parts.method, Method::GET | Method::HEAD);
     if !reads
@@ -61,18 +61,18 @@ fn slash_redirect(context: &Context<'_>) -> Option<Response> {
     Some(response)
 }
 
-fn upgrades(context: &Context<'_>) -> bool {
+fn upgrades(context: &RequestContext<'_>) -> bool {
     context.headers().contains_key(http::header::UPGRADE)
 }
 
 /// The path and query for the target.
-fn inner_path(context: &Context<'_>) -> String {
+fn inner_path(context: &RequestContext<'_>) -> String {
     let query = context.parts.uri.query().map(|q| format!("?{q}")).unwrap_or_default();
     format!("/{}{query}", context.info.rest)
 }
 
-pub async fn pod(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
-    let target = Target::parse(&context.info.name, "pod")?;
+pub async fn pod(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
+    let target = ProxyPathTarget::parse(&context.info.name, "pod")?;
     if let Some(redirect) = slash_redirect(context) {
         return Ok(redirect);
     }
@@ -82,7 +82,7 @@ pub async fn pod(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> 
     let port = if target.port.is_empty() { Some(first_port(&pod, target.https)) } else { target.port.parse().ok() };
     let port = port.ok_or_else(|| ApiError::bad_request(format!("invalid port {:?}", target.port)))?;
     let node = pod.str_at("spec/nodeName");
-    to(context, &Endpoint { address, port, node: node.to_owned() }, target.https, body).await
+    to(context, &PodEndpoint { address, port, node: node.to_owned() }, target.https, body).await
 }
 
 /// The first port of the pod, or the default of the protocol.
@@ -92,9 +92,14 @@ fn first_port(pod: &Value, https: bool) -> u16 {
     first.unwrap_or(if https { 443 } else { 80 })
 }
 
-async fn to(context: &Context<'_>, endpoint: &Endpoint, https: bool, body: RequestBody) -> ApiResult<Response> {
+async fn to(
+    context: &RequestContext<'_>,
+    endpoint: &PodEndpoint,
+    https: bool,
+    body: RequestBody,
+) -> ApiResult<Response> {
     let server = context.server;
-    let pods = Pods {
+    let pods = PodDialer {
         registry: context.registry(),
         kubelets: &server.kubelets,
         on_their_network: server.config.on_pod_network,
@@ -105,7 +110,7 @@ async fn to(context: &Context<'_>, endpoint: &Endpoint, https: bool, body: Reque
 
 /// Forwards the request over a connection to `target`.
 async fn pass(
-    context: &Context<'_>,
+    context: &RequestContext<'_>,
     stream: BoxStream,
     target: SocketAddr,
     https: bool,
@@ -117,20 +122,21 @@ async fn pass(
     let uri = &context.parts.uri;
     let asked = context.headers().get(HOST).and_then(|host| host.to_str().ok());
     let asked = asked.or_else(|| uri.authority().map(Authority::as_str)).unwrap_or(&target);
-    let onward = Onward { stream, host: asked, path: &inner_path(context), upgrades: true, headers: HeaderMap::new() };
-    let answer = forward(context, onward, body).await?;
+    let forward_target =
+        ForwardTarget { stream, host: asked, path: &inner_path(context), upgrades: true, headers: HeaderMap::new() };
+    let answer = forward(context, forward_target, body).await?;
     rewrite::answer(answer, &ProxyTarget { prefix: prefix(context), target: &target, asked }).await
 }
 
 /// The path of the proxy endpoint, escaped for use in a page.
-fn prefix(context: &Context<'_>) -> String {
+fn prefix(context: &RequestContext<'_>) -> String {
     let info = &context.info;
     let own = &info.path[..info.path.len() - info.rest.len()];
     own.trim_end_matches('/').replace('"', "%22").replace('\'', "%27").replace('&', "%26")
 }
 
-pub async fn service(context: &Context<'_>, body: RequestBody) -> ApiResult<Response> {
-    let target = Target::parse(&context.info.name, "service")?;
+pub async fn service(context: &RequestContext<'_>, body: RequestBody) -> ApiResult<Response> {
+    let target = ProxyPathTarget::parse(&context.info.name, "service")?;
     if let Some(redirect) = slash_redirect(context) {
         return Ok(redirect);
     }
@@ -159,17 +165,26 @@ fn port_name(service: &Value, asked: &str) -> ApiResult<String> {
 }
 
 /// The kubelet of a node, or another port of the node.
-pub async fn node(context: &Context<'_>, found: Found<'_>, body: RequestBody) -> ApiResult<Response> {
-    let target = Target::parse(&context.info.name, "node")?;
+pub async fn node(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    body: RequestBody,
+) -> ApiResult<Response> {
+    let target = ProxyPathTarget::parse(&context.info.name, "node")?;
     if let Some(redirect) = slash_redirect(context) {
         return Ok(redirect);
     }
     let node = context.registry().get(found.resource, "", target.name)?.decode();
     if target.port.is_empty() || target.port == dial::kubelet_port(&node).to_string() {
         let stream = context.server.kubelets.dial(&node).await?;
-        let onward =
-            Onward { stream, host: target.name, path: &inner_path(context), upgrades: true, headers: HeaderMap::new() };
-        let answer = forward(context, onward, body).await?;
+        let forward_target = ForwardTarget {
+            stream,
+            host: target.name,
+            path: &inner_path(context),
+            upgrades: true,
+            headers: HeaderMap::new(),
+        };
+        let answer = forward(context, forward_target, body).await?;
         let place = ProxyTarget { prefix: prefix(context), target: target.name, asked: target.name };
         return rewrite::answer(answer, &place).await;
     }

@@ -6,17 +6,17 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, duration};
 use http::{Method, StatusCode};
 use jiff::Timestamp;
-use registry::{ListError, ListQuery, Selection, StoredObject};
+use registry::{ListError, ListQuery, SelectionPredicate, StoredObject};
 use serde_json::{Value, json};
 
 use crate::catalogue::aggregation::USAGE_RESOURCES;
 use crate::http::respond::{self, Response};
-use crate::outbound::usage::{Usages, Used};
-use crate::state::{Context, method_not_allowed};
+use crate::outbound::usage::{ClusterUsage, ResourceUsage};
+use crate::state::{RequestContext, method_not_allowed};
 
 const API_VERSION: &str = "metrics.k8s.io/v1beta1";
 
-pub async fn serve(context: &Context<'_>) -> ApiResult<Response> {
+pub async fn serve(context: &RequestContext<'_>) -> ApiResult<Response> {
     if !matches!(context.parts.method, Method::GET | Method::HEAD) {
         return Err(method_not_allowed());
     }
@@ -62,11 +62,11 @@ fn resource_list() -> Value {
 }
 
 /// The nodes or pods that the request selects.
-fn selected(context: &Context<'_>) -> ApiResult<Vec<StoredObject>> {
+fn selected(context: &RequestContext<'_>) -> ApiResult<Vec<StoredObject>> {
     let info = &context.info;
     let query = &context.query;
     let found = context.registry().built_in().newest("", info.resource).ok_or_else(ApiError::page_not_found)?;
-    let selection = Selection::parse(found.resource, query.get("labelSelector"), query.get("fieldSelector"))?;
+    let selection = SelectionPredicate::parse(found.resource, query.get("labelSelector"), query.get("fieldSelector"))?;
     let query = ListQuery { selection, ..ListQuery::default() };
     let namespace = Some(&*info.namespace).filter(|namespace| !namespace.is_empty());
     match context.registry().list(found.resource, namespace, &query) {
@@ -76,16 +76,16 @@ fn selected(context: &Context<'_>) -> ApiResult<Vec<StoredObject>> {
 }
 
 /// Describes the usage of an object, if it is known.
-type Describe = fn(&Value, &Usages) -> Option<Value>;
+type Describe = fn(&Value, &ClusterUsage) -> Option<Value>;
 
-fn node(node: &Value, usages: &Usages) -> Option<Value> {
+fn node(node: &Value, usages: &ClusterUsage) -> Option<Value> {
     let used = usages.nodes.get(node.name())?;
     let mut described = measured(node, used);
     described["usage"] = quantities(used);
     Some(described)
 }
 
-fn pod(pod: &Value, usages: &Usages) -> Option<Value> {
+fn pod(pod: &Value, usages: &ClusterUsage) -> Option<Value> {
     let containers = usages.pods.get(&(pod.namespace().to_owned(), pod.name().to_owned()))?;
     let mut described = measured(pod, &containers.first()?.1);
     described["containers"] =
@@ -94,7 +94,7 @@ fn pod(pod: &Value, usages: &Usages) -> Option<Value> {
 }
 
 /// The fields that nodes and pods share.
-fn measured(object: &Value, used: &Used) -> Value {
+fn measured(object: &Value, used: &ResourceUsage) -> Value {
     let mut metadata = json!({ "name": object.name(), "creationTimestamp": apimachinery::time::now_rfc3339() });
     if !object.namespace().is_empty() {
         metadata["namespace"] = object.namespace().into();
@@ -109,6 +109,6 @@ fn measured(object: &Value, used: &Used) -> Value {
     })
 }
 
-fn quantities(used: &Used) -> Value {
+fn quantities(used: &ResourceUsage) -> Value {
     json!({ "cpu": format!("{}n", used.nanocores), "memory": format!("{}Ki", used.memory / 1024) })
 }

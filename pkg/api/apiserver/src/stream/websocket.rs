@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::{Error, Message, Utf8Bytes};
 
 use crate::http::body::ResponseBody;
 use crate::http::respond::Response;
-use crate::state::Context;
+use crate::state::RequestContext;
 
 /// Clients only send control messages.
 const INCOMING_MAX: usize = 64 << 10;
@@ -36,7 +36,7 @@ type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// How a body is divided into messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum MessageFraming {
     /// As it arrives, after an empty message.
     Bytes,
     /// The same in base64.
@@ -56,7 +56,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
 }
 
 /// Sends a log as messages if the client asks for a WebSocket.
-pub fn log(context: &Context<'_>, response: Response) -> ApiResult<Response> {
+pub fn log(context: &RequestContext<'_>, response: Response) -> ApiResult<Response> {
     if !is_wanted(context.headers()) {
         return Ok(response);
     }
@@ -66,18 +66,18 @@ pub fn log(context: &Context<'_>, response: Response) -> ApiResult<Response> {
         let why = format!("requested protocol(s) are not supported: {asked:?}; supports {:?}", [BINARY, BASE64]);
         return Err(ApiError::new(403, "Forbidden", why));
     }
-    let form = if chosen == Some(BASE64) { Form::Base64 } else { Form::Bytes };
+    let form = if chosen == Some(BASE64) { MessageFraming::Base64 } else { MessageFraming::Bytes };
     switch(context, response, form, chosen)
 }
 
 /// Sends a watch as messages, one per event, if the client asks for a WebSocket.
-pub fn watch(context: &Context<'_>, response: Response) -> ApiResult<Response> {
+pub fn watch(context: &RequestContext<'_>, response: Response) -> ApiResult<Response> {
     if !is_wanted(context.headers()) {
         return Ok(response);
     }
     let kind = response.headers().get(http::header::CONTENT_TYPE);
     let is_json = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
-    let form = if is_json { Form::Lines } else { Form::Frames };
+    let form = if is_json { MessageFraming::Lines } else { MessageFraming::Frames };
     switch(context, response, form, protocols(context.headers()).first().copied())
 }
 
@@ -88,7 +88,12 @@ fn protocols(headers: &HeaderMap) -> Vec<&str> {
     names.filter(|name| !name.is_empty() && !name.starts_with(TOKEN_PREFIX)).collect()
 }
 
-fn switch(context: &Context<'_>, response: Response, form: Form, protocol: Option<&str>) -> ApiResult<Response> {
+fn switch(
+    context: &RequestContext<'_>,
+    response: Response,
+    form: MessageFraming,
+    protocol: Option<&str>,
+) -> ApiResult<Response> {
     let missing = |what: &str| ApiError::bad_request(format!("websocket: {what}"));
     let key = context.headers().get(SEC_WEBSOCKET_KEY).ok_or_else(|| missing("Sec-WebSocket-Key is missing"))?;
     let client = context.upgrade.lock().take().ok_or_else(|| missing("the connection cannot change its protocol"))?;
@@ -113,7 +118,7 @@ fn switch(context: &Context<'_>, response: Response, form: Form, protocol: Optio
 }
 
 /// Sends the body and closes the connection.
-async fn send(client: OnUpgrade, body: ResponseBody, form: Form) -> Result<(), Error> {
+async fn send(client: OnUpgrade, body: ResponseBody, form: MessageFraming) -> Result<(), Error> {
     let Ok(client) = client.await else { return Ok(()) };
     let config = WebSocketConfig::default().max_message_size(Some(INCOMING_MAX)).max_frame_size(Some(INCOMING_MAX));
     let mut socket = WebSocketStream::from_raw_socket(TokioIo::new(client), Role::Server, Some(config)).await;
@@ -127,8 +132,8 @@ async fn send(client: OnUpgrade, body: ResponseBody, form: Form) -> Result<(), E
 }
 
 /// Returns at the end of the body, or when the client disconnects.
-async fn send_all(socket: &mut Socket, mut body: ResponseBody, form: Form) -> Result<(), Error> {
-    if matches!(form, Form::Bytes | Form::Base64) {
+async fn send_all(socket: &mut Socket, mut body: ResponseBody, form: MessageFraming) -> Result<(), Error> {
+    if matches!(form, MessageFraming::Bytes | MessageFraming::Base64) {
         socket.send(message(Bytes::new(), form)?).await?;
     }
     loop {
@@ -151,22 +156,24 @@ async fn send_all(socket: &mut Socket, mut body: ResponseBody, form: Form) -> Re
     socket.close(None).await
 }
 
-fn message(part: Bytes, form: Form) -> Result<Message, Error> {
+fn message(part: Bytes, form: MessageFraming) -> Result<Message, Error> {
     Ok(match form {
-        Form::Bytes | Form::Frames => Message::Binary(part),
-        Form::Base64 => Message::text(STANDARD.encode(&part)),
-        Form::Lines => Message::Text(Utf8Bytes::try_from(part).map_err(|error| Error::Utf8(error.to_string()))?),
+        MessageFraming::Bytes | MessageFraming::Frames => Message::Binary(part),
+        MessageFraming::Base64 => Message::text(STANDARD.encode(&part)),
+        MessageFraming::Lines => {
+            Message::Text(Utf8Bytes::try_from(part).map_err(|error| Error::Utf8(error.to_string()))?)
+        }
     })
 }
 
 /// Divides a chunk of a body into messages. Events are never split between chunks.
-fn parts(mut data: Bytes, form: Form) -> Vec<Bytes> {
+fn parts(mut data: Bytes, form: MessageFraming) -> Vec<Bytes> {
     let mut parts = Vec::new();
     while !data.is_empty() {
         let end = match form {
-            Form::Bytes | Form::Base64 => data.len(),
-            Form::Lines => data.iter().position(|byte| *byte == b'\n').map_or(data.len(), |at| at + 1),
-            Form::Frames => {
+            MessageFraming::Bytes | MessageFraming::Base64 => data.len(),
+            MessageFraming::Lines => data.iter().position(|byte| *byte == b'\n').map_or(data.len(), |at| at + 1),
+            MessageFraming::Frames => {
                 let length = data.first_chunk().map_or(0, |length| u32::from_be_bytes(*length));
                 let _ = data.split_to(data.len().min(4));
                 usize::try_from(length).map_or(data.len(), |length| length.min(data.len()))
@@ -184,8 +191,8 @@ mod tests {
     #[test]
     fn each_event_is_a_message() {
         let cut = |data: &'static [u8], form| parts(Bytes::from_static(data), form);
-        assert_eq!(cut(b"{1}\n{2}\n", Form::Lines), [&b"{1}\n"[..], b"{2}\n"]);
-        assert_eq!(cut(b"\0\0\0\x02ab\0\0\0\x01c", Form::Frames), [&b"ab"[..], b"c"]);
-        assert_eq!(cut(b"a\nb", Form::Bytes), [&b"a\nb"[..]]);
+        assert_eq!(cut(b"{1}\n{2}\n", MessageFraming::Lines), [&b"{1}\n"[..], b"{2}\n"]);
+        assert_eq!(cut(b"\0\0\0\x02ab\0\0\0\x01c", MessageFraming::Frames), [&b"ab"[..], b"c"]);
+        assert_eq!(cut(b"a\nb", MessageFraming::Bytes), [&b"a\nb"[..]]);
     }
 }

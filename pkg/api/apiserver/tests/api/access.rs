@@ -138,7 +138,7 @@ async fn client_authorities_are_published_for_extension_servers() {
     let data = |map: Value| map["data"].clone();
     let first = data(api.get(path).await.expect(200));
     assert_eq!(first["client-ca-file"], api.pki.client_ca().cert_pem());
-    assert_eq!(first["requestheader-client-ca-file"], api.pki.authority(pki::Ca::RequestHeader).cert_pem());
+    assert_eq!(first["requestheader-client-ca-file"], api.pki.authority(pki::CaRole::RequestHeader).cert_pem());
     assert_eq!(first["requestheader-username-headers"], r#"["X-Remote-User"]"#);
     assert_eq!(first["requestheader-extra-headers-prefix"], r#"["X-Remote-Extra-"]"#);
     api.delete(path).await.expect(200);

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use pki::{Authority, Sans};
+use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -32,10 +32,10 @@ type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Starts an API server for `ext.test/v1`; returns its port and CA.
 async fn extension(api: &Api) -> (u16, String) {
-    let authority = Authority::generate("ext").unwrap();
+    let authority = CertificateAuthority::generate("ext").unwrap();
     let sans = Sans { hostnames: vec!["ext.default.svc".to_owned()], ips: Vec::new() };
-    let identity = pki::Identity::new(&authority.issue_server("ext", &[], &sans).unwrap()).unwrap();
-    let callers = pki::tls::roots([api.pki.authority(pki::Ca::RequestHeader).cert()]).unwrap();
+    let identity = pki::TlsIdentity::new(&authority.issue_server("ext", &[], &sans).unwrap()).unwrap();
+    let callers = pki::tls::roots([api.pki.authority(pki::CaRole::RequestHeader).cert()]).unwrap();
     let tls = TlsAcceptor::from(Arc::new(pki::tls::server_config(&identity, callers).unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();

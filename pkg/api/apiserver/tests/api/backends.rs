@@ -22,7 +22,7 @@ async fn kubelet(api: &Api, port: u16) -> u16 {
     let sans = Sans { hostnames: Vec::new(), ips: vec!["127.0.0.1".parse().unwrap()] };
     let leaf = api.pki.server_ca().issue_server("system:node:n1", &["system:nodes"], &sans).unwrap();
     let roots = pki::tls::roots([api.pki.client_ca().cert()]).unwrap();
-    let identity = pki::Identity::new(&leaf).unwrap();
+    let identity = pki::TlsIdentity::new(&leaf).unwrap();
     let tls = TlsAcceptor::from(Arc::new(pki::tls::server_config(&identity, roots).unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let own = listener.local_addr().unwrap().port();

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use apiserver::Bounds;
+use apiserver::ConnectionLimits;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::limits::{frame, others_are_served, serve};
@@ -53,7 +53,7 @@ const FLOODS: [Flood; 5] = [
 #[tokio::test]
 async fn floods_of_frames_are_limited_and_close_the_connection() {
     let api = Api::start().await;
-    let bounds = Bounds { stall: Duration::from_millis(500), ..Bounds::default() };
+    let bounds = ConnectionLimits { stall: Duration::from_millis(500), ..ConnectionLimits::default() };
     let port = serve(&api, bounds).await;
     for (name, prelude, piece) in FLOODS {
         let mut stream = connect(&api, port, b"h2", true).await;

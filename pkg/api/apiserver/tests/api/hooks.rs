@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
-use pki::{Authority, Leaf, Sans};
+use pki::{CertificateAuthority, Leaf, Sans};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -21,7 +21,7 @@ use tokio_rustls::TlsAcceptor;
 /// A webhook server. The path selects its behaviour.
 pub struct Hooks {
     pub port: u16,
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
     pub leaf: Leaf,
     pub state: Arc<State>,
 }
@@ -32,8 +32,8 @@ pub struct State {
     pub asked: Mutex<Vec<Value>>,
 }
 
-fn identity(leaf: &Leaf) -> pki::Identity {
-    pki::Identity::new(leaf).unwrap()
+fn identity(leaf: &Leaf) -> pki::TlsIdentity {
+    pki::TlsIdentity::new(leaf).unwrap()
 }
 
 async fn accept(listener: TcpListener, tls: TlsAcceptor, state: Arc<State>) {
@@ -76,7 +76,7 @@ impl Hooks {
     }
 
     pub async fn start(alpn: &[&[u8]]) -> Self {
-        let authority = Authority::generate("hooks").unwrap();
+        let authority = CertificateAuthority::generate("hooks").unwrap();
         let sans = Sans {
             hostnames: vec!["localhost".to_owned(), "hook.default.svc".to_owned()],
             ips: vec!["127.0.0.1".parse().unwrap()],

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use apiserver::Bounds;
+use apiserver::ConnectionLimits;
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::network::connect;
 use crate::support::{Api, MAPS, PATIENCE, config_map};
 
 /// Serves with these limits; returns the port.
-pub async fn serve(api: &Api, bounds: Bounds) -> u16 {
+pub async fn serve(api: &Api, bounds: ConnectionLimits) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let server = api.server.clone();
@@ -32,7 +32,7 @@ pub async fn rest(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> String {
 #[tokio::test]
 async fn incomplete_request_heads_time_out() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds { head: Duration::from_millis(200), ..Bounds::default() }).await;
+    let port = serve(&api, ConnectionLimits { head: Duration::from_millis(200), ..ConnectionLimits::default() }).await;
     for text in ["", "GET /version HTTP/1.1\r\nhost: x\r\n"] {
         let mut stream = connect(&api, port, b"http/1.1", true).await;
         stream.write_all(text.as_bytes()).await.unwrap();
@@ -45,7 +45,8 @@ async fn incomplete_request_heads_time_out() {
 #[tokio::test]
 async fn incomplete_handshakes_time_out() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds { handshake: Duration::from_millis(100), ..Bounds::default() }).await;
+    let port =
+        serve(&api, ConnectionLimits { handshake: Duration::from_millis(100), ..ConnectionLimits::default() }).await;
     let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     stream.write_all(&[0x16, 0x03, 0x01]).await.unwrap();
     assert_eq!(rest(&mut stream).await, "");
@@ -54,7 +55,7 @@ async fn incomplete_handshakes_time_out() {
 #[tokio::test]
 async fn the_number_of_connections_is_limited() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds { connections_max: 2, ..Bounds::default() }).await;
+    let port = serve(&api, ConnectionLimits { connections_max: 2, ..ConnectionLimits::default() }).await;
     let first = connect(&api, port, b"http/1.1", true).await;
     let _second = connect(&api, port, b"http/1.1", true).await;
     let mut third = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
@@ -75,7 +76,7 @@ async fn the_number_of_connections_is_limited() {
 #[tokio::test]
 async fn idle_connections_are_closed_unless_they_have_a_watch() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds { idle: Duration::from_millis(200), ..Bounds::default() }).await;
+    let port = serve(&api, ConnectionLimits { idle: Duration::from_millis(200), ..ConnectionLimits::default() }).await;
     let stream = connect(&api, port, b"h2", true).await;
     let (mut h2, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
@@ -91,7 +92,7 @@ async fn idle_connections_are_closed_unless_they_have_a_watch() {
 #[tokio::test]
 async fn a_missing_body_times_out() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let mut stream = connect(&api, port, b"http/1.1", true).await;
     let head = format!("POST {MAPS}?timeout=300ms HTTP/1.1\r\nhost: x\r\ncontent-length: 100\r\n\r\n{{");
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -103,7 +104,7 @@ async fn a_missing_body_times_out() {
 #[tokio::test]
 async fn a_slow_body_times_out() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let stream = connect(&api, port, b"h2", true).await;
     let (mut h2, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
@@ -125,7 +126,7 @@ async fn a_slow_body_times_out() {
 #[tokio::test]
 async fn bodies_are_limited_by_declared_and_actual_size() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let mut stream = connect(&api, port, b"http/1.1", true).await;
     let head = format!("POST {MAPS} HTTP/1.1\r\nhost: x\r\ncontent-length: 4000000\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -149,7 +150,7 @@ async fn bodies_are_limited_by_declared_and_actual_size() {
 #[tokio::test]
 async fn a_client_that_reads_only_after_sending_an_oversized_body_gets_413() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let mut stream = connect(&api, port, b"http/1.1", true).await;
     let head = format!("POST {MAPS} HTTP/1.1\r\nhost: x\r\ncontent-length: 20000000\r\n\r\n");
     stream.write_all(&[head.as_bytes(), &vec![b' '; 20_000_000]].concat()).await.unwrap();
@@ -172,7 +173,7 @@ fn futures_stream(
 #[tokio::test]
 async fn large_request_heads_are_refused() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let mut stream = connect(&api, port, b"http/1.1", true).await;
     let head = format!("GET /version HTTP/1.1\r\nhost: x\r\nx-long: {}\r\n\r\n", "x".repeat(1 << 20));
     let _ = stream.write_all(head.as_bytes()).await;
@@ -195,7 +196,7 @@ async fn clients_that_stop_reading_are_disconnected() {
     for index in 0..24 {
         api.post(MAPS, &config_map(&format!("m{index}"), &filler)).await.expect(201);
     }
-    let bounds = Bounds { stall: Duration::from_millis(300), ..Bounds::default() };
+    let bounds = ConnectionLimits { stall: Duration::from_millis(300), ..ConnectionLimits::default() };
     let port = serve(&api, bounds).await;
     // The socket stalls.
     let mut stream = connect(&api, port, b"http/1.1", true).await;
@@ -272,7 +273,7 @@ pub async fn others_are_served(api: &Api, port: u16) {
 async fn a_flood_of_reset_streams_closes_the_connection() {
     let [setting_frame, header_frame, reset_frame, goaway_frame] = [4_u8, 1, 3, 7];
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let mut stream = connect(&api, port, b"h2", true).await;
     let mut flood = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     flood.extend(frame(setting_frame, 0, 0, &[]));

@@ -1,6 +1,6 @@
 //! The server on the network: TLS, client certificates, tokens, HTTP/2 and HTTP/1.1, shutdown.
 
-use apiserver::Bounds;
+use apiserver::ConnectionLimits;
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt as _, Empty, Full};
@@ -83,7 +83,7 @@ async fn both_protocols_support_certificates_and_tokens() {
 #[tokio::test]
 async fn an_unread_body_leaves_the_connection_usable() {
     let api = Api::start().await;
-    let port = serve(&api, Bounds::default()).await;
+    let port = serve(&api, ConnectionLimits::default()).await;
     let stream = connect(&api, port, b"http/1.1", true).await;
     let (mut h1, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
@@ -108,8 +108,9 @@ async fn an_unread_body_leaves_the_connection_usable() {
 async fn a_certificate_of_another_authority_gets_401() {
     use tokio::io::AsyncWriteExt as _;
     let api = Api::start().await;
-    let port = crate::limits::serve(&api, apiserver::Bounds::default()).await;
-    let stranger = pki::Authority::generate("elsewhere").unwrap().issue_client("admin", &["system:masters"]).unwrap();
+    let port = crate::limits::serve(&api, apiserver::ConnectionLimits::default()).await;
+    let stranger =
+        pki::CertificateAuthority::generate("elsewhere").unwrap().issue_client("admin", &["system:masters"]).unwrap();
     let mut tls = api.pki.client_config(&stranger).unwrap();
     tls.alpn_protocols.clear();
     let tls = TlsConnector::from(Arc::new(tls));

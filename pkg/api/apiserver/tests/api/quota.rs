@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use admission::{Chain, Config};
+use admission::{Chain, ChainConfig};
 use apimachinery::{ApiResult, UserInfo};
 use apiserver::ChainHook;
-use apiserver::reader::{AdmissionReader, Permissions};
+use apiserver::reader::{AdmissionAuthorizer, AdmissionReader};
 use auth::authz::PrivilegedGroups;
-use registry::{Call, NoAdmission, Registry, ServiceOptions};
+use registry::{NoAdmission, Registry, ServiceOptions, WriteCall};
 use serde_json::{Value, json};
 
 const LIMIT: usize = 10;
@@ -22,9 +22,9 @@ impl Writer {
     fn new(storage: storage::Storage) -> Self {
         let options = registry::Options { storage, resources: apis::resources(), services: ServiceOptions::default() };
         let registry = Registry::new(options).unwrap();
-        let chain = Chain::new(Config {
+        let chain = Chain::new(ChainConfig {
             reader: Arc::new(AdmissionReader::new(registry.clone())),
-            authorizer: Arc::new(Permissions(Arc::new(PrivilegedGroups::default()))),
+            authorizer: Arc::new(AdmissionAuthorizer(Arc::new(PrivilegedGroups::default()))),
             settings: Default::default(),
         });
         Self { registry, admission: ChainHook::new(Arc::new(chain)) }
@@ -33,7 +33,7 @@ impl Writer {
     async fn create(&self, plural: &str, namespace: &str, object: Value) -> ApiResult<()> {
         let found = self.registry.built_in().newest("", plural).unwrap();
         let unchecked = namespace.is_empty() || plural == "resourcequotas";
-        let call = Call {
+        let call = WriteCall {
             resource: found.resource,
             version: found.version,
             subresource: "",

@@ -1,6 +1,6 @@
 //! A small valid object of every stored kind.
 
-use apis::resource::Row;
+use apis::resource::ResourceRow;
 use serde_json::{Value, json};
 
 use crate::support::Api;
@@ -9,12 +9,12 @@ use crate::support::Api;
 const REQUEST: &str = "MIHHMHACAQAwDjEMMAoGA1UEAwwDZTJlMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEJTP9TpI+FqvKSNzvNiUaFOtKJ5mWSNNsOzOIangQqoTLoUhRGaNfEYrYmo1IM94bOel6JL4hmOV+OnuYvqNKs6AAMAoGCCqGSM49BAMCA0cAMEQCIAgfL/MwLNM1H19+1ZUbLXfYlYgjvNqwVdAZ5ivARNnLAiBwBn49NRKebt2RwicWi0T6Yrx/fgMW/Z05soiRTOtHgg==";
 
 /// Stored kinds that clients can create.
-pub fn kinds() -> impl Iterator<Item = &'static Row> {
+pub fn kinds() -> impl Iterator<Item = &'static ResourceRow> {
     apis::all().iter().filter(|row| !row.virtual_resource && row.verbs.contains("create"))
 }
 
 /// The path of a kind's collection.
-pub fn collection(row: &Row) -> String {
+pub fn collection(row: &ResourceRow) -> String {
     let root = match row.group {
         "" => format!("/api/{}", row.versions[0]),
         group => format!("/apis/{group}/{}", row.versions[0]),
@@ -81,7 +81,7 @@ fn matching() -> Value {
 }
 
 /// The required fields of a kind besides its name; `None` if this table does not have the kind.
-fn rest(api: &Api, row: &Row) -> Option<Value> {
+fn rest(api: &Api, row: &ResourceRow) -> Option<Value> {
     let plain = json!({});
     Some(match (row.group, row.plural) {
         ("", "configmaps" | "endpoints" | "limitranges" | "namespaces" | "nodes" | "secrets" | "serviceaccounts") => {
@@ -200,7 +200,7 @@ fn rest(api: &Api, row: &Row) -> Option<Value> {
 }
 
 /// A valid name for the kind.
-fn name(row: &Row) -> &'static str {
+fn name(row: &ResourceRow) -> &'static str {
     match row.plural {
         "ipaddresses" => "192.168.77.1",
         "customresourcedefinitions" => "things.example.com",
@@ -210,7 +210,7 @@ fn name(row: &Row) -> &'static str {
 }
 
 /// A valid object of the kind.
-pub fn sample(api: &Api, row: &Row) -> Value {
+pub fn sample(api: &Api, row: &ResourceRow) -> Value {
     let mut object = rest(api, row).unwrap_or_else(|| panic!("a sample of {}/{}", row.group, row.plural));
     let version = row.versions[0];
     let api_version = if row.group.is_empty() { version.to_owned() } else { format!("{}/{version}", row.group) };

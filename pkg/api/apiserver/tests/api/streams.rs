@@ -24,7 +24,7 @@ use crate::support::{Api, PATIENCE};
 async fn kubelet(api: &Api) -> u16 {
     let sans = pki::Sans { hostnames: Vec::new(), ips: vec!["127.0.0.1".parse().unwrap()] };
     let leaf = api.pki.server_ca().issue_server("system:node:n1", &["system:nodes"], &sans).unwrap();
-    let identity = pki::Identity::new(&leaf).unwrap();
+    let identity = pki::TlsIdentity::new(&leaf).unwrap();
     let roots = pki::tls::roots([api.pki.client_ca().cert()]).unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(pki::tls::server_config(&identity, roots).unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

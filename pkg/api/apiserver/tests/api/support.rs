@@ -12,17 +12,17 @@ use admin_api::snapshots::{
 use admin_api::store::StoreReport;
 use apimachinery::UserInfo;
 use apiserver::{ChainHook, Config, InProcess, Server};
-use auth::authn::{Authenticator, BearerToken, StaticTokens, Union, X509};
+use auth::authn::{Authenticator, BearerToken, StaticTokens, UnionAuthenticator, X509Authenticator};
 use auth::authz::{Authorizer, PrivilegedGroups};
-use auth::rbac::Policy;
-use auth::token::{DEFAULT_ISSUER, Issuer};
+use auth::rbac::RbacAuthorizer;
+use auth::token::{DEFAULT_ISSUER, TokenIssuer};
 use bytes::Bytes;
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use futures::StreamExt as _;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt as _, Full};
-use pki::{Options, Pki};
+use pki::{Pki, PkiOptions};
 use registry::{Registry, ServiceOptions};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -48,7 +48,7 @@ struct FakeHost {
 }
 
 #[async_trait::async_trait]
-impl apiserver::Joining for FakeHost {
+impl apiserver::ClusterAdminApi for FakeHost {
     fn authority(&self) -> String {
         self.authority.clone()
     }
@@ -106,7 +106,7 @@ impl apiserver::Joining for FakeHost {
 struct FakeSnapshots;
 
 #[async_trait::async_trait]
-impl apiserver::snapshots::Snapshots for FakeSnapshots {
+impl apiserver::snapshots::SnapshotService for FakeSnapshots {
     async fn list(&self) -> apimachinery::ApiResult<SnapshotList> {
         Ok(SnapshotList::default())
     }
@@ -196,39 +196,42 @@ impl Api {
     pub fn on(storage: storage::Storage, dir: Arc<TempDir>, versions: &[String]) -> Self {
         let pki = Pki::load_or_create(
             &dir.path().join("tls"),
-            &Options { hostnames: vec!["localhost".to_owned()], ips: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] },
+            &PkiOptions { hostnames: vec!["localhost".to_owned()], ips: vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] },
         )
         .unwrap();
         let services = ServiceOptions::default();
         let service_address = services.first_address();
         let resources = apis::resources_with(versions);
         let registry = Registry::new(registry::Options { storage, resources, services }).unwrap();
-        let policy = Arc::new(Policy::default());
+        let policy = Arc::new(RbacAuthorizer::default());
         let masters = UserInfo::new("admin", ["system:masters"]);
         let tokens = StaticTokens::default()
             .with("admin-token", masters.clone())
             .with("bob-token", UserInfo::new("bob", []))
             .with("node-token", UserInfo::new("system:node:n", ["system:nodes"]))
             .with("server-token", UserInfo::new("coracle:server", ["system:bootstrappers"]));
-        let issuer = Arc::new(Issuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], Arc::new(SystemClock)));
+        let issuer = Arc::new(TokenIssuer::new(pki.service_keys(), DEFAULT_ISSUER, &[], Arc::new(SystemClock)));
         let lister = Arc::new(apiserver::reader::TokenLister(registry.clone()));
-        let accounts = auth::token::Verifier::new(&issuer, lister, Arc::new(SystemClock));
+        let accounts = auth::token::TokenVerifier::new(&issuer, lister, Arc::new(SystemClock));
         let tokens = Arc::new(BearerToken(vec![Arc::new(tokens), Arc::new(accounts)]));
         let kubelet_leaf = pki.client_leaf("kubelet-client", "system:kube-apiserver", &["system:masters"]).unwrap();
         let verifier = pki::ClientVerifier::new(pki::tls::roots([pki.client_ca().cert()]).unwrap());
         let shutdown = Shutdown::new();
-        let authenticator = auth::authn::Anonymous::only_on(
-            Union(vec![Arc::new(X509::new(verifier)) as Arc<dyn Authenticator>, tokens.clone()]),
+        let authenticator = auth::authn::AnonymousAuthenticator::only_on(
+            UnionAuthenticator(vec![
+                Arc::new(X509Authenticator::new(verifier)) as Arc<dyn Authenticator>,
+                tokens.clone(),
+            ]),
             &["/livez", "/readyz", "/healthz", "/version", "/cacerts"],
         );
         let node_graph = Arc::new(auth::node::NodeGraph::default());
-        let authorizer: Arc<dyn Authorizer> = Arc::new(auth::authz::Union(vec![
+        let authorizer: Arc<dyn Authorizer> = Arc::new(auth::authz::UnionAuthorizer(vec![
             Arc::new(PrivilegedGroups::default()),
             Arc::new(auth::node::NodeAuthorizer::new(node_graph.clone())),
             policy.clone(),
         ]));
         let kubelet_tls = Arc::new(pki.client_config(&kubelet_leaf).unwrap());
-        let outbound = apiserver::Outbound::new(registry.clone(), kubelet_tls.clone(), false);
+        let outbound = apiserver::OutboundClient::new(registry.clone(), kubelet_tls.clone(), false);
         let admission =
             Arc::new(ChainHook::whole(&registry, authorizer.clone(), outbound, Default::default()).unwrap());
         let process_has_started = Arc::new(AtomicBool::new(true));
@@ -258,8 +261,8 @@ impl Api {
             })),
             snapshots: Some(Arc::new(FakeSnapshots)),
         };
-        let front = pki.authority(pki::Ca::RequestHeader).issue_client("system:auth-proxy", &[]).unwrap();
-        let server = Server::new(config, shutdown.clone()).fronting(pki::Identity::new(&front).unwrap());
+        let front = pki.authority(pki::CaRole::RequestHeader).issue_client("system:auth-proxy", &[]).unwrap();
+        let server = Server::new(config, shutdown.clone()).fronting(pki::TlsIdentity::new(&front).unwrap());
         Self { process_has_started, server, pki, user: masters, shutdown, _dir: dir }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use storage::{Attributes, NewObject, Storage};
+use storage::{NewObject, SelectorAttributes, Storage};
 
 use crate::support::Api;
 
@@ -51,7 +51,7 @@ async fn an_object_of_an_earlier_release_gains_its_nulls_without_a_change() {
         "metadata": { "name": "a", "namespace": "default", "uid": "u", "generation": 1 },
     });
     let key = "/registry/discovery.k8s.io/endpointslices/default/a";
-    store.create(key, NewObject::encode(&slice, Attributes::default())).await.unwrap();
+    store.create(key, NewObject::encode(&slice, SelectorAttributes::default())).await.unwrap();
     assert_null(&api, SLICES, "/endpoints").await;
     let path = format!("{SLICES}/a");
     let read = api.get(&path).await.expect(200);

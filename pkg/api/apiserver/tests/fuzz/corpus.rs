@@ -1,6 +1,6 @@
 //! Fuzzing inputs: valid seeds of every format, and their mutations.
 
-use schema::fill::Filler;
+use schema::fill::ObjectGenerator;
 use schema::{Type, protobuf, roots};
 use serde_json::{Value, json};
 
@@ -110,7 +110,7 @@ const FIELDS: &[&str] = &[
 
 impl Corpus {
     /// A mutation of a valid input.
-    pub fn input(&mut self, seeds: Seeds, random: &mut Filler) -> Vec<u8> {
+    pub fn input(&mut self, seeds: Seeds, random: &mut ObjectGenerator) -> Vec<u8> {
         let mut input = self.seed(seeds, random);
         for _ in 0..random.below(6) {
             mutate(&mut input, random);
@@ -126,7 +126,7 @@ impl Corpus {
         input
     }
 
-    fn seed(&self, seeds: Seeds, random: &mut Filler) -> Vec<u8> {
+    fn seed(&self, seeds: Seeds, random: &mut ObjectGenerator) -> Vec<u8> {
         let old: Vec<&Vec<u8>> = self.kept.iter().filter(|(s, _)| *s == seeds).map(|(_, input)| input).collect();
         if !old.is_empty() && random.below(3) == 0 {
             return old[random.below(old.len() as u64) as usize].clone();
@@ -143,21 +143,21 @@ impl Corpus {
 }
 
 /// A random root kind.
-pub fn kind(random: &mut Filler) -> (&'static str, &'static str, &'static str, Type) {
+pub fn kind(random: &mut ObjectGenerator) -> (&'static str, &'static str, &'static str, Type) {
     let count = roots().count() as u64;
     roots().nth(random.below(count) as usize).unwrap()
 }
 
 /// A random object of a random kind, not in canonical form.
-pub fn object(random: &mut Filler) -> Value {
+pub fn object(random: &mut ObjectGenerator) -> Value {
     let (group, version, kind, type_) = kind(random);
     random.object(group, version, kind, type_)
 }
 
-fn json_patch(random: &mut Filler) -> Value {
+fn json_patch(random: &mut ObjectGenerator) -> Value {
     const PATHS: [&str; 5] = ["/metadata", "/metadata/labels/a", "/spec/containers/0", "/spec/-", ""];
     const OPERATIONS: [&str; 6] = ["add", "remove", "replace", "move", "copy", "test"];
-    let any = |list: &[&'static str], random: &mut Filler| list[random.below(list.len() as u64) as usize];
+    let any = |list: &[&'static str], random: &mut ObjectGenerator| list[random.below(list.len() as u64) as usize];
     (0..1 + random.below(4))
         .map(|_| {
             let op = any(&OPERATIONS, random);
@@ -168,7 +168,7 @@ fn json_patch(random: &mut Filler) -> Value {
         .collect()
 }
 
-fn mutate(input: &mut Vec<u8>, random: &mut Filler) {
+fn mutate(input: &mut Vec<u8>, random: &mut ObjectGenerator) {
     let at = random.below(input.len() as u64 + 1) as usize;
     let length = random.below(input.len() as u64 + 1 - at as u64).min(1 << random.below(12)) as usize;
     match random.below(7) {

@@ -15,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use schema::fill::{Filler, Shape};
+use schema::fill::{FillShape, ObjectGenerator};
 
 use crate::corpus::Corpus;
 
@@ -58,7 +58,7 @@ fn no_input_panics_hangs_or_uses_excessive_memory() {
     let seconds = setting("FUZZ_SECONDS", 4);
     println!("SEED={seed} FUZZ_SECONDS={seconds}");
     watch_for_hangs();
-    let mut random = Filler::new(seed, Shape::Wild);
+    let mut random = ObjectGenerator::new(seed, FillShape::Wild);
     let mut corpus = Corpus::default();
     let targets = targets::all();
     let end = Instant::now() + Duration::from_secs(seconds);

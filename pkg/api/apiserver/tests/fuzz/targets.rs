@@ -1,21 +1,21 @@
 //! The parsers under test. Each target also checks invariants of the result.
 
-use apimachinery::decode::{ContentType, Decoded, decode};
+use apimachinery::decode::{ContentType, DecodedBody, decode};
 use apimachinery::fields::FieldSelector;
 use apimachinery::labels::LabelSelector;
-use apimachinery::managed::{FieldSet, Managers};
+use apimachinery::managed::{FieldManagers, FieldSet};
 use apimachinery::patch::{json_patch, merge_patch, strategic};
 use apimachinery::quantity::{self, Quantity};
 use apimachinery::{GroupVersionKind, time};
 use registry::{ListQuery, Registry, ServiceOptions};
-use schema::fill::Filler;
-use schema::{Schema, conform, protobuf, type_of};
+use schema::fill::ObjectGenerator;
+use schema::{BuiltinSchema, conform, protobuf, type_of};
 use serde_json::Value;
 
 use crate::corpus::{Seeds, kind, object};
 
 /// Parses an input; the generator provides additional random values.
-type Run = Box<dyn Fn(&[u8], Filler)>;
+type Run = Box<dyn Fn(&[u8], ObjectGenerator)>;
 
 pub struct Target {
     pub name: &'static str,
@@ -23,7 +23,7 @@ pub struct Target {
     pub run: Run,
 }
 
-fn target(name: &'static str, seeds: Seeds, run: impl Fn(&[u8], Filler) + 'static) -> Target {
+fn target(name: &'static str, seeds: Seeds, run: impl Fn(&[u8], ObjectGenerator) + 'static) -> Target {
     Target { name, seeds, run: Box::new(run) }
 }
 
@@ -48,7 +48,7 @@ pub fn all() -> Vec<Target> {
 }
 
 /// Runs only with inputs that are valid text.
-fn words(run: impl Fn(&str)) -> impl Fn(&[u8], Filler) {
+fn words(run: impl Fn(&str)) -> impl Fn(&[u8], ObjectGenerator) {
     move |input, _| {
         if let Ok(text) = std::str::from_utf8(input) {
             run(text);
@@ -56,26 +56,26 @@ fn words(run: impl Fn(&str)) -> impl Fn(&[u8], Filler) {
     }
 }
 
-fn random_gvk(random: &mut Filler) -> GroupVersionKind {
+fn random_gvk(random: &mut ObjectGenerator) -> GroupVersionKind {
     let (group, version, kind, _) = kind(random);
     GroupVersionKind::new(group, version, kind)
 }
 
 /// The kind in the body, or a random one.
-fn gvk_of(object: &Value, random: &mut Filler) -> GroupVersionKind {
+fn gvk_of(object: &Value, random: &mut ObjectGenerator) -> GroupVersionKind {
     let text = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or_default();
     let (group, version) = text("apiVersion").split_once('/').unwrap_or(("", text("apiVersion")));
     let named = GroupVersionKind::new(group, version, text("kind"));
     if type_of(&named).is_some() { named } else { random_gvk(random) }
 }
 
-fn body(input: &[u8], content_type: ContentType, mut random: Filler) {
-    let Ok(Decoded { object, .. }) = decode(input, content_type) else { return };
+fn body(input: &[u8], content_type: ContentType, mut random: ObjectGenerator) {
+    let Ok(DecodedBody { object, .. }) = decode(input, content_type) else { return };
     let gvk = gvk_of(&object, &mut random);
     settled(&gvk, object);
 }
 
-fn message(input: &[u8], mut random: Filler) {
+fn message(input: &[u8], mut random: ObjectGenerator) {
     let expected = random_gvk(&mut random);
     let Ok(object) = protobuf::decode(input, &expected) else { return };
     let gvk = gvk_of(&object, &mut random);
@@ -95,12 +95,12 @@ fn settled(gvk: &GroupVersionKind, mut object: Value) {
     }
 }
 
-fn strategic_patch(input: &[u8], mut random: Filler) {
+fn strategic_patch(input: &[u8], mut random: ObjectGenerator) {
     let Ok(decoded) = decode(input, ContentType::Json) else { return };
     let mut current = object(&mut random);
     let gvk = gvk_of(&current, &mut random);
     if let Some(root) = type_of(&gvk) {
-        let _ = strategic::merge(&mut current, decoded.object, &Schema, root);
+        let _ = strategic::merge(&mut current, decoded.object, &BuiltinSchema, root);
     }
 }
 
@@ -110,7 +110,7 @@ fn managed_fields(text: &str) {
         assert_eq!(FieldSet::from_json(&set.to_json()).as_ref(), Ok(&set), "{text}");
     }
     if let Ok(list) = serde_json::from_str(text) {
-        let _ = Managers::decode(Some(&list)).map(Managers::encode);
+        let _ = FieldManagers::decode(Some(&list)).map(FieldManagers::encode);
     }
 }
 

@@ -17,7 +17,7 @@ pub use bearer::{BearerToken, TokenAuthenticator, TokenError, VerifiedToken, bea
 pub use bootstrap_token::{BootstrapLister, BootstrapTokens};
 pub use join_token::JoinTokens;
 pub use static_token::StaticTokens;
-pub use x509::X509;
+pub use x509::X509Authenticator;
 
 /// Finds the user for a request's credentials. Returns `Ok(None)` if the request has no credentials of the kind that
 /// this authenticator reads, and an error if they are invalid.
@@ -36,9 +36,9 @@ pub fn unauthorized() -> ApiError {
 
 /// Asks several authenticators in turn. The first that finds a user decides; an error counts only if no other
 /// authenticator accepts the request.
-pub struct Union(pub Vec<Arc<dyn Authenticator>>);
+pub struct UnionAuthenticator(pub Vec<Arc<dyn Authenticator>>);
 
-impl Authenticator for Union {
+impl Authenticator for UnionAuthenticator {
     fn authenticate(
         &self,
         request: &Parts,
@@ -56,15 +56,15 @@ impl Authenticator for Union {
     }
 }
 
-/// Wraps a [`Union`] and turns requests without credentials into `system:anonymous`, everywhere or on some paths only.
+/// Wraps a [`UnionAuthenticator`] and turns requests without credentials into `system:anonymous`, everywhere or on some paths only.
 /// Invalid credentials never become anonymous, because the union returns an error for them.
-pub struct Anonymous<A> {
+pub struct AnonymousAuthenticator<A> {
     inner: A,
     /// Paths that accept requests without credentials; `None` means all. Authorization still decides.
     paths: Option<Vec<String>>,
 }
 
-impl<A: Authenticator> Anonymous<A> {
+impl<A: Authenticator> AnonymousAuthenticator<A> {
     /// Lets anonymous requests reach authorization on every path, which is upstream's default.
     pub fn everywhere(inner: A) -> Self {
         Self { inner, paths: None }
@@ -76,7 +76,7 @@ impl<A: Authenticator> Anonymous<A> {
     }
 }
 
-impl<A: Authenticator> Authenticator for Anonymous<A> {
+impl<A: Authenticator> Authenticator for AnonymousAuthenticator<A> {
     fn authenticate(
         &self,
         request: &Parts,
@@ -103,8 +103,8 @@ mod tests {
         }
     }
 
-    fn union(answers: Vec<Result<Option<Arc<UserInfo>>, ApiError>>) -> Union {
-        Union(answers.into_iter().map(|a| Arc::new(Fixed(a)) as Arc<dyn Authenticator>).collect())
+    fn union(answers: Vec<Result<Option<Arc<UserInfo>>, ApiError>>) -> UnionAuthenticator {
+        UnionAuthenticator(answers.into_iter().map(|a| Arc::new(Fixed(a)) as Arc<dyn Authenticator>).collect())
     }
 
     fn request(path: &str) -> Parts {
@@ -114,15 +114,15 @@ mod tests {
     #[test]
     fn good_credentials_win_and_bad_ones_never_become_anonymous() {
         let bob = || Ok(Some(Arc::new(UserInfo::new("bob", []))));
-        let name = |union: Union| {
-            let answer = Anonymous::everywhere(union).authenticate(&request("/api"), &[]);
+        let name = |union: UnionAuthenticator| {
+            let answer = AnonymousAuthenticator::everywhere(union).authenticate(&request("/api"), &[]);
             answer.map(|user| user.unwrap().name.clone()).map_err(|e| e.code())
         };
         assert_eq!(name(union(vec![Ok(None), bob()])), Ok("bob".to_owned()));
         assert_eq!(name(union(vec![Err(unauthorized()), bob()])), Ok("bob".to_owned()));
         assert_eq!(name(union(vec![Err(unauthorized()), Ok(None)])), Err(401));
         assert_eq!(name(union(vec![Ok(None)])), Ok("system:anonymous".to_owned()));
-        let narrow = Anonymous::only_on(union(vec![]), &["/livez"]);
+        let narrow = AnonymousAuthenticator::only_on(union(vec![]), &["/livez"]);
         assert!(narrow.authenticate(&request("/livez"), &[]).unwrap().is_some());
         assert!(narrow.authenticate(&request("/api"), &[]).unwrap().is_none());
     }

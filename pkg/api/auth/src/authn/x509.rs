@@ -9,38 +9,39 @@ use http::request::Parts;
 use pki::{CertificateDer, ClientSubject, ClientVerifier, fingerprint};
 
 use super::{Authenticator, unauthorized};
-use crate::cache::Bounded;
+use crate::cache::BoundedCache;
 
 /// Verifies certificates for each request. TLS has only checked that the client has the key.
-pub struct X509 {
+pub struct X509Authenticator {
     verifier: ClientVerifier,
-    verified: Bounded<Verified>,
+    verified: BoundedCache<VerifiedCertificate>,
 }
 
 #[derive(Clone)]
-struct Verified {
+struct VerifiedCertificate {
     user: Arc<UserInfo>,
     not_after: SystemTime,
     /// Of the CAs.
     version: u64,
 }
 
-impl X509 {
+impl X509Authenticator {
     pub fn new(verifier: ClientVerifier) -> Self {
-        Self { verifier, verified: Bounded::new(1024) }
+        Self { verifier, verified: BoundedCache::new(1024) }
     }
 }
 
-impl Authenticator for X509 {
+impl Authenticator for X509Authenticator {
     fn authenticate(&self, _: &Parts, peer_certs: &[CertificateDer<'_>]) -> Result<Option<Arc<UserInfo>>, ApiError> {
         let Some(leaf) = peer_certs.first() else { return Ok(None) };
-        let key = Bounded::<Verified>::key(leaf);
+        let key = BoundedCache::<VerifiedCertificate>::key(leaf);
         let version = self.verifier.version();
         let verified = match self.verified.get(&key).filter(|verified| verified.version == version) {
             Some(verified) => verified,
             None => {
                 let subject = self.verifier.verify(peer_certs).map_err(|_| unauthorized())?;
-                let verified = Verified { version, not_after: subject.not_after, user: user_of(subject, leaf).into() };
+                let verified =
+                    VerifiedCertificate { version, not_after: subject.not_after, user: user_of(subject, leaf).into() };
                 self.verified.insert(key, verified.clone());
                 verified
             }
@@ -69,10 +70,10 @@ mod tests {
 
     #[test]
     fn only_certificates_of_our_authority_identify_users() {
-        let ca = pki::Authority::generate("client-ca").unwrap();
-        let other = pki::Authority::generate("client-ca").unwrap();
+        let ca = pki::CertificateAuthority::generate("client-ca").unwrap();
+        let other = pki::CertificateAuthority::generate("client-ca").unwrap();
         let verifier = ClientVerifier::new(pki::tls::roots([ca.cert()]).unwrap());
-        let x509 = X509::new(verifier);
+        let x509 = X509Authenticator::new(verifier);
         let parts = http::Request::get("/").body(()).unwrap().into_parts().0;
         let leaf = ca.issue_client("alice", &["dev", "ops"]).unwrap();
         for _ in 0..2 {

@@ -6,7 +6,7 @@ mod review;
 
 use std::sync::Arc;
 
-use crate::Attributes;
+use crate::RequestAttributes;
 
 pub use privileged::PrivilegedGroups;
 pub use review::{ReviewedAccess, access_of_review};
@@ -28,7 +28,7 @@ impl Decision {
     }
 
     /// Returns the 403 error for clients unless this allows the request.
-    pub fn require(self, attributes: &Attributes<'_>) -> apimachinery::ApiResult<()> {
+    pub fn require(self, attributes: &RequestAttributes<'_>) -> apimachinery::ApiResult<()> {
         match self {
             Self::Allow(_) => Ok(()),
             Self::Deny(reason) | Self::NoOpinion(reason) => Err(attributes.forbidden(&reason)),
@@ -43,14 +43,14 @@ impl Decision {
 
 /// Decides whether requests are allowed.
 pub trait Authorizer: Send + Sync {
-    fn authorize(&self, attributes: &Attributes<'_>) -> Decision;
+    fn authorize(&self, attributes: &RequestAttributes<'_>) -> Decision;
 }
 
 /// Asks several authorizers in turn; the first that allows or denies decides.
-pub struct Union(pub Vec<Arc<dyn Authorizer>>);
+pub struct UnionAuthorizer(pub Vec<Arc<dyn Authorizer>>);
 
-impl Authorizer for Union {
-    fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+impl Authorizer for UnionAuthorizer {
+    fn authorize(&self, attributes: &RequestAttributes<'_>) -> Decision {
         let mut reasons: Vec<String> = Vec::new();
         for authorizer in &self.0 {
             match authorizer.authorize(attributes) {
@@ -64,6 +64,6 @@ impl Authorizer for Union {
 }
 
 /// Returns the 403 error for clients unless `authorizer` allows the request.
-pub fn require(authorizer: &dyn Authorizer, attributes: &Attributes<'_>) -> apimachinery::ApiResult<()> {
+pub fn require(authorizer: &dyn Authorizer, attributes: &RequestAttributes<'_>) -> apimachinery::ApiResult<()> {
     authorizer.authorize(attributes).require(attributes)
 }

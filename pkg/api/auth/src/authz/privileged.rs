@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Authorizer, Decision};
-use crate::Attributes;
+use crate::RequestAttributes;
 
 /// Members of `system:masters` are administrators, even with no policy loaded. The client CA must have signed their
 /// certificate.
@@ -19,7 +19,7 @@ impl Default for PrivilegedGroups {
 }
 
 impl Authorizer for PrivilegedGroups {
-    fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+    fn authorize(&self, attributes: &RequestAttributes<'_>) -> Decision {
         if self.groups.iter().any(|group| attributes.user.in_group(group)) {
             Decision::Allow(self.allowed.clone())
         } else {

@@ -8,7 +8,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 
 use super::{Authorizer, Decision};
-use crate::Attributes;
+use crate::RequestAttributes;
 
 /// The attributes of a review, owned.
 #[derive(Clone, Debug, Default)]
@@ -38,18 +38,18 @@ impl ReviewedAccess {
     }
 
     /// The question as authorizers expect it.
-    pub fn attributes(&self) -> Attributes<'_> {
+    pub fn attributes(&self) -> RequestAttributes<'_> {
         match (&self.resource, &self.non_resource) {
-            (Some([namespace, verb, group, version, resource, subresource, name]), _) => Attributes {
+            (Some([namespace, verb, group, version, resource, subresource, name]), _) => RequestAttributes {
                 namespace,
                 api_version: if version.is_empty() { "*" } else { version },
                 subresource,
                 name,
                 field_selector: &self.field_selector,
-                ..Attributes::resource(&self.user, verb, group, resource)
+                ..RequestAttributes::resource(&self.user, verb, group, resource)
             },
-            (None, Some([path, verb])) => Attributes::non_resource(&self.user, verb, path),
-            (None, None) => Attributes::non_resource(&self.user, "", ""),
+            (None, Some([path, verb])) => RequestAttributes::non_resource(&self.user, verb, path),
+            (None, None) => RequestAttributes::non_resource(&self.user, "", ""),
         }
     }
 }

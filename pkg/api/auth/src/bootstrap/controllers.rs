@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::table::{BindingRow, EVENTS, READ, RuleRow, Who, rules};
+use super::table::{BindingRow, BindingSubject, EVENTS, READ, RuleRow, rules};
 
 const APPS: &str = "apps,extensions";
 const CERTIFICATES: &str = "certificates.k8s.io";
@@ -279,8 +279,9 @@ pub fn cluster_role_bindings() -> impl Iterator<Item = Value> {
     CONTROLLERS.iter().map(|(account, _)| {
         let mut binding = WITHOUT_NAME.cluster_role_binding();
         let name = name_of(account);
-        let subjects = [Who::Account("kube-system", account), Who::User("system:kube-controller-manager")];
-        binding["subjects"] = subjects.iter().map(Who::subject).collect();
+        let subjects =
+            [BindingSubject::Account("kube-system", account), BindingSubject::User("system:kube-controller-manager")];
+        binding["subjects"] = subjects.iter().map(BindingSubject::subject).collect();
         binding["roleRef"]["name"] = name.as_str().into();
         binding["metadata"]["name"] = name.into();
         binding

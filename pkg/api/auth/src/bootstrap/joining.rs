@@ -3,7 +3,7 @@
 
 use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH};
 
-use super::table::{BindingRow, EVENTS, RoleRow, URLS, Who, role};
+use super::table::{BindingRow, BindingSubject, EVENTS, RoleRow, URLS, role};
 use crate::authn::join_token::SERVER_USER;
 
 pub use crate::authn::join_token::NODE_TOKENS;
@@ -16,12 +16,12 @@ pub const GATEWAY_USER: &str = "system:coracle:gateway";
 
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
-const JOINERS: Who = Who::Group(NODE_TOKENS);
-const NODES: Who = Who::Group("system:nodes");
-const MANAGER: Who = Who::User("system:kube-controller-manager");
-const CERTIFICATES: Who = Who::Account("kube-system", "certificate-controller");
-const LOCAL_PATH: Who = Who::Account("kube-system", "local-path-provisioner");
-const PERMITS: Who = Who::Account("kube-system", "permit-annotator");
+const JOINERS: BindingSubject = BindingSubject::Group(NODE_TOKENS);
+const NODES: BindingSubject = BindingSubject::Group("system:nodes");
+const MANAGER: BindingSubject = BindingSubject::User("system:kube-controller-manager");
+const CERTIFICATES: BindingSubject = BindingSubject::Account("kube-system", "certificate-controller");
+const LOCAL_PATH: BindingSubject = BindingSubject::Account("kube-system", "local-path-provisioner");
+const PERMITS: BindingSubject = BindingSubject::Account("kube-system", "permit-annotator");
 
 pub const CLUSTER_ROLES: &[RoleRow] = &[
     // Before it reassigns a node's name, the approver checks the newest state.
@@ -74,7 +74,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
     role("coracle:permit-annotator", &[("patch", "", "pods", ""), EVENTS]),
 ];
 
-const fn bound(name: &'static str, role: &'static str, who: &'static [Who]) -> BindingRow {
+const fn bound(name: &'static str, role: &'static str, who: &'static [BindingSubject]) -> BindingRow {
     BindingRow { name, role, who }
 }
 
@@ -86,9 +86,9 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
     bound(
         "coracle:public",
         "coracle:public",
-        &[Who::Group("system:authenticated"), Who::Group("system:unauthenticated")],
+        &[BindingSubject::Group("system:authenticated"), BindingSubject::Group("system:unauthenticated")],
     ),
-    bound("coracle:server-joiner", "coracle:server-joiner", &[Who::User(SERVER_USER)]),
+    bound("coracle:server-joiner", "coracle:server-joiner", &[BindingSubject::User(SERVER_USER)]),
     bound("coracle:node-bootstrapper", "system:node-bootstrapper", &[JOINERS]),
     bound(
         "coracle:node-autoapprove-bootstrap",
@@ -108,8 +108,8 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
     // An agent's service proxy and DNS use the identity of its node.
     bound("coracle:node-proxier", "system:node-proxier", &[NODES]),
     // Policies name pods of the whole cluster, and every node enforces them for its own.
-    bound("coracle:network-policy", "coracle:network-policy", &[NODES, Who::User(NETWORK_POLICY_USER)]),
-    bound("coracle:gateway", "coracle:gateway", &[Who::User(GATEWAY_USER)]),
+    bound("coracle:network-policy", "coracle:network-policy", &[NODES, BindingSubject::User(NETWORK_POLICY_USER)]),
+    bound("coracle:gateway", "coracle:gateway", &[BindingSubject::User(GATEWAY_USER)]),
 ];
 
 /// In `kube-system`.
@@ -122,6 +122,6 @@ pub const ROLES: &[RoleRow] = &[
 /// In `kube-system`.
 pub const BINDINGS: &[BindingRow] = &[
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
-    bound("coracle:dns", "coracle:dns", &[NODES, Who::Account("kube-system", "coredns")]),
+    bound("coracle:dns", "coracle:dns", &[NODES, BindingSubject::Account("kube-system", "coredns")]),
     bound("coracle:node-identity", "coracle:node-identity", &[CERTIFICATES, MANAGER]),
 ];

@@ -13,7 +13,7 @@ mod table;
 use serde_json::{Value, json};
 use table::{BindingRow, RoleRow, object, rules};
 
-use crate::rbac::Rule;
+use crate::rbac::RbacRule;
 
 /// All ClusterRoles.
 pub fn cluster_roles() -> Vec<Value> {
@@ -40,8 +40,8 @@ pub fn role_bindings() -> Vec<Value> {
 }
 
 /// Permissions of all nodes. The Node authorizer restricts some of them to the node's own objects.
-pub(crate) fn node_rules() -> Vec<Rule> {
-    rules(roles::NODE).iter().map(Rule::from_value).collect()
+pub(crate) fn node_rules() -> Vec<RbacRule> {
+    rules(roles::NODE).iter().map(RbacRule::from_value).collect()
 }
 
 /// Returns the updated form of an existing bootstrap object, or `None` if it needs no change. Missing rules, subjects
@@ -76,11 +76,11 @@ pub fn reconcile(existing: &Value, wanted: &Value) -> Option<Value> {
 
 fn add_missing_rules(updated: &mut Value, wanted: &Value) {
     use apimachinery::meta::ObjectExt;
-    let held = Rule::list(updated);
-    let missing = crate::rbac::missing_rules(&held, &Rule::list(wanted));
+    let held = RbacRule::list(updated);
+    let missing = crate::rbac::missing_rules(&held, &RbacRule::list(wanted));
     if !missing.is_empty() {
         let mut rules = updated.array_at("rules").to_vec();
-        rules.extend(missing.iter().map(Rule::to_value));
+        rules.extend(missing.iter().map(RbacRule::to_value));
         updated["rules"] = rules.into();
     }
 }

@@ -1,6 +1,6 @@
 //! Roles and bindings in `kube-system` and `kube-public`.
 
-use super::table::{BindingRow, EVENTS, READ, RoleRow, Who, role};
+use super::table::{BindingRow, BindingSubject, EVENTS, READ, RoleRow, role};
 
 pub const SYSTEM: &str = "kube-system";
 const PUBLIC: &str = "kube-public";
@@ -32,34 +32,34 @@ pub const ROLES: &[(&str, RoleRow)] = &[
     ])),
 ];
 
-const fn bound(name: &'static str, role: &'static str, who: &'static [Who]) -> BindingRow {
+const fn bound(name: &'static str, role: &'static str, who: &'static [BindingSubject]) -> BindingRow {
     BindingRow { name, role, who }
 }
 
 #[rustfmt::skip]
 pub const BINDINGS: &[(&str, BindingRow)] = &[
     (PUBLIC, bound("system:controller:bootstrap-signer", "system:controller:bootstrap-signer", &[
-        Who::Account(SYSTEM, "bootstrap-signer"),
+        BindingSubject::Account(SYSTEM, "bootstrap-signer"),
     ])),
     (SYSTEM, bound("system:controller:bootstrap-signer", "system:controller:bootstrap-signer", &[
-        Who::Account(SYSTEM, "bootstrap-signer"),
+        BindingSubject::Account(SYSTEM, "bootstrap-signer"),
     ])),
     (SYSTEM, bound("system:controller:cloud-provider", "system:controller:cloud-provider", &[
-        Who::Account(SYSTEM, "cloud-provider"),
+        BindingSubject::Account(SYSTEM, "cloud-provider"),
     ])),
     (SYSTEM, bound("system:controller:token-cleaner", "system:controller:token-cleaner", &[
-        Who::Account(SYSTEM, "token-cleaner"),
+        BindingSubject::Account(SYSTEM, "token-cleaner"),
     ])),
     (SYSTEM, bound("system:extension-apiserver-authentication-reader", "extension-apiserver-authentication-reader", &[
-        Who::User("system:kube-controller-manager"),
-        Who::User("system:kube-scheduler"),
+        BindingSubject::User("system:kube-controller-manager"),
+        BindingSubject::User("system:kube-scheduler"),
     ])),
     (SYSTEM, bound("system::leader-locking-kube-controller-manager", "system::leader-locking-kube-controller-manager", &[
-        Who::User("system:kube-controller-manager"),
-        Who::Account(SYSTEM, "kube-controller-manager"),
+        BindingSubject::User("system:kube-controller-manager"),
+        BindingSubject::Account(SYSTEM, "kube-controller-manager"),
     ])),
     (SYSTEM, bound("system::leader-locking-kube-scheduler", "system::leader-locking-kube-scheduler", &[
-        Who::User("system:kube-scheduler"),
-        Who::Account(SYSTEM, "kube-scheduler"),
+        BindingSubject::User("system:kube-scheduler"),
+        BindingSubject::Account(SYSTEM, "kube-scheduler"),
     ])),
 ];

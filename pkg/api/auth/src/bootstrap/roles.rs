@@ -1,6 +1,6 @@
 //! ClusterRoles other than those of single controllers, and their bindings.
 
-use super::table::{ALL, BindingRow, EVENTS, READ, RoleRow, RuleRow, URLS, WRITE, Who, binding, role};
+use super::table::{ALL, BindingRow, BindingSubject, EVENTS, READ, RoleRow, RuleRow, URLS, WRITE, binding, role};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 const AUTHENTICATION: &str = "authentication.k8s.io";
@@ -266,23 +266,26 @@ pub const ROLES: &[RoleRow] = &[
     RoleRow { name: "view", aggregates: "view", aggregated_to: "edit", rules: &[] },
 ];
 
-const AUTHENTICATED: Who = Who::Group("system:authenticated");
-const UNAUTHENTICATED: Who = Who::Group("system:unauthenticated");
+const AUTHENTICATED: BindingSubject = BindingSubject::Group("system:authenticated");
+const UNAUTHENTICATED: BindingSubject = BindingSubject::Group("system:unauthenticated");
 
 pub const BINDINGS: &[BindingRow] = &[
-    binding("cluster-admin", &[Who::Group("system:masters")]),
+    binding("cluster-admin", &[BindingSubject::Group("system:masters")]),
     binding("system:basic-user", &[AUTHENTICATED]),
-    binding("system:cluster-trust-bundle-discovery", &[Who::Group("system:serviceaccounts")]),
-    binding("system:coredns", &[Who::User("system:coredns"), Who::Account("kube-system", "coredns")]),
+    binding("system:cluster-trust-bundle-discovery", &[BindingSubject::Group("system:serviceaccounts")]),
+    binding(
+        "system:coredns",
+        &[BindingSubject::User("system:coredns"), BindingSubject::Account("kube-system", "coredns")],
+    ),
     binding("system:discovery", &[AUTHENTICATED]),
-    binding("system:kube-controller-manager", &[Who::User("system:kube-controller-manager")]),
-    binding("system:kube-dns", &[Who::Account("kube-system", "kube-dns")]),
-    binding("system:kube-scheduler", &[Who::User("system:kube-scheduler")]),
-    binding("system:monitoring", &[Who::Group("system:monitoring")]),
+    binding("system:kube-controller-manager", &[BindingSubject::User("system:kube-controller-manager")]),
+    binding("system:kube-dns", &[BindingSubject::Account("kube-system", "kube-dns")]),
+    binding("system:kube-scheduler", &[BindingSubject::User("system:kube-scheduler")]),
+    binding("system:monitoring", &[BindingSubject::Group("system:monitoring")]),
     // No subjects: the Node authorizer grants these permissions for each node.
     binding("system:node", &[]),
-    binding("system:node-proxier", &[Who::User("system:kube-proxy")]),
+    binding("system:node-proxier", &[BindingSubject::User("system:kube-proxy")]),
     binding("system:public-info-viewer", &[AUTHENTICATED, UNAUTHENTICATED]),
-    binding("system:service-account-issuer-discovery", &[Who::Group("system:serviceaccounts")]),
-    binding("system:volume-scheduler", &[Who::User("system:kube-scheduler")]),
+    binding("system:service-account-issuer-discovery", &[BindingSubject::Group("system:serviceaccounts")]),
+    binding("system:volume-scheduler", &[BindingSubject::User("system:kube-scheduler")]),
 ];

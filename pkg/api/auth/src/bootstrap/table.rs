@@ -24,7 +24,7 @@ pub struct RoleRow {
 }
 
 /// The subject of a binding.
-pub enum Who {
+pub enum BindingSubject {
     User(&'static str),
     Group(&'static str),
     /// Namespace and name.
@@ -35,14 +35,14 @@ pub enum Who {
 pub struct BindingRow {
     pub name: &'static str,
     pub role: &'static str,
-    pub who: &'static [Who],
+    pub who: &'static [BindingSubject],
 }
 
 pub const fn role(name: &'static str, rules: &'static [RuleRow]) -> RoleRow {
     RoleRow { name, aggregates: "", aggregated_to: "", rules }
 }
 
-pub const fn binding(name: &'static str, who: &'static [Who]) -> BindingRow {
+pub const fn binding(name: &'static str, who: &'static [BindingSubject]) -> BindingRow {
     BindingRow { name, role: name, who }
 }
 
@@ -115,13 +115,13 @@ impl BindingRow {
     fn fill(&self, mut binding: Value, kind: &str) -> Value {
         binding["roleRef"] = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": self.role });
         if !self.who.is_empty() {
-            binding["subjects"] = self.who.iter().map(Who::subject).collect();
+            binding["subjects"] = self.who.iter().map(BindingSubject::subject).collect();
         }
         binding
     }
 }
 
-impl Who {
+impl BindingSubject {
     pub fn subject(&self) -> Value {
         let group = "rbac.authorization.k8s.io";
         match self {

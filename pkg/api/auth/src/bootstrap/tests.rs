@@ -6,12 +6,12 @@ use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt;
 
 use super::*;
-use crate::Attributes;
+use crate::RequestAttributes;
 use crate::authz::Authorizer;
-use crate::rbac::Policy;
+use crate::rbac::RbacAuthorizer;
 
-fn loaded() -> Policy {
-    let policy = Policy::default();
+fn loaded() -> RbacAuthorizer {
+    let policy = RbacAuthorizer::default();
     policy.replace(cluster_roles().into_iter().chain(cluster_role_bindings()).chain(roles()).chain(role_bindings()));
     policy
 }
@@ -50,8 +50,8 @@ fn identities_have_exactly_the_permissions_they_need() {
         "system:serviceaccount:kube-system:replicaset-controller",
         ["system:serviceaccounts", "system:serviceaccounts:kube-system"],
     );
-    let of = Attributes::resource;
-    let path = |user, path| Attributes::non_resource(user, "get", path);
+    let of = RequestAttributes::resource;
+    let path = |user, path| RequestAttributes::non_resource(user, "get", path);
     let cases = [
         (path(&anonymous, "/livez"), true),
         (path(&anonymous, "/version"), true),
@@ -113,7 +113,7 @@ fn admin_edit_and_view_build_on_each_other() {
     }
     let allowed = |user: &str, verb, group, resource| {
         let user = UserInfo::new(user, []);
-        policy.authorize(&Attributes::resource(&user, verb, group, resource).in_namespace("ns")).is_allowed()
+        policy.authorize(&RequestAttributes::resource(&user, verb, group, resource).in_namespace("ns")).is_allowed()
     };
     let of = |verb, group, resource| ["view", "edit", "admin"].map(|user| allowed(user, verb, group, resource));
     assert_eq!(of("list", "", "pods"), [true, true, true]);
@@ -155,7 +155,7 @@ fn cost_of_a_check() {
         ["system:serviceaccounts", "system:serviceaccounts:kube-system"],
     );
     for (verb, resource) in [("delete", "pods"), ("escalate", "pods")] {
-        let attributes = Attributes::resource(&user, verb, "", resource).in_namespace("ns").named("p");
+        let attributes = RequestAttributes::resource(&user, verb, "", resource).in_namespace("ns").named("p");
         let start = std::time::Instant::now();
         let allowed = (0..10_000).filter(|_| policy.authorize(&attributes).is_allowed()).count();
         println!("{verb}: {allowed} allowed, {:?} a check", start.elapsed() / 10_000);

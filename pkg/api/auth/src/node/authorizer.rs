@@ -7,15 +7,15 @@ use apimachinery::fields::FieldSelector;
 
 use super::graph::NodeGraph;
 use super::node_of;
-use super::references::Kind;
-use crate::Attributes;
+use super::references::VertexKind;
+use crate::RequestAttributes;
 use crate::authz::{Authorizer, Decision};
 use crate::bootstrap;
-use crate::rbac::Rule;
+use crate::rbac::RbacRule;
 
 pub struct NodeAuthorizer {
     graph: Arc<NodeGraph>,
-    rules: Vec<Rule>,
+    rules: Vec<RbacRule>,
     allowed: Arc<str>,
 }
 
@@ -29,7 +29,7 @@ impl NodeAuthorizer {
     }
 
     /// Allows access if the node needs the object.
-    fn related(&self, node: &str, kind: Kind, a: &Attributes<'_>) -> Decision {
+    fn related(&self, node: &str, kind: VertexKind, a: &RequestAttributes<'_>) -> Decision {
         let name = object_name(a);
         if name.is_empty() {
             return no("No Object name found");
@@ -41,7 +41,7 @@ impl NodeAuthorizer {
         }
     }
 
-    fn get_only(&self, node: &str, kind: Kind, a: &Attributes<'_>) -> Decision {
+    fn get_only(&self, node: &str, kind: VertexKind, a: &RequestAttributes<'_>) -> Decision {
         if a.verb != "get" {
             return no("can only get individual resources of this type");
         }
@@ -51,7 +51,7 @@ impl NodeAuthorizer {
         self.related(node, kind, a)
     }
 
-    fn read_only(&self, node: &str, kind: Kind, a: &Attributes<'_>) -> Decision {
+    fn read_only(&self, node: &str, kind: VertexKind, a: &RequestAttributes<'_>) -> Decision {
         if !a.is_read_only() {
             return no("can only read resources of this type");
         }
@@ -66,25 +66,25 @@ impl NodeAuthorizer {
 
     /// Claims, volumes and attachments. Upstream's kubelet polls them and may only `get`; ours watches the one that a
     /// pod waits for, so it may also `watch` exactly the objects that it may read.
-    fn storage(&self, node: &str, kind: Kind, a: &Attributes<'_>) -> Decision {
+    fn storage(&self, node: &str, kind: VertexKind, a: &RequestAttributes<'_>) -> Decision {
         let follows_one = matches!(a.verb, "list" | "watch") && a.subresource.is_empty() && !object_name(a).is_empty();
         if follows_one { self.related(node, kind, a) } else { self.get_only(node, kind, a) }
     }
 
-    fn claim(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn claim(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         if a.subresource != "status" {
-            return self.storage(node, Kind::Claim, a);
+            return self.storage(node, VertexKind::Claim, a);
         }
         if !matches!(a.verb, "get" | "update" | "patch") {
             return no("can only get/update/patch this type");
         }
-        self.related(node, Kind::Claim, a)
+        self.related(node, VertexKind::Claim, a)
     }
 
     /// Requests for pod certificates name the account by its UID.
-    fn service_account(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn service_account(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         if a.verb == "get" && a.subresource.is_empty() {
-            return self.read_only(node, Kind::ServiceAccount, a);
+            return self.read_only(node, VertexKind::ServiceAccount, a);
         }
         if a.verb != "create" || a.name.is_empty() {
             return no("can only create tokens for individual service accounts");
@@ -92,10 +92,10 @@ impl NodeAuthorizer {
         if a.subresource != "token" {
             return no("can only create token subresource of serviceaccount");
         }
-        self.related(node, Kind::ServiceAccount, a)
+        self.related(node, VertexKind::ServiceAccount, a)
     }
 
-    fn lease(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn lease(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         if !matches!(a.verb, "get" | "create" | "update" | "patch" | "delete") {
             return no("can only get, create, update, patch, or delete a node lease");
         }
@@ -109,7 +109,7 @@ impl NodeAuthorizer {
         self.allow()
     }
 
-    fn csi_node(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn csi_node(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         if !matches!(a.verb, "get" | "create" | "update" | "patch" | "delete") {
             return no("can only get, create, update, patch, or delete a CSINode");
         }
@@ -122,13 +122,13 @@ impl NodeAuthorizer {
         self.allow()
     }
 
-    fn resource_slice(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn resource_slice(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         if !a.subresource.is_empty() {
             return no("cannot authorize ResourceSlice subresources");
         }
         match a.verb {
             "create" => self.allow(),
-            "get" | "update" | "patch" | "delete" => self.related(node, Kind::ResourceSlice, a),
+            "get" | "update" | "patch" | "delete" => self.related(node, VertexKind::ResourceSlice, a),
             "list" | "watch" | "deletecollection" if selects(a, "spec.nodeName", node) => self.allow(),
             "list" | "watch" | "deletecollection" => {
                 no("can only list/watch/deletecollection resourceslices with nodeName field selector")
@@ -140,7 +140,7 @@ impl NodeAuthorizer {
     }
 
     /// Admission restricts creation to pods of the node. The kubelet follows its own requests with a field selector.
-    fn pod_certificate_request(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn pod_certificate_request(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         match (a.subresource, a.verb) {
             ("", "create") => self.allow(),
             ("", "list" | "watch") if selects(a, "spec.nodeName", node) => self.allow(),
@@ -151,7 +151,7 @@ impl NodeAuthorizer {
         }
     }
 
-    fn node(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn node(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         match (a.subresource, a.verb) {
             // Admission restricts writes to the node's own object.
             ("", "create" | "update" | "patch") | ("status", "update" | "patch") => self.allow(),
@@ -164,11 +164,11 @@ impl NodeAuthorizer {
         }
     }
 
-    fn pod(&self, node: &str, a: &Attributes<'_>) -> Decision {
+    fn pod(&self, node: &str, a: &RequestAttributes<'_>) -> Decision {
         match (a.subresource, a.verb) {
-            ("", "get") => self.get_only(node, Kind::Pod, a),
+            ("", "get") => self.get_only(node, VertexKind::Pod, a),
             ("", "list" | "watch") if selects(a, "spec.nodeName", node) => self.allow(),
-            ("", "list" | "watch") if !object_name(a).is_empty() => self.related(node, Kind::Pod, a),
+            ("", "list" | "watch") if !object_name(a).is_empty() => self.related(node, VertexKind::Pod, a),
             ("", "list" | "watch") => no("can only list/watch pods with spec.nodeName field selector"),
             // Admission restricts these to mirror pods and pods of the node.
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => self.allow(),
@@ -178,23 +178,23 @@ impl NodeAuthorizer {
 }
 
 impl Authorizer for NodeAuthorizer {
-    fn authorize(&self, a: &Attributes<'_>) -> Decision {
+    fn authorize(&self, a: &RequestAttributes<'_>) -> Decision {
         let Some(node) = node_of(a.user) else { return Decision::none() };
         if node.is_empty() {
             return no(format!("unknown node for user {:?}", a.user.name));
         }
         if a.resource_request {
             match (a.api_group, a.resource) {
-                ("", "secrets") => return self.read_only(node, Kind::Secret, a),
-                ("", "configmaps") => return self.read_only(node, Kind::ConfigMap, a),
+                ("", "secrets") => return self.read_only(node, VertexKind::Secret, a),
+                ("", "configmaps") => return self.read_only(node, VertexKind::ConfigMap, a),
                 ("", "persistentvolumeclaims") => return self.claim(node, a),
-                ("", "persistentvolumes") => return self.storage(node, Kind::Volume, a),
+                ("", "persistentvolumes") => return self.storage(node, VertexKind::Volume, a),
                 ("", "serviceaccounts") => return self.service_account(node, a),
                 ("", "nodes") => return self.node(node, a),
                 ("", "pods") => return self.pod(node, a),
-                ("resource.k8s.io", "resourceclaims") => return self.get_only(node, Kind::ResourceClaim, a),
+                ("resource.k8s.io", "resourceclaims") => return self.get_only(node, VertexKind::ResourceClaim, a),
                 ("resource.k8s.io", "resourceslices") => return self.resource_slice(node, a),
-                ("storage.k8s.io", "volumeattachments") => return self.storage(node, Kind::VolumeAttachment, a),
+                ("storage.k8s.io", "volumeattachments") => return self.storage(node, VertexKind::VolumeAttachment, a),
                 // Upstream grants this with the feature that projects trust bundles into pods.
                 ("certificates.k8s.io", "clustertrustbundles") if a.is_read_only() => return self.allow(),
                 ("storage.k8s.io", "csinodes") => return self.csi_node(node, a),
@@ -212,7 +212,7 @@ fn no(reason: impl Into<String>) -> Decision {
 }
 
 /// The name in the request, or that of the single object that its field selector matches.
-fn object_name(a: &Attributes<'_>) -> String {
+fn object_name(a: &RequestAttributes<'_>) -> String {
     if !a.name.is_empty() {
         return a.name.to_owned();
     }
@@ -220,7 +220,7 @@ fn object_name(a: &Attributes<'_>) -> String {
     selector.and_then(|s| s.exact("metadata.name").map(str::to_owned)).unwrap_or_default()
 }
 
-fn selects(a: &Attributes<'_>, field: &str, value: &str) -> bool {
+fn selects(a: &RequestAttributes<'_>, field: &str, value: &str) -> bool {
     FieldSelector::parse(a.field_selector).is_ok_and(|s| s.exact(field) == Some(value))
 }
 
@@ -244,14 +244,15 @@ mod tests {
         let authorizer = NodeAuthorizer::new(graph);
         let n1 = UserInfo::new("system:node:n1", ["system:nodes"]);
         let fake = UserInfo::new("system:node:n1", []);
-        let ask = |verb, resource| Attributes::resource(&n1, verb, "", resource).in_namespace("ns");
-        let of = |group, verb, resource| Attributes::resource(&n1, verb, group, resource);
+        let ask = |verb, resource| RequestAttributes::resource(&n1, verb, "", resource).in_namespace("ns");
+        let of = |group, verb, resource| RequestAttributes::resource(&n1, verb, group, resource);
         let lease = |verb, name| of("coordination.k8s.io", verb, "leases").in_namespace("kube-node-lease").named(name);
         let relation = "no relationship found between node 'n1' and this object";
-        let selected = |a: Attributes<'static>, selector| Attributes { user: &n1, field_selector: selector, ..a };
+        let selected =
+            |a: RequestAttributes<'static>, selector| RequestAttributes { user: &n1, field_selector: selector, ..a };
         let static_user = Box::leak(Box::new(UserInfo::default()));
-        let all = |verb, resource| Attributes::resource(static_user, verb, "", resource);
-        let cases: Vec<(Attributes<'_>, Option<&str>)> = vec![
+        let all = |verb, resource| RequestAttributes::resource(static_user, verb, "", resource);
+        let cases: Vec<(RequestAttributes<'_>, Option<&str>)> = vec![
             (ask("get", "secrets").named("s"), None),
             (ask("get", "secrets").named("other"), Some(relation)),
             (ask("watch", "secrets").named("s"), None),
@@ -302,7 +303,7 @@ mod tests {
             (of("node.k8s.io", "list", "runtimeclasses"), None),
             (of("", "create", "events").in_namespace("ns"), None),
             (of("apps", "list", "deployments"), Some("")),
-            (Attributes { user: &fake, ..ask("get", "secrets").named("s") }, Some("")),
+            (RequestAttributes { user: &fake, ..ask("get", "secrets").named("s") }, Some("")),
         ];
         for (attributes, refusal) in cases {
             match (authorizer.authorize(&attributes), refusal) {

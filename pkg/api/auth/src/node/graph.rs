@@ -10,11 +10,11 @@ use apimachinery::meta::ObjectExt;
 use parking_lot::RwLock;
 use serde_json::Value;
 
-use super::references::{Kind, Target, of_pod, of_volume};
+use super::references::{Target, VertexKind, of_pod, of_volume};
 
 /// Updated whenever a Pod, PersistentVolume, VolumeAttachment or ResourceSlice changes.
 #[derive(Default)]
-pub struct NodeGraph(RwLock<State>);
+pub struct NodeGraph(RwLock<NodeGraphState>);
 
 /// Namespace and name.
 type Key = (String, String);
@@ -23,7 +23,7 @@ type Key = (String, String);
 type Needs = LazyLock<HashSet<Target>, Box<dyn FnOnce() -> HashSet<Target> + Send>>;
 
 #[derive(Default)]
-struct State {
+struct NodeGraphState {
     /// Pod to its node.
     pods: HashMap<Key, String>,
     /// Node to its pods.
@@ -33,7 +33,7 @@ struct State {
     /// Secret to the PersistentVolumes that need it.
     secret_volumes: HashMap<Key, HashSet<String>>,
     /// Objects that name their node.
-    owned: HashMap<(Kind, String), String>,
+    owned: HashMap<(VertexKind, String), String>,
 }
 
 struct VolumeLinks {
@@ -69,15 +69,15 @@ impl NodeGraph {
 
     /// Removes the objects of a kind that are not in `live`, after a watch fell behind. The namespace of cluster-scoped
     /// objects is empty. Kinds that are only referred to are not tracked.
-    pub fn retain(&self, kind: Kind, live: &HashSet<(&str, &str)>) {
+    pub fn retain(&self, kind: VertexKind, live: &HashSet<(&str, &str)>) {
         let mut state = self.0.write();
         let is_gone = |namespace: &str, name: &str| !live.contains(&(namespace, name));
         match kind {
-            Kind::Pod => {
+            VertexKind::Pod => {
                 let gone: Vec<Key> = state.pods.keys().filter(|key| is_gone(&key.0, &key.1)).cloned().collect();
                 gone.iter().for_each(|key| state.drop_pod(key));
             }
-            Kind::Volume => {
+            VertexKind::Volume => {
                 let gone: Vec<String> = state.volumes.keys().filter(|name| is_gone("", name)).cloned().collect();
                 gone.iter().for_each(|name| state.drop_volume(name));
             }
@@ -92,7 +92,7 @@ impl NodeGraph {
         if claim.is_empty() {
             return;
         }
-        let claim = (Kind::Claim, volume.str_at("spec/claimRef/namespace").to_owned(), claim.to_owned());
+        let claim = (VertexKind::Claim, volume.str_at("spec/claimRef/namespace").to_owned(), claim.to_owned());
         let secrets = of_volume(volume);
         for secret in &secrets {
             state.secret_volumes.entry(secret.clone()).or_default().insert(volume.name().to_owned());
@@ -105,22 +105,22 @@ impl NodeGraph {
     }
 
     pub fn upsert_volume_attachment(&self, attachment: &Value) {
-        self.own(Kind::VolumeAttachment, attachment.name(), attachment.str_at("spec/nodeName"));
+        self.own(VertexKind::VolumeAttachment, attachment.name(), attachment.str_at("spec/nodeName"));
     }
 
     pub fn delete_volume_attachment(&self, name: &str) {
-        self.own(Kind::VolumeAttachment, name, "");
+        self.own(VertexKind::VolumeAttachment, name, "");
     }
 
     pub fn upsert_resource_slice(&self, slice: &Value) {
-        self.own(Kind::ResourceSlice, slice.name(), slice.str_at("spec/nodeName"));
+        self.own(VertexKind::ResourceSlice, slice.name(), slice.str_at("spec/nodeName"));
     }
 
     pub fn delete_resource_slice(&self, name: &str) {
-        self.own(Kind::ResourceSlice, name, "");
+        self.own(VertexKind::ResourceSlice, name, "");
     }
 
-    fn own(&self, kind: Kind, name: &str, node: &str) {
+    fn own(&self, kind: VertexKind, name: &str, node: &str) {
         let mut state = self.0.write();
         let key = (kind, name.to_owned());
         if node.is_empty() {
@@ -131,16 +131,16 @@ impl NodeGraph {
     }
 
     /// Returns true if a pod on `node` needs the object.
-    pub fn reaches(&self, node: &str, kind: Kind, namespace: &str, name: &str) -> bool {
+    pub fn reaches(&self, node: &str, kind: VertexKind, namespace: &str, name: &str) -> bool {
         let state = self.0.read();
         let key = || (namespace.to_owned(), name.to_owned());
         match kind {
-            Kind::VolumeAttachment | Kind::ResourceSlice => {
+            VertexKind::VolumeAttachment | VertexKind::ResourceSlice => {
                 state.owned.get(&(kind, name.to_owned())).is_some_and(|owner| owner == node)
             }
-            Kind::Pod => state.pods.get(&key()).is_some_and(|of| of == node),
-            Kind::Volume => state.volumes.get(name).is_some_and(|v| state.needs(node, &v.claim)),
-            Kind::Secret => {
+            VertexKind::Pod => state.pods.get(&key()).is_some_and(|of| of == node),
+            VertexKind::Volume => state.volumes.get(name).is_some_and(|v| state.needs(node, &v.claim)),
+            VertexKind::Secret => {
                 let target = (kind, namespace.to_owned(), name.to_owned());
                 if state.needs(node, &target) {
                     return true;
@@ -154,7 +154,7 @@ impl NodeGraph {
     }
 }
 
-impl State {
+impl NodeGraphState {
     fn needs(&self, node: &str, target: &Target) -> bool {
         // A node has about a hundred pods, and pods of other namespaces need nothing in this one.
         let pods = self.nodes.get(node).into_iter().flatten();
@@ -227,12 +227,18 @@ mod tests {
         graph.upsert_pod(("ns", "b"), "n2", || unreachable!("of another node"));
         graph.upsert_pod(("other", "c"), "n1", || unreachable!("of another namespace"));
         graph.upsert_pod(("ns", "d"), "", || unreachable!("of no node"));
-        assert!(graph.reaches("n1", Kind::Secret, "ns", "pull") && graph.reaches("n1", Kind::Secret, "ns", "env"));
-        assert!(graph.reaches("n2", Kind::Pod, "ns", "b"), "known without being read");
+        assert!(
+            graph.reaches("n1", VertexKind::Secret, "ns", "pull")
+                && graph.reaches("n1", VertexKind::Secret, "ns", "env")
+        );
+        assert!(graph.reaches("n2", VertexKind::Pod, "ns", "b"), "known without being read");
         put(&graph, pod("a", "n3"));
-        assert!(!graph.reaches("n1", Kind::Secret, "ns", "pull") && graph.reaches("n3", Kind::Secret, "ns", "pull"));
+        assert!(
+            !graph.reaches("n1", VertexKind::Secret, "ns", "pull")
+                && graph.reaches("n3", VertexKind::Secret, "ns", "pull")
+        );
         graph.upsert_pod(("ns", "a"), "", || unreachable!("of no node"));
-        assert!(!graph.reaches("n3", Kind::Pod, "ns", "a"));
+        assert!(!graph.reaches("n3", VertexKind::Pod, "ns", "a"));
     }
 
     #[test]
@@ -246,35 +252,35 @@ mod tests {
         }});
         graph.upsert_volume(&volume);
         let wanted = [
-            (Kind::Secret, "ns", "pull"),
-            (Kind::Secret, "ns", "env"),
-            (Kind::Secret, "ns", "init"),
-            (Kind::Secret, "ns", "vol"),
-            (Kind::Secret, "ns", "proj"),
-            (Kind::Secret, "ns", "csi"),
-            (Kind::Secret, "kube-system", "stage"),
-            (Kind::ConfigMap, "ns", "cm-init"),
-            (Kind::ConfigMap, "ns", "cm-debug"),
-            (Kind::ConfigMap, "ns", "cm-proj"),
-            (Kind::Claim, "ns", "claim"),
-            (Kind::Claim, "ns", "a-e"),
-            (Kind::Volume, "", "pv"),
-            (Kind::ServiceAccount, "ns", "sa"),
-            (Kind::ResourceClaim, "ns", "gpu"),
-            (Kind::Pod, "ns", "a"),
+            (VertexKind::Secret, "ns", "pull"),
+            (VertexKind::Secret, "ns", "env"),
+            (VertexKind::Secret, "ns", "init"),
+            (VertexKind::Secret, "ns", "vol"),
+            (VertexKind::Secret, "ns", "proj"),
+            (VertexKind::Secret, "ns", "csi"),
+            (VertexKind::Secret, "kube-system", "stage"),
+            (VertexKind::ConfigMap, "ns", "cm-init"),
+            (VertexKind::ConfigMap, "ns", "cm-debug"),
+            (VertexKind::ConfigMap, "ns", "cm-proj"),
+            (VertexKind::Claim, "ns", "claim"),
+            (VertexKind::Claim, "ns", "a-e"),
+            (VertexKind::Volume, "", "pv"),
+            (VertexKind::ServiceAccount, "ns", "sa"),
+            (VertexKind::ResourceClaim, "ns", "gpu"),
+            (VertexKind::Pod, "ns", "a"),
         ];
         let all = |graph: &NodeGraph, node: &str| wanted.iter().all(|(k, ns, n)| graph.reaches(node, *k, ns, n));
         let none = |graph: &NodeGraph, node: &str| !wanted.iter().any(|(k, ns, n)| graph.reaches(node, *k, ns, n));
         assert!(all(&graph, "n1"));
         assert!(none(&graph, "n2"));
-        assert!(!graph.reaches("n1", Kind::Secret, "other", "pull"), "of another namespace");
-        graph.retain(Kind::Pod, &HashSet::from([("ns", "a")]));
-        assert!(!graph.reaches("n1", Kind::Pod, "ns", "b"));
+        assert!(!graph.reaches("n1", VertexKind::Secret, "other", "pull"), "of another namespace");
+        graph.retain(VertexKind::Pod, &HashSet::from([("ns", "a")]));
+        assert!(!graph.reaches("n1", VertexKind::Pod, "ns", "b"));
         assert!(all(&graph, "n1"), "the other pod still needs them");
         graph.delete_pod("ns", "a");
         assert!(none(&graph, "n1"));
         assert!(graph.0.read().nodes.is_empty());
-        graph.retain(Kind::Volume, &HashSet::new());
+        graph.retain(VertexKind::Volume, &HashSet::new());
         assert!(graph.0.read().secret_volumes.is_empty());
     }
 
@@ -284,8 +290,8 @@ mod tests {
         let mut mirror = pod("m", "n1");
         mirror["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
         put(&graph, mirror);
-        assert!(graph.reaches("n1", Kind::Pod, "ns", "m"));
-        assert!(!graph.reaches("n1", Kind::Secret, "ns", "pull"));
-        assert!(!graph.reaches("n1", Kind::ServiceAccount, "ns", "sa"));
+        assert!(graph.reaches("n1", VertexKind::Pod, "ns", "m"));
+        assert!(!graph.reaches("n1", VertexKind::Secret, "ns", "pull"));
+        assert!(!graph.reaches("n1", VertexKind::ServiceAccount, "ns", "sa"));
     }
 }

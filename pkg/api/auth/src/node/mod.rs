@@ -8,7 +8,7 @@ mod references;
 
 pub use authorizer::NodeAuthorizer;
 pub use graph::NodeGraph;
-pub use references::Kind;
+pub use references::VertexKind;
 
 use apimachinery::UserInfo;
 

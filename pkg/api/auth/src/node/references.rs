@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// The kinds of objects that nodes ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum VertexKind {
     Pod,
     Secret,
     ConfigMap,
@@ -19,55 +19,55 @@ pub enum Kind {
 }
 
 /// A namespaced object: kind, namespace, name.
-pub type Target = (Kind, String, String);
+pub type Target = (VertexKind, String, String);
 
 /// The objects that a pod refers to, all in its own namespace.
 pub fn of_pod(pod: &Value) -> Vec<Target> {
     let namespace = pod.namespace();
     let spec = pod.get("spec").unwrap_or(&Value::Null);
     let mut out = Vec::new();
-    let mut add = |kind: Kind, name: &str| {
+    let mut add = |kind: VertexKind, name: &str| {
         if !name.is_empty() {
             out.push((kind, namespace.to_owned(), name.to_owned()));
         }
     };
     // Admission sets this to `default` if the pod names no account.
-    add(Kind::ServiceAccount, spec.str_at("serviceAccountName"));
-    spec.array_at("imagePullSecrets").iter().for_each(|s| add(Kind::Secret, s.str_at("name")));
+    add(VertexKind::ServiceAccount, spec.str_at("serviceAccountName"));
+    spec.array_at("imagePullSecrets").iter().for_each(|s| add(VertexKind::Secret, s.str_at("name")));
     for list in ["containers", "initContainers", "ephemeralContainers"] {
         for container in spec.array_at(list) {
             for env in container.array_at("env") {
-                add(Kind::Secret, env.str_at("valueFrom/secretKeyRef/name"));
-                add(Kind::ConfigMap, env.str_at("valueFrom/configMapKeyRef/name"));
+                add(VertexKind::Secret, env.str_at("valueFrom/secretKeyRef/name"));
+                add(VertexKind::ConfigMap, env.str_at("valueFrom/configMapKeyRef/name"));
             }
             for from in container.array_at("envFrom") {
-                add(Kind::Secret, from.str_at("secretRef/name"));
-                add(Kind::ConfigMap, from.str_at("configMapRef/name"));
+                add(VertexKind::Secret, from.str_at("secretRef/name"));
+                add(VertexKind::ConfigMap, from.str_at("configMapRef/name"));
             }
         }
     }
     for volume in spec.array_at("volumes") {
-        add(Kind::Secret, volume.str_at("secret/secretName"));
-        add(Kind::ConfigMap, volume.str_at("configMap/name"));
-        add(Kind::Claim, volume.str_at("persistentVolumeClaim/claimName"));
+        add(VertexKind::Secret, volume.str_at("secret/secretName"));
+        add(VertexKind::ConfigMap, volume.str_at("configMap/name"));
+        add(VertexKind::Claim, volume.str_at("persistentVolumeClaim/claimName"));
         if volume.get("ephemeral").is_some() {
-            add(Kind::Claim, &format!("{}-{}", pod.name(), volume.str_at("name")));
+            add(VertexKind::Claim, &format!("{}-{}", pod.name(), volume.str_at("name")));
         }
         for source in volume.array_at("projected/sources") {
-            add(Kind::Secret, source.str_at("secret/name"));
-            add(Kind::ConfigMap, source.str_at("configMap/name"));
+            add(VertexKind::Secret, source.str_at("secret/name"));
+            add(VertexKind::ConfigMap, source.str_at("configMap/name"));
         }
         for path in POD_VOLUME_SECRETS {
-            add(Kind::Secret, volume.str_at(path));
+            add(VertexKind::Secret, volume.str_at(path));
         }
     }
     for claim in spec.array_at("resourceClaims") {
-        add(Kind::ResourceClaim, claim.str_at("resourceClaimName"));
+        add(VertexKind::ResourceClaim, claim.str_at("resourceClaimName"));
     }
     for status in pod.array_at("status/resourceClaimStatuses") {
-        add(Kind::ResourceClaim, status.str_at("resourceClaimName"));
+        add(VertexKind::ResourceClaim, status.str_at("resourceClaimName"));
     }
-    add(Kind::ResourceClaim, pod.str_at("status/extendedResourceClaimStatus/resourceClaimName"));
+    add(VertexKind::ResourceClaim, pod.str_at("status/extendedResourceClaimStatus/resourceClaimName"));
     out
 }
 

@@ -79,14 +79,14 @@ fn unexpected(value: &Value, wanted: &'static str) -> ClaimError {
 }
 
 /// The claims that every token has.
-pub struct Standard {
+pub struct StandardClaims {
     audiences: Vec<String>,
     /// In Unix seconds, like all times here.
     pub expires: i64,
     not_before: Option<i64>,
 }
 
-impl Standard {
+impl StandardClaims {
     /// Reads them.
     ///
     /// # Errors

@@ -16,15 +16,15 @@ const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Configuration {
+pub struct AuthenticationConfiguration {
     pub jwt: Vec<JwtAuthenticator>,
     /// Settings for requests without credentials; if absent, the server's default applies.
-    pub anonymous: Option<Anonymous>,
+    pub anonymous: Option<AnonymousConfig>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Anonymous {
+pub struct AnonymousConfig {
     pub enabled: bool,
     /// If there are any, a request must meet one of them.
     pub conditions: Vec<AnonymousCondition>,
@@ -40,7 +40,7 @@ pub struct AnonymousCondition {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JwtAuthenticator {
-    pub issuer: Issuer,
+    pub issuer: IssuerConfig,
     pub claim_validation_rules: Vec<ClaimValidationRule>,
     pub claim_mappings: ClaimMappings,
     pub user_validation_rules: Vec<UserValidationRule>,
@@ -48,7 +48,7 @@ pub struct JwtAuthenticator {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Issuer {
+pub struct IssuerConfig {
     /// The `iss` claim of its tokens. By default the discovery document is found below this URL.
     pub url: String,
     #[serde(rename = "discoveryURL")]
@@ -102,12 +102,12 @@ pub struct UserValidationRule {
     pub message: String,
 }
 
-impl Configuration {
+impl AuthenticationConfiguration {
     /// Parses a file, YAML or JSON.
     ///
     /// # Errors
     ///
-    /// Reports syntax errors in upstream's words. [`super::Checked`] validates the contents.
+    /// Reports syntax errors in upstream's words. [`super::ValidatedConfig`] validates the contents.
     pub fn read(bytes: &[u8]) -> Result<Self, ConfigurationError> {
         if bytes.is_empty() {
             return Err(ConfigurationError::Empty);

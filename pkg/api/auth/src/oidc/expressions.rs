@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use cel::{Budget, CompileError, Environment, Failure, Program, Type, Value, Variables};
+use cel::{CompileError, CostBudget, Environment, EvalError, Program, Type, Value, Variables};
 use serde_json::Value as Json;
 
 /// Why an expression does not compile, or has no usable result.
@@ -14,7 +14,7 @@ pub enum ExpressionError {
     #[error("must evaluate to bool")]
     NotBool,
     #[error("expression '{text}' resulted in error: {failure}")]
-    Evaluation { text: String, failure: Failure },
+    Evaluation { text: String, failure: EvalError },
     #[error("{0} claim expression must return a string")]
     NotString(&'static str),
     #[error("expression must return a string or a list of strings")]
@@ -25,19 +25,19 @@ pub enum ExpressionError {
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
-pub struct Expression {
+pub struct ClaimExpression {
     pub text: String,
     program: Program,
 }
 
 /// The variable that an expression is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum ExpressionVariable {
     Claims,
     User,
 }
 
-impl About {
+impl ExpressionVariable {
     fn name(self) -> &'static str {
         match self {
             Self::Claims => "claims",
@@ -48,7 +48,7 @@ impl About {
 
 fn with_claims(of: Type) -> Environment {
     let mut environment = Environment::default();
-    environment.set(About::Claims.name(), Type::map(Type::String, of));
+    environment.set(ExpressionVariable::Claims.name(), Type::map(Type::String, of));
     environment
 }
 
@@ -68,20 +68,20 @@ static USER: LazyLock<Environment> = LazyLock::new(|| {
     ];
     let fields = fields.map(|(name, of)| (name.to_owned(), of));
     let user = environment.add_object("kubernetes.UserInfo", HashMap::from(fields));
-    environment.set(About::User.name(), user);
+    environment.set(ExpressionVariable::User.name(), user);
     environment
 });
 
-impl Expression {
+impl ClaimExpression {
     /// Compiles an expression. With `is_rule` it must return a bool.
     ///
     /// # Errors
     ///
     /// Says why it does not compile, in upstream's words.
-    pub fn new(text: &str, about: About, is_rule: bool) -> Result<Self, ExpressionError> {
+    pub fn new(text: &str, about: ExpressionVariable, is_rule: bool) -> Result<Self, ExpressionError> {
         let (told, environment) = match about {
-            About::Claims => (&*CLAIMS_TOLD, &*CLAIMS),
-            About::User => (&*USER, &*USER),
+            ExpressionVariable::Claims => (&*CLAIMS_TOLD, &*CLAIMS),
+            ExpressionVariable::User => (&*USER, &*USER),
         };
         let of = told.compile(text).map_err(CompileError::Issues)?;
         if is_rule && of != Type::Bool {
@@ -97,9 +97,9 @@ impl Expression {
     /// Reports a failed evaluation.
     pub fn run<T>(
         &self,
-        about: About,
+        about: ExpressionVariable,
         data: &Json,
-        budget: &mut Budget,
+        budget: &mut CostBudget,
         read: impl FnOnce(Value<'_>) -> T,
     ) -> Result<T, ExpressionError> {
         let variables = Variables::new().with(about.name(), data);
@@ -115,7 +115,7 @@ impl Expression {
         loop {
             let mut environment = Environment::default();
             let claims = environment.add_object("claims", known.clone());
-            environment.set(About::Claims.name(), claims);
+            environment.set(ExpressionVariable::Claims.name(), claims);
             let Err(issues) = environment.compile(&self.text) else { return false };
             let missed: Vec<String> = issues.to_string().lines().filter_map(undefined_field).collect();
             if missed.iter().any(|field| field == claim) {

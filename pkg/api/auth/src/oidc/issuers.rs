@@ -9,67 +9,67 @@ use component_base::clock::Clock;
 use parking_lot::RwLock;
 use tokio::task::JoinSet;
 
-use super::claims::{Claims, Standard, listed};
+use super::claims::{Claims, StandardClaims, listed};
 use super::error::{IssuerError, KeySetError};
-use super::keys::Algorithm;
-use super::mapping::Mapping;
-use super::source::{Documents, PAUSE, Source};
-use super::validation::Checked;
+use super::keys::SignatureAlgorithm;
+use super::mapping::ClaimMapper;
+use super::source::{IssuerDocumentFetcher, IssuerKeySource, PAUSE};
+use super::validation::ValidatedConfig;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
-use crate::cache::Bounded;
-use crate::token::jwt::Unverified;
+use crate::cache::BoundedCache;
+use crate::token::jwt::UnverifiedJwt;
 
 const CACHED_TOKENS_MAX: usize = 8192;
 
 /// Settings that all issuers share.
-pub struct Options {
+pub struct IssuerOptions {
     /// The audiences of this API server, for TokenReview. Issuers have their own audiences.
     pub audiences: Vec<String>,
-    pub algorithms: Vec<Algorithm>,
-    pub documents: Arc<dyn Documents>,
+    pub algorithms: Vec<SignatureAlgorithm>,
+    pub documents: Arc<dyn IssuerDocumentFetcher>,
     pub clock: Arc<dyn Clock>,
 }
 
 /// Authenticates tokens of other issuers. A verified token is cached (bounded, by digest) until the issuer's keys
 /// change; its expiry is checked every time.
-pub struct Issuers {
-    options: Options,
-    current: RwLock<Arc<Current>>,
+pub struct OidcAuthenticator {
+    options: IssuerOptions,
+    current: RwLock<Arc<ActiveIssuers>>,
 }
 
 /// The configuration in force.
-struct Current {
-    issuers: Vec<Arc<Issuer>>,
-    verified: Bounded<Verified>,
+struct ActiveIssuers {
+    issuers: Vec<Arc<OidcIssuer>>,
+    verified: BoundedCache<CachedVerification>,
 }
 
-struct Issuer {
-    mapping: Mapping,
-    source: Source,
+struct OidcIssuer {
+    mapping: ClaimMapper,
+    source: IssuerKeySource,
 }
 
 #[derive(Clone)]
-struct Verified {
+struct CachedVerification {
     user: Arc<UserInfo>,
     expires: i64,
-    issuer: Arc<Issuer>,
+    issuer: Arc<OidcIssuer>,
     keys: u64,
 }
 
 /// Why a token was refused.
-enum Refusal {
+enum OidcTokenError {
     Said(String),
     /// No known key matches its signature. The number is the version of the keys that were tried.
-    Unsigned(Arc<Issuer>, u64),
+    Unsigned(Arc<OidcIssuer>, u64),
 }
 
-impl From<String> for Refusal {
+impl From<String> for OidcTokenError {
     fn from(why: String) -> Self {
         Self::Said(why)
     }
 }
 
-impl Issuer {
+impl OidcIssuer {
     /// Fetches the issuer's keys unless there are some.
     async fn reach(self: Arc<Self>) -> Result<(), String> {
         let outcome = match self.source.known().version {
@@ -85,9 +85,9 @@ impl Issuer {
     }
 }
 
-impl Current {
-    fn new(issuers: Vec<Arc<Issuer>>) -> Self {
-        Self { issuers, verified: Bounded::new(CACHED_TOKENS_MAX) }
+impl ActiveIssuers {
+    fn new(issuers: Vec<Arc<OidcIssuer>>) -> Self {
+        Self { issuers, verified: BoundedCache::new(CACHED_TOKENS_MAX) }
     }
 
     /// Fetches the keys of all issuers that have none yet, concurrently.
@@ -102,24 +102,33 @@ impl Current {
     }
 }
 
-impl Issuers {
+impl OidcAuthenticator {
     #[must_use]
-    pub fn new(options: Options, configuration: &Checked) -> Self {
+    pub fn new(options: IssuerOptions, configuration: &ValidatedConfig) -> Self {
         let issuers = Self::build(&options, configuration, &[]);
-        Self { options, current: RwLock::new(Arc::new(Current::new(issuers))) }
+        Self { options, current: RwLock::new(Arc::new(ActiveIssuers::new(issuers))) }
     }
 
     /// Keeps the issuers in `former` whose configuration has not changed, with their keys.
-    fn build(options: &Options, configuration: &Checked, former: &[Arc<Issuer>]) -> Vec<Arc<Issuer>> {
-        let one = |mapping: &Mapping| {
+    fn build(
+        options: &IssuerOptions,
+        configuration: &ValidatedConfig,
+        former: &[Arc<OidcIssuer>],
+    ) -> Vec<Arc<OidcIssuer>> {
+        let one = |mapping: &ClaimMapper| {
             let same = former.iter().find(|former| former.mapping.of == mapping.of).cloned();
-            let new = || Arc::new(Issuer { mapping: mapping.clone(), source: Source::new(options.documents.clone()) });
+            let new = || {
+                Arc::new(OidcIssuer {
+                    mapping: mapping.clone(),
+                    source: IssuerKeySource::new(options.documents.clone()),
+                })
+            };
             same.unwrap_or_else(new)
         };
         configuration.mappings.iter().map(one).collect()
     }
 
-    fn current(&self) -> Arc<Current> {
+    fn current(&self) -> Arc<ActiveIssuers> {
         self.current.read().clone()
     }
 
@@ -137,8 +146,8 @@ impl Issuers {
     /// # Errors
     ///
     /// Lists the issuers that did not answer within `limit`. The previous configuration then stays in force.
-    pub async fn replace(&self, configuration: &Checked, limit: Duration) -> Result<(), IssuerError> {
-        let next = Current::new(Self::build(&self.options, configuration, &self.current().issuers));
+    pub async fn replace(&self, configuration: &ValidatedConfig, limit: Duration) -> Result<(), IssuerError> {
+        let next = ActiveIssuers::new(Self::build(&self.options, configuration, &self.current().issuers));
         let mut failed = IssuerError::Timeout;
         let reached = async {
             while let Err(why) = next.reach().await {
@@ -157,15 +166,15 @@ impl Issuers {
     }
 
     /// Returns the user of a token; `None` if its issuer is not configured.
-    fn judge(&self, current: &Current, token: &str) -> Result<Option<Arc<UserInfo>>, Refusal> {
-        let key = Bounded::<Verified>::key(token.as_bytes());
+    fn judge(&self, current: &ActiveIssuers, token: &str) -> Result<Option<Arc<UserInfo>>, OidcTokenError> {
+        let key = BoundedCache::<CachedVerification>::key(token.as_bytes());
         if let Some(verified) = current.verified.get(&key)
             && verified.expires >= self.now()
             && verified.keys == verified.issuer.source.known().version
         {
             return Ok(Some(verified.user));
         }
-        let Some(unverified) = Unverified::parse(token) else { return Ok(None) };
+        let Some(unverified) = UnverifiedJwt::parse(token) else { return Ok(None) };
         let Some(claims) = unverified.claims::<Claims>() else { return Ok(None) };
         let name = match claims.get("iss").and_then(|name| name.as_str()) {
             // Google's tokens omit the scheme.
@@ -178,18 +187,23 @@ impl Issuers {
         };
         let (expires, keys) = self.verify(issuer, &unverified, &claims)?;
         let user = Arc::new(issuer.mapping.user(&claims).map_err(|why| why.to_string())?);
-        current.verified.insert(key, Verified { user: user.clone(), expires, issuer: issuer.clone(), keys });
+        current.verified.insert(key, CachedVerification { user: user.clone(), expires, issuer: issuer.clone(), keys });
         Ok(Some(user))
     }
 
     /// Returns the expiry of the token, and the version of the issuer's keys that verified it.
-    fn verify(&self, issuer: &Arc<Issuer>, token: &Unverified<'_>, claims: &Claims) -> Result<(i64, u64), Refusal> {
+    fn verify(
+        &self,
+        issuer: &Arc<OidcIssuer>,
+        token: &UnverifiedJwt<'_>,
+        claims: &Claims,
+    ) -> Result<(i64, u64), OidcTokenError> {
         let refused = |why: String| format!("oidc: verify token: {why}");
         let standard =
-            Standard::read(claims).map_err(|why| refused(format!("oidc: failed to unmarshal claims: {why}")))?;
+            StandardClaims::read(claims).map_err(|why| refused(format!("oidc: failed to unmarshal claims: {why}")))?;
         standard.check(&issuer.mapping.of.issuer.audiences, self.now()).map_err(|why| refused(why.to_string()))?;
         let algorithms = &self.options.algorithms;
-        let algorithm = Algorithm::named(token.algorithm()).filter(|algorithm| algorithms.contains(algorithm));
+        let algorithm = SignatureAlgorithm::named(token.algorithm()).filter(|algorithm| algorithms.contains(algorithm));
         let algorithm = algorithm.ok_or_else(|| {
             let names: Vec<&str> = algorithms.iter().map(|algorithm| algorithm.name()).collect();
             let expected = listed(&names);
@@ -205,13 +219,13 @@ impl Issuers {
         if is_signed && !token.has_critical() {
             Ok((standard.expires, known.version))
         } else {
-            Err(Refusal::Unsigned(issuer.clone(), known.version))
+            Err(OidcTokenError::Unsigned(issuer.clone(), known.version))
         }
     }
 }
 
 #[async_trait]
-impl TokenAuthenticator for Issuers {
+impl TokenAuthenticator for OidcAuthenticator {
     fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let current = self.current();
         if current.issuers.is_empty() {
@@ -225,19 +239,19 @@ impl TokenAuthenticator for Issuers {
         }
         match self.judge(&current, token) {
             Ok(user) => Ok(user.map(|user| VerifiedToken { user, audiences: met })),
-            Err(Refusal::Said(why)) => Err(TokenError::Invalid(why)),
-            Err(Refusal::Unsigned(_, 0)) => Err(TokenError::NoKeys),
-            Err(Refusal::Unsigned(..)) => Err(TokenError::UnknownKey),
+            Err(OidcTokenError::Said(why)) => Err(TokenError::Invalid(why)),
+            Err(OidcTokenError::Unsigned(_, 0)) => Err(TokenError::NoKeys),
+            Err(OidcTokenError::Unsigned(..)) => Err(TokenError::UnknownKey),
         }
     }
 
     /// An unknown key may be a new one.
     async fn learn(&self, token: &str) -> bool {
         let (issuer, version) = match self.judge(&self.current(), token) {
-            Err(Refusal::Unsigned(issuer, version)) => (issuer, version),
+            Err(OidcTokenError::Unsigned(issuer, version)) => (issuer, version),
             // Another request has fetched the key in the meantime.
             Ok(user) => return user.is_some(),
-            Err(Refusal::Said(_)) => return false,
+            Err(OidcTokenError::Said(_)) => return false,
         };
         issuer.source.refresh(&issuer.mapping.of.issuer, version).await.unwrap_or_else(|why| {
             tracing::warn!(

@@ -17,7 +17,7 @@ const KEYS_MAX: usize = 64;
 
 /// Signature algorithms. ES512, which upstream also accepts, is missing because `ring` does not support it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Algorithm {
+pub enum SignatureAlgorithm {
     Es256,
     Es384,
     Ps256,
@@ -28,12 +28,12 @@ pub enum Algorithm {
     Rs512,
 }
 
-enum Method {
+enum SignatureMethod {
     Rsa(&'static RsaParameters),
     Ec(&'static EcdsaVerificationAlgorithm, Curve),
 }
 
-impl Algorithm {
+impl SignatureAlgorithm {
     /// All algorithms, sorted by name.
     pub const ALL: [Self; 8] =
         [Self::Es256, Self::Es384, Self::Ps256, Self::Ps384, Self::Ps512, Self::Rs256, Self::Rs384, Self::Rs512];
@@ -58,16 +58,16 @@ impl Algorithm {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
 
-    fn method(self) -> Method {
+    fn method(self) -> SignatureMethod {
         match self {
-            Self::Es256 => Method::Ec(&ECDSA_P256_SHA256_FIXED, Curve::P256),
-            Self::Es384 => Method::Ec(&ECDSA_P384_SHA384_FIXED, Curve::P384),
-            Self::Ps256 => Method::Rsa(&RSA_PSS_2048_8192_SHA256),
-            Self::Ps384 => Method::Rsa(&RSA_PSS_2048_8192_SHA384),
-            Self::Ps512 => Method::Rsa(&RSA_PSS_2048_8192_SHA512),
-            Self::Rs256 => Method::Rsa(&RSA_PKCS1_2048_8192_SHA256),
-            Self::Rs384 => Method::Rsa(&RSA_PKCS1_2048_8192_SHA384),
-            Self::Rs512 => Method::Rsa(&RSA_PKCS1_2048_8192_SHA512),
+            Self::Es256 => SignatureMethod::Ec(&ECDSA_P256_SHA256_FIXED, Curve::P256),
+            Self::Es384 => SignatureMethod::Ec(&ECDSA_P384_SHA384_FIXED, Curve::P384),
+            Self::Ps256 => SignatureMethod::Rsa(&RSA_PSS_2048_8192_SHA256),
+            Self::Ps384 => SignatureMethod::Rsa(&RSA_PSS_2048_8192_SHA384),
+            Self::Ps512 => SignatureMethod::Rsa(&RSA_PSS_2048_8192_SHA512),
+            Self::Rs256 => SignatureMethod::Rsa(&RSA_PKCS1_2048_8192_SHA256),
+            Self::Rs384 => SignatureMethod::Rsa(&RSA_PKCS1_2048_8192_SHA384),
+            Self::Rs512 => SignatureMethod::Rsa(&RSA_PKCS1_2048_8192_SHA512),
         }
     }
 }
@@ -79,19 +79,19 @@ enum Curve {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Public {
+enum PublicKeyMaterial {
     Rsa { n: Vec<u8>, e: Vec<u8> },
     Ec(Curve, Vec<u8>),
 }
 
 /// A public key of an issuer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct IssuerKey {
     id: String,
-    public: Public,
+    public: PublicKeyMaterial,
 }
 
-impl Key {
+impl IssuerKey {
     /// Reads a key set, without keys of other kinds and those for encryption.
     ///
     /// # Errors
@@ -117,9 +117,9 @@ impl Key {
         let point = |length| Some([vec![4], coordinate("x", length)?, coordinate("y", length)?].concat());
         let public = match (key["kty"].as_str()?, key["crv"].as_str().unwrap_or_default()) {
             _ if key["use"] == "enc" => return None,
-            ("RSA", _) => Public::Rsa { n: number("n")?, e: number("e")? },
-            ("EC", "P-256") => Public::Ec(Curve::P256, point(32)?),
-            ("EC", "P-384") => Public::Ec(Curve::P384, point(48)?),
+            ("RSA", _) => PublicKeyMaterial::Rsa { n: number("n")?, e: number("e")? },
+            ("EC", "P-256") => PublicKeyMaterial::Ec(Curve::P256, point(32)?),
+            ("EC", "P-384") => PublicKeyMaterial::Ec(Curve::P384, point(48)?),
             _ => return None,
         };
         Some(Self { id: key["kid"].as_str().unwrap_or_default().to_owned(), public })
@@ -131,12 +131,12 @@ impl Key {
         id.is_empty() || self.id == id
     }
 
-    pub fn verifies(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
+    pub fn verifies(&self, algorithm: SignatureAlgorithm, message: &[u8], signature: &[u8]) -> bool {
         match (algorithm.method(), &self.public) {
-            (Method::Rsa(parameters), Public::Rsa { n, e }) => {
+            (SignatureMethod::Rsa(parameters), PublicKeyMaterial::Rsa { n, e }) => {
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature).is_ok()
             }
-            (Method::Ec(method, curve), Public::Ec(own, point)) if curve == *own => {
+            (SignatureMethod::Ec(method, curve), PublicKeyMaterial::Ec(own, point)) if curve == *own => {
                 UnparsedPublicKey::new(method, point).verify(message, signature).is_ok()
             }
             _ => false,

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use apimachinery::UserInfo;
-use cel::{Budget, Value as CelValue};
+use cel::{CostBudget, Value as CelValue};
 use serde_json::{Value, json};
 
 use super::claims::{self, ClaimError, Claims};
 use super::configuration::JwtAuthenticator;
-use super::expressions::{About, Expression, ExpressionError};
+use super::expressions::{ClaimExpression, ExpressionError, ExpressionVariable};
 
 /// Why the claims of a token make no user.
 #[derive(Debug, thiserror::Error)]
@@ -56,26 +56,26 @@ pub enum MappingError {
 
 /// The rules of one issuer, compiled.
 #[derive(Clone, Debug, Default)]
-pub struct Mapping {
+pub struct ClaimMapper {
     /// The configuration that they were compiled from.
     pub of: JwtAuthenticator,
-    pub username: Option<Expression>,
-    pub groups: Option<Expression>,
-    pub uid: Option<Expression>,
-    pub extra: Vec<(String, Expression)>,
-    pub claim_rules: Vec<Rule>,
-    pub user_rules: Vec<Rule>,
+    pub username: Option<ClaimExpression>,
+    pub groups: Option<ClaimExpression>,
+    pub uid: Option<ClaimExpression>,
+    pub extra: Vec<(String, ClaimExpression)>,
+    pub claim_rules: Vec<ValidationRule>,
+    pub user_rules: Vec<ValidationRule>,
 }
 
 /// An expression that must be true.
 #[derive(Clone, Debug)]
-pub struct Rule {
-    pub expression: Expression,
+pub struct ValidationRule {
+    pub expression: ClaimExpression,
     /// The error message if it is not.
     pub message: String,
 }
 
-impl Mapping {
+impl ClaimMapper {
     /// Returns the user if all rules hold.
     ///
     /// # Errors
@@ -84,8 +84,8 @@ impl Mapping {
     pub fn user(&self, claims: &Claims) -> Result<UserInfo, MappingError> {
         self.check_distributed(claims)?;
         let value = Value::Object(claims.clone());
-        let mut budget = Budget::new(Budget::REQUEST_MAX);
-        let reading = &mut Reading { claims, value: &value, budget: &mut budget };
+        let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
+        let reading = &mut ClaimEvaluation { claims, value: &value, budget: &mut budget };
         let mut user = UserInfo {
             name: self.name(reading)?,
             groups: self.groups(reading)?,
@@ -93,12 +93,12 @@ impl Mapping {
             extra: self.extra(reading)?,
         };
         self.check_required(claims)?;
-        check(&self.claim_rules, About::Claims, &value, &mut budget).map_err(MappingError::ClaimRule)?;
+        check(&self.claim_rules, ExpressionVariable::Claims, &value, &mut budget).map_err(MappingError::ClaimRule)?;
         if !self.user_rules.is_empty() {
             let told = json!({
                 "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra,
             });
-            check(&self.user_rules, About::User, &told, &mut budget).map_err(MappingError::UserRule)?;
+            check(&self.user_rules, ExpressionVariable::User, &told, &mut budget).map_err(MappingError::UserRule)?;
         }
         add_authenticated(&mut user);
         Ok(user)
@@ -114,7 +114,7 @@ impl Mapping {
         }
     }
 
-    fn name(&self, reading: &mut Reading<'_>) -> Result<String, MappingError> {
+    fn name(&self, reading: &mut ClaimEvaluation<'_>) -> Result<String, MappingError> {
         if let Some(expression) = &self.username {
             let name = reading.text(expression, "username").map_err(MappingError::UsernameExpression)?;
             return if name.is_empty() { Err(MappingError::EmptyUsername) } else { Ok(name) };
@@ -132,7 +132,7 @@ impl Mapping {
         Ok(mapping.prefix.clone().unwrap_or_default() + &name)
     }
 
-    fn groups(&self, reading: &mut Reading<'_>) -> Result<Vec<String>, MappingError> {
+    fn groups(&self, reading: &mut ClaimEvaluation<'_>) -> Result<Vec<String>, MappingError> {
         if let Some(expression) = &self.groups {
             return reading
                 .texts(expression)
@@ -149,7 +149,7 @@ impl Mapping {
         Ok(groups.into_iter().map(|group| format!("{prefix}{group}")).collect())
     }
 
-    fn uid(&self, reading: &mut Reading<'_>) -> Result<String, MappingError> {
+    fn uid(&self, reading: &mut ClaimEvaluation<'_>) -> Result<String, MappingError> {
         if let Some(expression) = &self.uid {
             return reading.text(expression, "uid").map_err(MappingError::UidExpression);
         }
@@ -159,7 +159,7 @@ impl Mapping {
         }
     }
 
-    fn extra(&self, reading: &mut Reading<'_>) -> Result<BTreeMap<String, Vec<String>>, MappingError> {
+    fn extra(&self, reading: &mut ClaimEvaluation<'_>) -> Result<BTreeMap<String, Vec<String>>, MappingError> {
         let mut extra = BTreeMap::new();
         if let Some(id) = reading.claims.get("jti").and_then(Value::as_str).filter(|id| !id.is_empty()) {
             extra.insert("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("JTI={id}")]);
@@ -190,21 +190,23 @@ impl Mapping {
 }
 
 /// The claims of one token, with the remaining budget for evaluation.
-struct Reading<'a> {
+struct ClaimEvaluation<'a> {
     claims: &'a Claims,
     /// The same claims in the form that expressions read.
     value: &'a Value,
-    budget: &'a mut Budget,
+    budget: &'a mut CostBudget,
 }
 
-impl Reading<'_> {
-    fn text(&mut self, expression: &Expression, mapped: &'static str) -> Result<String, ExpressionError> {
+impl ClaimEvaluation<'_> {
+    fn text(&mut self, expression: &ClaimExpression, mapped: &'static str) -> Result<String, ExpressionError> {
         let read = |value: CelValue<'_>| value.as_str().map(str::to_owned);
-        expression.run(About::Claims, self.value, self.budget, read)?.ok_or(ExpressionError::NotString(mapped))
+        expression
+            .run(ExpressionVariable::Claims, self.value, self.budget, read)?
+            .ok_or(ExpressionError::NotString(mapped))
     }
 
     /// Evaluates to the non-empty strings; `None` if the value is neither a string nor a list of strings.
-    fn texts(&mut self, expression: &Expression) -> Result<Option<Vec<String>>, ExpressionError> {
+    fn texts(&mut self, expression: &ClaimExpression) -> Result<Option<Vec<String>>, ExpressionError> {
         let read = |value: CelValue<'_>| {
             let all = match value.as_str() {
                 Some(one) => vec![one.to_owned()],
@@ -213,17 +215,22 @@ impl Reading<'_> {
             };
             Some(all.into_iter().filter(|text| !text.is_empty()).collect())
         };
-        expression.run(About::Claims, self.value, self.budget, read)
+        expression.run(ExpressionVariable::Claims, self.value, self.budget, read)
     }
 }
 
-fn check(rules: &[Rule], about: About, data: &Value, budget: &mut Budget) -> Result<(), ExpressionError> {
+fn check(
+    rules: &[ValidationRule],
+    about: ExpressionVariable,
+    data: &Value,
+    budget: &mut CostBudget,
+) -> Result<(), ExpressionError> {
     let outcomes: Result<Vec<bool>, ExpressionError> = rules
         .iter()
         .map(|rule| rule.expression.run(about, data, budget, |value| value.as_bool() == Some(true)))
         .collect();
     match rules.iter().zip(outcomes?).find(|(_, holds)| !holds) {
-        Some((Rule { expression, message }, _)) => {
+        Some((ValidationRule { expression, message }, _)) => {
             Err(ExpressionError::RuleFailed { text: expression.text.clone(), message: message.clone() })
         }
         None => Ok(()),

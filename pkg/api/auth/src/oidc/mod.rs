@@ -1,8 +1,8 @@
 //! Users and programs that sign in with other identity providers, configured by kube-apiserver's
 //! `AuthenticationConfiguration` file. Follows `k8s.io/apiserver/plugin/pkg/authenticator/token/oidc`.
 //!
-//! [`Configuration::read`] parses the file, and [`Checked`] is the validated form with compiled expressions.
-//! [`Issuers`] authenticates tokens with it. Documents that issuers publish are fetched through [`Documents`].
+//! [`AuthenticationConfiguration::read`] parses the file, and [`ValidatedConfig`] is the validated form with compiled expressions.
+//! [`OidcAuthenticator`] authenticates tokens with it. Documents that issuers publish are fetched through [`IssuerDocumentFetcher`].
 
 mod claims;
 mod configuration;
@@ -19,11 +19,11 @@ mod url;
 mod validation;
 
 pub use configuration::{
-    Anonymous, AnonymousCondition, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, ExtraMapping,
-    Issuer, JwtAuthenticator, UserValidationRule,
+    AnonymousCondition, AnonymousConfig, AuthenticationConfiguration, ClaimMappings, ClaimOrExpression,
+    ClaimValidationRule, ExtraMapping, IssuerConfig, JwtAuthenticator, UserValidationRule,
 };
 pub use error::{ConfigurationError, FetchError, IssuerError};
-pub use issuers::{Issuers, Options};
-pub use keys::Algorithm;
-pub use source::Documents;
-pub use validation::Checked;
+pub use issuers::{IssuerOptions, OidcAuthenticator};
+pub use keys::SignatureAlgorithm;
+pub use source::IssuerDocumentFetcher;
+pub use validation::ValidatedConfig;

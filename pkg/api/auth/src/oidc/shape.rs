@@ -4,25 +4,25 @@
 use apimachinery::decode::go_kind;
 use serde_json::Value;
 
-enum Shape {
+enum ConfigShape {
     Text,
     /// A string with a named type.
     Named(&'static str),
     Flag,
-    List(&'static Shape),
-    Object(&'static Struct),
+    List(&'static ConfigShape),
+    Object(&'static StructShape),
 }
 
-struct Struct {
+struct StructShape {
     name: &'static str,
-    fields: &'static [(&'static str, Shape)],
+    fields: &'static [(&'static str, ConfigShape)],
 }
 
-use Shape::{Flag, List, Named, Object, Text};
+use ConfigShape::{Flag, List, Named, Object, Text};
 
 use super::error::ConfigurationError;
 
-const CONFIGURATION: Struct = Struct {
+const CONFIGURATION: StructShape = StructShape {
     name: "AuthenticationConfiguration",
     fields: &[
         ("apiVersion", Text),
@@ -32,15 +32,15 @@ const CONFIGURATION: Struct = Struct {
     ],
 };
 
-const ANONYMOUS: Struct = Struct {
+const ANONYMOUS: StructShape = StructShape {
     name: "AnonymousAuthConfig",
     fields: &[
         ("enabled", Flag),
-        ("conditions", List(&Object(&Struct { name: "AnonymousAuthCondition", fields: &[("path", Text)] }))),
+        ("conditions", List(&Object(&StructShape { name: "AnonymousAuthCondition", fields: &[("path", Text)] }))),
     ],
 };
 
-const AUTHENTICATOR: Struct = Struct {
+const AUTHENTICATOR: StructShape = StructShape {
     name: "JWTAuthenticator",
     fields: &[
         ("issuer", Object(&ISSUER)),
@@ -50,7 +50,7 @@ const AUTHENTICATOR: Struct = Struct {
     ],
 };
 
-const ISSUER: Struct = Struct {
+const ISSUER: StructShape = StructShape {
     name: "Issuer",
     fields: &[
         ("url", Text),
@@ -62,25 +62,31 @@ const ISSUER: Struct = Struct {
     ],
 };
 
-const CLAIM_RULE: Struct = Struct {
+const CLAIM_RULE: StructShape = StructShape {
     name: "ClaimValidationRule",
     fields: &[("claim", Text), ("requiredValue", Text), ("expression", Text), ("message", Text)],
 };
 
-const USER_RULE: Struct = Struct { name: "UserValidationRule", fields: &[("expression", Text), ("message", Text)] };
+const USER_RULE: StructShape =
+    StructShape { name: "UserValidationRule", fields: &[("expression", Text), ("message", Text)] };
 
-const MAPPINGS: Struct = Struct {
+const MAPPINGS: StructShape = StructShape {
     name: "ClaimMappings",
     fields: &[
         ("username", Object(&PREFIXED)),
         ("groups", Object(&PREFIXED)),
-        ("uid", Object(&Struct { name: "ClaimOrExpression", fields: &[("claim", Text), ("expression", Text)] })),
-        ("extra", List(&Object(&Struct { name: "ExtraMapping", fields: &[("key", Text), ("valueExpression", Text)] }))),
+        ("uid", Object(&StructShape { name: "ClaimOrExpression", fields: &[("claim", Text), ("expression", Text)] })),
+        (
+            "extra",
+            List(&Object(&StructShape { name: "ExtraMapping", fields: &[("key", Text), ("valueExpression", Text)] })),
+        ),
     ],
 };
 
-const PREFIXED: Struct =
-    Struct { name: "PrefixedClaimOrExpression", fields: &[("claim", Text), ("prefix", Text), ("expression", Text)] };
+const PREFIXED: StructShape = StructShape {
+    name: "PrefixedClaimOrExpression",
+    fields: &[("claim", Text), ("prefix", Text), ("expression", Text)],
+};
 
 /// Returns the fields that this version of the configuration does not have: `unknown field "jwt[0].foo"`.
 ///
@@ -88,7 +94,7 @@ const PREFIXED: Struct =
 ///
 /// Reports the first field of the wrong type.
 pub fn unknown_fields(tree: &Value, version: &'static str) -> Result<Vec<String>, ConfigurationError> {
-    let mut reader = Reader { version, unknown: Vec::new() };
+    let mut reader = ShapeChecker { version, unknown: Vec::new() };
     reader.read(tree, &Object(&CONFIGURATION), &ValuePath::default())?;
     Ok(reader.unknown)
 }
@@ -104,13 +110,13 @@ struct ValuePath {
     owner: &'static str,
 }
 
-struct Reader {
+struct ShapeChecker {
     version: &'static str,
     unknown: Vec<String>,
 }
 
-impl Reader {
-    fn read(&mut self, value: &Value, shape: &Shape, at: &ValuePath) -> Result<(), ConfigurationError> {
+impl ShapeChecker {
+    fn read(&mut self, value: &Value, shape: &ConfigShape, at: &ValuePath) -> Result<(), ConfigurationError> {
         match (shape, value) {
             (_, Value::Null) | (Text | Named(_), Value::String(_)) | (Flag, Value::Bool(_)) => Ok(()),
             (List(item), Value::Array(items)) => items.iter().enumerate().try_for_each(|(index, value)| {
@@ -137,11 +143,11 @@ impl Reader {
         }
     }
 
-    fn type_of(&self, shape: &Shape) -> String {
+    fn type_of(&self, shape: &ConfigShape) -> String {
         match shape {
             Text => "string".to_owned(),
             Flag => "bool".to_owned(),
-            Named(name) | Object(Struct { name, .. }) => format!("{}.{name}", self.version),
+            Named(name) | Object(StructShape { name, .. }) => format!("{}.{name}", self.version),
             List(item) => format!("[]{}", self.type_of(item)),
         }
     }

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::configuration::Issuer;
+use super::configuration::IssuerConfig;
 use super::error::{FetchError, KeySetError};
-use super::keys::Key;
-use super::url::{Parts, fault};
+use super::keys::IssuerKey;
+use super::url::{UrlParts, fault};
 
 /// The minimum time between two requests to an issuer: any token, valid or not, can name an unknown key.
 pub const PAUSE: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Fetches the documents that issuers publish.
 #[async_trait]
-pub trait Documents: Send + Sync {
+pub trait IssuerDocumentFetcher: Send + Sync {
     /// Returns the document at an `https` URL, or the reason for a failure. `authorities` (PEM) verify the server; if
     /// empty, this machine's trusted authorities do. Implementations must limit the length and follow
     /// redirects only to `https`.
@@ -30,32 +30,32 @@ pub trait Documents: Send + Sync {
 
 /// The keys, and how often they have changed. Version 0 means that they were never fetched.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct CachedIssuerKeys {
     pub version: u64,
-    pub keys: Arc<Vec<Key>>,
+    pub keys: Arc<Vec<IssuerKey>>,
 }
 
-pub struct Source {
-    documents: Arc<dyn Documents>,
-    known: RwLock<Known>,
+pub struct IssuerKeySource {
+    documents: Arc<dyn IssuerDocumentFetcher>,
+    known: RwLock<CachedIssuerKeys>,
     /// When the issuer was last asked. The request that asks holds the lock, so that others wait for the same answer.
     asked: Mutex<Option<Instant>>,
 }
 
 #[derive(Deserialize)]
-struct Discovery {
+struct OidcDiscoveryDocument {
     #[serde(default)]
     issuer: String,
     #[serde(default)]
     jwks_uri: String,
 }
 
-impl Source {
-    pub fn new(documents: Arc<dyn Documents>) -> Self {
+impl IssuerKeySource {
+    pub fn new(documents: Arc<dyn IssuerDocumentFetcher>) -> Self {
         Self { documents, known: RwLock::default(), asked: Mutex::default() }
     }
 
-    pub fn known(&self) -> Known {
+    pub fn known(&self) -> CachedIssuerKeys {
         self.known.read().clone()
     }
 
@@ -64,7 +64,7 @@ impl Source {
     /// # Errors
     ///
     /// Says why the keys cannot be fetched. A request that comes too soon after the last one is not an error.
-    pub async fn refresh(&self, issuer: &Issuer, version: u64) -> Result<bool, KeySetError> {
+    pub async fn refresh(&self, issuer: &IssuerConfig, version: u64) -> Result<bool, KeySetError> {
         let mut asked = self.asked.lock().await;
         if self.known.read().version != version {
             return Ok(true);
@@ -81,24 +81,25 @@ impl Source {
         let mut known = self.known.write();
         let is_new = *known.keys != keys;
         if is_new {
-            *known = Known { version: known.version + 1, keys: Arc::new(keys) };
+            *known = CachedIssuerKeys { version: known.version + 1, keys: Arc::new(keys) };
         }
         Ok(is_new)
     }
 
-    async fn fetch(&self, issuer: &Issuer) -> Result<Vec<Key>, KeySetError> {
+    async fn fetch(&self, issuer: &IssuerConfig) -> Result<Vec<IssuerKey>, KeySetError> {
         let url = match issuer.discovery_url.as_str() {
             "" => format!("{}/.well-known/openid-configuration", issuer.url.strip_suffix('/').unwrap_or(&issuer.url)),
             url => url.to_owned(),
         };
         let document = self.documents.get(&url, &issuer.certificate_authority).await?;
-        let Discovery { issuer: name, jwks_uri } = serde_json::from_slice(&document).map_err(KeySetError::Discovery)?;
+        let OidcDiscoveryDocument { issuer: name, jwks_uri } =
+            serde_json::from_slice(&document).map_err(KeySetError::Discovery)?;
         if name != issuer.url {
             return Err(KeySetError::OtherIssuer { expected: issuer.url.clone(), found: name });
         }
-        if fault(&jwks_uri).is_some() || !Parts::of(&jwks_uri).scheme.eq_ignore_ascii_case("https") {
+        if fault(&jwks_uri).is_some() || !UrlParts::of(&jwks_uri).scheme.eq_ignore_ascii_case("https") {
             return Err(KeySetError::InsecureUri(jwks_uri));
         }
-        Key::read_set(&self.documents.get(&jwks_uri, &issuer.certificate_authority).await?)
+        IssuerKey::read_set(&self.documents.get(&jwks_uri, &issuer.certificate_authority).await?)
     }
 }

@@ -7,7 +7,7 @@ pub fn fault(url: &str) -> Option<String> {
     } else if url.starts_with(':') {
         "missing protocol scheme".to_owned()
     } else {
-        let parts = Parts::of(url);
+        let parts = UrlParts::of(url);
         wrong_port(parts.host).or_else(|| wrong_escape(parts.path))?
     };
     Some(format!("parse {url:?}: {why}"))
@@ -29,7 +29,7 @@ fn wrong_escape(path: &str) -> Option<String> {
 }
 
 /// The parts that are checked; absent ones are empty.
-pub struct Parts<'a> {
+pub struct UrlParts<'a> {
     pub scheme: &'a str,
     pub user: Option<&'a str>,
     pub host: &'a str,
@@ -38,7 +38,7 @@ pub struct Parts<'a> {
     pub fragment: &'a str,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> UrlParts<'a> {
     pub fn of(url: &'a str) -> Self {
         let (rest, fragment) = url.split_once('#').unwrap_or((url, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));

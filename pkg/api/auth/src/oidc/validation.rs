@@ -8,31 +8,31 @@ use pki::inspect::{certificate_facts, pem_blocks};
 use serde_json::json;
 
 use super::configuration::{
-    Anonymous, ClaimMappings, ClaimOrExpression, ClaimValidationRule, Configuration, Issuer, JwtAuthenticator,
-    UserValidationRule,
+    AnonymousConfig, AuthenticationConfiguration, ClaimMappings, ClaimOrExpression, ClaimValidationRule, IssuerConfig,
+    JwtAuthenticator, UserValidationRule,
 };
 use super::error::ConfigurationError;
-use super::expressions::{About, Expression};
-use super::mapping::{Mapping, Rule};
-use super::url::{Parts, fault};
+use super::expressions::{ClaimExpression, ExpressionVariable};
+use super::mapping::{ClaimMapper, ValidationRule};
+use super::url::{UrlParts, fault};
 
 const AUTHENTICATORS_MAX: usize = 64;
 const MATCH_ANY: &str = "MatchAny";
 
 /// A valid configuration.
 #[derive(Clone, Debug, Default)]
-pub struct Checked {
-    pub(super) mappings: Vec<Mapping>,
-    anonymous: Option<Anonymous>,
+pub struct ValidatedConfig {
+    pub(super) mappings: Vec<ClaimMapper>,
+    anonymous: Option<AnonymousConfig>,
 }
 
-impl Checked {
+impl ValidatedConfig {
     /// Validates a configuration. `own` lists the issuers of ServiceAccount tokens, which no other issuer may use.
     ///
     /// # Errors
     ///
     /// All problems in one message.
-    pub fn new(configuration: Configuration, own: &[String]) -> Result<Self, ConfigurationError> {
+    pub fn new(configuration: AuthenticationConfiguration, own: &[String]) -> Result<Self, ConfigurationError> {
         Self::check(configuration, own, ErrorList::new())
     }
 
@@ -41,13 +41,21 @@ impl Checked {
     /// # Errors
     ///
     /// All problems in one message.
-    pub fn successor(&self, configuration: Configuration, own: &[String]) -> Result<Self, ConfigurationError> {
+    pub fn successor(
+        &self,
+        configuration: AuthenticationConfiguration,
+        own: &[String],
+    ) -> Result<Self, ConfigurationError> {
         let changed = Error::forbidden(&Path::new("anonymous"), "changed from initial configuration file");
         let more = if configuration.anonymous == self.anonymous { Vec::new() } else { vec![changed] };
         Self::check(configuration, own, more)
     }
 
-    fn check(configuration: Configuration, own: &[String], more: ErrorList) -> Result<Self, ConfigurationError> {
+    fn check(
+        configuration: AuthenticationConfiguration,
+        own: &[String],
+        more: ErrorList,
+    ) -> Result<Self, ConfigurationError> {
         let (checked, mut errors) = check(configuration, own);
         errors.extend(more);
         let mut told = Vec::new();
@@ -60,16 +68,16 @@ impl Checked {
     }
 
     /// Settings for requests without credentials.
-    pub fn anonymous(&self) -> Option<&Anonymous> {
+    pub fn anonymous(&self) -> Option<&AnonymousConfig> {
         self.anonymous.as_ref()
     }
 }
 
-fn check(configuration: Configuration, own: &[String]) -> (Checked, ErrorList) {
+fn check(configuration: AuthenticationConfiguration, own: &[String]) -> (ValidatedConfig, ErrorList) {
     let root = Path::new("jwt");
-    let Configuration { jwt, anonymous } = configuration;
+    let AuthenticationConfiguration { jwt, anonymous } = configuration;
     if jwt.len() > AUTHENTICATORS_MAX {
-        return (Checked::default(), vec![Error::too_many(&root, jwt.len(), AUTHENTICATORS_MAX)]);
+        return (ValidatedConfig::default(), vec![Error::too_many(&root, jwt.len(), AUTHENTICATORS_MAX)]);
     }
     let mut errors = ErrorList::new();
     let mut urls = BTreeSet::new();
@@ -77,7 +85,7 @@ fn check(configuration: Configuration, own: &[String]) -> (Checked, ErrorList) {
     let mut mappings = Vec::new();
     for (index, authenticator) in jwt.into_iter().enumerate() {
         let path = root.index(index);
-        let Issuer { url, discovery_url, .. } = authenticator.issuer.clone();
+        let IssuerConfig { url, discovery_url, .. } = authenticator.issuer.clone();
         mappings.push(authenticator_rules(authenticator, own, &path, &mut errors));
         let issuer = path.child("issuer");
         if !urls.insert(url.clone()) {
@@ -87,27 +95,27 @@ fn check(configuration: Configuration, own: &[String]) -> (Checked, ErrorList) {
             errors.push(Error::duplicate(&issuer.child("discoveryURL"), discovery_url));
         }
     }
-    if let Some(Anonymous { enabled: false, conditions }) = &anonymous
+    if let Some(AnonymousConfig { enabled: false, conditions }) = &anonymous
         && !conditions.is_empty()
     {
         let told: Vec<_> = conditions.iter().map(|condition| json!({ "Path": condition.path })).collect();
         let path = Path::new("anonymous").child("conditions");
         errors.push(Error::invalid(&path, told, "enabled should be set to true when conditions are defined"));
     }
-    (Checked { mappings, anonymous }, errors)
+    (ValidatedConfig { mappings, anonymous }, errors)
 }
 
-fn authenticator_rules(one: JwtAuthenticator, own: &[String], path: &Path, errors: &mut ErrorList) -> Mapping {
+fn authenticator_rules(one: JwtAuthenticator, own: &[String], path: &Path, errors: &mut ErrorList) -> ClaimMapper {
     issuer_rules(&one.issuer, own, &path.child("issuer"), errors);
     let claim_rules = claim_rules(&one.claim_validation_rules, &path.child("claimValidationRules"), errors);
-    let mut mapping = Mapping { claim_rules, ..Mapping::default() };
+    let mut mapping = ClaimMapper { claim_rules, ..ClaimMapper::default() };
     map_claims(&one.claim_mappings, &mut mapping, &path.child("claimMappings"), errors);
     mapping.user_rules = user_rules(&one.user_validation_rules, &path.child("userValidationRules"), errors);
     mapping.of = one;
     mapping
 }
 
-fn issuer_rules(issuer: &Issuer, own: &[String], path: &Path, errors: &mut ErrorList) {
+fn issuer_rules(issuer: &IssuerConfig, own: &[String], path: &Path, errors: &mut ErrorList) {
     let at = path.child("url");
     match issuer.url.as_str() {
         "" => errors.push(Error::required(&at, "")),
@@ -141,7 +149,7 @@ fn url_rules(url: &str, own: &[String], path: &Path, errors: &mut ErrorList) {
     if let Some(why) = fault(url) {
         return wrong(why);
     }
-    let parts = Parts::of(url);
+    let parts = UrlParts::of(url);
     let rules = [
         (parts.scheme.eq_ignore_ascii_case("https"), "URL scheme must be https"),
         (parts.user.is_none(), "URL must not contain a username or password"),
@@ -151,7 +159,7 @@ fn url_rules(url: &str, own: &[String], path: &Path, errors: &mut ErrorList) {
     rules.into_iter().filter(|(holds, _)| !holds).for_each(|(_, why)| wrong(why.to_owned()));
 }
 
-fn audience_rules(issuer: &Issuer, path: &Path, errors: &mut ErrorList) {
+fn audience_rules(issuer: &IssuerConfig, path: &Path, errors: &mut ErrorList) {
     let audiences = &issuer.audiences;
     let policy = issuer.audience_match_policy.as_str();
     let at = path.child("audiences");
@@ -189,11 +197,19 @@ fn authority_fault(pem: &str) -> Option<&'static str> {
 }
 
 /// Compiles an expression, or adds the reason to `errors`.
-fn compile(text: &str, about: About, is_rule: bool, path: &Path, errors: &mut ErrorList) -> Option<Expression> {
-    Expression::new(text, about, is_rule).map_err(|why| errors.push(Error::invalid(path, text, why.to_string()))).ok()
+fn compile(
+    text: &str,
+    about: ExpressionVariable,
+    is_rule: bool,
+    path: &Path,
+    errors: &mut ErrorList,
+) -> Option<ClaimExpression> {
+    ClaimExpression::new(text, about, is_rule)
+        .map_err(|why| errors.push(Error::invalid(path, text, why.to_string())))
+        .ok()
 }
 
-fn claim_rules(rules: &[ClaimValidationRule], path: &Path, errors: &mut ErrorList) -> Vec<Rule> {
+fn claim_rules(rules: &[ClaimValidationRule], path: &Path, errors: &mut ErrorList) -> Vec<ValidationRule> {
     let mut claims = BTreeSet::new();
     let mut expressions = BTreeSet::new();
     let mut compiled = Vec::new();
@@ -221,8 +237,8 @@ fn claim_rules(rules: &[ClaimValidationRule], path: &Path, errors: &mut ErrorLis
                     errors.push(Error::duplicate(&at, expression));
                     continue;
                 }
-                let expression = compile(expression, About::Claims, true, &at, errors);
-                compiled.extend(expression.map(|expression| Rule { expression, message: message.clone() }));
+                let expression = compile(expression, ExpressionVariable::Claims, true, &at, errors);
+                compiled.extend(expression.map(|expression| ValidationRule { expression, message: message.clone() }));
             }
             (claim, _) => errors.push(Error::invalid(&at, claim, "claim and expression can't both be set")),
         }
@@ -230,14 +246,14 @@ fn claim_rules(rules: &[ClaimValidationRule], path: &Path, errors: &mut ErrorLis
     compiled
 }
 
-fn map_claims(of: &ClaimMappings, mapping: &mut Mapping, path: &Path, errors: &mut ErrorList) {
+fn map_claims(of: &ClaimMappings, mapping: &mut ClaimMapper, path: &Path, errors: &mut ErrorList) {
     mapping.username = prefixed(&of.username, &path.child("username"), true, errors);
     mapping.groups = prefixed(&of.groups, &path.child("groups"), false, errors);
     let at = path.child("uid");
     match (of.uid.claim.as_str(), of.uid.expression.as_str()) {
         (_, "") => {}
         ("", expression) => {
-            mapping.uid = compile(expression, About::Claims, false, &at.child("expression"), errors);
+            mapping.uid = compile(expression, ExpressionVariable::Claims, false, &at.child("expression"), errors);
         }
         _ => errors.push(Error::invalid(&at, "", "claim and expression can't both be set")),
     }
@@ -255,7 +271,7 @@ fn map_claims(of: &ClaimMappings, mapping: &mut Mapping, path: &Path, errors: &m
     }
 }
 
-fn prefixed(of: &ClaimOrExpression, path: &Path, is_needed: bool, errors: &mut ErrorList) -> Option<Expression> {
+fn prefixed(of: &ClaimOrExpression, path: &Path, is_needed: bool, errors: &mut ErrorList) -> Option<ClaimExpression> {
     match (of.claim.as_str(), of.expression.as_str(), &of.prefix) {
         ("", "", _) if is_needed => errors.push(Error::required(path, "claim or expression is required")),
         ("", "", _) | (_, "", Some(_)) => {}
@@ -268,14 +284,14 @@ fn prefixed(of: &ClaimOrExpression, path: &Path, is_needed: bool, errors: &mut E
                 let why = "may not be specified when expression is set";
                 errors.push(Error::invalid(&path.child("prefix"), &**prefix, why));
             }
-            return compile(expression, About::Claims, false, &path.child("expression"), errors);
+            return compile(expression, ExpressionVariable::Claims, false, &path.child("expression"), errors);
         }
         _ => errors.push(Error::invalid(path, "", "claim and expression can't both be set")),
     }
     None
 }
 
-fn extra(of: &ClaimMappings, path: &Path, errors: &mut ErrorList) -> Vec<(String, Expression)> {
+fn extra(of: &ClaimMappings, path: &Path, errors: &mut ErrorList) -> Vec<(String, ClaimExpression)> {
     let mut keys = BTreeSet::new();
     let mut compiled = Vec::new();
     for (index, mapping) in of.extra.iter().enumerate() {
@@ -291,7 +307,7 @@ fn extra(of: &ClaimMappings, path: &Path, errors: &mut ErrorList) -> Vec<(String
             errors.push(Error::required(&at, ""));
             continue;
         }
-        let expression = compile(&mapping.value_expression, About::Claims, false, &at, errors);
+        let expression = compile(&mapping.value_expression, ExpressionVariable::Claims, false, &at, errors);
         compiled.extend(expression.map(|expression| (key.to_owned(), expression)));
     }
     compiled
@@ -322,7 +338,7 @@ fn key_rules(key: &str, path: &Path, errors: &mut ErrorList) {
     }
 }
 
-fn user_rules(rules: &[UserValidationRule], path: &Path, errors: &mut ErrorList) -> Vec<Rule> {
+fn user_rules(rules: &[UserValidationRule], path: &Path, errors: &mut ErrorList) -> Vec<ValidationRule> {
     let mut expressions = BTreeSet::new();
     let mut compiled = Vec::new();
     for (index, rule) in rules.iter().enumerate() {
@@ -333,8 +349,8 @@ fn user_rules(rules: &[UserValidationRule], path: &Path, errors: &mut ErrorList)
         } else if !expressions.insert(expression) {
             errors.push(Error::duplicate(&at, expression));
         } else {
-            let expression = compile(expression, About::User, true, &at, errors);
-            compiled.extend(expression.map(|expression| Rule { expression, message: rule.message.clone() }));
+            let expression = compile(expression, ExpressionVariable::User, true, &at, errors);
+            compiled.extend(expression.map(|expression| ValidationRule { expression, message: rule.message.clone() }));
         }
     }
     compiled

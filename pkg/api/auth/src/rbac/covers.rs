@@ -2,36 +2,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::rule::{Rule, url_matches};
+use super::rule::{RbacRule, url_matches};
 
 /// Returns the parts of `wanted` that `held` does not include.
-pub fn missing(held: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
+pub fn missing(held: &[RbacRule], wanted: &[RbacRule]) -> Vec<RbacRule> {
     wanted.iter().flat_map(atoms).filter(|atom| !held.iter().any(|rule| includes(rule, atom))).collect()
 }
 
 /// Splits a rule into one verb on one resource of one group (and one name), or one verb on one path.
-fn atoms(rule: &Rule) -> Vec<Rule> {
+fn atoms(rule: &RbacRule) -> Vec<RbacRule> {
     let one = |text: &String| vec![text.clone()];
     let mut out = Vec::new();
     for verb in &rule.verbs {
         for group in &rule.api_groups {
             for resource in &rule.resources {
-                let bare =
-                    Rule { verbs: one(verb), api_groups: one(group), resources: one(resource), ..Rule::default() };
+                let bare = RbacRule {
+                    verbs: one(verb),
+                    api_groups: one(group),
+                    resources: one(resource),
+                    ..RbacRule::default()
+                };
                 if rule.resource_names.is_empty() {
                     out.push(bare.clone());
                 }
-                let named = rule.resource_names.iter().map(|n| Rule { resource_names: one(n), ..bare.clone() });
+                let named = rule.resource_names.iter().map(|n| RbacRule { resource_names: one(n), ..bare.clone() });
                 out.extend(named);
             }
         }
         let urls = rule.non_resource_urls.iter();
-        out.extend(urls.map(|u| Rule { verbs: one(verb), non_resource_urls: one(u), ..Rule::default() }));
+        out.extend(urls.map(|u| RbacRule { verbs: one(verb), non_resource_urls: one(u), ..RbacRule::default() }));
     }
     out
 }
 
-fn includes(held: &Rule, atom: &Rule) -> bool {
+fn includes(held: &RbacRule, atom: &RbacRule) -> bool {
     let has =
         |list: &[String], wanted: &[String]| list.iter().any(|h| h == "*") || wanted.iter().all(|w| list.contains(w));
     if !has(&held.verbs, &atom.verbs) {
@@ -53,8 +57,8 @@ fn resource_includes(held: &str, wanted: &str) -> bool {
 }
 
 /// Joins atoms for messages: all verbs of a resource (and name) together.
-pub fn compact(atoms: Vec<Rule>) -> BTreeSet<String> {
-    let mut joined: BTreeMap<Rule, Vec<String>> = BTreeMap::new();
+pub fn compact(atoms: Vec<RbacRule>) -> BTreeSet<String> {
+    let mut joined: BTreeMap<RbacRule, Vec<String>> = BTreeMap::new();
     let mut texts = BTreeSet::new();
     for mut atom in atoms {
         if atom.non_resource_urls.is_empty() {
@@ -64,7 +68,7 @@ pub fn compact(atoms: Vec<Rule>) -> BTreeSet<String> {
             texts.insert(atom.compact());
         }
     }
-    texts.extend(joined.into_iter().map(|(rule, verbs)| Rule { verbs, ..rule }.compact()));
+    texts.extend(joined.into_iter().map(|(rule, verbs)| RbacRule { verbs, ..rule }.compact()));
     texts
 }
 
@@ -76,7 +80,7 @@ mod tests {
 
     #[test]
     fn held_permissions_are_not_missing() {
-        let rule = |v| Rule::from_value(&v);
+        let rule = |v| RbacRule::from_value(&v);
         let pods = |verbs: &[&str]| rule(json!({"verbs": verbs, "apiGroups": [""], "resources": ["pods"]}));
         let cases = [
             (vec![pods(&["get", "list"])], pods(&["get"]), 0),

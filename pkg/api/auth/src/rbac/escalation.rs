@@ -6,17 +6,17 @@ use serde_json::Value;
 
 use super::GROUP;
 use super::covers::{compact, missing};
-use super::policy::Policy;
-use super::rule::Rule;
+use super::policy::RbacAuthorizer;
+use super::rule::RbacRule;
 use super::subject::quoted_list;
-use crate::Attributes;
+use crate::RequestAttributes;
 use crate::authz::Authorizer;
 
 /// Checks the write of a Role, ClusterRole, RoleBinding or ClusterRoleBinding; `old` is the replaced object. The user
 /// must have all permissions that it grants, or the verb `escalate` on roles or `bind` on the role. Kinds of other
 /// groups pass.
 pub fn check_write(
-    policy: &Policy,
+    policy: &RbacAuthorizer,
     authorizer: &dyn Authorizer,
     user: &UserInfo,
     new: &Value,
@@ -33,7 +33,7 @@ pub fn check_write(
 }
 
 fn check_role(
-    policy: &Policy,
+    policy: &RbacAuthorizer,
     authorizer: &dyn Authorizer,
     user: &UserInfo,
     new: &Value,
@@ -45,7 +45,8 @@ fn check_role(
     if same("rules") && same("aggregationRule") {
         return Ok(());
     }
-    let asked = Attributes::resource(user, "escalate", GROUP, resource).named(new.name()).in_namespace(new.namespace());
+    let asked =
+        RequestAttributes::resource(user, "escalate", GROUP, resource).named(new.name()).in_namespace(new.namespace());
     if authorizer.authorize(&asked).is_allowed() {
         return Ok(());
     }
@@ -54,22 +55,22 @@ fn check_role(
     if aggregates(new) || old.is_some_and(aggregates) {
         let everything = ["*".to_owned()].to_vec();
         let full = [
-            Rule {
+            RbacRule {
                 verbs: everything.clone(),
                 api_groups: everything.clone(),
                 resources: everything.clone(),
-                ..Rule::default()
+                ..RbacRule::default()
             },
-            Rule { verbs: everything.clone(), non_resource_urls: everything, ..Rule::default() },
+            RbacRule { verbs: everything.clone(), non_resource_urls: everything, ..RbacRule::default() },
         ];
         held(policy, user, "", &full)
             .map_err(|_| forbidden("must have cluster-admin privileges to use the aggregationRule".to_owned()))?;
     }
-    held(policy, user, new.namespace(), &Rule::list(new)).map_err(forbidden)
+    held(policy, user, new.namespace(), &RbacRule::list(new)).map_err(forbidden)
 }
 
 fn check_binding(
-    policy: &Policy,
+    policy: &RbacAuthorizer,
     authorizer: &dyn Authorizer,
     user: &UserInfo,
     new: &Value,
@@ -85,7 +86,7 @@ fn check_binding(
     let role = new.str_at("roleRef/name");
     let namespace = new.namespace();
     let roles = if kind == "ClusterRole" { "clusterroles" } else { "roles" };
-    let asked = Attributes::resource(user, "bind", GROUP, roles).named(role).in_namespace(namespace);
+    let asked = RequestAttributes::resource(user, "bind", GROUP, roles).named(role).in_namespace(namespace);
     if authorizer.authorize(&asked).is_allowed() {
         return Ok(());
     }
@@ -97,7 +98,7 @@ fn check_binding(
 }
 
 /// Returns upstream's error if `user` lacks any of `rules` in `namespace`.
-fn held(policy: &Policy, user: &UserInfo, namespace: &str, rules: &[Rule]) -> Result<(), String> {
+fn held(policy: &RbacAuthorizer, user: &UserInfo, namespace: &str, rules: &[RbacRule]) -> Result<(), String> {
     let own = policy.rules_for(user, namespace);
     let missing = missing(&own.rules, rules);
     if missing.is_empty() {
@@ -122,8 +123,8 @@ mod tests {
 
     use super::*;
 
-    fn setup() -> Policy {
-        let policy = Policy::default();
+    fn setup() -> RbacAuthorizer {
+        let policy = RbacAuthorizer::default();
         policy.replace([
             json!({"kind": "ClusterRole", "metadata": {"name": "reader"},
                    "rules": [{"verbs": ["get", "list"], "apiGroups": [""], "resources": ["pods"]}]}),
@@ -177,7 +178,7 @@ mod tests {
         let refused = check(&bob, &aggregating).unwrap_err();
         assert!(refused.message().ends_with("must have cluster-admin privileges to use the aggregationRule"));
         let mut later = aggregating.clone();
-        later["rules"] = Rule::list_value(&[]);
+        later["rules"] = RbacRule::list_value(&[]);
         assert_eq!(later.get("rules"), Some(&Value::Null));
         assert_eq!(check_write(&policy, &policy, &bob, &later, Some(&aggregating)), Ok(()), "nothing changed");
     }

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use super::rule::{Rule, resource_matches, url_matches};
-use crate::Attributes;
+use super::rule::{RbacRule, resource_matches, url_matches};
+use crate::RequestAttributes;
 
 /// A role's rules with an index by resource.
 #[derive(Debug, Default)]
 pub struct IndexedRules {
-    rules: Vec<Rule>,
+    rules: Vec<RbacRule>,
     /// Resource, without subresource, to the rules that name it.
     by_resource: HashMap<Box<str>, Vec<u32>>,
     /// Rules with the resource `*` or `*/…`.
@@ -22,7 +22,7 @@ fn without_subresource(resource: &str) -> &str {
 }
 
 impl IndexedRules {
-    pub fn new(rules: Vec<Rule>) -> Self {
+    pub fn new(rules: Vec<RbacRule>) -> Self {
         let mut index = Self { rules, ..Self::default() };
         for (i, rule) in (0u32..).zip(&index.rules) {
             for resource in &rule.resources {
@@ -42,11 +42,11 @@ impl IndexedRules {
         index
     }
 
-    pub fn rules(&self) -> &[Rule] {
+    pub fn rules(&self) -> &[RbacRule] {
         &self.rules
     }
 
-    pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
+    pub fn allows(&self, attributes: &RequestAttributes<'_>) -> bool {
         let rule = |i: &u32| &self.rules[*i as usize];
         if !attributes.resource_request {
             return self.urls.iter().map(rule).any(|rule| {

@@ -10,26 +10,26 @@ use parking_lot::RwLock;
 use serde_json::{Map, Value};
 
 use super::index::IndexedRules;
-use super::rule::Rule;
-use super::subject::{Subject, subjects};
-use crate::Attributes;
+use super::rule::RbacRule;
+use super::subject::{RbacSubject, subjects};
+use crate::RequestAttributes;
 use crate::authz::{Authorizer, Decision};
 
 /// The RBAC authorizer. A watch passes in every change of a Role, ClusterRole, RoleBinding or ClusterRoleBinding.
 #[derive(Default)]
-pub struct Policy(RwLock<State>);
+pub struct RbacAuthorizer(RwLock<RbacState>);
 
 #[derive(Default)]
-struct State {
+struct RbacState {
     cluster_roles: HashMap<String, ClusterRole>,
     /// Namespace to name to rules.
     roles: HashMap<String, HashMap<String, Arc<IndexedRules>>>,
     /// Namespace (`""` for ClusterRoleBindings) to the grants in it.
-    scopes: HashMap<String, Scope>,
+    scopes: HashMap<String, NamespaceGrants>,
 }
 
 struct ClusterRole {
-    own: Vec<Rule>,
+    own: Vec<RbacRule>,
     labels: Option<Map<String, Value>>,
     /// `aggregationRule.clusterRoleSelectors`: the role has the rules of all selected roles.
     selectors: Vec<LabelSelector>,
@@ -38,16 +38,16 @@ struct ClusterRole {
 
 /// The grants of all bindings in one namespace, or of all ClusterRoleBindings.
 #[derive(Default)]
-struct Scope {
+struct NamespaceGrants {
     /// Binding to its subjects, needed to revoke its grants.
-    bindings: HashMap<String, Vec<Subject>>,
-    users: HashMap<String, Vec<Grant>>,
-    groups: HashMap<String, Vec<Grant>>,
+    bindings: HashMap<String, Vec<RbacSubject>>,
+    users: HashMap<String, Vec<RoleGrant>>,
+    groups: HashMap<String, Vec<RoleGrant>>,
 }
 
 /// One subject of a binding.
 #[derive(Clone)]
-struct Grant {
+struct RoleGrant {
     binding: Arc<str>,
     cluster_role: bool,
     role: Arc<str>,
@@ -57,7 +57,7 @@ struct Grant {
 /// All permissions of a user that RBAC knows of.
 #[derive(Clone, Debug, Default)]
 pub struct RulesForUser {
-    pub rules: Vec<Rule>,
+    pub rules: Vec<RbacRule>,
     /// The same rules in the form of a SelfSubjectRulesReview.
     pub resource_rules: Vec<Value>,
     pub non_resource_rules: Vec<Value>,
@@ -65,10 +65,10 @@ pub struct RulesForUser {
     pub errors: Vec<String>,
 }
 
-impl Policy {
+impl RbacAuthorizer {
     /// Replaces everything with `objects`: ClusterRoles, Roles, ClusterRoleBindings and RoleBindings in any order.
     pub fn replace(&self, objects: impl IntoIterator<Item = Value>) {
-        let mut state = State::default();
+        let mut state = RbacState::default();
         objects.into_iter().for_each(|object| state.put(&object));
         state.aggregate();
         *self.0.write() = state;
@@ -127,7 +127,7 @@ impl Policy {
     }
 
     /// The rules that a `roleRef` refers to; `namespace` is that of the binding.
-    pub fn rules_of_role(&self, kind: &str, name: &str, namespace: &str) -> Option<Vec<Rule>> {
+    pub fn rules_of_role(&self, kind: &str, name: &str, namespace: &str) -> Option<Vec<RbacRule>> {
         let state = self.0.read();
         let rules = match kind {
             "ClusterRole" => &state.cluster_roles.get(name)?.effective,
@@ -138,15 +138,15 @@ impl Policy {
     }
 
     /// The effective rules of every ClusterRole that aggregates others, to be written into its `rules`.
-    pub fn aggregated(&self) -> Vec<(String, Vec<Rule>)> {
+    pub fn aggregated(&self) -> Vec<(String, Vec<RbacRule>)> {
         let state = self.0.read();
         let roles = state.cluster_roles.iter().filter(|(_, role)| !role.selectors.is_empty());
         roles.map(|(name, role)| (name.clone(), role.effective.rules().to_vec())).collect()
     }
 }
 
-impl Authorizer for Policy {
-    fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+impl Authorizer for RbacAuthorizer {
+    fn authorize(&self, attributes: &RequestAttributes<'_>) -> Decision {
         let state = self.0.read();
         let mut errors: Vec<String> = Vec::new();
         let mut allowed = None;
@@ -172,13 +172,13 @@ impl Authorizer for Policy {
     }
 }
 
-impl State {
+impl RbacState {
     fn put(&mut self, object: &Value) {
         let namespace = object.namespace();
         let name = object.name();
         match object.kind() {
             "ClusterRole" => {
-                let own = Rule::list(object);
+                let own = RbacRule::list(object);
                 let selectors = object.array_at("aggregationRule/clusterRoleSelectors").iter();
                 // An invalid selector selects nothing.
                 let selectors = selectors.filter_map(|s| LabelSelector::from_value(Some(s)).ok()).collect();
@@ -187,7 +187,7 @@ impl State {
                 self.cluster_roles.insert(name.to_owned(), role);
             }
             "Role" => {
-                let rules = Arc::new(IndexedRules::new(Rule::list(object)));
+                let rules = Arc::new(IndexedRules::new(RbacRule::list(object)));
                 self.roles.entry(namespace.to_owned()).or_default().insert(name.to_owned(), rules);
             }
             "ClusterRoleBinding" => self.bind("", object),
@@ -211,15 +211,15 @@ impl State {
         let scope = self.scopes.entry(namespace.to_owned()).or_default();
         let mut bound = Vec::new();
         for (subject, text) in subjects(binding, namespace) {
-            let grant = Grant {
+            let grant = RoleGrant {
                 binding: binding_name.clone(),
                 cluster_role: kind == "ClusterRole",
                 role: role.clone(),
                 reason: format!("RBAC: allowed by {described} to {text}").into(),
             };
             let grants = match &subject {
-                Subject::User(user) => scope.users.entry(user.clone()),
-                Subject::Group(group) => scope.groups.entry(group.clone()),
+                RbacSubject::User(user) => scope.users.entry(user.clone()),
+                RbacSubject::Group(group) => scope.groups.entry(group.clone()),
             };
             grants.or_default().push(grant);
             bound.push(subject);
@@ -231,8 +231,8 @@ impl State {
         let Some(scope) = self.scopes.get_mut(namespace) else { return };
         for subject in scope.bindings.remove(name).into_iter().flatten() {
             let (map, key) = match &subject {
-                Subject::User(user) => (&mut scope.users, user),
-                Subject::Group(group) => (&mut scope.groups, group),
+                RbacSubject::User(user) => (&mut scope.users, user),
+                RbacSubject::Group(group) => (&mut scope.groups, group),
             };
             if let Some(grants) = map.get_mut(key) {
                 grants.retain(|grant| &*grant.binding != name);
@@ -247,7 +247,7 @@ impl State {
     }
 
     /// Passes every grant of `user`, first cluster-wide and then in `namespace`, to `done` until that returns true.
-    fn visit<'s>(&'s self, user: &UserInfo, namespace: &'s str, mut done: impl FnMut(&'s str, &'s Grant) -> bool) {
+    fn visit<'s>(&'s self, user: &UserInfo, namespace: &'s str, mut done: impl FnMut(&'s str, &'s RoleGrant) -> bool) {
         let cluster = self.scopes.get("").map(|scope| ("", scope));
         let own = if namespace.is_empty() { None } else { self.scopes.get(namespace).map(|s| (namespace, s)) };
         for (name, scope) in cluster.into_iter().chain(own) {
@@ -261,7 +261,7 @@ impl State {
         }
     }
 
-    fn rules_of(&self, scope: &str, grant: &Grant) -> Result<&IndexedRules, String> {
+    fn rules_of(&self, scope: &str, grant: &RoleGrant) -> Result<&IndexedRules, String> {
         let (found, kind) = if grant.cluster_role {
             (self.cluster_roles.get(&*grant.role).map(|role| &role.effective), "clusterrole")
         } else {
@@ -286,7 +286,7 @@ impl State {
     }
 
     /// Selected roles may aggregate others themselves: `admin` includes `edit`, which includes `view`.
-    fn collect<'s>(&'s self, name: &'s str, seen: &mut HashSet<&'s str>, rules: &mut Vec<Rule>) {
+    fn collect<'s>(&'s self, name: &'s str, seen: &mut HashSet<&'s str>, rules: &mut Vec<RbacRule>) {
         let Some(role) = self.cluster_roles.get(name).filter(|_| seen.insert(name)) else { return };
         if role.selectors.is_empty() {
             role.own.iter().for_each(|rule| {

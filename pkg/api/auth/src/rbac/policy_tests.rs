@@ -14,13 +14,13 @@ fn binding(kind: &str, namespace: &str, name: &str, role: (&str, &str), subjects
            "roleRef": {"kind": role.0, "name": role.1}, "subjects": subjects})
 }
 
-fn allowed(policy: &Policy, attributes: &Attributes<'_>) -> bool {
+fn allowed(policy: &RbacAuthorizer, attributes: &RequestAttributes<'_>) -> bool {
     policy.authorize(attributes).is_allowed()
 }
 
 #[test]
 fn rules_match_as_upstream() {
-    let policy = Policy::default();
+    let policy = RbacAuthorizer::default();
     policy.replace([
         cluster_role(
             "r",
@@ -35,7 +35,7 @@ fn rules_match_as_upstream() {
         binding("ClusterRoleBinding", "", "b", ("ClusterRole", "r"), json!([{"kind": "User", "name": "u"}])),
     ]);
     let user = UserInfo::new("u", []);
-    let ask = |verb, group, resource| Attributes::resource(&user, verb, group, resource);
+    let ask = |verb, group, resource| RequestAttributes::resource(&user, verb, group, resource);
     let cases = [
         (ask("get", "", "pods"), true),
         (ask("get", "", "pods").in_namespace("ns").named("p"), true),
@@ -47,7 +47,7 @@ fn rules_match_as_upstream() {
         (ask("get", "", "pods/log").sub("log"), false),
         (ask("update", "apps", "deployments/scale"), false),
         (ask("update", "apps", "*/scale"), true),
-        (Attributes::non_resource(&user, "get", "/logs/a"), true),
+        (RequestAttributes::non_resource(&user, "get", "/logs/a"), true),
         (ask("delete", "", "pods"), false),
         (ask("get", "apps", "pods"), false),
         (ask("update", "apps", "deployments").sub("scale"), true),
@@ -57,11 +57,11 @@ fn rules_match_as_upstream() {
         (ask("get", "coordination.k8s.io", "leases").named("you"), false),
         (ask("get", "coordination.k8s.io", "leases"), false),
         (ask("frobnicate", "example.com", "things").sub("part").named("x"), true),
-        (Attributes::non_resource(&user, "get", "/healthz"), true),
-        (Attributes::non_resource(&user, "get", "/healthz/etcd"), false),
-        (Attributes::non_resource(&user, "get", "/apis/apps/v1"), true),
-        (Attributes::non_resource(&user, "get", "/apis"), false),
-        (Attributes::non_resource(&user, "post", "/healthz"), false),
+        (RequestAttributes::non_resource(&user, "get", "/healthz"), true),
+        (RequestAttributes::non_resource(&user, "get", "/healthz/etcd"), false),
+        (RequestAttributes::non_resource(&user, "get", "/apis/apps/v1"), true),
+        (RequestAttributes::non_resource(&user, "get", "/apis"), false),
+        (RequestAttributes::non_resource(&user, "post", "/healthz"), false),
     ];
     for (attributes, want) in cases {
         assert_eq!(allowed(&policy, &attributes), want, "{attributes:?}");
@@ -70,7 +70,7 @@ fn rules_match_as_upstream() {
 
 #[test]
 fn bindings_reach_their_subjects_in_their_scope() {
-    let policy = Policy::default();
+    let policy = RbacAuthorizer::default();
     let rules = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]);
     policy.upsert(&cluster_role("c", rules.clone()));
     policy.upsert(&json!({"kind": "Role", "metadata": {"name": "r", "namespace": "a"}, "rules": rules}));
@@ -90,7 +90,7 @@ fn bindings_reach_their_subjects_in_their_scope() {
     let sa = UserInfo::new("system:serviceaccount:a:sa", []);
     let member = UserInfo::new("m", ["g"]);
     let user = UserInfo::new("u", []);
-    let pods = |user, namespace| Attributes::resource(user, "get", "", "pods").in_namespace(namespace);
+    let pods = |user, namespace| RequestAttributes::resource(user, "get", "", "pods").in_namespace(namespace);
     for (attributes, want) in [
         (pods(&sa, "a"), true),
         (pods(&sa, "b"), true),
@@ -116,7 +116,7 @@ fn bindings_reach_their_subjects_in_their_scope() {
 
 #[test]
 fn aggregation_follows_labels_through_levels() {
-    let policy = Policy::default();
+    let policy = RbacAuthorizer::default();
     let aggregate = |name: &str, to: &str, from: &str| {
         json!({"kind": "ClusterRole", "metadata": {"name": name, "labels": {to: "true"}},
                "aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {from: "true"}}]},
@@ -136,30 +136,33 @@ fn aggregation_follows_labels_through_levels() {
         json!([{"kind": "User", "name": "u"}]),
     ));
     let user = UserInfo::new("u", []);
-    let get = Attributes::resource(&user, "get", "", "pods");
+    let get = RequestAttributes::resource(&user, "get", "", "pods");
     assert!(allowed(&policy, &get));
-    assert!(!allowed(&policy, &Attributes { verb: "stale", ..get }), "stored rules of an aggregating role are ignored");
+    assert!(
+        !allowed(&policy, &RequestAttributes { verb: "stale", ..get }),
+        "stored rules of an aggregating role are ignored"
+    );
     policy.delete(&part);
     assert!(!allowed(&policy, &get));
 }
 
 /// The naive evaluation: every binding, every subject, every rule.
-fn naive(objects: &[Value], attributes: &Attributes<'_>) -> bool {
+fn naive(objects: &[Value], attributes: &RequestAttributes<'_>) -> bool {
     let of_kind = |kind: &'static str| objects.iter().filter(move |o| o.kind() == kind);
-    let rules = |binding: &Value| -> Vec<Rule> {
+    let rules = |binding: &Value| -> Vec<RbacRule> {
         let kind = binding.str_at("roleRef/kind").to_owned();
         let name = binding.str_at("roleRef/name").to_owned();
         let namespace = if kind == "Role" { binding.namespace().to_owned() } else { String::new() };
         let found = objects.iter().rfind(|o| o.kind() == kind && o.name() == name && o.namespace() == namespace);
-        found.map(Rule::list).unwrap_or_default()
+        found.map(RbacRule::list).unwrap_or_default()
     };
     let cluster = of_kind("ClusterRoleBinding");
     let own =
         of_kind("RoleBinding").filter(|b| !attributes.namespace.is_empty() && b.namespace() == attributes.namespace);
     cluster.chain(own).any(|b| {
         subjects(b, b.namespace()).iter().any(|(subject, _)| match subject {
-            Subject::User(name) => *name == attributes.user.name,
-            Subject::Group(name) => attributes.user.in_group(name),
+            RbacSubject::User(name) => *name == attributes.user.name,
+            RbacSubject::Group(name) => attributes.user.in_group(name),
         }) && rules(b).iter().any(|rule| rule.allows(attributes))
     })
 }
@@ -222,7 +225,7 @@ proptest! {
         objects in prop::collection::vec(any_object(), 0..24),
         drop in prop::collection::vec(any::<prop::sample::Index>(), 0..4),
     ) {
-        let policy = Policy::default();
+        let policy = RbacAuthorizer::default();
         objects.iter().for_each(|o| policy.upsert(o));
         let mut live = last_of_each(&objects);
         for index in drop {
@@ -237,14 +240,14 @@ proptest! {
             for namespace in ["", "a", "b"] {
                 for (resource, sub) in [("pods", ""), ("pods", "log"), ("deployments", "scale"), ("services", "")] {
                     for (verb, group, name) in [("get", "", ""), ("get", "apps", "x"), ("create", "", "y")] {
-                        let asked = Attributes::resource(user, verb, group, resource)
+                        let asked = RequestAttributes::resource(user, verb, group, resource)
                             .sub(sub).in_namespace(namespace).named(name);
                         prop_assert_eq!(allowed(&policy, &asked), naive(&live, &asked), "{:?}", asked);
                     }
                 }
             }
             for path in ["/a", "/a/b", "/c"] {
-                let asked = Attributes::non_resource(user, "get", path);
+                let asked = RequestAttributes::non_resource(user, "get", path);
                 prop_assert_eq!(allowed(&policy, &asked), naive(&live, &asked), "{:?}", asked);
             }
         }

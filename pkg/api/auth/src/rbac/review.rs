@@ -3,10 +3,10 @@
 use apimachinery::UserInfo;
 use serde_json::{Value, json};
 
-use super::Policy;
+use super::RbacAuthorizer;
 
 /// `status` of a SelfSubjectRulesReview for `user` in `namespace`.
-pub fn rules_of_review(policy: &Policy, user: &UserInfo, namespace: &str) -> Value {
+pub fn rules_of_review(policy: &RbacAuthorizer, user: &UserInfo, namespace: &str) -> Value {
     let rules = policy.rules_for(user, namespace);
     let mut status = json!({
         "resourceRules": rules.resource_rules,

@@ -2,11 +2,11 @@
 
 use serde_json::{Map, Value};
 
-use crate::Attributes;
+use crate::RequestAttributes;
 
 /// `PolicyRule` of `rbac.authorization.k8s.io/v1`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Rule {
+pub struct RbacRule {
     pub verbs: Vec<String>,
     pub api_groups: Vec<String>,
     /// `pods`, `pods/log`, `*`, `*/scale`.
@@ -17,7 +17,7 @@ pub struct Rule {
     pub non_resource_urls: Vec<String>,
 }
 
-impl Rule {
+impl RbacRule {
     pub fn from_value(value: &Value) -> Self {
         let texts = |field: &str| -> Vec<String> {
             let list = value.get(field).and_then(Value::as_array);
@@ -62,7 +62,7 @@ impl Rule {
     }
 
     /// Returns true if this rule allows the request.
-    pub fn allows(&self, attributes: &Attributes<'_>) -> bool {
+    pub fn allows(&self, attributes: &RequestAttributes<'_>) -> bool {
         if attributes.resource_request {
             self.allows_verb(attributes.verb)
                 && self.allows_group(attributes.api_group)

@@ -20,7 +20,7 @@ impl ObjectRef {
 
 /// The object that a token is bound to: the token becomes invalid with its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Binding {
+pub enum TokenBinding {
     /// With the node of the pod, if it was known.
     Pod(ObjectRef, Option<ObjectRef>),
     Secret(ObjectRef),
@@ -54,7 +54,7 @@ mod audience {
 
 /// The `kubernetes.io` claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Private {
+pub struct PrivateClaims {
     pub namespace: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<ObjectRef>,
@@ -70,7 +70,7 @@ pub struct Private {
 
 /// All claims of a bound token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claims {
+pub struct TokenClaims {
     #[serde(with = "audience")]
     pub aud: Vec<String>,
     pub exp: i64,
@@ -79,7 +79,7 @@ pub struct Claims {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub jti: String,
     #[serde(rename = "kubernetes.io")]
-    pub private: Private,
+    pub private: PrivateClaims,
     pub nbf: i64,
     pub sub: String,
 }
@@ -121,7 +121,7 @@ pub fn user_info(namespace: &str, account: &ObjectRef, extra: BTreeMap<String, V
     }
 }
 
-impl Claims {
+impl TokenClaims {
     /// The user that the token identifies, with the objects that it is bound to.
     pub fn user_info(&self) -> UserInfo {
         let mut extra = BTreeMap::new();

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use component_base::clock::Clock;
 use pki::ServiceKeys;
 
-use super::claims::{Binding, Claims, LEGACY_ISSUER, LegacyClaims, ObjectRef, Private, service_account_user};
+use super::claims::{
+    LEGACY_ISSUER, LegacyClaims, ObjectRef, PrivateClaims, TokenBinding, TokenClaims, service_account_user,
+};
 use super::jwt::{self, VerifyingKey};
 
 /// Projected volumes of old clients request this duration. Their tokens are valid for a year and marked for a warning
@@ -21,7 +23,7 @@ pub struct TokenSpec {
     /// Empty means the API server.
     pub audiences: Vec<String>,
     pub expiration_seconds: i64,
-    pub binding: Option<Binding>,
+    pub binding: Option<TokenBinding>,
 }
 
 /// A signed token.
@@ -38,7 +40,7 @@ pub struct IssuedToken {
 
 /// Signs with the current key under one issuer name.
 #[derive(Clone)]
-pub struct Issuer {
+pub struct TokenIssuer {
     keys: ServiceKeys,
     issuer: String,
     /// Names under which it has signed before.
@@ -47,7 +49,7 @@ pub struct Issuer {
     clock: Arc<dyn Clock>,
 }
 
-impl Issuer {
+impl TokenIssuer {
     /// `audiences` are those of the API server; by convention only the issuer.
     pub fn new(keys: impl Into<ServiceKeys>, issuer: &str, audiences: &[&str], clock: Arc<dyn Clock>) -> Self {
         let audiences = if audiences.is_empty() { &[issuer] } else { audiences };
@@ -92,15 +94,15 @@ impl Issuer {
     pub fn sign(&self, spec: &TokenSpec) -> Result<IssuedToken, pki::Error> {
         let now = i64::try_from(self.clock.wall().as_secs()).unwrap_or(i64::MAX);
         let audiences = if spec.audiences.is_empty() { self.audiences.clone() } else { spec.audiences.clone() };
-        let mut private = Private {
+        let mut private = PrivateClaims {
             namespace: spec.namespace.clone(),
             serviceaccount: spec.service_account.clone(),
-            ..Private::default()
+            ..PrivateClaims::default()
         };
         match spec.binding.clone() {
-            Some(Binding::Pod(pod, node)) => (private.pod, private.node) = (Some(pod), node),
-            Some(Binding::Secret(secret)) => private.secret = Some(secret),
-            Some(Binding::Node(node)) => private.node = Some(node),
+            Some(TokenBinding::Pod(pod, node)) => (private.pod, private.node) = (Some(pod), node),
+            Some(TokenBinding::Secret(secret)) => private.secret = Some(secret),
+            Some(TokenBinding::Node(node)) => private.node = Some(node),
             None => {}
         }
         let expiration = now.saturating_add(spec.expiration_seconds);
@@ -111,7 +113,7 @@ impl Issuer {
             private.warnafter = Some(expiration);
         }
         let id = uuid::Uuid::new_v4().to_string();
-        let claims = Claims {
+        let claims = TokenClaims {
             aud: audiences.clone(),
             exp,
             iat: now,

@@ -73,14 +73,14 @@ pub fn sign(key: &KeyPair, key_id: &str, claims: &impl Serialize) -> Result<Stri
 }
 
 /// A parsed token. Nothing in it is verified yet.
-pub struct Unverified<'a> {
+pub struct UnverifiedJwt<'a> {
     message: &'a str,
     signature: &'a str,
     header: HeaderIn,
     payload: Vec<u8>,
 }
 
-impl<'a> Unverified<'a> {
+impl<'a> UnverifiedJwt<'a> {
     /// `None` if `token` is no JWT at all.
     pub fn parse(token: &'a str) -> Option<Self> {
         if token.len() > TOKEN_BYTES_MAX {

@@ -5,8 +5,8 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use serde_json::{Value, json};
 
-use super::claims::{Binding, ObjectRef};
-use super::issuer::{Issuer, TokenSpec};
+use super::claims::{ObjectRef, TokenBinding};
+use super::issuer::{TokenIssuer, TokenSpec};
 
 pub const DEFAULT_EXPIRATION_SECONDS: i64 = 60 * 60;
 const EXPIRATION_SECONDS_MIN: i64 = 10 * 60;
@@ -15,7 +15,7 @@ const EXPIRATION_SECONDS_MAX: i64 = 1 << 32;
 /// Issues a token for `account` and returns `request` with defaults, `status.token` and `status.expirationTimestamp`.
 /// The second result is the token's ID. `get` reads the object that the token is bound to: (resource, namespace, name).
 pub fn token_request(
-    issuer: &Issuer,
+    issuer: &TokenIssuer,
     account: &Value,
     mut request: Value,
     get: impl Fn(&GroupResource, &str, &str) -> Option<Value>,
@@ -89,7 +89,7 @@ fn binding_of(
     account: &Value,
     reference: &Value,
     get: &impl Fn(&GroupResource, &str, &str) -> Option<Value>,
-) -> ApiResult<Binding> {
+) -> ApiResult<TokenBinding> {
     let namespace = account.namespace();
     let name = reference.str_at("name");
     let uid = reference.str_at("uid");
@@ -114,15 +114,15 @@ fn binding_of(
                 let found = get(&GroupResource::new("", "nodes"), "", node);
                 ObjectRef::new(node, found.map(|n| n.uid().to_owned()).unwrap_or_default())
             });
-            (pod.uid().to_owned(), Binding::Pod(ObjectRef::new(name, pod.uid()), node))
+            (pod.uid().to_owned(), TokenBinding::Pod(ObjectRef::new(name, pod.uid()), node))
         }
         "Secret" if core => {
             let secret = read("secrets", namespace)?;
-            (secret.uid().to_owned(), Binding::Secret(ObjectRef::new(name, secret.uid())))
+            (secret.uid().to_owned(), TokenBinding::Secret(ObjectRef::new(name, secret.uid())))
         }
         "Node" if core => {
             let node = read("nodes", "")?;
-            (node.uid().to_owned(), Binding::Node(ObjectRef::new(name, node.uid())))
+            (node.uid().to_owned(), TokenBinding::Node(ObjectRef::new(name, node.uid())))
         }
         _ => {
             let group_kind = reference.str_at("kind");
@@ -153,7 +153,7 @@ mod tests {
 
     fn run(spec: Value) -> ApiResult<Value> {
         let key = pki::KeyPair::generate().unwrap();
-        let issuer = Issuer::new(key, super::super::DEFAULT_ISSUER, &[], Arc::new(SystemClock));
+        let issuer = TokenIssuer::new(key, super::super::DEFAULT_ISSUER, &[], Arc::new(SystemClock));
         let account = json!({"metadata": {"name": "sa", "namespace": "ns", "uid": "u"}});
         let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec});
         token_request(&issuer, &account, request, |resource, _, name| match (resource.resource.as_str(), name) {

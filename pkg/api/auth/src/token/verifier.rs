@@ -7,11 +7,11 @@ use component_base::clock::Clock;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::claims::{Claims, LEGACY_ISSUER, LegacyClaims, ObjectRef, user_info};
-use super::issuer::Issuer;
-use super::jwt::Unverified;
+use super::claims::{LEGACY_ISSUER, LegacyClaims, ObjectRef, TokenClaims, user_info};
+use super::issuer::TokenIssuer;
+use super::jwt::UnverifiedJwt;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
-use crate::cache::Bounded;
+use crate::cache::BoundedCache;
 
 /// Why a token of this cluster is refused.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ pub struct BoundObject {
 
 /// Reads the newest state of objects that tokens are bound to. It is called for every request with a token and must be
 /// fast.
-pub trait Lister: Send + Sync {
+pub trait BoundObjectLister: Send + Sync {
     fn service_account(&self, namespace: &str, name: &str) -> Option<BoundObject>;
     fn pod(&self, namespace: &str, name: &str) -> Option<BoundObject>;
     fn secret(&self, namespace: &str, name: &str) -> Option<BoundObject>;
@@ -82,49 +82,49 @@ pub trait Lister: Send + Sync {
 type Keys = Arc<(pki::KeyPair, Vec<pki::KeyPair>)>;
 
 #[derive(Clone)]
-enum Proven {
+enum VerifiedClaims {
     /// With the user that the claims describe.
-    Bound(Arc<(Claims, Arc<UserInfo>)>),
+    Bound(Arc<(TokenClaims, Arc<UserInfo>)>),
     Legacy(Arc<LegacyClaims>),
 }
 
 /// Authenticates ServiceAccount tokens. A verified signature is cached (bounded, by digest); times and bound objects
 /// are checked every time.
-pub struct Verifier {
-    issuer: Issuer,
+pub struct TokenVerifier {
+    issuer: TokenIssuer,
     audiences: Vec<String>,
-    lister: Arc<dyn Lister>,
+    lister: Arc<dyn BoundObjectLister>,
     clock: Arc<dyn Clock>,
-    proven: Bounded<(Proven, Keys)>,
+    proven: BoundedCache<(VerifiedClaims, Keys)>,
     /// Secrets with the day of use that is written already, or is being written.
-    noted: Bounded<()>,
+    noted: BoundedCache<()>,
 }
 
-impl Verifier {
-    pub fn new(issuer: &Issuer, lister: Arc<dyn Lister>, clock: Arc<dyn Clock>) -> Self {
+impl TokenVerifier {
+    pub fn new(issuer: &TokenIssuer, lister: Arc<dyn BoundObjectLister>, clock: Arc<dyn Clock>) -> Self {
         Self {
             issuer: issuer.clone(),
             audiences: issuer.audiences().to_vec(),
             lister,
             clock,
-            proven: Bounded::new(CACHED_TOKENS_MAX),
-            noted: Bounded::new(CACHED_TOKENS_MAX),
+            proven: BoundedCache::new(CACHED_TOKENS_MAX),
+            noted: BoundedCache::new(CACHED_TOKENS_MAX),
         }
     }
 
     /// Returns the claims after verifying signature and form; `Ok(None)` for a token of another issuer.
-    fn prove(&self, token: &str) -> Result<Option<Proven>, ServiceAccountTokenError> {
-        let key = Bounded::<Proven>::key(token.as_bytes());
+    fn prove(&self, token: &str) -> Result<Option<VerifiedClaims>, ServiceAccountTokenError> {
+        let key = BoundedCache::<VerifiedClaims>::key(token.as_bytes());
         let keys = self.issuer.keys().current();
         if let Some((proven, _)) = self.proven.get(&key).filter(|(_, then)| Arc::ptr_eq(then, &keys)) {
             return Ok(Some(proven));
         }
         #[derive(serde::Deserialize)]
-        struct Issued {
+        struct IssuerClaim {
             iss: String,
         }
-        let Some(unverified) = Unverified::parse(token) else { return Ok(None) };
-        let Some(Issued { iss }) = unverified.claims() else { return Ok(None) };
+        let Some(unverified) = UnverifiedJwt::parse(token) else { return Ok(None) };
+        let Some(IssuerClaim { iss }) = unverified.claims() else { return Ok(None) };
         let legacy = iss == LEGACY_ISSUER;
         if !legacy && !self.issuer.is_named(&iss) {
             return Ok(None);
@@ -133,11 +133,11 @@ impl Verifier {
             return Err(ServiceAccountTokenError::Signature);
         }
         let proven = if legacy {
-            unverified.claims().map(|claims| Proven::Legacy(Arc::new(claims)))
+            unverified.claims().map(|claims| VerifiedClaims::Legacy(Arc::new(claims)))
         } else {
-            unverified.claims().map(|claims: Claims| {
+            unverified.claims().map(|claims: TokenClaims| {
                 let user = Arc::new(claims.user_info());
-                Proven::Bound(Arc::new((claims, user)))
+                VerifiedClaims::Bound(Arc::new((claims, user)))
             })
         };
         let proven = proven.ok_or(ServiceAccountTokenError::Malformed)?;
@@ -149,7 +149,11 @@ impl Verifier {
         i64::try_from(self.clock.wall().as_secs()).unwrap_or(i64::MAX)
     }
 
-    fn check_bound(&self, claims: &Claims, user: &Arc<UserInfo>) -> Result<Arc<UserInfo>, ServiceAccountTokenError> {
+    fn check_bound(
+        &self,
+        claims: &TokenClaims,
+        user: &Arc<UserInfo>,
+    ) -> Result<Arc<UserInfo>, ServiceAccountTokenError> {
         let now = self.now();
         if now >= claims.exp.saturating_add(LEEWAY_SECONDS) {
             return Err(ServiceAccountTokenError::Expired);
@@ -204,7 +208,7 @@ impl Verifier {
         if secret.last_used >= today {
             return;
         }
-        let key = Bounded::<()>::key(format!("{}{today}", secret.uid).as_bytes());
+        let key = BoundedCache::<()>::key(format!("{}{today}", secret.uid).as_bytes());
         if self.noted.get(&key).is_none() {
             self.noted.insert(key, ());
             self.lister.note_use(namespace, name, today);
@@ -226,22 +230,22 @@ impl Verifier {
     }
 }
 
-impl TokenAuthenticator for Verifier {
+impl TokenAuthenticator for TokenVerifier {
     fn authenticate_token(&self, token: &str, audiences: &[String]) -> Result<Option<VerifiedToken>, TokenError> {
         let Some(proven) = self.prove(token)? else { return Ok(None) };
         let wanted = if audiences.is_empty() { &self.audiences } else { audiences };
         // A legacy token names no audience: it is meant for the API server.
         let meant = match &proven {
-            Proven::Bound(bound) => &bound.0.aud,
-            Proven::Legacy(_) => &self.audiences,
+            VerifiedClaims::Bound(bound) => &bound.0.aud,
+            VerifiedClaims::Legacy(_) => &self.audiences,
         };
         let met: Vec<String> = wanted.iter().filter(|a| meant.contains(a)).cloned().collect();
         if met.is_empty() {
             return Err(TokenError::Audience { meant: meant.clone(), wanted: wanted.to_vec() });
         }
         let user = match &proven {
-            Proven::Bound(bound) => self.check_bound(&bound.0, &bound.1),
-            Proven::Legacy(claims) => self.check_legacy(claims, token),
+            VerifiedClaims::Bound(bound) => self.check_bound(&bound.0, &bound.1),
+            VerifiedClaims::Legacy(claims) => self.check_legacy(claims, token),
         };
         Ok(Some(VerifiedToken { user: user?, audiences: met }))
     }

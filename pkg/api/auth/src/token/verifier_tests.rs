@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pki::KeyPair;
 use serde_json::{Value, json};
 
-use super::super::{Binding, DEFAULT_ISSUER, TokenSpec, jwt};
+use super::super::{DEFAULT_ISSUER, TokenBinding, TokenSpec, jwt};
 use super::*;
 
 /// A clock that only moves when set.
@@ -43,7 +43,7 @@ impl World {
     }
 }
 
-impl Lister for World {
+impl BoundObjectLister for World {
     fn service_account(&self, _: &str, _: &str) -> Option<BoundObject> {
         self.object("service account", "sa-uid")
     }
@@ -67,20 +67,20 @@ struct Bench {
     clock: Arc<At>,
     world: Arc<World>,
     key: KeyPair,
-    issuer: Issuer,
-    verifier: Verifier,
+    issuer: TokenIssuer,
+    verifier: TokenVerifier,
 }
 
 fn bench() -> Bench {
     let clock = Arc::new(At(AtomicU64::new(NOW)));
     let world = Arc::new(World::default());
     let key = KeyPair::generate().unwrap();
-    let issuer = Issuer::new(key.clone(), DEFAULT_ISSUER, &[], clock.clone());
-    let verifier = Verifier::new(&issuer, world.clone(), clock.clone());
+    let issuer = TokenIssuer::new(key.clone(), DEFAULT_ISSUER, &[], clock.clone());
+    let verifier = TokenVerifier::new(&issuer, world.clone(), clock.clone());
     Bench { clock, world, key, issuer, verifier }
 }
 
-fn spec(binding: Option<Binding>, seconds: i64) -> TokenSpec {
+fn spec(binding: Option<TokenBinding>, seconds: i64) -> TokenSpec {
     TokenSpec {
         namespace: "ns".into(),
         service_account: ObjectRef::new("sa", "sa-uid"),
@@ -90,8 +90,8 @@ fn spec(binding: Option<Binding>, seconds: i64) -> TokenSpec {
     }
 }
 
-fn pod() -> Option<Binding> {
-    Some(Binding::Pod(ObjectRef::new("p", "pod-uid"), Some(ObjectRef::new("n", "node-uid"))))
+fn pod() -> Option<TokenBinding> {
+    Some(TokenBinding::Pod(ObjectRef::new("p", "pod-uid"), Some(ObjectRef::new("n", "node-uid"))))
 }
 
 #[test]
@@ -199,8 +199,8 @@ fn a_token_expires_with_the_object_it_is_bound_to() {
     let bindings = [
         ("service account", None),
         ("pod", pod()),
-        ("secret", Some(Binding::Secret(ObjectRef::new("s", "secret-uid")))),
-        ("node", Some(Binding::Node(ObjectRef::new("n", "node-uid")))),
+        ("secret", Some(TokenBinding::Secret(ObjectRef::new("s", "secret-uid")))),
+        ("node", Some(TokenBinding::Node(ObjectRef::new("n", "node-uid")))),
     ];
     for (kind, binding) in bindings {
         let b = bench();
@@ -274,11 +274,11 @@ fn the_use_of_a_legacy_token_is_noted_once_a_day() {
 fn retired_keys_still_verify() {
     let b = bench();
     let token = b.issuer.sign(&spec(None, 600)).unwrap().token;
-    let successor = Issuer::new(KeyPair::generate().unwrap(), DEFAULT_ISSUER, &[], b.clock.clone());
-    let alone = Verifier::new(&successor, b.world.clone(), b.clock.clone());
+    let successor = TokenIssuer::new(KeyPair::generate().unwrap(), DEFAULT_ISSUER, &[], b.clock.clone());
+    let alone = TokenVerifier::new(&successor, b.world.clone(), b.clock.clone());
     assert!(alone.authenticate_token(&token, &[]).is_err());
     successor.keys().replace(KeyPair::generate().unwrap(), vec![b.issuer.keys().current().0.clone()]);
-    let both = Verifier::new(&successor, b.world.clone(), b.clock.clone());
+    let both = TokenVerifier::new(&successor, b.world.clone(), b.clock.clone());
     assert!(both.authenticate_token(&token, &[]).is_ok());
 }
 
@@ -286,8 +286,8 @@ fn retired_keys_still_verify() {
 fn rsa_keys_work_as_well() {
     let clock = Arc::new(At(AtomicU64::new(NOW)));
     let key = KeyPair::from_pem(include_bytes!("../../../../base/pki/testdata/rsa-pkcs1.key")).unwrap();
-    let issuer = Issuer::new(key, DEFAULT_ISSUER, &[], clock.clone());
-    let verifier = Verifier::new(&issuer, Arc::new(World::default()), clock);
+    let issuer = TokenIssuer::new(key, DEFAULT_ISSUER, &[], clock.clone());
+    let verifier = TokenVerifier::new(&issuer, Arc::new(World::default()), clock);
     let token = issuer.sign(&spec(None, 600)).unwrap().token;
     assert!(verifier.authenticate_token(&token, &[]).unwrap().is_some());
     let (message, _) = token.rsplit_once('.').unwrap();

@@ -11,7 +11,7 @@ use families::HasFamily as _;
 use futures::future::BoxFuture;
 use model::Resource;
 use serde_json::{Value, json};
-use storage::{Change, Companion, NewObject, Storage, StorageError, StoredObject};
+use storage::{CompanionWrite, NewObject, Storage, StorageError, StoredObject, UpdateChange};
 
 use crate::errors::from_storage;
 use crate::{forms, keys, managed, metadata};
@@ -22,19 +22,19 @@ pub(super) const MANAGER: &str = "ipallocator.k8s.io";
 
 /// The IPAddress objects.
 #[derive(Clone)]
-pub(super) struct Ledger {
+pub(super) struct IpAddressLedger {
     storage: Storage,
     row: Arc<Resource>,
 }
 
 /// The Service that owns an address or a port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Holder {
+pub(super) struct OwningService {
     pub namespace: String,
     pub name: String,
 }
 
-impl Holder {
+impl OwningService {
     pub fn of(service: &Value) -> Self {
         Self { namespace: service.namespace().to_owned(), name: service.name().to_owned() }
     }
@@ -54,13 +54,13 @@ impl Holder {
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for OwningService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }
 }
 
-impl Ledger {
+impl IpAddressLedger {
     pub fn new(storage: Storage, row: Arc<Resource>) -> Self {
         Self { storage, row }
     }
@@ -85,20 +85,20 @@ impl Ledger {
     }
 
     /// The change that allocates `address` to `holder`. It fails if the address is taken by then.
-    pub fn claim(&self, address: IpAddr, holder: &Holder) -> Companion {
-        Companion::Create { key: self.key(address), object: self.object(address, holder) }
+    pub fn claim(&self, address: IpAddr, holder: &OwningService) -> CompanionWrite {
+        CompanionWrite::Create { key: self.key(address), object: self.object(address, holder) }
     }
 
     /// The change that releases `address`, if `holder` owns it.
-    pub fn release(&self, address: IpAddr, holder: &Holder) -> Option<Companion> {
+    pub fn release(&self, address: IpAddr, holder: &OwningService) -> Option<CompanionWrite> {
         let seen = self.get(address)?;
         let object = seen.decode();
-        let goes = object.finalizers().is_empty() && Holder::named_by(&object).as_ref() == Some(holder);
-        goes.then_some(Companion::Delete { seen })
+        let goes = object.finalizers().is_empty() && OwningService::named_by(&object).as_ref() == Some(holder);
+        goes.then_some(CompanionWrite::Delete { seen })
     }
 
     /// Assigns `address` to `holder` in place of the object `wrong`, unless another server has replaced that already.
-    pub async fn correct(&self, address: IpAddr, holder: &Holder, wrong: Option<StoredObject>) -> ApiResult<()> {
+    pub async fn correct(&self, address: IpAddr, holder: &OwningService, wrong: Option<StoredObject>) -> ApiResult<()> {
         if let Some(wrong) = wrong.map(|stored| stored.decode()) {
             self.remove_if(address, |current| current.uid() == wrong.uid()).await?;
         }
@@ -113,13 +113,13 @@ impl Ledger {
         let decide = |current: Option<StoredObject>| {
             let object = current.map(|stored| stored.decode());
             let goes = object.is_some_and(|object| object.finalizers().is_empty() && condition(&object));
-            let change = if goes { Change::Delete } else { Change::Keep };
+            let change = if goes { UpdateChange::Delete } else { UpdateChange::Keep };
             Box::pin(std::future::ready(Ok(change))) as BoxFuture<'_, _>
         };
         self.storage.guaranteed_update(&self.key(address), decide).await.map(drop).map_err(crate::errors::flatten)
     }
 
-    fn object(&self, address: IpAddr, holder: &Holder) -> NewObject {
+    fn object(&self, address: IpAddr, holder: &OwningService) -> NewObject {
         let family = address.family().name();
         let mut object = json!({
             "apiVersion": "networking.k8s.io/v1", "kind": "IPAddress",
@@ -134,7 +134,7 @@ impl Ledger {
     }
 }
 
-/// Returns true if the labels are those that [`Ledger::claim`] writes.
+/// Returns true if the labels are those that [`IpAddressLedger::claim`] writes.
 pub(super) fn has_right_labels(object: &Value) -> bool {
     let label = |key: &str| object.labels().and_then(|labels| labels.get(key)?.as_str()).unwrap_or("");
     let family = if object.name().contains(':') { "IPv6" } else { "IPv4" };

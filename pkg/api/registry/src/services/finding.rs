@@ -5,9 +5,9 @@ use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::Registry;
-use crate::call::{Call, NoAdmission};
+use crate::call::{NoAdmission, WriteCall};
 
-pub(super) struct Finding<'a> {
+pub(super) struct RepairFinding<'a> {
     pub about: &'a Value,
     pub reporter: &'static str,
     pub reason: &'static str,
@@ -17,8 +17,8 @@ pub(super) struct Finding<'a> {
 
 impl Registry {
     /// Writes an Event. The repair continues if that fails.
-    pub(super) async fn tell(&self, finding: Finding<'_>) {
-        let Finding { about, reporter, reason, action, note } = finding;
+    pub(super) async fn tell(&self, finding: RepairFinding<'_>) {
+        let RepairFinding { about, reporter, reason, action, note } = finding;
         tracing::warn!(reason, namespace = about.namespace(), name = about.name(), "{note}");
         let Some(found) = self.built_in.newest("", "events") else { return };
         let namespace = if about.namespace().is_empty() { "default" } else { about.namespace() };
@@ -35,7 +35,7 @@ impl Registry {
             "reportingComponent": reporter, "reportingInstance": format!("{reporter}-coracle"),
             "source": {}, "firstTimestamp": null, "lastTimestamp": null,
         });
-        let call = Call {
+        let call = WriteCall {
             resource: found.resource,
             version: found.version,
             subresource: "",

@@ -3,7 +3,7 @@
 //! The store decides: a Service is written in one transaction with the records of its addresses and ports, and that
 //! fails if another write has taken one of them. So a failed or interrupted write leaves nothing behind, and a server
 //! keeps no allocation in its memory. Repairs handle manual changes and the writes of older versions. Start reading at
-//! [`Allocations::allocate`].
+//! [`ServiceAllocations::allocate`].
 
 mod addresses;
 mod fields;
@@ -20,17 +20,17 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
 use families::{Family, PerFamily};
 use ipnet::IpNet;
-use model::{Catalogue, Resource};
+use model::{Resource, ResourceCatalogue};
 use serde_json::Value;
-use storage::{Change, Companion, ListOptions, Page, Storage};
+use storage::{CompanionWrite, ListOptions, Storage, StoredPage, UpdateChange};
 
-use crate::call::Call;
+use crate::call::WriteCall;
 use crate::errors::from_storage;
 
-use addresses::{Holder, Ledger};
+use addresses::{IpAddressLedger, OwningService};
 use fields::held_addresses;
 use ports::NodePorts;
-use ranges::Ranges;
+use ranges::ServiceCidrRanges;
 
 const SERVICES: &str = "/registry/core/services/";
 /// The name of the ServiceCIDR for [`ServiceOptions`].
@@ -69,18 +69,18 @@ impl Default for ServiceOptions {
 }
 
 /// All allocations.
-pub struct Allocations {
+pub struct ServiceAllocations {
     options: ServiceOptions,
     storage: Storage,
-    ledger: Ledger,
+    ledger: IpAddressLedger,
     ports: NodePorts,
 }
 
-impl Allocations {
-    pub fn new(options: ServiceOptions, storage: Storage, built_in: &Catalogue) -> ApiResult<Self> {
+impl ServiceAllocations {
+    pub fn new(options: ServiceOptions, storage: Storage, built_in: &ResourceCatalogue) -> ApiResult<Self> {
         let missing = || ApiError::internal("ipaddresses are not served");
         let row = built_in.resource("networking.k8s.io", "ipaddresses").ok_or_else(missing)?;
-        let ledger = Ledger::new(storage.clone(), row.clone());
+        let ledger = IpAddressLedger::new(storage.clone(), row.clone());
         Ok(Self { options, ports: NodePorts::new(storage.clone()), storage, ledger })
     }
 
@@ -90,7 +90,7 @@ impl Allocations {
 
     /// Sets the address families of the Service in `object`, or refuses those that the cluster lacks. Does nothing for
     /// other resources.
-    pub fn settle_families(&self, call: &Call<'_>, object: &mut Value, old: Option<&Value>) -> ApiResult<()> {
+    pub fn settle_families(&self, call: &WriteCall<'_>, object: &mut Value, old: Option<&Value>) -> ApiResult<()> {
         if !is_about_service(call) {
             return Ok(());
         }
@@ -103,10 +103,10 @@ impl Allocations {
     /// with it; they also release the addresses that it gives up. Does nothing for other resources.
     pub async fn allocate(
         &self,
-        call: &Call<'_>,
+        call: &WriteCall<'_>,
         object: &mut Value,
         old: Option<&Value>,
-    ) -> ApiResult<Vec<Companion>> {
+    ) -> ApiResult<Vec<CompanionWrite>> {
         if !is_about_service(call) {
             return Ok(Vec::new());
         }
@@ -118,19 +118,19 @@ impl Allocations {
     }
 
     /// The change that removes an object. A Service takes its addresses with it.
-    pub fn removal(&self, resource: &Resource, object: &Value) -> Change {
-        if is_services(resource) { Change::DeleteWith(self.released(object, &[])) } else { Change::Delete }
+    pub fn removal(&self, resource: &Resource, object: &Value) -> UpdateChange {
+        if is_services(resource) { UpdateChange::DeleteWith(self.released(object, &[])) } else { UpdateChange::Delete }
     }
 
     /// Releases the addresses of `service`, except those that are `kept`.
-    fn released(&self, service: &Value, kept: &[IpAddr]) -> Vec<Companion> {
-        let holder = Holder::of(service);
+    fn released(&self, service: &Value, kept: &[IpAddr]) -> Vec<CompanionWrite> {
+        let holder = OwningService::of(service);
         let given_up = held_addresses(service).into_iter().filter(|address| !kept.contains(address));
         given_up.filter_map(|address| self.ledger.release(address, &holder)).collect()
     }
 }
 
-fn stored_services(storage: &Storage) -> ApiResult<Page> {
+fn stored_services(storage: &Storage) -> ApiResult<StoredPage> {
     storage.list(SERVICES, &ListOptions::default()).map_err(from_storage)
 }
 
@@ -138,6 +138,6 @@ fn is_services(resource: &Resource) -> bool {
     resource.plural == "services" && resource.group.is_empty()
 }
 
-pub fn is_about_service(call: &Call<'_>) -> bool {
+pub fn is_about_service(call: &WriteCall<'_>) -> bool {
     is_services(call.resource) && call.subresource.is_empty()
 }

@@ -15,11 +15,11 @@ use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use futures::future::BoxFuture;
 use serde_json::json;
-use storage::{Attributes, Change, Companion, NewObject, Storage, StoredObject};
+use storage::{CompanionWrite, NewObject, SelectorAttributes, Storage, StoredObject, UpdateChange};
 
 use super::fields::held_ports;
 use super::ranges::from_anywhere;
-use super::{Holder, ServiceOptions, stored_services};
+use super::{OwningService, ServiceOptions, stored_services};
 use crate::errors::flatten;
 
 const CLAIMS: &str = "/coracle/node-ports/";
@@ -65,27 +65,27 @@ impl NodePorts {
     }
 
     /// The change that gives `port` to `holder`. It fails if another write has claimed the port since `in_use` was read.
-    pub fn claim(&self, in_use: &PortsInUse, port: u16, holder: &Holder) -> Companion {
+    pub fn claim(&self, in_use: &PortsInUse, port: u16, holder: &OwningService) -> CompanionWrite {
         let object = claim_of(holder);
         match self.storage.get(&key(port)) {
-            Some(seen) if seen.revision().get() <= in_use.revision => Companion::Replace { seen, object },
+            Some(seen) if seen.revision().get() <= in_use.revision => CompanionWrite::Replace { seen, object },
             // If there is a newer claim, this fails as it must.
-            _ => Companion::Create { key: key(port), object },
+            _ => CompanionWrite::Create { key: key(port), object },
         }
     }
 
-    pub fn is_claimed_by(&self, port: u16, holder: &Holder) -> bool {
+    pub fn is_claimed_by(&self, port: u16, holder: &OwningService) -> bool {
         self.storage.get(&key(port)).is_some_and(|claim| claim.decode().str_at("service") == holder.to_string())
     }
 
     /// Writes the claim for a Service that got its port without one, unless another write claims the port first.
-    pub async fn adopt(&self, in_use: &PortsInUse, port: u16, holder: &Holder) -> ApiResult<()> {
+    pub async fn adopt(&self, in_use: &PortsInUse, port: u16, holder: &OwningService) -> ApiResult<()> {
         let is_claimed_since = |claim: &StoredObject| claim.revision().get() > in_use.revision;
         let decide = |current: Option<StoredObject>| {
             let change = if current.as_ref().is_some_and(is_claimed_since) {
-                Change::Keep
+                UpdateChange::Keep
             } else {
-                Change::Put(claim_of(holder))
+                UpdateChange::Put(claim_of(holder))
             };
             Box::pin(std::future::ready(Ok(change))) as BoxFuture<'_, _>
         };
@@ -93,8 +93,8 @@ impl NodePorts {
     }
 }
 
-fn claim_of(holder: &Holder) -> NewObject {
-    NewObject::encode(&json!({ "service": holder.to_string() }), Attributes::default())
+fn claim_of(holder: &OwningService) -> NewObject {
+    NewObject::encode(&json!({ "service": holder.to_string() }), SelectorAttributes::default())
 }
 
 fn key(port: u16) -> String {

@@ -17,13 +17,13 @@ use super::{DEFAULT_CIDR, ServiceOptions};
 const SERVICE_CIDRS: &str = "/registry/networking.k8s.io/servicecidrs/";
 
 /// All ranges at one point in time.
-pub(super) struct Ranges {
+pub(super) struct ServiceCidrRanges {
     /// Ranges for new addresses.
     ready: Vec<IpNet>,
     other: Vec<IpNet>,
 }
 
-impl Ranges {
+impl ServiceCidrRanges {
     /// Reads the ranges. The default ones are included even if their object does not exist yet.
     pub fn read(storage: &Storage, options: &ServiceOptions) -> ApiResult<Self> {
         let page = storage.list(SERVICE_CIDRS, &ListOptions::default()).map_err(crate::errors::from_storage)?;
@@ -118,9 +118,9 @@ pub(super) fn from_anywhere(first: u128, last: u128) -> impl Iterator<Item = u12
 mod tests {
     use super::*;
 
-    fn ranges(ready: &[&str], other: &[&str]) -> Ranges {
+    fn ranges(ready: &[&str], other: &[&str]) -> ServiceCidrRanges {
         let parse = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();
-        Ranges { ready: parse(ready), other: parse(other) }
+        ServiceCidrRanges { ready: parse(ready), other: parse(other) }
     }
 
     #[test]

@@ -13,9 +13,9 @@ use families::HasFamily as _;
 use serde_json::Value;
 use storage::StoredObject;
 
-use super::addresses::{Holder, MANAGED_BY, MANAGER, has_right_labels};
-use super::finding::Finding;
-use super::{Ranges, stored_services};
+use super::addresses::{MANAGED_BY, MANAGER, OwningService, has_right_labels};
+use super::finding::RepairFinding;
+use super::{ServiceCidrRanges, stored_services};
 use crate::{Registry, metadata};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(180);
@@ -43,7 +43,7 @@ impl Registry {
         self.catch_up().await?;
         // Reads addresses before Services, so that a new address is not compared with an older list of Services.
         let addresses = self.services.ledger.all()?;
-        let ranges = Ranges::read(&self.storage, &self.services.options)?;
+        let ranges = ServiceCidrRanges::read(&self.storage, &self.services.options)?;
         let mut holders = Services::new();
         for service in stored_services(&self.storage)?.items.iter().map(StoredObject::decode) {
             holders.insert((service.namespace().to_owned(), service.name().to_owned()), service);
@@ -64,8 +64,8 @@ impl Registry {
         Ok(())
     }
 
-    async fn repair_service(&self, ranges: &Ranges, services: &Services, service: &Value) -> ApiResult<()> {
-        let holder = Holder::of(service);
+    async fn repair_service(&self, ranges: &ServiceCidrRanges, services: &Services, service: &Value) -> ApiResult<()> {
+        let holder = OwningService::of(service);
         let addresses = service.array_at("spec/clusterIPs").iter().filter_map(Value::as_str);
         for address in addresses.filter_map(|text| text.parse::<IpAddr>().ok()) {
             let stored = self.services.ledger.get(address);
@@ -76,8 +76,14 @@ impl Registry {
                 continue;
             }
             if !note.is_empty() {
-                self.tell(Finding { about: service, reporter: REPORTER, reason, action: "ClusterIPAllocation", note })
-                    .await;
+                self.tell(RepairFinding {
+                    about: service,
+                    reporter: REPORTER,
+                    reason,
+                    action: "ClusterIPAllocation",
+                    note,
+                })
+                .await;
             }
             if reason == NOT_ALLOCATED {
                 self.services.ledger.correct(address, &holder, stored).await?;
@@ -89,13 +95,13 @@ impl Registry {
     async fn repair_address(&self, services: &Services, object: &Value) -> ApiResult<()> {
         let Ok(address) = object.name().parse::<IpAddr>() else { return Ok(()) };
         let uid = object.uid();
-        let (reason, note) = match Holder::named_by(object) {
+        let (reason, note) = match OwningService::named_by(object) {
             None => (
                 "IPAddressNotAllocated",
                 format!("IPAddress {address} appears to have been modified, not referencing a Service: cleaning up"),
             ),
             Some(holder) => {
-                let Holder { namespace, name } = &holder;
+                let OwningService { namespace, name } = &holder;
                 let service = services.get(&(namespace.clone(), name.clone()));
                 if service.is_some_and(|service| has(service, address)) || is_young(object) {
                     return Ok(());
@@ -116,7 +122,8 @@ impl Registry {
                 }
             }
         };
-        self.tell(Finding { about: object, reporter: REPORTER, reason, action: "IPAddressAllocation", note }).await;
+        self.tell(RepairFinding { about: object, reporter: REPORTER, reason, action: "IPAddressAllocation", note })
+            .await;
         self.services.ledger.remove_if(address, |current| current.uid() == uid).await
     }
 }
@@ -124,9 +131,9 @@ impl Registry {
 /// Checks an address that a Service lists. Returns the reason and text for an Event; the text is empty if none is
 /// needed.
 fn judge(
-    ranges: &Ranges,
+    ranges: &ServiceCidrRanges,
     services: &Services,
-    holder: &Holder,
+    holder: &OwningService,
     address: IpAddr,
     stored: Option<&StoredObject>,
 ) -> Option<(&'static str, String)> {
@@ -139,7 +146,7 @@ fn judge(
         return Some((NOT_ALLOCATED, format!("Cluster IP [{family}]: {address} is not allocated; repairing")));
     };
     let object = stored.decode();
-    let named = Holder::named_by(&object);
+    let named = OwningService::named_by(&object);
     if named.as_ref() == Some(holder) {
         return (!has_right_labels(&object)).then(|| (NOT_ALLOCATED, String::new()));
     }
@@ -148,7 +155,7 @@ fn judge(
         let why = "was assigned to multiple services; please recreate service";
         return Some(("ClusterIPAlreadyAllocated", format!("Cluster IP [{family}]:{address} {why}")));
     }
-    let Holder { namespace, name } = holder;
+    let OwningService { namespace, name } = holder;
     let why = format!("for Service {namespace}/{name} has a wrong reference; repairing");
     Some((NOT_ALLOCATED, format!("the ClusterIP [{family}]: {address} {why}")))
 }

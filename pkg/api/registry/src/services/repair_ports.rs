@@ -9,14 +9,14 @@ use apimachinery::{ApiError, ApiResult};
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
-use storage::{Change, Companion, EventKind, Outcome, StoredObject, WatchEvent};
+use storage::{CompanionWrite, EventKind, StoredObject, UpdateChange, UpdateOutcome, WatchEvent};
 use tokio::time::Instant;
 
 use super::fields::{families, held_ports, ports_mut, spec};
-use super::finding::Finding;
+use super::finding::RepairFinding;
 use super::ports::{PortsInUse, candidates};
 use super::repair::INTERVAL;
-use super::{Holder, SERVICES};
+use super::{OwningService, SERVICES};
 use crate::errors::{flatten, from_storage};
 use crate::{Registry, forms};
 
@@ -28,16 +28,16 @@ const HEALTH_PORT: &str = "healthCheckNodePort";
 const CLAIMS_AT_ONCE: usize = 64;
 
 /// One of the Services that have the same port.
-struct Rival {
+struct PortContender {
     stored: StoredObject,
     service: Value,
-    holder: Holder,
-    right: Right,
+    holder: OwningService,
+    right: PortPrecedence,
 }
 
 /// Why a Service should keep a port, strongest first. Among equals, the proxy prefers the first by namespace and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Right {
+enum PortPrecedence {
     /// It had the port alone before the other one came.
     Claim,
     /// The proxy sends the port's traffic only to a Service with ready endpoints.
@@ -68,7 +68,7 @@ impl Registry {
     }
 
     fn lacks_claim(&self, change: &WatchEvent) -> bool {
-        let holder = Holder::of_stored(&change.object);
+        let holder = OwningService::of_stored(&change.object);
         let is_claimed = |port| self.services.ports.is_claimed_by(port, &holder);
         change.kind != EventKind::Deleted && !held_ports(&change.object.decode()).into_iter().all(is_claimed)
     }
@@ -85,7 +85,7 @@ impl Registry {
         let mut claims: Vec<BoxFuture<'_, ApiResult<()>>> = Vec::new();
         for (&port, holders) in &in_use.holders {
             let [only] = holders.as_slice() else { continue };
-            let holder = Holder::of_stored(only);
+            let holder = OwningService::of_stored(only);
             if !ports.is_claimed_by(port, &holder) {
                 claims.push(Box::pin(async move { ports.adopt(in_use, port, &holder).await }));
             }
@@ -105,7 +105,7 @@ impl Registry {
                     return Ok(());
                 }
             };
-            let claim = |port, rival: &Rival| self.services.ports.claim(&in_use, port, &rival.holder);
+            let claim = |port, rival: &PortContender| self.services.ports.claim(&in_use, port, &rival.holder);
             if self.move_port(loser, port, free, vec![claim(port, keeper), claim(free, loser)]).await? {
                 let note = format!(
                     "Port {port} was assigned to multiple services; {} keeps it, and {} now has port {free}",
@@ -118,24 +118,24 @@ impl Registry {
     }
 
     /// The Services that have `port`, with the strongest right first.
-    fn rivals(&self, in_use: &PortsInUse, port: u16) -> Vec<Rival> {
+    fn rivals(&self, in_use: &PortsInUse, port: u16) -> Vec<PortContender> {
         let rival = |stored: &StoredObject| {
-            let holder = Holder::of_stored(stored);
+            let holder = OwningService::of_stored(stored);
             let service = stored.decode();
             let right = if self.services.ports.is_claimed_by(port, &holder) {
-                Right::Claim
+                PortPrecedence::Claim
             } else {
-                self.right_by_traffic(&service, port).unwrap_or(Right::Age(stored.create_revision().get()))
+                self.right_by_traffic(&service, port).unwrap_or(PortPrecedence::Age(stored.create_revision().get()))
             };
-            Rival { stored: stored.clone(), service, holder, right }
+            PortContender { stored: stored.clone(), service, holder, right }
         };
-        let mut rivals: Vec<Rival> = in_use.holders.get(&port).into_iter().flatten().map(rival).collect();
+        let mut rivals: Vec<PortContender> = in_use.holders.get(&port).into_iter().flatten().map(rival).collect();
         rivals.sort_by(|one, other| (one.right, &one.holder).cmp(&(other.right, &other.holder)));
         rivals
     }
 
     /// `None` if the Service has no endpoints behind the node port.
-    fn right_by_traffic(&self, service: &Value, port: u16) -> Option<Right> {
+    fn right_by_traffic(&self, service: &Value, port: u16) -> Option<PortPrecedence> {
         let is_behind = |target: &Value| entries(service, port).any(|own| own.str_at("name") == target.str_at("name"));
         let slices = self.read_all("discovery.k8s.io", "endpointslices", service.namespace());
         let own = slices
@@ -146,29 +146,35 @@ impl Registry {
         let right = |endpoint: &Value| {
             let condition = |path| endpoint.at(path).and_then(Value::as_bool);
             let serves = condition("conditions/ready") != Some(false) || condition("conditions/serving") == Some(true);
-            if serves { Right::ReadyEndpoints } else { Right::Endpoints }
+            if serves { PortPrecedence::ReadyEndpoints } else { PortPrecedence::Endpoints }
         };
         own.iter().flat_map(|slice| slice.array_at("endpoints")).map(right).min()
     }
 
     /// Returns false if the Service or a claim has changed since it was read. The write bypasses validation, because
     /// clients cannot change the port for health checks.
-    async fn move_port(&self, rival: &Rival, from: u16, to: u16, claims: Vec<Companion>) -> ApiResult<bool> {
+    async fn move_port(
+        &self,
+        rival: &PortContender,
+        from: u16,
+        to: u16,
+        claims: Vec<CompanionWrite>,
+    ) -> ApiResult<bool> {
         let row =
             self.built_in.resource("", "services").ok_or_else(|| ApiError::internal("services are not served"))?;
         let moved = forms::encode(row, &with_port(rival.service.clone(), from, to), None)?;
-        let mut change = Some(Change::PutWith(moved, claims));
+        let mut change = Some(UpdateChange::PutWith(moved, claims));
         let once = |current: Option<StoredObject>| {
             let is_same = current.is_some_and(|current| current.revision() == rival.stored.revision());
-            let change = change.take().filter(|_| is_same).unwrap_or(Change::Keep);
+            let change = change.take().filter(|_| is_same).unwrap_or(UpdateChange::Keep);
             Box::pin(std::future::ready(Ok(change))) as BoxFuture<'_, _>
         };
         let outcome = self.storage.guaranteed_update(rival.stored.key(), once).await.map_err(flatten)?;
-        Ok(matches!(outcome, Outcome::Put(_)))
+        Ok(matches!(outcome, UpdateOutcome::Put(_)))
     }
 
     /// Reports the Services that go on sharing a port.
-    async fn tell_shared(&self, rivals: &[Rival], port: u16, is_clash: bool) {
+    async fn tell_shared(&self, rivals: &[PortContender], port: u16, is_clash: bool) {
         let [first, others @ ..] = rivals else { return };
         let why = if is_clash {
             "the range is full, so free another port"
@@ -182,13 +188,14 @@ impl Registry {
         }
     }
 
-    async fn tell_about(&self, rival: &Rival, reason: &'static str, note: String) {
-        self.tell(Finding { about: &rival.service, reporter: REPORTER, reason, action: "PortAllocation", note }).await;
+    async fn tell_about(&self, rival: &PortContender, reason: &'static str, note: String) {
+        self.tell(RepairFinding { about: &rival.service, reporter: REPORTER, reason, action: "PortAllocation", note })
+            .await;
     }
 }
 
 /// The first two Services that want the same packets: the one that keeps the port, and the one that loses it.
-fn first_clash(rivals: &[Rival], port: u16) -> Option<(&Rival, &Rival)> {
+fn first_clash(rivals: &[PortContender], port: u16) -> Option<(&PortContender, &PortContender)> {
     let clash = |one: &Value, other: &Value| {
         protocols(one, port).any(|protocol| protocols(other, port).any(|same| same == protocol))
             && families(one).iter().any(|family| families(other).contains(family))

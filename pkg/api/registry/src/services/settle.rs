@@ -8,21 +8,25 @@ use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use apis::addresses::sloppy_ip;
 use families::Family;
 use serde_json::{Value, json};
-use storage::Companion;
+use storage::CompanionWrite;
 
 use super::fields::{
     addresses, families, held_addresses, held_ports, needs_address, needs_health_port, needs_node_ports, ports_mut,
     spec,
 };
 use super::ports::{PortsInUse, candidates};
-use super::{Allocations, Holder, Ranges, ServiceOptions};
+use super::{OwningService, ServiceAllocations, ServiceCidrRanges, ServiceOptions};
 
 /// Fills in what `service` lacks; `old` is the Service before an update. Returns the claims to its new addresses and
 /// ports, and writes nothing.
-pub(super) fn settle(all: &Allocations, service: &mut Value, old: Option<&Value>) -> ApiResult<Vec<Companion>> {
-    let mut work = Work {
+pub(super) fn settle(
+    all: &ServiceAllocations,
+    service: &mut Value,
+    old: Option<&Value>,
+) -> ApiResult<Vec<CompanionWrite>> {
+    let mut work = ServiceAllocator {
         all,
-        holder: Holder::of(service),
+        holder: OwningService::of(service),
         had_addresses: old.map(held_addresses).unwrap_or_default(),
         had_ports: old.map(held_ports).unwrap_or_default(),
         in_use: if needs_node_ports(service) { all.ports.read()? } else { PortsInUse::default() },
@@ -34,18 +38,18 @@ pub(super) fn settle(all: &Allocations, service: &mut Value, old: Option<&Value>
     Ok(work.claims)
 }
 
-struct Work<'a> {
-    all: &'a Allocations,
-    holder: Holder,
+struct ServiceAllocator<'a> {
+    all: &'a ServiceAllocations,
+    holder: OwningService,
     had_addresses: Vec<IpAddr>,
     had_ports: BTreeSet<u16>,
     in_use: PortsInUse,
     new_ports: BTreeSet<u16>,
-    claims: Vec<Companion>,
+    claims: Vec<CompanionWrite>,
     errors: field::ErrorList,
 }
 
-impl Work<'_> {
+impl ServiceAllocator<'_> {
     fn settle_all(&mut self, service: &mut Value, old: Option<&Value>) -> ApiResult<()> {
         // The families of an unchanged Service may exceed its addresses if the cluster's families have changed.
         let is_same = |old: &Value| {
@@ -86,7 +90,7 @@ impl Work<'_> {
 
     fn any_address(&mut self, family: Family) -> ApiResult<Option<IpAddr>> {
         let all = self.all;
-        let ranges = Ranges::read(&all.storage, &all.options)?;
+        let ranges = ServiceCidrRanges::read(&all.storage, &all.options)?;
         for address in ranges.candidates(family).filter(|address| !all.options.reserved.contains(address)) {
             if self.take_address(address) {
                 return Ok(Some(address));
@@ -103,7 +107,7 @@ impl Work<'_> {
         if self.had_addresses.contains(&address) {
             return Ok(());
         }
-        let why = if !Ranges::read(&self.all.storage, &self.all.options)?.may_give(address) {
+        let why = if !ServiceCidrRanges::read(&self.all.storage, &self.all.options)?.may_give(address) {
             "the provided network does not match the current range"
         } else if !self.take_address(address) {
             "provided IP is already allocated"

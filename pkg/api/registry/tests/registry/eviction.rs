@@ -2,7 +2,7 @@
 
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
-use registry::{AdmissionHook, Call, Change, DeleteOptions, NoAdmission, Registry, ServiceOptions};
+use registry::{AdmissionHook, DeleteOptions, NoAdmission, ObjectChange, Registry, ServiceOptions, WriteCall};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -16,7 +16,7 @@ async fn a_pod_that_starts_during_its_eviction_is_protected_by_its_budget() {
         let found = registry.built_in().newest(group, plural).unwrap();
         let resource = found.resource;
         let version = found.version;
-        Call {
+        WriteCall {
             resource,
             version,
             subresource: "",
@@ -42,8 +42,8 @@ async fn a_pod_that_starts_during_its_eviction_is_protected_by_its_budget() {
     let pods = call("", "pods", "p", &NoAdmission);
     registry.create(&pods, pod).await.unwrap();
 
-    let evicting = Call { subresource: "eviction", warnings: Default::default(), ..pods };
-    let status = Call { subresource: "status", warnings: Default::default(), ..pods };
+    let evicting = WriteCall { subresource: "eviction", warnings: Default::default(), ..pods };
+    let status = WriteCall { subresource: "status", warnings: Default::default(), ..pods };
     let run = |mut pod: Value| {
         pod["status"] = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
         Ok(pod)
@@ -51,7 +51,7 @@ async fn a_pod_that_starts_during_its_eviction_is_protected_by_its_budget() {
     // The eviction reads the pending pod while the new status is on its way to the disk.
     let options = DeleteOptions::default();
     let (started, evicted) =
-        tokio::join!(biased; registry.update(&status, Change::Patch(&run)), registry.evict(&evicting, &options));
+        tokio::join!(biased; registry.update(&status, ObjectChange::Patch(&run)), registry.evict(&evicting, &options));
     started.unwrap();
     let refused = evicted.unwrap_err();
     assert_eq!((refused.code(), refused.reason()), (429, "TooManyRequests"), "{}", refused.message());

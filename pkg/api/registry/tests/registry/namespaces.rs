@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use apimachinery::{ApiError, ApiResult, UserInfo};
-use registry::{Call, Change, NoAdmission, Registry, Replacement, ServiceOptions};
+use registry::{NoAdmission, ObjectChange, Registry, ReplacementObject, ServiceOptions, WriteCall};
 use serde_json::{Value, json};
 
 /// A registry with a client.
@@ -22,9 +22,9 @@ impl Writer {
         Self { registry, user: UserInfo::new("test", []), _directory: directory }
     }
 
-    fn call<'a>(&'a self, (group, plural, subresource): (&str, &str, &'a str), namespace: &'a str) -> Call<'a> {
+    fn call<'a>(&'a self, (group, plural, subresource): (&str, &str, &'a str), namespace: &'a str) -> WriteCall<'a> {
         let found = self.registry.built_in().newest(group, plural).unwrap();
-        Call {
+        WriteCall {
             resource: found.resource,
             version: found.version,
             subresource,
@@ -45,7 +45,7 @@ impl Writer {
     }
 
     async fn set_status(&self, namespace: &str, object: &Value) -> ApiResult<()> {
-        let change = Change::Replace(Replacement { object, check: &|_, _| Ok(()) });
+        let change = ObjectChange::Replace(ReplacementObject { object, check: &|_, _| Ok(()) });
         self.registry.update(&self.call((DEVICES, "resourceclaims", "status"), namespace), change).await.map(drop)
     }
 }

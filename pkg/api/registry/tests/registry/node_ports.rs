@@ -6,7 +6,7 @@ use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
-use registry::{Call, DeleteOptions, ListQuery, ServiceOptions};
+use registry::{DeleteOptions, ListQuery, ServiceOptions, WriteCall};
 use serde_json::{Value, json};
 
 use crate::services::World;
@@ -56,7 +56,10 @@ impl World {
     /// Stores a Service as version 0.2.0 does.
     async fn unclaimed(&self, service: Value) {
         let key = format!("/registry/core/services/default/{}", service.name());
-        self.store.create(&key, storage::NewObject::encode(&service, storage::Attributes::default())).await.unwrap();
+        self.store
+            .create(&key, storage::NewObject::encode(&service, storage::SelectorAttributes::default()))
+            .await
+            .unwrap();
     }
 
     async fn endpoint(&self, service: &str, is_ready: bool) {
@@ -107,7 +110,7 @@ async fn a_port_that_one_server_released_is_free_on_all() {
 
     b.set("services", "one", |one| one["spec"]["type"] = "ClusterIP".into()).await.unwrap();
     assert_eq!(take().await.unwrap_err().reason(), "AlreadyExists");
-    b.registry.create(&Call { dry_run: true, ..b.call("services", "") }, node_port("dry", PORT)).await.unwrap();
+    b.registry.create(&WriteCall { dry_run: true, ..b.call("services", "") }, node_port("dry", PORT)).await.unwrap();
     a.create("services", node_port("two", 0)).await.expect("after a new type, a failure and a dry run");
 }
 

@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiResult, UserInfo};
 use async_trait::async_trait;
-use registry::{AdmissionHook, Call, Change, Registry, Review, ServiceOptions};
+use registry::{AdmissionHook, AdmissionRequest, ObjectChange, Registry, ServiceOptions, WriteCall};
 use serde_json::{Value, json};
 
 /// Adds a label and, optionally, damages `managedFields`.
@@ -13,7 +13,7 @@ struct Meddler {
 
 #[async_trait]
 impl AdmissionHook for Meddler {
-    async fn mutate(&self, _: &Review<'_>, object: Option<&mut Value>, _: Option<&Value>) -> ApiResult<()> {
+    async fn mutate(&self, _: &AdmissionRequest<'_>, object: Option<&mut Value>, _: Option<&Value>) -> ApiResult<()> {
         if let Some(object) = object {
             object["metadata"]["labels"]["meddled"] = "yes".into();
             if self.spoils {
@@ -23,7 +23,7 @@ impl AdmissionHook for Meddler {
         Ok(())
     }
 
-    async fn validate(&self, _: &Review<'_>, _: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
+    async fn validate(&self, _: &AdmissionRequest<'_>, _: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
         Ok(())
     }
 }
@@ -37,7 +37,7 @@ async fn owned(spoils: bool) -> (Value, Value, Vec<String>) {
     let user = UserInfo::new("test", []);
     let meddler = Meddler { spoils };
     let found = registry.built_in().newest("", "configmaps").unwrap();
-    let call = Call {
+    let call = WriteCall {
         resource: found.resource,
         version: found.version,
         subresource: "",
@@ -62,7 +62,7 @@ async fn owned(spoils: bool) -> (Value, Value, Vec<String>) {
         object["data"]["b"] = "2".into();
         Ok(object)
     };
-    let changed = fields(&registry.update(&call, Change::Patch(&change)).await.unwrap().body);
+    let changed = fields(&registry.update(&call, ObjectChange::Patch(&change)).await.unwrap().body);
     (made, changed, call.take_warnings())
 }
 

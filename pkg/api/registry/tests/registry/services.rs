@@ -6,7 +6,7 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiResult, UserInfo};
 use futures::future::join_all;
-use registry::{Call, Change, DeleteOptions, NoAdmission, Registry, ServiceOptions};
+use registry::{DeleteOptions, NoAdmission, ObjectChange, Registry, ServiceOptions, WriteCall};
 use serde_json::{Value, json};
 
 pub struct World {
@@ -44,14 +44,14 @@ impl World {
         Self { _directory: directory, store, registry, user: UserInfo::new("test", []) }
     }
 
-    pub fn call<'c>(&'c self, plural: &str, name: &'c str) -> Call<'c> {
+    pub fn call<'c>(&'c self, plural: &str, name: &'c str) -> WriteCall<'c> {
         let group = match plural {
             "ipaddresses" | "servicecidrs" => "networking.k8s.io",
             "endpointslices" => "discovery.k8s.io",
             _ => "",
         };
         let found = self.registry.built_in().newest(group, plural).unwrap();
-        Call {
+        WriteCall {
             resource: found.resource,
             version: found.version,
             subresource: "",
@@ -81,7 +81,7 @@ impl World {
             set(&mut object);
             Ok(object)
         };
-        self.registry.update(&self.call(plural, name), Change::Patch(&patch)).await.map(drop)
+        self.registry.update(&self.call(plural, name), ObjectChange::Patch(&patch)).await.map(drop)
     }
 
     pub async fn delete(&self, plural: &str, name: &str) {
@@ -106,7 +106,7 @@ impl World {
         if managed {
             object["metadata"]["labels"] = labels();
         }
-        let object = storage::NewObject::encode(&object, storage::Attributes::default());
+        let object = storage::NewObject::encode(&object, storage::SelectorAttributes::default());
         self.store.create(&format!("/registry/networking.k8s.io/ipaddresses/{address}"), object).await.unwrap();
     }
 
@@ -191,7 +191,7 @@ async fn failed_writes_and_dry_runs_allocate_no_address() {
     bad["spec"]["type"] = "NodePort".into();
     bad["spec"]["ports"] = ports;
     assert_eq!(world.create("services", bad).await.unwrap_err().reason(), "Invalid");
-    let dry = Call { dry_run: true, ..world.call("services", "") };
+    let dry = WriteCall { dry_run: true, ..world.call("services", "") };
     world.registry.create(&dry, service("c", "")).await.unwrap();
     world.registry.create(&dry, service("c", "10.43.0.9")).await.unwrap();
     let (taken, _) = before.first_key_value().unwrap();
@@ -238,8 +238,8 @@ async fn addresses_come_only_from_ready_ranges() {
             set(&mut object);
             Ok(object)
         };
-        let call = Call { subresource: "status", ..world.call("servicecidrs", "later") };
-        world.registry.update(&call, Change::Patch(&patch)).await.unwrap();
+        let call = WriteCall { subresource: "status", ..world.call("servicecidrs", "later") };
+        world.registry.update(&call, ObjectChange::Patch(&patch)).await.unwrap();
     };
     set_ready("False").await;
     let why = |address: &str, why: &str| {
@@ -312,7 +312,7 @@ async fn conflicts_are_reported_and_not_repaired() {
         let mut object = service(name, address);
         object["metadata"]["namespace"] = "default".into();
         object["spec"]["clusterIPs"] = json!([address]);
-        let object = storage::NewObject::encode(&object, storage::Attributes::default());
+        let object = storage::NewObject::encode(&object, storage::SelectorAttributes::default());
         world.store.create(&format!("/registry/core/services/default/{name}"), object).await.unwrap();
     }
     assert_eq!(
@@ -369,7 +369,7 @@ async fn an_unreadable_service_is_only_deleted_on_request() {
     let world = World::new(24).await;
     world.service("a", "10.43.0.7").await.unwrap();
     let damaged =
-        storage::NewObject { body: "{\"a\":".into(), stamp_at: 1, attributes: storage::Attributes::default() };
+        storage::NewObject { body: "{\"a\":".into(), stamp_at: 1, attributes: storage::SelectorAttributes::default() };
     world.store.create("/registry/core/services/default/b", damaged).await.unwrap();
     let options = DeleteOptions { only_unreadable: true, ..DeleteOptions::default() };
     let delete = async |name| world.registry.delete(&world.call("services", name), &options).await;

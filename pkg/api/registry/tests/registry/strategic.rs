@@ -3,7 +3,7 @@
 
 use apimachinery::GroupVersionKind;
 use apimachinery::patch::strategic;
-use schema::Schema;
+use schema::BuiltinSchema;
 use serde_json::{Value, json};
 
 fn check(cases: impl IntoIterator<Item = (&'static str, Value, Value, Value)>) {
@@ -12,7 +12,8 @@ fn check(cases: impl IntoIterator<Item = (&'static str, Value, Value, Value)>) {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let root = schema::type_of(&GroupVersionKind::new(group, version, name)).unwrap();
         let mut merged = object;
-        strategic::merge(&mut merged, patch.clone(), &Schema, root).unwrap_or_else(|e| panic!("{kind} {patch}: {e}"));
+        strategic::merge(&mut merged, patch.clone(), &BuiltinSchema, root)
+            .unwrap_or_else(|e| panic!("{kind} {patch}: {e}"));
         assert_eq!(merged, expected, "{kind} {patch}");
     }
 }

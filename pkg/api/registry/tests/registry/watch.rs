@@ -15,8 +15,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use registry::{
-    Call, Change, DeleteOptions, Found, ListQuery, NoAdmission, Registry, Selection, ServiceOptions, Watch, WatchEvent,
-    WatchQuery,
+    DeleteOptions, ListQuery, NoAdmission, ObjectChange, Registry, SelectionPredicate, ServiceOptions,
+    VersionedResource, Watch, WatchEvent, WatchQuery, WriteCall,
 };
 use serde_json::{Value, json};
 
@@ -44,13 +44,13 @@ struct World {
 type History = BTreeMap<u64, (Value, bool)>;
 
 impl World {
-    fn found(&self, plural: &str) -> Found<'_> {
+    fn found(&self, plural: &str) -> VersionedResource<'_> {
         self.registry.built_in().newest("", plural).unwrap()
     }
 
-    fn call<'c>(&'c self, plural: &str, name: &'c str) -> Call<'c> {
+    fn call<'c>(&'c self, plural: &str, name: &'c str) -> WriteCall<'c> {
         let found = self.found(plural);
-        Call {
+        WriteCall {
             resource: found.resource,
             version: found.version,
             subresource: "",
@@ -86,7 +86,7 @@ impl World {
                     object["metadata"]["labels"] = json!({ "tier": tier, "data": data });
                     Ok(object)
                 };
-                self.registry.update(&call, Change::Patch(&patch)).await.ok()?.body
+                self.registry.update(&call, ObjectChange::Patch(&patch)).await.ok()?.body
             }
             _ => {
                 let gone = self.registry.delete(&call, &DeleteOptions::default()).await.ok()?;
@@ -129,8 +129,8 @@ struct Watcher<'w> {
 }
 
 impl Watcher<'_> {
-    fn selection(&self) -> Selection {
-        Selection::parse(self.world.found("configmaps").resource, self.selector.0, self.selector.1).unwrap()
+    fn selection(&self) -> SelectionPredicate {
+        SelectionPredicate::parse(self.world.found("configmaps").resource, self.selector.0, self.selector.1).unwrap()
     }
 
     /// Reads nothing until all writes are done, which is further behind than a small history reaches.

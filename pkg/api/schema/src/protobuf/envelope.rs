@@ -3,17 +3,17 @@
 use apimachinery::GroupVersionKind;
 use serde_json::Value;
 
-use super::wire::{Parts, Wire, put_bytes, put_length, put_nested, varint_length};
+use super::wire::{WireFields, WireValue, put_bytes, put_length, put_nested, varint_length};
 use super::{MAGIC, ProtobufError, Result, read, write};
 use crate::table::Type;
 
 /// `runtime.Unknown` with its magic number, around a message.
-pub struct Envelope<'a> {
+pub struct ProtobufEnvelope<'a> {
     pub api_version: &'a str,
     pub kind: &'a str,
 }
 
-impl Envelope<'_> {
+impl ProtobufEnvelope<'_> {
     /// The bytes before a message of `length` bytes. No bytes follow it.
     pub fn head(&self, length: usize) -> Vec<u8> {
         let mut out = Vec::with_capacity(MAGIC.len() + self.api_version.len() + self.kind.len() + 24);
@@ -48,7 +48,7 @@ fn type_of(api_version: &str, kind: &str) -> Option<Type> {
 /// The body of an object in canonical form; `None` if its kind has no protobuf form.
 pub fn encode(object: &Value) -> Option<Vec<u8>> {
     let text = |field: &str| object.get(field).and_then(Value::as_str).unwrap_or_default();
-    let envelope = Envelope { api_version: text("apiVersion"), kind: text("kind") };
+    let envelope = ProtobufEnvelope { api_version: text("apiVersion"), kind: text("kind") };
     let type_ = type_of(envelope.api_version, envelope.kind)?;
     Some(envelope.around(&write::message(type_, object)))
 }
@@ -59,7 +59,7 @@ pub fn decode(
     bytes: &[u8],
     expected: &GroupVersionKind,
 ) -> std::result::Result<Value, (Option<GroupVersionKind>, ProtobufError)> {
-    let unknown = Unknown::read(bytes).map_err(|error| (None, error))?;
+    let unknown = RuntimeUnknown::read(bytes).map_err(|error| (None, error))?;
     let (group, version) = unknown.api_version.split_once('/').unwrap_or(("", &unknown.api_version));
     let named =
         if unknown.kind.is_empty() { expected.clone() } else { GroupVersionKind::new(group, version, &*unknown.kind) };
@@ -78,13 +78,13 @@ pub fn decode(
 
 /// The fields of an envelope.
 #[derive(Default)]
-struct Unknown<'a> {
+struct RuntimeUnknown<'a> {
     api_version: String,
     kind: String,
     raw: &'a [u8],
 }
 
-impl<'a> Unknown<'a> {
+impl<'a> RuntimeUnknown<'a> {
     fn read(bytes: &'a [u8]) -> Result<Self> {
         if bytes.is_empty() {
             return Err(ProtobufError::EmptyData);
@@ -94,18 +94,18 @@ impl<'a> Unknown<'a> {
             return Err(ProtobufError::EmptyBody);
         }
         let mut unknown = Self::default();
-        for part in Parts(body) {
+        for part in WireFields(body) {
             match part? {
-                (1, Wire::Bytes(meta)) => {
-                    for part in Parts(meta) {
+                (1, WireValue::Bytes(meta)) => {
+                    for part in WireFields(meta) {
                         match part? {
-                            (1, Wire::Bytes(text)) => unknown.api_version = read::utf8(text)?,
-                            (2, Wire::Bytes(text)) => unknown.kind = read::utf8(text)?,
+                            (1, WireValue::Bytes(text)) => unknown.api_version = read::utf8(text)?,
+                            (2, WireValue::Bytes(text)) => unknown.kind = read::utf8(text)?,
                             _ => {}
                         }
                     }
                 }
-                (2, Wire::Bytes(object)) => unknown.raw = object,
+                (2, WireValue::Bytes(object)) => unknown.raw = object,
                 _ => {}
             }
         }
@@ -125,7 +125,7 @@ impl ListHead {
     /// kind has no protobuf form.
     pub fn new(list: &Value, lengths: impl Iterator<Item = usize>) -> Option<Self> {
         let text = |field: &str| list.get(field).and_then(Value::as_str).unwrap_or_default();
-        let envelope = Envelope { api_version: text("apiVersion"), kind: text("kind") };
+        let envelope = ProtobufEnvelope { api_version: text("apiVersion"), kind: text("kind") };
         let type_ = type_of(envelope.api_version, envelope.kind)?;
         let &[items] = type_.field("items")?.wire() else { return None };
         let head = write::message(type_, list);
@@ -155,7 +155,7 @@ impl ItemPrefix {
 /// with its envelope.
 pub struct WatchFrame<'a> {
     pub event: &'a str,
-    pub envelope: Envelope<'a>,
+    pub envelope: ProtobufEnvelope<'a>,
 }
 
 impl WatchFrame<'_> {

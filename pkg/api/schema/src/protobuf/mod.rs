@@ -11,7 +11,7 @@ mod read;
 mod wire;
 mod write;
 
-pub use envelope::{Envelope, ItemPrefix, ListHead, WatchFrame, decode, encode};
+pub use envelope::{ItemPrefix, ListHead, ProtobufEnvelope, WatchFrame, decode, encode};
 pub use metadata::partial_object_metadata;
 pub use write::message;
 

@@ -3,26 +3,26 @@
 
 use std::cell::Cell;
 
-use apimachinery::size::{self, Allowance};
+use apimachinery::size::{self, SizeBudget};
 use apimachinery::time;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Map, Value};
 
-use super::wire::{Parts, Wire};
+use super::wire::{WireFields, WireValue};
 use super::{DEPTH_MAX, ProtobufError, Result};
 use crate::conform::number;
-use crate::table::{Base, Container, Field, Type};
+use crate::table::{BaseType, Field, Type, TypeContainer};
 
 /// How deep a message lies, and how much the whole tree may still grow.
 #[derive(Clone, Copy)]
-struct Level<'a> {
+struct DecodeBudget<'a> {
     number: usize,
-    allowance: &'a Cell<Allowance>,
+    allowance: &'a Cell<SizeBudget>,
 }
 
-impl Level<'_> {
+impl DecodeBudget<'_> {
     fn below(self) -> Self {
         Self { number: self.number + 1, ..self }
     }
@@ -38,18 +38,24 @@ impl Level<'_> {
 /// Reads the message of a type.
 pub fn object(type_: Type, bytes: &[u8]) -> Result<Map<String, Value>> {
     let mut object = Map::new();
-    message(type_, &[], bytes, &mut object, Level { number: 0, allowance: &Cell::default() })?;
+    message(type_, &[], bytes, &mut object, DecodeBudget { number: 0, allowance: &Cell::default() })?;
     Ok(object)
 }
 
 /// Reads the fields of a message into `object`. `prefix` contains the numbers of the enclosing messages that JSON
 /// inlines.
-fn message(type_: Type, prefix: &[u8], bytes: &[u8], object: &mut Map<String, Value>, depth: Level<'_>) -> Result<()> {
+fn message(
+    type_: Type,
+    prefix: &[u8],
+    bytes: &[u8],
+    object: &mut Map<String, Value>,
+    depth: DecodeBudget<'_>,
+) -> Result<()> {
     if depth.number > DEPTH_MAX {
         return Err(ProtobufError::Depth);
     }
     depth.spend(size::MAP)?;
-    for part in Parts(bytes) {
+    for part in WireFields(bytes) {
         let (number, wire) = part?;
         depth.spend(size::VALUE)?;
         if number == 0 {
@@ -60,35 +66,37 @@ fn message(type_: Type, prefix: &[u8], bytes: &[u8], object: &mut Map<String, Va
         let Some(found) = type_.fields().find(here) else { continue };
         match (&found.wire()[prefix.len()..], wire) {
             // Programs put random bytes into a Secret's `stringData`. They must reach `data` unchanged.
-            ([_], Wire::Bytes(entry)) if found.name() == "stringData" && has_binary_value(entry) => {
+            ([_], WireValue::Bytes(entry)) if found.name() == "stringData" && has_binary_value(entry) => {
                 set(type_.field("data").unwrap_or(found), wire, object, depth)?;
             }
             ([_], wire) => set(found, wire, object, depth)?,
-            (_, Wire::Bytes(inner)) => message(type_, &found.wire()[..=prefix.len()], inner, object, depth.below())?,
+            (_, WireValue::Bytes(inner)) => {
+                message(type_, &found.wire()[..=prefix.len()], inner, object, depth.below())?
+            }
             _ => {}
         }
     }
     Ok(())
 }
 
-fn set(field: Field, wire: Wire<'_>, object: &mut Map<String, Value>, depth: Level<'_>) -> Result<()> {
+fn set(field: Field, wire: WireValue<'_>, object: &mut Map<String, Value>, depth: DecodeBudget<'_>) -> Result<()> {
     let name = field.name();
     match field.container() {
-        Container::One => {
+        TypeContainer::One => {
             // protobuf merges repeated messages of one field, but upstream never writes them.
             let value = value(field, wire, depth)?;
             object.insert(name.to_owned(), value);
         }
-        Container::List => {
+        TypeContainer::List => {
             let items = items(field, wire, depth)?;
             list_of(object, name).extend(items);
         }
-        Container::ListOfLists => {
+        TypeContainer::ListOfLists => {
             let inner = inner_list(field, wire, depth)?;
             list_of(object, name).push(inner);
         }
-        Container::Map | Container::MapOfLists => {
-            let Wire::Bytes(entry) = wire else { return Err(wrong(field, wire)) };
+        TypeContainer::Map | TypeContainer::MapOfLists => {
+            let WireValue::Bytes(entry) = wire else { return Err(wrong(field, wire)) };
             let (key, value) = entry_of(field, entry, depth)?;
             let map = object.entry(name).or_insert_with(|| Value::Object(Map::new()));
             map.as_object_mut().map(|map| map.insert(key, value));
@@ -109,23 +117,23 @@ fn list_of<'a>(object: &'a mut Map<String, Value>, name: &str) -> &'a mut Vec<Va
 }
 
 /// A single item, or several packed numbers.
-fn items(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Vec<Value>> {
-    let numeric = matches!(field.base(), Base::Int32 | Base::Int64 | Base::Bool);
-    let (Wire::Bytes(bytes), true) = (wire, numeric) else { return Ok(vec![value(field, wire, depth)?]) };
-    let mut parts = Parts(bytes);
+fn items(field: Field, wire: WireValue<'_>, depth: DecodeBudget<'_>) -> Result<Vec<Value>> {
+    let numeric = matches!(field.base(), BaseType::Int32 | BaseType::Int64 | BaseType::Bool);
+    let (WireValue::Bytes(bytes), true) = (wire, numeric) else { return Ok(vec![value(field, wire, depth)?]) };
+    let mut parts = WireFields(bytes);
     let mut values = Vec::new();
     while !parts.0.is_empty() {
         depth.spend(size::VALUE)?;
-        values.push(value(field, Wire::Varint(parts.varint()?), depth)?);
+        values.push(value(field, WireValue::Varint(parts.varint()?), depth)?);
     }
     Ok(values)
 }
 
 /// The list inside an entry: a message whose field 1 is repeated.
-fn inner_list(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
-    let Wire::Bytes(bytes) = wire else { return Err(wrong(field, wire)) };
+fn inner_list(field: Field, wire: WireValue<'_>, depth: DecodeBudget<'_>) -> Result<Value> {
+    let WireValue::Bytes(bytes) = wire else { return Err(wrong(field, wire)) };
     let mut items = Vec::new();
-    for part in Parts(bytes) {
+    for part in WireFields(bytes) {
         if let (1, wire) = part? {
             items.push(value(field, wire, depth.below())?);
         }
@@ -133,56 +141,58 @@ fn inner_list(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
     Ok(Value::Array(items))
 }
 
-fn entry_of(field: Field, entry: &[u8], depth: Level<'_>) -> Result<(String, Value)> {
+fn entry_of(field: Field, entry: &[u8], depth: DecodeBudget<'_>) -> Result<(String, Value)> {
     let mut key = String::new();
     let mut found = None;
-    for part in Parts(entry) {
+    for part in WireFields(entry) {
         match part? {
-            (1, Wire::Bytes(text)) => key = utf8(text)?,
-            (2, wire) if field.container() == Container::MapOfLists => found = Some(inner_list(field, wire, depth)?),
+            (1, WireValue::Bytes(text)) => key = utf8(text)?,
+            (2, wire) if field.container() == TypeContainer::MapOfLists => {
+                found = Some(inner_list(field, wire, depth)?)
+            }
             (2, wire) => found = Some(value(field, wire, depth)?),
             _ => {}
         }
     }
     // A zero value may be omitted.
-    let empty = if field.container() == Container::MapOfLists { Wire::Bytes(&[]) } else { zero(field.base()) };
+    let empty = if field.container() == TypeContainer::MapOfLists { WireValue::Bytes(&[]) } else { zero(field.base()) };
     let value = match found {
         Some(value) => value,
-        None if field.container() == Container::MapOfLists => inner_list(field, empty, depth)?,
+        None if field.container() == TypeContainer::MapOfLists => inner_list(field, empty, depth)?,
         None => value(field, empty, depth)?,
     };
     Ok((key, value))
 }
 
-fn zero(base: Base) -> Wire<'static> {
+fn zero(base: BaseType) -> WireValue<'static> {
     match base {
-        Base::Bool | Base::Int32 | Base::Int64 => Wire::Varint(0),
-        Base::Double => Wire::Fixed64([0; 8]),
-        _ => Wire::Bytes(&[]),
+        BaseType::Bool | BaseType::Int32 | BaseType::Int64 => WireValue::Varint(0),
+        BaseType::Double => WireValue::Fixed64([0; 8]),
+        _ => WireValue::Bytes(&[]),
     }
 }
 
-fn wrong(field: Field, wire: Wire<'_>) -> ProtobufError {
+fn wrong(field: Field, wire: WireValue<'_>) -> ProtobufError {
     ProtobufError::WrongWireType { wire_type: wire.number(), field: field.name() }
 }
 
-fn value(field: Field, wire: Wire<'_>, depth: Level<'_>) -> Result<Value> {
+fn value(field: Field, wire: WireValue<'_>, depth: DecodeBudget<'_>) -> Result<Value> {
     Ok(match (field.base(), wire) {
-        (Base::Bool, Wire::Varint(number)) => Value::Bool(number != 0),
+        (BaseType::Bool, WireValue::Varint(number)) => Value::Bool(number != 0),
         // Negative numbers are sign-extended to 64 bits on the wire.
-        (Base::Int32 | Base::Int64, Wire::Varint(number)) => Value::from(number.cast_signed()),
-        (Base::Double, Wire::Fixed64(bytes)) => number(f64::from_le_bytes(bytes)),
-        (Base::String, Wire::Bytes(bytes)) => Value::String(go_string(bytes)),
-        (Base::Bytes, Wire::Bytes(bytes)) => Value::String(STANDARD.encode(bytes)),
-        (Base::Quantity, Wire::Bytes(bytes)) => Value::String(utf8(field_one(bytes)?)?),
-        (Base::Time, Wire::Bytes(bytes)) => instant(bytes, time::format)?,
-        (Base::MicroTime, Wire::Bytes(bytes)) => instant(bytes, time::format_micro)?,
-        (Base::IntOrString, Wire::Bytes(bytes)) => int_or_string(bytes)?,
-        (Base::Any, Wire::Bytes(bytes)) => embedded(field_one(bytes)?)?,
-        (Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings, Wire::Bytes(bytes)) => {
+        (BaseType::Int32 | BaseType::Int64, WireValue::Varint(number)) => Value::from(number.cast_signed()),
+        (BaseType::Double, WireValue::Fixed64(bytes)) => number(f64::from_le_bytes(bytes)),
+        (BaseType::String, WireValue::Bytes(bytes)) => Value::String(go_string(bytes)),
+        (BaseType::Bytes, WireValue::Bytes(bytes)) => Value::String(STANDARD.encode(bytes)),
+        (BaseType::Quantity, WireValue::Bytes(bytes)) => Value::String(utf8(field_one(bytes)?)?),
+        (BaseType::Time, WireValue::Bytes(bytes)) => instant(bytes, time::format)?,
+        (BaseType::MicroTime, WireValue::Bytes(bytes)) => instant(bytes, time::format_micro)?,
+        (BaseType::IntOrString, WireValue::Bytes(bytes)) => int_or_string(bytes)?,
+        (BaseType::Any, WireValue::Bytes(bytes)) => embedded(field_one(bytes)?)?,
+        (BaseType::SchemaOrList | BaseType::SchemaOrBool | BaseType::SchemaOrStrings, WireValue::Bytes(bytes)) => {
             alternative(field, bytes, depth.below())?
         }
-        (Base::Struct, Wire::Bytes(bytes)) => match field.target() {
+        (BaseType::Struct, WireValue::Bytes(bytes)) => match field.target() {
             Some(type_) => nested(type_, bytes, depth)?,
             None => Value::Null,
         },
@@ -203,7 +213,9 @@ fn go_string(bytes: &[u8]) -> String {
 
 /// Whether the value of a map's entry is not UTF-8.
 fn has_binary_value(entry: &[u8]) -> bool {
-    Parts(entry).map_while(Result::ok).any(|part| matches!(part, (2, Wire::Bytes(value)) if utf8(value).is_err()))
+    WireFields(entry)
+        .map_while(Result::ok)
+        .any(|part| matches!(part, (2, WireValue::Bytes(value)) if utf8(value).is_err()))
 }
 
 pub fn utf8(bytes: &[u8]) -> Result<String> {
@@ -213,8 +225,8 @@ pub fn utf8(bytes: &[u8]) -> Result<String> {
 /// The bytes of field 1; empty if it is missing.
 fn field_one(bytes: &[u8]) -> Result<&[u8]> {
     let mut found = &[][..];
-    for part in Parts(bytes) {
-        if let (1, Wire::Bytes(inner)) = part? {
+    for part in WireFields(bytes) {
+        if let (1, WireValue::Bytes(inner)) = part? {
             found = inner;
         }
     }
@@ -224,10 +236,10 @@ fn field_one(bytes: &[u8]) -> Result<&[u8]> {
 fn instant(bytes: &[u8], format: fn(Timestamp) -> String) -> Result<Value> {
     let mut seconds = None;
     let mut nanos = 0_i64;
-    for part in Parts(bytes) {
+    for part in WireFields(bytes) {
         match part? {
-            (1, Wire::Varint(number)) => seconds = Some(number.cast_signed()),
-            (2, Wire::Varint(number)) => nanos = number.cast_signed(),
+            (1, WireValue::Varint(number)) => seconds = Some(number.cast_signed()),
+            (2, WireValue::Varint(number)) => nanos = number.cast_signed(),
             _ => {}
         }
     }
@@ -244,11 +256,11 @@ fn int_or_string(bytes: &[u8]) -> Result<Value> {
     let mut is_text = false;
     let mut number = 0_i64;
     let mut text = String::new();
-    for part in Parts(bytes) {
+    for part in WireFields(bytes) {
         match part? {
-            (1, Wire::Varint(kind)) => is_text = kind == 1,
-            (2, Wire::Varint(value)) => number = value.cast_signed(),
-            (3, Wire::Bytes(value)) => text = utf8(value)?,
+            (1, WireValue::Varint(kind)) => is_text = kind == 1,
+            (2, WireValue::Varint(value)) => number = value.cast_signed(),
+            (3, WireValue::Bytes(value)) => text = utf8(value)?,
             _ => {}
         }
     }
@@ -264,30 +276,32 @@ fn embedded(text: &[u8]) -> Result<Value> {
 }
 
 /// A JSON schema, or the field's alternative to one.
-fn alternative(field: Field, bytes: &[u8], depth: Level<'_>) -> Result<Value> {
+fn alternative(field: Field, bytes: &[u8], depth: DecodeBudget<'_>) -> Result<Value> {
     let Some(type_) = field.schema_alternative() else { return Ok(Value::Null) };
     let mut schema = None;
     let mut rest = Vec::new();
     let mut allowed = false;
-    let schema_at = if field.base() == Base::SchemaOrBool { 2 } else { 1 };
-    for part in Parts(bytes) {
+    let schema_at = if field.base() == BaseType::SchemaOrBool { 2 } else { 1 };
+    for part in WireFields(bytes) {
         match (part?, field.base()) {
-            ((number, Wire::Bytes(inner)), _) if number == schema_at => schema = Some(nested(type_, inner, depth)?),
-            ((1, Wire::Varint(truth)), Base::SchemaOrBool) => allowed = truth != 0,
-            ((2, Wire::Bytes(inner)), Base::SchemaOrList) => rest.push(nested(type_, inner, depth)?),
-            ((2, Wire::Bytes(text)), Base::SchemaOrStrings) => rest.push(Value::String(utf8(text)?)),
+            ((number, WireValue::Bytes(inner)), _) if number == schema_at => {
+                schema = Some(nested(type_, inner, depth)?)
+            }
+            ((1, WireValue::Varint(truth)), BaseType::SchemaOrBool) => allowed = truth != 0,
+            ((2, WireValue::Bytes(inner)), BaseType::SchemaOrList) => rest.push(nested(type_, inner, depth)?),
+            ((2, WireValue::Bytes(text)), BaseType::SchemaOrStrings) => rest.push(Value::String(utf8(text)?)),
             _ => {}
         }
     }
     Ok(match (schema, field.base()) {
         (Some(schema), _) => schema,
-        (None, Base::SchemaOrBool) => Value::Bool(allowed),
+        (None, BaseType::SchemaOrBool) => Value::Bool(allowed),
         (None, _) if rest.is_empty() => Value::Null,
         (None, _) => Value::Array(rest),
     })
 }
 
-fn nested(type_: Type, bytes: &[u8], depth: Level<'_>) -> Result<Value> {
+fn nested(type_: Type, bytes: &[u8], depth: DecodeBudget<'_>) -> Result<Value> {
     let mut object = Map::new();
     message(type_, &[], bytes, &mut object, depth.below())?;
     Ok(Value::Object(object))

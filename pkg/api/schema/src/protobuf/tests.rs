@@ -149,7 +149,7 @@ fn messages_that_hold_messages_without_end_are_refused() {
 }
 
 fn envelope_of(api_version: &str, kind: &str, message: &[u8]) -> Vec<u8> {
-    Envelope { api_version, kind }.around(message)
+    ProtobufEnvelope { api_version, kind }.around(message)
 }
 
 /// Bytes that upstream's generated code writes for the same object (field by field, in the order of numbers).
@@ -197,7 +197,7 @@ fn lists_and_frames_have_the_lengths_that_they_say() {
 
     let mut frames = Vec::new();
     for message in &messages {
-        let frame = WatchFrame { event: "ADDED", envelope: Envelope { api_version: "v1", kind: "ConfigMap" } };
+        let frame = WatchFrame { event: "ADDED", envelope: ProtobufEnvelope { api_version: "v1", kind: "ConfigMap" } };
         frame.put(message, &mut frames);
     }
     for message in &messages {
@@ -212,8 +212,8 @@ fn lists_and_frames_have_the_lengths_that_they_say() {
 }
 
 fn field_bytes(number: u64, message: &[u8]) -> &[u8] {
-    let found = wire::Parts(message).find_map(|part| match part.unwrap() {
-        (n, wire::Wire::Bytes(bytes)) if n == number => Some(bytes),
+    let found = wire::WireFields(message).find_map(|part| match part.unwrap() {
+        (n, wire::WireValue::Bytes(bytes)) if n == number => Some(bytes),
         _ => None,
     });
     found.unwrap()

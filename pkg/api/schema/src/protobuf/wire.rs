@@ -5,7 +5,7 @@ use super::{ProtobufError, Result};
 
 /// A value on the wire.
 #[derive(Clone, Copy)]
-pub enum Wire<'a> {
+pub enum WireValue<'a> {
     Varint(u64),
     Fixed64([u8; 8]),
     /// Not used by any type of the API.
@@ -13,7 +13,7 @@ pub enum Wire<'a> {
     Bytes(&'a [u8]),
 }
 
-impl Wire<'_> {
+impl WireValue<'_> {
     /// The number of the wire type.
     pub fn number(self) -> u8 {
         match self {
@@ -26,9 +26,9 @@ impl Wire<'_> {
 }
 
 /// The fields of a message in order. Obsolete groups are skipped.
-pub struct Parts<'a>(pub &'a [u8]);
+pub struct WireFields<'a>(pub &'a [u8]);
 
-impl<'a> Parts<'a> {
+impl<'a> WireFields<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or(ProtobufError::Truncated)?;
         self.0 = rest;
@@ -52,7 +52,7 @@ impl<'a> Parts<'a> {
     }
 
     /// The next field; `None` if a group was skipped.
-    fn part(&mut self) -> Result<Option<(u64, Wire<'a>)>> {
+    fn part(&mut self) -> Result<Option<(u64, WireValue<'a>)>> {
         let tag = self.varint()?;
         let wire = match tag & 7 {
             3 => {
@@ -65,17 +65,17 @@ impl<'a> Parts<'a> {
         Ok(Some((tag >> 3, wire)))
     }
 
-    fn value(&mut self, tag: u64) -> Result<Wire<'a>> {
+    fn value(&mut self, tag: u64) -> Result<WireValue<'a>> {
         Ok(match tag & 7 {
-            0 => Wire::Varint(self.varint()?),
-            1 => Wire::Fixed64(self.array()?),
+            0 => WireValue::Varint(self.varint()?),
+            1 => WireValue::Fixed64(self.array()?),
             2 => {
                 let length = usize::try_from(self.varint()?).map_err(|_| ProtobufError::Truncated)?;
-                Wire::Bytes(self.take(length)?)
+                WireValue::Bytes(self.take(length)?)
             }
             5 => {
                 self.take(4)?;
-                Wire::Fixed32
+                WireValue::Fixed32
             }
             // Only the lowest three bits are left.
             other => return Err(ProtobufError::IllegalWireType(other as u8)),
@@ -97,8 +97,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-impl<'a> Iterator for Parts<'a> {
-    type Item = Result<(u64, Wire<'a>)>;
+impl<'a> Iterator for WireFields<'a> {
+    type Item = Result<(u64, WireValue<'a>)>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.0.is_empty() {

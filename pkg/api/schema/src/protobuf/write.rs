@@ -6,10 +6,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
 use super::wire::{put_bytes, put_double, put_nested, put_number};
-use crate::table::{Base, Container, Field, Type};
+use crate::table::{BaseType, Field, Type, TypeContainer};
 
 /// A field that the tree has, with the rest of its field numbers.
-struct Present<'a> {
+struct PresentField<'a> {
     wire: &'static [u8],
     field: Field,
     value: &'a Value,
@@ -26,13 +26,15 @@ pub fn message(type_: Type, object: &Value) -> Vec<u8> {
 }
 
 fn structure(type_: Type, map: &Map<String, Value>, out: &mut Vec<u8>) {
-    let mut present: Vec<Present<'_>> = map
+    let mut present: Vec<PresentField<'_>> = map
         .iter()
         .filter_map(|(name, value)| {
             let field = type_.field(name)?;
-            Some(Present { wire: field.wire(), field, value })
+            Some(PresentField { wire: field.wire(), field, value })
         })
-        .filter(|present| !present.wire.is_empty() && (!present.value.is_null() || present.field.base() == Base::Any))
+        .filter(|present| {
+            !present.wire.is_empty() && (!present.value.is_null() || present.field.base() == BaseType::Any)
+        })
         .collect();
     // Ordered by number like upstream's, which also groups the fields of an embedded message.
     present.sort_unstable_by_key(|p| p.wire);
@@ -40,7 +42,7 @@ fn structure(type_: Type, map: &Map<String, Value>, out: &mut Vec<u8>) {
 }
 
 /// Writes fields whose first `depth` numbers are equal.
-fn fields(mut present: &[Present<'_>], depth: usize, out: &mut Vec<u8>) {
+fn fields(mut present: &[PresentField<'_>], depth: usize, out: &mut Vec<u8>) {
     while let [first, ..] = present {
         let number = first.wire[depth];
         let count = present.iter().take_while(|p| p.wire[depth] == number).count();
@@ -56,17 +58,17 @@ fn fields(mut present: &[Present<'_>], depth: usize, out: &mut Vec<u8>) {
 
 pub(super) fn field(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
     match (field.container(), value) {
-        (Container::One, value) => put(field, number, value, out),
-        (Container::List, Value::Array(items)) => items.iter().for_each(|item| put(field, number, item, out)),
-        (Container::ListOfLists, Value::Array(lists)) => {
+        (TypeContainer::One, value) => put(field, number, value, out),
+        (TypeContainer::List, Value::Array(items)) => items.iter().for_each(|item| put(field, number, item, out)),
+        (TypeContainer::ListOfLists, Value::Array(lists)) => {
             lists.iter().for_each(|list| put_nested(out, number, |out| inner_list(field, list, out)));
         }
-        (Container::Map, Value::Object(map)) => {
+        (TypeContainer::Map, Value::Object(map)) => {
             for (key, value) in map {
                 entry(number, key, out, |out| put(field, 2, value, out));
             }
         }
-        (Container::MapOfLists, Value::Object(map)) => {
+        (TypeContainer::MapOfLists, Value::Object(map)) => {
             for (key, list) in map {
                 entry(number, key, out, |out| put_nested(out, 2, |out| inner_list(field, list, out)));
             }
@@ -89,24 +91,26 @@ fn inner_list(field: Field, list: &Value, out: &mut Vec<u8>) {
 
 fn put(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
     match (field.base(), value) {
-        (Base::String, Value::String(text)) => put_bytes(out, number, text.as_bytes()),
-        (Base::Bool, Value::Bool(truth)) => put_number(out, number, u64::from(*truth)),
-        (Base::Int32 | Base::Int64, Value::Number(n)) => {
+        (BaseType::String, Value::String(text)) => put_bytes(out, number, text.as_bytes()),
+        (BaseType::Bool, Value::Bool(truth)) => put_number(out, number, u64::from(*truth)),
+        (BaseType::Int32 | BaseType::Int64, Value::Number(n)) => {
             // Negative numbers are sign-extended to 64 bits.
             put_number(out, number, n.as_i64().unwrap_or_default().cast_unsigned());
         }
-        (Base::Double, Value::Number(n)) => put_double(out, number, n.as_f64().unwrap_or_default()),
-        (Base::Bytes, Value::String(text)) => {
+        (BaseType::Double, Value::Number(n)) => put_double(out, number, n.as_f64().unwrap_or_default()),
+        (BaseType::Bytes, Value::String(text)) => {
             put_bytes(out, number, &STANDARD.decode(text).unwrap_or_default());
         }
-        (Base::Quantity, Value::String(text)) => put_nested(out, number, |out| put_bytes(out, 1, text.as_bytes())),
-        (Base::Time | Base::MicroTime, Value::String(text)) => put_nested(out, number, |out| instant(text, out)),
-        (Base::IntOrString, value) => put_nested(out, number, |out| int_or_string(value, out)),
-        (Base::Any, value) => put_nested(out, number, |out| embedded(value, out)),
-        (Base::SchemaOrList | Base::SchemaOrBool | Base::SchemaOrStrings, value) => {
+        (BaseType::Quantity, Value::String(text)) => put_nested(out, number, |out| put_bytes(out, 1, text.as_bytes())),
+        (BaseType::Time | BaseType::MicroTime, Value::String(text)) => {
+            put_nested(out, number, |out| instant(text, out))
+        }
+        (BaseType::IntOrString, value) => put_nested(out, number, |out| int_or_string(value, out)),
+        (BaseType::Any, value) => put_nested(out, number, |out| embedded(value, out)),
+        (BaseType::SchemaOrList | BaseType::SchemaOrBool | BaseType::SchemaOrStrings, value) => {
             put_nested(out, number, |out| alternative(field, value, out));
         }
-        (Base::Struct, Value::Object(map)) => put_nested(out, number, |out| {
+        (BaseType::Struct, Value::Object(map)) => put_nested(out, number, |out| {
             if let Some(type_) = field.target() {
                 structure(type_, map, out);
             }
@@ -151,16 +155,16 @@ fn alternative(field: Field, value: &Value, out: &mut Vec<u8>) {
         }
     };
     match (field.base(), value) {
-        (Base::SchemaOrBool, Value::Bool(truth)) => put_number(out, 1, u64::from(*truth)),
-        (Base::SchemaOrBool, Value::Object(map)) => {
+        (BaseType::SchemaOrBool, Value::Bool(truth)) => put_number(out, 1, u64::from(*truth)),
+        (BaseType::SchemaOrBool, Value::Object(map)) => {
             put_number(out, 1, 1);
             schema(2, map, out);
         }
         (_, Value::Object(map)) => schema(1, map, out),
-        (Base::SchemaOrList, Value::Array(items)) => {
+        (BaseType::SchemaOrList, Value::Array(items)) => {
             items.iter().filter_map(Value::as_object).for_each(|map| schema(2, map, out));
         }
-        (Base::SchemaOrStrings, Value::Array(texts)) => {
+        (BaseType::SchemaOrStrings, Value::Array(texts)) => {
             texts.iter().filter_map(Value::as_str).for_each(|text| put_bytes(out, 2, text.as_bytes()));
         }
         _ => {}

@@ -1,11 +1,11 @@
 //! Checks defaults in schemas of custom resources: each must match its schema, and have no fields that would be pruned.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::Value;
 
 use crate::prune::prune;
-use crate::table::Table;
+use crate::table::SchemaTable;
 use crate::{EMBEDDED, META, read};
 
 /// The position of a schema.
@@ -28,7 +28,8 @@ pub fn validate(errors: &mut ErrorList, at: &Path, schema: &Value, place: Defaul
     let default = schema.field("default");
     if schema.has("default") {
         let at = at.child("default");
-        let (table, id) = Table::of_place(schema, read::SchemaPosition { is_root: place.is_root, is_open: false });
+        let (table, id) =
+            SchemaTable::of_place(schema, read::SchemaPosition { is_root: place.is_root, is_open: false });
         if !in_meta && !prune(&table, id, &mut default.clone()).is_empty() {
             errors.push(Error::invalid(&at, default.clone(), "must not have unknown fields"));
         }

@@ -2,13 +2,13 @@
 //! declares, and must not cost too much.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use cel::kubernetes::schema;
 use cel::{Environment, Type};
 use serde_json::Value;
 
 use crate::read::SchemaPosition;
-use crate::table::Table;
+use crate::table::SchemaTable;
 use crate::types::{REQUEST_MAX, declare};
 
 /// Cost limit of one expression, multiplied by how often it can be evaluated for one object.
@@ -21,14 +21,14 @@ const NAMED_MIN: u64 = TOTAL_MAX / 100;
 
 /// The rules found in a schema.
 #[derive(Default)]
-pub struct Rules {
+pub struct DeclaredRules {
     errors: ErrorList,
     total: u64,
     /// The most expensive first.
     dearest: Vec<(u64, Path)>,
 }
 
-impl Rules {
+impl DeclaredRules {
     /// Checks the rules of `x-kubernetes-validations`. `is_resource` means that the schema describes a whole object,
     /// embedded or not. `count` is how often its data can occur in one object, if the schema limits that.
     pub fn check(&mut self, at: &Path, owner: &Value, is_resource: bool, count: Option<u64>) {
@@ -39,7 +39,7 @@ impl Rules {
         let mut environment = schema();
         let mut of = Type::Dyn;
         let mut least = 1;
-        let (table, id) = Table::of_place(owner, SchemaPosition { is_root: is_resource, is_open: false });
+        let (table, id) = SchemaTable::of_place(owner, SchemaPosition { is_root: is_resource, is_open: false });
         if let Some(declared) = declare(&mut environment, "selfType", &table, id) {
             environment.set_shape(declared.shape);
             (of, least) = (declared.of, declared.least);
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn the_dearest_are_named() {
-        let mut rules = Rules::default();
+        let mut rules = DeclaredRules::default();
         for (name, cost) in
             [("a", 999_999), ("b", 2_000_000), ("c", 9_000_000), ("d", 1_000_000), ("e", 9_000_000), ("f", 90_000_000)]
         {

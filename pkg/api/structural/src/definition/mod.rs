@@ -8,13 +8,13 @@ mod standard;
 mod tests;
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use cel::pattern::fault;
 use serde_json::Value;
 
 use crate::{EMBEDDED, INT_OR_STRING, PRESERVE};
-use expressions::Rules;
-use standard::{Where, standard};
+use expressions::DeclaredRules;
+use standard::{SchemaLocation, standard};
 
 /// Checks `validation.openAPIV3Schema`. `has_status` means that the status is a separate endpoint. With `is_new`, CEL
 /// rules are compiled if the schema is structural.
@@ -31,14 +31,14 @@ pub fn validate(errors: &mut ErrorList, at: &Path, validation: &Value, has_statu
         errors.push(Error::forbidden(&at.child("nullable"), "nullable cannot be true at the root"));
     }
     let before = errors.len();
-    structural(errors, &at, schema, Level::Root);
+    structural(errors, &at, schema, SchemaLevel::Root);
     complete_all(errors, &at, schema);
     if errors.len() == before {
         defaults::validate(errors, &at, schema, defaults::DefaultPosition::ROOT);
     }
     let compile = is_new && errors.len() == before;
-    let mut rules = Rules::default();
-    standard(errors, &mut rules, &at, schema, Where::root(compile));
+    let mut rules = DeclaredRules::default();
+    standard(errors, &mut rules, &at, schema, SchemaLocation::root(compile));
     rules.finish(errors, &at);
 }
 
@@ -88,7 +88,7 @@ fn root_with_status(errors: &mut ErrorList, at: &Path, schema: &Value) {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Level {
+enum SchemaLevel {
     Root,
     Item,
     Field,
@@ -98,13 +98,13 @@ enum Level {
 const JUNCTORS: [&str; 3] = ["allOf", "anyOf", "oneOf"];
 
 /// Every part of a structural schema declares its type exactly once, outside of alternatives.
-fn structural(errors: &mut ErrorList, at: &Path, schema: &Value, level: Level) {
+fn structural(errors: &mut ErrorList, at: &Path, schema: &Value, level: SchemaLevel) {
     let kind = schema.text("type");
     if kind.is_empty() && !schema.flag(INT_OR_STRING) && !schema.flag(PRESERVE) {
         let place = match level {
-            Level::Root => "at the root",
-            Level::Item => "for specified array items",
-            Level::Field => "for specified object fields",
+            SchemaLevel::Root => "at the root",
+            SchemaLevel::Item => "for specified array items",
+            SchemaLevel::Field => "for specified object fields",
         };
         errors.push(Error::required(&at.child("type"), format!("must not be empty {place}")));
     }
@@ -112,30 +112,30 @@ fn structural(errors: &mut ErrorList, at: &Path, schema: &Value, level: Level) {
         errors.push(Error::required(&at.child("items"), "must be specified"));
     }
     if schema.field("items").is_object() {
-        structural(errors, &at.child("items"), schema.field("items"), Level::Item);
+        structural(errors, &at.child("items"), schema.field("items"), SchemaLevel::Item);
     }
     for (name, property) in schema.entries("properties") {
-        structural(errors, &at.child("properties").key(name), property, Level::Field);
+        structural(errors, &at.child("properties").key(name), property, SchemaLevel::Field);
     }
     let additional = schema.field("additionalProperties");
-    if !additional.is_null() && level == Level::Root {
+    if !additional.is_null() && level == SchemaLevel::Root {
         errors.push(Error::forbidden(&at.child("additionalProperties"), "must not be used at the root"));
     }
     if additional.is_object() {
-        structural(errors, &at.child("additionalProperties"), additional, Level::Field);
+        structural(errors, &at.child("additionalProperties"), additional, SchemaLevel::Field);
     }
     alternatives(errors, at, schema, schema.flag(INT_OR_STRING));
     resource(errors, at, schema, level);
 }
 
 /// Checks the type and the well-known fields of a whole object, at the root or embedded.
-fn resource(errors: &mut ErrorList, at: &Path, schema: &Value, level: Level) {
+fn resource(errors: &mut ErrorList, at: &Path, schema: &Value, level: SchemaLevel) {
     let embedded = schema.flag(EMBEDDED);
     let properties = schema.field("properties");
-    if level == Level::Root || embedded {
+    if level == SchemaLevel::Root || embedded {
         let kind = schema.text("type");
         let path = at.child("type");
-        let why = if level == Level::Root {
+        let why = if level == SchemaLevel::Root {
             "must be object at the root"
         } else {
             "must be object if x-kubernetes-embedded-resource is true"
@@ -153,7 +153,7 @@ fn resource(errors: &mut ErrorList, at: &Path, schema: &Value, level: Level) {
             }
         }
     }
-    if level == Level::Root && properties.has("metadata") && !only_names(properties.field("metadata")) {
+    if level == SchemaLevel::Root && properties.has("metadata") && !only_names(properties.field("metadata")) {
         let why = "must not specify anything other than name and generateName, but metadata is implicitly specified";
         errors.push(Error::forbidden(&at.child("properties").key("metadata"), why));
     }

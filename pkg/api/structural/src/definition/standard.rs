@@ -2,17 +2,17 @@
 //! and how lists and maps merge.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use apimachinery::validation::repeats;
 use serde_json::Value;
 
-use super::expressions::Rules;
-use crate::path::{self, Brackets};
+use super::expressions::DeclaredRules;
+use crate::path::{self, BracketSyntax};
 use crate::{EMBEDDED, PRESERVE};
 
 /// The position of a schema.
 #[derive(Clone, Copy, Default)]
-pub struct Where {
+pub struct SchemaLocation {
     root: bool,
     /// Inside `apiVersion`, `kind` or `metadata` of an object.
     in_meta: bool,
@@ -24,7 +24,7 @@ pub struct Where {
     count: Option<u64>,
 }
 
-impl Where {
+impl SchemaLocation {
     /// `compile` if expressions are new.
     pub const fn root(compile: bool) -> Self {
         Self { root: true, in_meta: false, no_default: None, compile, count: Some(1) }
@@ -44,7 +44,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 
 /// Checks the rules for every schema, structural or not. Expressions are checked only if everything else is valid.
-pub fn standard(errors: &mut ErrorList, rules: &mut Rules, at: &Path, schema: &Value, place: Where) {
+pub fn standard(errors: &mut ErrorList, rules: &mut DeclaredRules, at: &Path, schema: &Value, place: SchemaLocation) {
     let before = errors.len();
     let kind = schema.text("type");
     if !kind.is_empty() && !TYPES.contains(&kind) {
@@ -87,9 +87,9 @@ pub fn standard(errors: &mut ErrorList, rules: &mut Rules, at: &Path, schema: &V
 }
 
 /// Checks the schemas inside `schema`.
-fn inner(errors: &mut ErrorList, rules: &mut Rules, at: &Path, schema: &Value, place: Where) {
+fn inner(errors: &mut ErrorList, rules: &mut DeclaredRules, at: &Path, schema: &Value, place: SchemaLocation) {
     let count = place.count.zip(parts(schema)).map(|(count, parts)| count.saturating_mul(parts));
-    let below = Where { root: false, count, ..place };
+    let below = SchemaLocation { root: false, count, ..place };
     let additional = schema.field("additionalProperties");
     let restricts = !additional.is_null() && *additional != true;
     if restricts && schema.entries("properties").next().is_some() {
@@ -98,7 +98,7 @@ fn inner(errors: &mut ErrorList, rules: &mut Rules, at: &Path, schema: &Value, p
     }
     if additional.is_object() {
         let reason = "inside additionalProperties applying to object metadata";
-        let below = if place.in_meta { Where { no_default: Some(reason), ..below } } else { below };
+        let below = if place.in_meta { SchemaLocation { no_default: Some(reason), ..below } } else { below };
         standard(errors, rules, &at.child("additionalProperties"), additional, below);
     }
     for (name, property) in schema.entries("properties") {
@@ -117,7 +117,7 @@ fn inner(errors: &mut ErrorList, rules: &mut Rules, at: &Path, schema: &Value, p
         }
         standard(errors, rules, &at.child("properties").key(name), property, below);
     }
-    let alternative = Where { compile: false, ..below };
+    let alternative = SchemaLocation { compile: false, ..below };
     if schema.has("not") {
         standard(errors, rules, &at.child("not"), schema.field("not"), alternative);
     }
@@ -298,7 +298,7 @@ fn validation_rule(errors: &mut ErrorList, at: &Path, schema: &Value, rule: &Val
     if has_newlines(path) {
         errors.push(Error::invalid(&path_at, path, "fieldPath must not contain line breaks"));
     }
-    if path::find(schema, path, Brackets::Allowed).is_err() {
+    if path::find(schema, path, BracketSyntax::Allowed).is_err() {
         errors.push(Error::invalid(&path_at, path, "fieldPath must be a valid path"));
     }
 }

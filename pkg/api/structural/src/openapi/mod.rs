@@ -1,7 +1,7 @@
 //! OpenAPI documents of custom kinds, which `kubectl explain` and client generators read.
 //!
 //! [`v3`] builds the document of a group version, [`v2`] the part of custom kinds in the common document. Both match
-//! upstream's, with the descriptions from the documents of built-in kinds, which are passed in as [`Shared`].
+//! upstream's, with the descriptions from the documents of built-in kinds, which are passed in as [`SharedOpenApiParts`].
 
 mod paths;
 mod schemas;
@@ -12,17 +12,17 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::{Map, Value, json};
 
-use schemas::Form;
+use schemas::OpenApiVersion;
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 
 /// Parts of the built-in kinds' documents that custom kinds reuse: schemas such as that of metadata, and request
 /// parameters.
 #[derive(Debug)]
-pub struct Shared {
+pub struct SharedOpenApiParts {
     schemas: Map<String, Value>,
     parameters: BTreeMap<String, Value>,
     /// `apiVersion`, `kind` and `metadata` of an object and of a list.
@@ -30,7 +30,7 @@ pub struct Shared {
     list: Map<String, Value>,
 }
 
-impl Shared {
+impl SharedOpenApiParts {
     /// Extracts them from the v3 document of `apps/v1`.
     pub fn new(apps: &Value) -> Self {
         let schemas = apps.field("components").field("schemas");
@@ -56,14 +56,14 @@ impl Shared {
 
 /// One served version of a custom kind.
 #[derive(Clone, Copy)]
-struct Kind<'a> {
+struct PublishedKind<'a> {
     group: &'a str,
     version: &'a str,
     spec: &'a Value,
     own: &'a Value,
 }
 
-impl<'a> Kind<'a> {
+impl<'a> PublishedKind<'a> {
     /// The kind of a definition in one version, if that is served.
     fn new(spec: &'a Value, version: &'a str) -> Option<Self> {
         let own = spec.list("versions").iter().find(|own| own.text("name") == version && own.flag("served"))?;
@@ -81,7 +81,7 @@ impl<'a> Kind<'a> {
     }
 
     /// The schemas of an object and of a list of them.
-    fn schemas(&self, shared: &Shared, form: Form) -> [(String, Value); 2] {
+    fn schemas(&self, shared: &SharedOpenApiParts, form: OpenApiVersion) -> [(String, Value); 2] {
         let kind = self.name("kind");
         let list_kind = self.name("listKind");
         let gvk = |kind: &str| json!([{ "group": self.group, "version": self.version, "kind": kind }]);
@@ -106,12 +106,12 @@ impl<'a> Kind<'a> {
 
 /// The v3 document of a group version with all custom kinds served in it. `specs` has the `spec` of each definition in
 /// the group.
-pub fn v3(shared: &Shared, specs: &[&Value], version: &str) -> Value {
+pub fn v3(shared: &SharedOpenApiParts, specs: &[&Value], version: &str) -> Value {
     let mut paths = Map::new();
     let mut schemas = Map::new();
-    for kind in specs.iter().filter_map(|spec| Kind::new(spec, version)) {
+    for kind in specs.iter().filter_map(|spec| PublishedKind::new(spec, version)) {
         paths.extend(kind.paths(shared));
-        schemas.extend(kind.schemas(shared, Form::V3));
+        schemas.extend(kind.schemas(shared, OpenApiVersion::V3));
     }
     let mut document = json!({
         "openapi": "3.0.0", "info": { "title": "Kubernetes CRD Swagger", "version": "v0.1.0" },
@@ -122,7 +122,7 @@ pub fn v3(shared: &Shared, specs: &[&Value], version: &str) -> Value {
 }
 
 /// Adds the shared schemas that a document refers to, directly or indirectly.
-fn add_referenced(shared: &Shared, document: &mut Value) {
+fn add_referenced(shared: &SharedOpenApiParts, document: &mut Value) {
     let mut missing = Vec::new();
     references(document, &mut missing);
     let mut added = Map::new();
@@ -139,7 +139,7 @@ fn add_referenced(shared: &Shared, document: &mut Value) {
 fn references(value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(fields) => {
-            if let Some(name) = fields.text("$ref").strip_prefix(Form::V3.prefix()) {
+            if let Some(name) = fields.text("$ref").strip_prefix(OpenApiVersion::V3.prefix()) {
                 found.push(name.to_owned());
             }
             fields.values().for_each(|value| references(value, found));
@@ -150,14 +150,14 @@ fn references(value: &Value, found: &mut Vec<String>) {
 }
 
 /// The `definitions` and `paths` of custom kinds in the common v2 document.
-pub fn v2(shared: &Shared, specs: &[&Value]) -> Value {
+pub fn v2(shared: &SharedOpenApiParts, specs: &[&Value]) -> Value {
     let mut paths = Map::new();
     let mut definitions = Map::new();
     for spec in specs {
         let versions = spec.list("versions").iter().map(|version| version.text("name"));
-        for kind in versions.filter_map(|version| Kind::new(spec, version)) {
+        for kind in versions.filter_map(|version| PublishedKind::new(spec, version)) {
             paths.extend(kind.paths(shared).into_iter().map(|(path, item)| (path, v2_form::of_path(&item))));
-            definitions.extend(kind.schemas(shared, Form::V2));
+            definitions.extend(kind.schemas(shared, OpenApiVersion::V2));
         }
     }
     json!({ "paths": paths, "definitions": definitions })

@@ -1,10 +1,10 @@
 //! The requests that a custom kind supports.
 
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::{Map, Value, json};
 
-use super::schemas::Form;
-use super::{Kind, META, Shared};
+use super::schemas::OpenApiVersion;
+use super::{META, PublishedKind, SharedOpenApiParts};
 
 /// Media types of request and response bodies.
 const MEDIA: [&str; 2] = ["application/json", "application/yaml"];
@@ -91,13 +91,13 @@ fn camel(text: &str, capital: bool) -> String {
 }
 
 fn content(media: &[&str], definition: &str) -> Value {
-    let schema = json!({ "schema": { "$ref": format!("{}{definition}", Form::V3.prefix()) } });
+    let schema = json!({ "schema": { "$ref": format!("{}{definition}", OpenApiVersion::V3.prefix()) } });
     media.iter().map(|media| ((*media).to_owned(), schema.clone())).collect()
 }
 
-impl Kind<'_> {
+impl PublishedKind<'_> {
     /// All paths of the kind, in v3 form.
-    pub fn paths(&self, shared: &Shared) -> Map<String, Value> {
+    pub fn paths(&self, shared: &SharedOpenApiParts) -> Map<String, Value> {
         let root = format!("/apis/{}/{}", self.group, self.version);
         let plural = self.name("plural");
         let is_namespaced = self.spec.text("scope") == "Namespaced";
@@ -122,7 +122,14 @@ impl Kind<'_> {
     }
 
     /// One path. Parameters that all its operations share are beside them.
-    fn path(&self, shared: &Shared, verbs: &[Verb], part: &str, suffix: Option<&str>, path: &[&str]) -> Value {
+    fn path(
+        &self,
+        shared: &SharedOpenApiParts,
+        verbs: &[Verb],
+        part: &str,
+        suffix: Option<&str>,
+        path: &[&str],
+    ) -> Value {
         let is_common = |name: &&str| verbs.len() == 1 && verbs[0].parameters.contains(name);
         let mut common: Vec<&str> = path.iter().copied().chain(["pretty"]).collect();
         common.extend(verbs[0].parameters.iter().copied().filter(|name| is_common(name)));

@@ -1,21 +1,21 @@
 //! Schemas in published form.
 
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::{Map, Value, json};
 
-use super::{Shared, v2_form};
+use super::{SharedOpenApiParts, v2_form};
 use crate::prune::make_whole;
 use crate::{EMBEDDED, INT_OR_STRING, PRESERVE};
 
 /// The OpenAPI version of a schema. v2 has no alternatives, defaults and nulls, so keywords that depend on them are
 /// omitted.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum OpenApiVersion {
     V2,
     V3,
 }
 
-impl Form {
+impl OpenApiVersion {
     /// Prefix of references to schemas.
     pub const fn prefix(self) -> &'static str {
         match self {
@@ -32,9 +32,9 @@ impl Form {
 }
 
 /// The schema of a whole object.
-pub fn of_object(schema: &Value, shared: &Shared, form: Form) -> Map<String, Value> {
+pub fn of_object(schema: &Value, shared: &SharedOpenApiParts, form: OpenApiVersion) -> Map<String, Value> {
     // If some fields were named, kubectl would report all others as errors.
-    if form == Form::V2 && schema.flag(PRESERVE) {
+    if form == OpenApiVersion::V2 && schema.flag(PRESERVE) {
         return Map::from_iter([("type".to_owned(), "object".into())]);
     }
     let mut published = of_part(schema, shared, form);
@@ -66,8 +66,8 @@ fn says_something(name: &str, value: &Value) -> bool {
     }
 }
 
-fn of_part(schema: &Value, shared: &Shared, form: Form) -> Map<String, Value> {
-    let is_v2 = form == Form::V2;
+fn of_part(schema: &Value, shared: &SharedOpenApiParts, form: OpenApiVersion) -> Map<String, Value> {
+    let is_v2 = form == OpenApiVersion::V2;
     // v2 cannot express that a value may be null or have unknown fields, and kubectl would report those as errors.
     let is_open = is_v2 && (schema.flag("nullable") || schema.flag(PRESERVE));
     let mut published = Map::new();
@@ -121,7 +121,7 @@ fn say_both_types(published: &mut Map<String, Value>) {
 }
 
 /// Adds the fields that every object has to an embedded one.
-fn add_identity(published: &mut Map<String, Value>, shared: &Shared, form: Form) {
+fn add_identity(published: &mut Map<String, Value>, shared: &SharedOpenApiParts, form: OpenApiVersion) {
     let properties = published.entry("properties").or_insert_with(|| json!({}));
     properties.as_object_mut().into_iter().for_each(|own| own.extend(form.of_shared(&shared.object)));
     let required = published.entry("required").or_insert_with(|| json!([]));

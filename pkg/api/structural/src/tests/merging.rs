@@ -3,36 +3,37 @@
 use apimachinery::decode::decode_yaml_documents;
 use apimachinery::gvk::GroupVersionKind;
 use apimachinery::managed::{
-    Applied, Filter, Managers, Operation, Updater, Versions, Writer, apply, track_create, track_update,
+    AppliedConfiguration, FieldManagers, ManagedFieldsUpdater, ManagerOperation, OwnershipFilter, VersionConverter,
+    WritingManager, apply, track_create, track_update,
 };
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::{MergeSchema, TypeId};
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::{Map, Value, json};
 
 use super::{metadata, schemas, without_identity};
-use crate::Schemas;
+use crate::CrdSchemas;
 
 const CASES: &str = include_str!("merging.yaml");
 const API_VERSION: &str = "example.com/v1";
 
-struct Kind(Schemas);
+struct Kind(CrdSchemas);
 
-impl Versions for Kind {
+impl VersionConverter for Kind {
     fn schema(&self) -> &dyn MergeSchema {
         &self.0
     }
 
     fn root(&self, api_version: &str) -> Option<Option<TypeId>> {
-        (api_version == API_VERSION).then(|| self.0.version("v1").and_then(crate::Version::root))
+        (api_version == API_VERSION).then(|| self.0.version("v1").and_then(crate::VersionSchema::root))
     }
 
     fn convert(&self, object: &Value, _: &str) -> Value {
         object.clone()
     }
 
-    fn filter(&self) -> Filter {
-        Filter::NONE
+    fn filter(&self) -> OwnershipFilter {
+        OwnershipFilter::NONE
     }
 }
 
@@ -86,18 +87,22 @@ fn take(kind: &Kind, live: Option<&Value>, step: &Value) -> Result<Value, (&'sta
         }
     }
     let now = "2026-01-01T00:00:00Z";
-    let writer = |manager| Writer { manager, api_version: API_VERSION, subresource: "", now };
+    let writer = |manager| WritingManager { manager, api_version: API_VERSION, subresource: "", now };
     let complete = |object: &mut Value| {
         version.prune(object, &metadata).expect("an object");
         version.default(object);
         let errors: Vec<String> = version.validate(object, live).iter().map(ToString::to_string).collect();
         if errors.is_empty() { Ok(()) } else { Err(("error", errors.join(", ").into())) }
     };
-    let updater = Updater::new(kind);
+    let updater = ManagedFieldsUpdater::new(kind);
     if step.has("apply") {
         let gvk = GroupVersionKind::new("example.com", "v1", "Foo");
-        let applied =
-            Applied { config: &sent, kind: &gvk, writer: writer(step.text("apply")), force: step.flag("force") };
+        let applied = AppliedConfiguration {
+            config: &sent,
+            kind: &gvk,
+            writer: writer(step.text("apply")),
+            force: step.flag("force"),
+        };
         let mut object = apply(updater, live, applied).map_err(|error| match error.code() {
             409 => {
                 let causes = error.details().map(|details| details.causes.as_slice()).unwrap_or_default();
@@ -123,9 +128,9 @@ fn take(kind: &Kind, live: Option<&Value>, step: &Value) -> Result<Value, (&'sta
 
 /// Maps `manager Operation` to the paths of its fields.
 fn owners(object: &Value) -> Value {
-    let managers = Managers::decode(object.at("metadata/managedFields")).expect("a list");
-    let entry = |entry: apimachinery::managed::Entry| {
-        let operation = if entry.operation == Operation::Apply { "Apply" } else { "Update" };
+    let managers = FieldManagers::decode(object.at("metadata/managedFields")).expect("a list");
+    let entry = |entry: apimachinery::managed::ManagerEntry| {
+        let operation = if entry.operation == ManagerOperation::Apply { "Apply" } else { "Update" };
         let mut paths: Vec<String> = entry.fields.paths().iter().map(ToString::to_string).collect();
         paths.sort();
         (format!("{} {operation}", entry.manager), paths.into())

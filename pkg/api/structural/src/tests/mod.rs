@@ -5,10 +5,10 @@ mod properties;
 
 use apimachinery::decode::TypeError;
 use apimachinery::decode::decode_yaml_documents;
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::{Map, Value, json};
 
-use crate::{Schemas, Version};
+use crate::{CrdSchemas, VersionSchema};
 
 /// Tables of cases. The expected results are those of upstream's server.
 const TABLES: [(&str, &str); 4] = [
@@ -48,9 +48,9 @@ fn no_text_matches_a_pattern_that_is_none() {
 }
 
 /// Schemas of a kind with one version.
-pub fn schemas(schema: &Value, subresources: &Value) -> Schemas {
+pub fn schemas(schema: &Value, subresources: &Value) -> CrdSchemas {
     let version = json!({ "name": "v1", "schema": { "openAPIV3Schema": schema }, "subresources": subresources });
-    Schemas::new(&json!({ "versions": [version] }))
+    CrdSchemas::new(&json!({ "versions": [version] }))
 }
 
 /// A simplified conversion for metadata of embedded objects.
@@ -76,7 +76,7 @@ pub fn metadata(value: &mut Value) -> Result<Vec<String>, TypeError> {
 
 /// Runs a case: `new` is sent to the endpoint `part`, as an update of `old` if there is one. It may become another
 /// object (called `cn` for the n-th), lead to `warnings`, or be refused with `errors` (both in any order).
-fn run(version: &Version, document: &Value, (at, case): (usize, &Value)) -> Option<String> {
+fn run(version: &VersionSchema, document: &Value, (at, case): (usize, &Value)) -> Option<String> {
     let name = format!("c{at}");
     let whole = |part: &Value| {
         let mut object = json!({ "apiVersion": "example.com/v1", "kind": "Foo", "metadata": { "name": name } });

@@ -1,6 +1,6 @@
 //! Properties that hold for any schema and object.
 
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 

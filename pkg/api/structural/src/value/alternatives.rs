@@ -3,9 +3,9 @@
 use apimachinery::field::Error;
 use serde_json::Value;
 
-use super::Outcome;
+use super::ValidationOutcome;
 use crate::place::ValuePath;
-use crate::table::{Id, Limit, Node, Table};
+use crate::table::{SchemaId, SchemaNode, SchemaTable, ValueConstraint};
 
 /// An error about the value as a whole, which upstream reports without a path.
 fn composed(place: &ValuePath<'_>, what: &str) -> Error {
@@ -14,14 +14,14 @@ fn composed(place: &ValuePath<'_>, what: &str) -> Error {
 
 /// Results of trying alternatives in turn.
 #[derive(Default)]
-struct Tried {
+struct TriedAlternatives {
     fitting: usize,
-    first: Option<Outcome>,
-    nearest: Option<Outcome>,
+    first: Option<ValidationOutcome>,
+    nearest: Option<ValidationOutcome>,
 }
 
-impl Tried {
-    fn add(&mut self, outcome: Outcome) {
+impl TriedAlternatives {
+    fn add(&mut self, outcome: ValidationOutcome) {
         if outcome.fits() {
             self.fitting += 1;
             self.nearest = None;
@@ -32,25 +32,33 @@ impl Tried {
     }
 }
 
-impl Table {
-    pub(super) fn check_alternatives(&self, outcome: &mut Outcome, node: &Node, place: &ValuePath<'_>, value: &Value) {
+impl SchemaTable {
+    pub(super) fn check_alternatives(
+        &self,
+        outcome: &mut ValidationOutcome,
+        node: &SchemaNode,
+        place: &ValuePath<'_>,
+        value: &Value,
+    ) {
         outcome.matches += 2;
         // Inside alternatives, unchanged values get no special treatment.
-        let check = |id: &Id| self.check(*id, place, value, None);
+        let check = |id: &SchemaId| self.check(*id, place, value, None);
         for limit in &node.limits {
             match limit {
-                Limit::AnyOf(any) => check_any(outcome, place, any.iter().map(check)),
-                Limit::OneOf(one) => check_one(outcome, place, one.iter().map(check)),
-                Limit::AllOf(all) => check_all(outcome, place, all.iter().map(check).collect()),
-                Limit::Not(id) if check(id).fits() => outcome.push(composed(place, "not validate the schema (not)")),
+                ValueConstraint::AnyOf(any) => check_any(outcome, place, any.iter().map(check)),
+                ValueConstraint::OneOf(one) => check_one(outcome, place, one.iter().map(check)),
+                ValueConstraint::AllOf(all) => check_all(outcome, place, all.iter().map(check).collect()),
+                ValueConstraint::Not(id) if check(id).fits() => {
+                    outcome.push(composed(place, "not validate the schema (not)"))
+                }
                 _ => {}
             }
         }
     }
 }
 
-fn check_any(outcome: &mut Outcome, place: &ValuePath<'_>, found: impl Iterator<Item = Outcome>) {
-    let mut tried = Tried::default();
+fn check_any(outcome: &mut ValidationOutcome, place: &ValuePath<'_>, found: impl Iterator<Item = ValidationOutcome>) {
+    let mut tried = TriedAlternatives::default();
     for found in found {
         tried.add(found);
         if tried.fitting > 0 {
@@ -63,8 +71,8 @@ fn check_any(outcome: &mut Outcome, place: &ValuePath<'_>, found: impl Iterator<
     tried.nearest.or(tried.first).into_iter().for_each(|found| outcome.merge(found));
 }
 
-fn check_one(outcome: &mut Outcome, place: &ValuePath<'_>, found: impl Iterator<Item = Outcome>) {
-    let mut tried = Tried::default();
+fn check_one(outcome: &mut ValidationOutcome, place: &ValuePath<'_>, found: impl Iterator<Item = ValidationOutcome>) {
+    let mut tried = TriedAlternatives::default();
     found.for_each(|found| tried.add(found));
     let found = match tried.fitting {
         0 => "Found none valid".to_owned(),
@@ -75,7 +83,7 @@ fn check_one(outcome: &mut Outcome, place: &ValuePath<'_>, found: impl Iterator<
     tried.nearest.into_iter().for_each(|found| outcome.merge(found));
 }
 
-fn check_all(outcome: &mut Outcome, place: &ValuePath<'_>, found: Vec<Outcome>) {
+fn check_all(outcome: &mut ValidationOutcome, place: &ValuePath<'_>, found: Vec<ValidationOutcome>) {
     let count = found.len();
     let fitting = found.iter().filter(|found| found.fits()).count();
     found.into_iter().for_each(|found| outcome.merge(found));

@@ -9,21 +9,21 @@ use scalars::{check_enum, check_number};
 use serde_json::{Map, Value};
 
 use crate::place::ValuePath;
-use crate::table::{Id, Limit, Node, Table, Values};
+use crate::table::{AdditionalProperties, SchemaId, SchemaNode, SchemaTable, ValueConstraint};
 
 /// Maximum number of reported errors.
 const ERRORS_MAX: usize = 1_000;
 
 /// The result for a value.
 #[derive(Default)]
-struct Outcome {
+struct ValidationOutcome {
     errors: ErrorList,
     /// How much of the value matches. If several alternatives all fail, the one with the best match provides the
     /// errors.
     matches: usize,
 }
 
-impl Outcome {
+impl ValidationOutcome {
     fn fits(&self) -> bool {
         self.errors.is_empty()
     }
@@ -60,10 +60,10 @@ impl ValuePath<'_> {
 /// A value before an update.
 type Old<'a> = Option<&'a Value>;
 
-impl Table {
+impl SchemaTable {
     /// All errors of a value whose path is `base`. `old` is the value before an update; errors in unchanged parts are
     /// ignored.
-    pub fn faults(&self, id: Id, base: &Path, value: &Value, old: Old<'_>) -> ErrorList {
+    pub fn faults(&self, id: SchemaId, base: &Path, value: &Value, old: Old<'_>) -> ErrorList {
         let place = ValuePath::root(base);
         let errors = self.check(id, &place, value, None).errors;
         match old {
@@ -74,7 +74,7 @@ impl Table {
     }
 
     /// Like [`Self::check`], but unchanged values are accepted.
-    fn ratchet(&self, id: Id, place: &ValuePath<'_>, value: &Value, old: Old<'_>) -> Outcome {
+    fn ratchet(&self, id: SchemaId, place: &ValuePath<'_>, value: &Value, old: Old<'_>) -> ValidationOutcome {
         let mut outcome = self.check(id, place, value, old);
         if !outcome.fits() && old.is_some_and(|old| self.is_same(id, old, value)) {
             outcome.errors.clear();
@@ -82,9 +82,9 @@ impl Table {
         outcome
     }
 
-    fn check(&self, id: Id, place: &ValuePath<'_>, value: &Value, old: Old<'_>) -> Outcome {
+    fn check(&self, id: SchemaId, place: &ValuePath<'_>, value: &Value, old: Old<'_>) -> ValidationOutcome {
         let node = self.node(id);
-        let mut outcome = Outcome::default();
+        let mut outcome = ValidationOutcome::default();
         self.check_type(&mut outcome, node, place, value);
         if !value.is_null() {
             self.check_alternatives(&mut outcome, node, place, value);
@@ -103,7 +103,14 @@ impl Table {
         outcome
     }
 
-    fn check_items(&self, outcome: &mut Outcome, node: &Node, place: &ValuePath<'_>, items: &[Value], old: Old<'_>) {
+    fn check_items(
+        &self,
+        outcome: &mut ValidationOutcome,
+        node: &SchemaNode,
+        place: &ValuePath<'_>,
+        items: &[Value],
+        old: Old<'_>,
+    ) {
         if let Some(of) = node.items {
             let keyed = self.keyed(node, old);
             for (i, item) in items.iter().enumerate() {
@@ -114,10 +121,10 @@ impl Table {
         let count = count(items.len());
         for limit in &node.limits {
             match limit {
-                Limit::MinItems(min) if count < *min => {
+                ValueConstraint::MinItems(min) if count < *min => {
                     outcome.push(place.fault(count, &format!("should have at least {min} items")));
                 }
-                Limit::MaxItems(max) if count > *max => outcome.push(too_many(place, items.len(), *max)),
+                ValueConstraint::MaxItems(max) if count > *max => outcome.push(too_many(place, items.len(), *max)),
                 _ => {}
             }
         }
@@ -126,8 +133,8 @@ impl Table {
 
     fn check_fields(
         &self,
-        outcome: &mut Outcome,
-        node: &Node,
+        outcome: &mut ValidationOutcome,
+        node: &SchemaNode,
         place: &ValuePath<'_>,
         fields: &Map<String, Value>,
         old: Old<'_>,
@@ -136,10 +143,12 @@ impl Table {
         let count = count(fields.len());
         for limit in &node.limits {
             match limit {
-                Limit::MinProperties(min) if count < *min => {
+                ValueConstraint::MinProperties(min) if count < *min => {
                     outcome.push(place.fault(count, &format!("should have at least {min} properties")));
                 }
-                Limit::MaxProperties(max) if count > *max => outcome.push(too_many(place, fields.len(), *max)),
+                ValueConstraint::MaxProperties(max) if count > *max => {
+                    outcome.push(too_many(place, fields.len(), *max))
+                }
                 _ => {}
             }
         }
@@ -147,15 +156,18 @@ impl Table {
             let before = || old.and_then(|old| old.get(name));
             match (self.property(node, name), node.values) {
                 (Some(of), _) => outcome.merge(self.ratchet(of, &place.field(name), value, before())),
-                (None, Values::Of(of)) => outcome.merge(self.ratchet(of, &place.key(name), value, before())),
-                (None, Values::Forbidden) => {
+                (None, AdditionalProperties::Of(of)) => {
+                    outcome.merge(self.ratchet(of, &place.key(name), value, before()))
+                }
+                (None, AdditionalProperties::Forbidden) => {
                     let what = format!("{}.{name} in body is a forbidden property", place.name());
                     outcome.push(Error::invalid(&place.named_path(), name.as_str(), what));
                 }
-                (None, Values::Any | Values::Unsaid) => {}
+                (None, AdditionalProperties::Any | AdditionalProperties::Unsaid) => {}
             }
         }
-        let required = node.limit(|limit| if let Limit::Required(names) = limit { Some(names) } else { None });
+        let required =
+            node.limit(|limit| if let ValueConstraint::Required(names) = limit { Some(names) } else { None });
         for name in required.into_iter().flatten().map(|name| self.name(*name)) {
             if !fields.contains_key(name) {
                 outcome.push(Error::required(&place.key(name).named_path(), ""));

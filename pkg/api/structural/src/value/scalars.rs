@@ -3,10 +3,10 @@
 use apimachinery::field::{Error, go_float};
 use serde_json::{Number, Value};
 
-use super::{Outcome, count};
+use super::{ValidationOutcome, count};
 use crate::format;
 use crate::place::ValuePath;
-use crate::table::{Flags, Kind, Limit, Node, Table};
+use crate::table::{SchemaFlags, SchemaNode, SchemaTable, SchemaType, ValueConstraint};
 
 /// The type of a value, and the format that upstream's validator assigns to it.
 fn type_of(value: &Value) -> (&'static str, &'static str) {
@@ -29,16 +29,22 @@ fn is_whole(number: f64) -> bool {
     number.abs() <= SAFE_MAX && (difference == 0.0 || difference / (number.abs() + number.trunc().abs()) < NEAR)
 }
 
-impl Table {
-    fn format(&self, node: &Node) -> Option<&str> {
-        node.limit(|limit| if let Limit::Format(name) = limit { Some(self.name(*name)) } else { None })
+impl SchemaTable {
+    fn format(&self, node: &SchemaNode) -> Option<&str> {
+        node.limit(|limit| if let ValueConstraint::Format(name) = limit { Some(self.name(*name)) } else { None })
     }
 
-    pub(super) fn check_type(&self, outcome: &mut Outcome, node: &Node, place: &ValuePath<'_>, value: &Value) {
+    pub(super) fn check_type(
+        &self,
+        outcome: &mut ValidationOutcome,
+        node: &SchemaNode,
+        place: &ValuePath<'_>,
+        value: &Value,
+    ) {
         let single = [node.kind.name()];
         let wanted: &[&str] = match node.kind {
-            _ if node.is(Flags::INT_OR_STRING) => &["integer", "string"],
-            Kind::Any => &[],
+            _ if node.is(SchemaFlags::INT_OR_STRING) => &["integer", "string"],
+            SchemaType::Any => &[],
             _ => &single,
         };
         let format = self.format(node);
@@ -46,13 +52,19 @@ impl Table {
             return;
         }
         outcome.matches += 1;
-        match type_fault(wanted, format, node.is(Flags::NULLABLE), value) {
+        match type_fault(wanted, format, node.is(SchemaFlags::NULLABLE), value) {
             Some((wanted, got)) => outcome.push(place.wrong_type(&wanted, got)),
             None => outcome.matches += 1,
         }
     }
 
-    pub(super) fn check_text(&self, outcome: &mut Outcome, node: &Node, place: &ValuePath<'_>, text: &str) {
+    pub(super) fn check_text(
+        &self,
+        outcome: &mut ValidationOutcome,
+        node: &SchemaNode,
+        place: &ValuePath<'_>,
+        text: &str,
+    ) {
         outcome.matches += 1;
         self.text_fault(node, place, text).into_iter().for_each(|fault| outcome.push(fault));
         if let Some(format) = self.format(node) {
@@ -64,16 +76,16 @@ impl Table {
     }
 
     /// The first constraint that a text violates.
-    fn text_fault(&self, node: &Node, place: &ValuePath<'_>, text: &str) -> Option<Error> {
+    fn text_fault(&self, node: &SchemaNode, place: &ValuePath<'_>, text: &str) -> Option<Error> {
         let length = || count(text.chars().count());
         node.limit(|limit| match limit {
-            Limit::MaxLength(max) if length() > *max => {
+            ValueConstraint::MaxLength(max) if length() > *max => {
                 Some(Error::too_long(&place.named_path(), usize::try_from(*max).unwrap_or(0)))
             }
-            Limit::MinLength(min) if length() < *min => {
+            ValueConstraint::MinLength(min) if length() < *min => {
                 Some(place.fault(text, &format!("should be at least {min} chars long")))
             }
-            Limit::Pattern(pattern) => {
+            ValueConstraint::Pattern(pattern) => {
                 let pattern = self.pattern(*pattern);
                 match pattern.matches(text) {
                     Ok(true) => None,
@@ -109,10 +121,10 @@ fn type_fault(wanted: &[&str], format: Option<&str>, nullable: bool, value: &Val
     }
 }
 
-pub(super) fn check_number(outcome: &mut Outcome, node: &Node, place: &ValuePath<'_>, number: &Number) {
+pub(super) fn check_number(outcome: &mut ValidationOutcome, node: &SchemaNode, place: &ValuePath<'_>, number: &Number) {
     outcome.matches += 2;
     for limit in &node.limits {
-        if let Limit::MultipleOf(of) = limit
+        if let ValueConstraint::MultipleOf(of) = limit
             && of.get() <= 0.0
         {
             outcome.push(no_factor(place, of.get(), number.is_i64()));
@@ -136,30 +148,34 @@ fn no_factor(place: &ValuePath<'_>, of: f64, is_whole: bool) -> Error {
 }
 
 /// Whole numbers are compared as integers, so limits lose their fractions.
-fn whole_fault(limit: &Limit, number: i64) -> Option<String> {
+fn whole_fault(limit: &ValueConstraint, number: i64) -> Option<String> {
     let whole = |limit: f64| limit as i64;
     match limit {
         // Upstream refuses every whole number here, because it truncates the factor to zero.
-        Limit::MultipleOf(of) if whole(of.get()) == 0 => fraction_fault(limit, number as f64),
-        Limit::MultipleOf(of) if number % whole(of.get()) != 0 => {
+        ValueConstraint::MultipleOf(of) if whole(of.get()) == 0 => fraction_fault(limit, number as f64),
+        ValueConstraint::MultipleOf(of) if number % whole(of.get()) != 0 => {
             Some(format!("should be a multiple of {}", whole(of.get())))
         }
-        Limit::Minimum(min, exclusive) => too_small(number, whole(min.get()), *exclusive, |min| min.to_string()),
-        Limit::Maximum(max, exclusive) => too_large(number, whole(max.get()), *exclusive, |max| max.to_string()),
+        ValueConstraint::Minimum(min, exclusive) => {
+            too_small(number, whole(min.get()), *exclusive, |min| min.to_string())
+        }
+        ValueConstraint::Maximum(max, exclusive) => {
+            too_large(number, whole(max.get()), *exclusive, |max| max.to_string())
+        }
         _ => None,
     }
 }
 
-fn fraction_fault(limit: &Limit, number: f64) -> Option<String> {
+fn fraction_fault(limit: &ValueConstraint, number: f64) -> Option<String> {
     match limit {
-        Limit::MultipleOf(of) => {
+        ValueConstraint::MultipleOf(of) => {
             let of = of.get();
             let inverse = 1.0 / of;
             let times = if of < 1.0 { inverse * number } else { number / of };
             (!is_whole(times)).then(|| format!("should be a multiple of {}", go_float(of)))
         }
-        Limit::Minimum(min, exclusive) => too_small(number, min.get(), *exclusive, go_float),
-        Limit::Maximum(max, exclusive) => too_large(number, max.get(), *exclusive, go_float),
+        ValueConstraint::Minimum(min, exclusive) => too_small(number, min.get(), *exclusive, go_float),
+        ValueConstraint::Maximum(max, exclusive) => too_large(number, max.get(), *exclusive, go_float),
         _ => None,
     }
 }
@@ -192,9 +208,9 @@ fn is_one(known: &Value, value: &Value) -> bool {
     }
 }
 
-pub(super) fn check_enum(outcome: &mut Outcome, node: &Node, place: &ValuePath<'_>, value: &Value) {
+pub(super) fn check_enum(outcome: &mut ValidationOutcome, node: &SchemaNode, place: &ValuePath<'_>, value: &Value) {
     outcome.matches += 1;
-    let known = node.limit(|limit| if let Limit::Enum(known) = limit { Some(known) } else { None });
+    let known = node.limit(|limit| if let ValueConstraint::Enum(known) = limit { Some(known) } else { None });
     let Some(known) = known.filter(|known| !known.iter().any(|known| is_one(known, value))) else { return };
     let text = |known: &Value| known.as_str().map_or_else(|| known.to_string(), str::to_owned);
     let known: Vec<String> = known.iter().take(NAMED_MAX).map(text).collect();

@@ -5,26 +5,26 @@ use std::pin::pin;
 
 use anyhow::{Context as _, bail};
 use component_base::clock::{Clock as _, SystemClock};
-use config::offsite::Moment;
-use config::snapshots::{DrillOptions, Output};
+use config::offsite::RestorePoint;
+use config::snapshots::{DrillOptions, ListFormat};
 use host::service;
-use offsite::lines::Id;
-use offsite::moment::Findings;
+use offsite::lines::LineId;
+use offsite::moment::DamageReport;
 use serde::Serialize;
 
-use super::source::{self, Source};
+use super::source::{self, SnapshotSource};
 use crate::restore::format_time;
 
 /// The result of a drill. Numbers are zero, and texts null, if nothing could be restored.
 #[derive(Default, Serialize)]
-struct Report {
+struct DrillReport {
     /// Whether the same restore would succeed.
     ok: bool,
     /// The last revision of the backed-up cluster that the result contains.
     revision: u64,
     time: Option<String>,
     objects: usize,
-    line: Option<Id>,
+    line: Option<LineId>,
     problems: Vec<String>,
     /// Damage that makes no difference to this restore.
     notes: Vec<String>,
@@ -32,13 +32,13 @@ struct Report {
     age_seconds: u64,
 }
 
-/// `folder` has this machine's snapshots, which count only if no bucket is set.
+/// `directory` has this machine's snapshots, which count only if no bucket is set.
 pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> {
     options.keep.as_deref().map(backup::drill::check_unused).transpose()?;
-    let mut report = Report::default();
+    let mut report = DrillReport::default();
     let outcome = drill(&options, directory, &mut report).await;
     report.ok = outcome.is_ok();
-    if options.output == Output::Json {
+    if options.output == ListFormat::Json {
         report.problems.extend(outcome.as_ref().err().map(|error| format!("{error:#}")));
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
@@ -47,18 +47,18 @@ pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> 
     outcome.context("a restore would fail")
 }
 
-async fn drill(options: &DrillOptions, directory: &Path, report: &mut Report) -> anyhow::Result<()> {
+async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillReport) -> anyhow::Result<()> {
     let mut wanted = options.source.clone();
-    let mut findings = Findings::default();
+    let mut findings = DamageReport::default();
     let directory = (!wanted.bucket.etcd_s3).then_some(directory);
     let mut found = source::read(&wanted, directory, &mut findings).await;
     let mut outcome = Ok(());
     // The restore would fail, but the administrator also needs to know how much is left.
     if let Some(&offsite::Error::Incomplete { last, .. }) = found.as_ref().err().and_then(|error| error.downcast_ref())
     {
-        wanted.to = Some(Moment(Some(last)));
+        wanted.to = Some(RestorePoint(Some(last)));
         outcome = found.map(drop);
-        found = source::read(&wanted, directory, &mut Findings::default()).await;
+        found = source::read(&wanted, directory, &mut DamageReport::default()).await;
     }
     (report.problems, report.notes) = (findings.problems, findings.notes);
     let checked = match found {
@@ -68,8 +68,12 @@ async fn drill(options: &DrillOptions, directory: &Path, report: &mut Report) ->
     outcome.and(checked)
 }
 
-async fn restore_and_check(found: Source, options: &DrillOptions, report: &mut Report) -> anyhow::Result<()> {
-    let Source { path, archive, replaces } = found;
+async fn restore_and_check(
+    found: SnapshotSource,
+    options: &DrillOptions,
+    report: &mut DrillReport,
+) -> anyhow::Result<()> {
+    let SnapshotSource { path, archive, replaces } = found;
     let header = archive.header.clone();
     let now = SystemClock.wall().as_secs();
     let keys = pki::KeySet::secret_keys_in(&archive.files, options.secrets_encryption_key_file.as_deref())?;
@@ -94,7 +98,7 @@ async fn restore_and_check(found: Source, options: &DrillOptions, report: &mut R
     report.revision = header.revision;
     report.time = Some(format_time(header.created));
     report.objects = objects;
-    report.line = header.cluster.map(Id);
+    report.line = header.cluster.map(LineId);
     report.age_seconds = now.saturating_sub(header.created);
     let Some(first) = unreadable.first() else { return Ok(()) };
     bail!(
@@ -103,10 +107,10 @@ async fn restore_and_check(found: Source, options: &DrillOptions, report: &mut R
     )
 }
 
-fn print(report: &Report, kept: Option<&Path>) {
+fn print(report: &DrillReport, kept: Option<&Path>) {
     report.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     report.notes.iter().for_each(|note| eprintln!("note: {note}"));
-    let Report { revision, objects, time: Some(time), .. } = report else { return };
+    let DrillReport { revision, objects, time: Some(time), .. } = report else { return };
     let age = jiff::SignedDuration::from_secs(report.age_seconds.cast_signed());
     let result = format!("{objects} objects at revision {revision}: the state of {time}, {age:#} ago");
     if report.ok {

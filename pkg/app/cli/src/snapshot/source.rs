@@ -1,22 +1,22 @@
-//! Finds and reads a snapshot: in a file, in the server's folder, or in the bucket.
+//! Finds and reads a snapshot: in a file, in the server's directory, or in the bucket.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use backup::lineage::Replaced;
+use backup::lineage::ReplacedCluster;
 use backup::{Archive, restore};
-use component_base::proxy::Proxies;
-use config::offsite::{BucketOptions, Moment, SourceOptions};
+use component_base::proxy::ProxySettings;
+use config::offsite::{BucketOptions, RestorePoint, SourceOptions};
 use indicatif::ProgressBar;
-use offsite::moment::{self, Fetched, Findings, Wanted};
+use offsite::moment::{self, DamageReport, FetchedArchive, RestoreTarget};
 use offsite::{Bucket, RecoveryKey, without_ending};
 
 const NO_BUCKET: &str = "no bucket is set: give --etcd-s3 and its flags, or a --config with them";
 
 pub fn open_bucket(options: &BucketOptions) -> anyhow::Result<Option<Bucket>> {
     if options.etcd_s3 {
-        Proxies::read(|name| std::env::var(name).ok(), &[]).install();
+        ProxySettings::read(|name| std::env::var(name).ok(), &[]).install();
     }
     options.open()
 }
@@ -36,28 +36,33 @@ pub fn name_in<'a>(bucket: Option<&'a Bucket>, name: &'a str) -> anyhow::Result<
 }
 
 /// A checked snapshot.
-pub struct Source {
+pub struct SnapshotSource {
     /// Its location, for messages.
     pub path: PathBuf,
     pub archive: Archive,
     /// The lines in the bucket from which a restore takes over. `None` leaves it to the restored server to look.
-    pub replaces: Option<Vec<Replaced>>,
+    pub replaces: Option<Vec<ReplacedCluster>>,
 }
 
 /// Prefers a local file to one of the same name in the bucket, and prints the damage that it meets.
-pub async fn read_and_warn(source: &SourceOptions, directory: &Path) -> anyhow::Result<Source> {
-    let mut findings = Findings::default();
+pub async fn read_and_warn(source: &SourceOptions, directory: &Path) -> anyhow::Result<SnapshotSource> {
+    let mut findings = DamageReport::default();
     let outcome = read(source, Some(directory), &mut findings).await;
     findings.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
     findings.notes.iter().for_each(|note| eprintln!("note: {note}"));
     outcome
 }
 
-/// Without the `folder` of local snapshots, a plain name means the bucket's snapshot.
-pub async fn read(source: &SourceOptions, directory: Option<&Path>, findings: &mut Findings) -> anyhow::Result<Source> {
+/// Without the `directory` of local snapshots, a plain name means the bucket's snapshot.
+pub async fn read(
+    source: &SourceOptions,
+    directory: Option<&Path>,
+    findings: &mut DamageReport,
+) -> anyhow::Result<SnapshotSource> {
     let Some(file) = &source.file else { return read_moment(source, findings).await };
     let name = file.to_string_lossy();
-    let local = directory.and_then(|directory| [file.clone(), directory.join(file)].into_iter().find(|path| path.exists()));
+    let local =
+        directory.and_then(|directory| [file.clone(), directory.join(file)].into_iter().find(|path| path.exists()));
     let bucket = if local.is_some() { None } else { open_bucket(&source.bucket)? };
     let plain = bucket.as_ref().filter(|_| !name.contains('/')).map(|bucket| (bucket, without_ending(&name)));
     if let Some((bucket, name)) = name_in(bucket.as_ref(), &name)?.or(plain) {
@@ -66,24 +71,24 @@ pub async fn read(source: &SourceOptions, directory: Option<&Path>, findings: &m
         // A key that may read but not list is enough for a snapshot by name.
         let survey = bucket.survey_with(Some(&key)).await.ok();
         let replaces = survey.map(|survey| survey.replaced_by_restore_of(&archive.header));
-        return Ok(Source { path: bucket.location(name).into(), archive, replaces });
+        return Ok(SnapshotSource { path: bucket.location(name).into(), archive, replaces });
     }
     let path = local.unwrap_or_else(|| file.clone());
-    Ok(Source { archive: read_file(source, &path)?, path, replaces: None })
+    Ok(SnapshotSource { archive: read_file(source, &path)?, path, replaces: None })
 }
 
-async fn read_moment(source: &SourceOptions, findings: &mut Findings) -> anyhow::Result<Source> {
+async fn read_moment(source: &SourceOptions, findings: &mut DamageReport) -> anyhow::Result<SnapshotSource> {
     let bucket = require_bucket(&source.bucket)?;
     let bar = ProgressBar::new(0);
     let progress = |done: usize, all: usize| {
         bar.set_length(all as u64);
         bar.set_position(done as u64);
     };
-    let wanted = Wanted { time: source.to.and_then(|Moment(time)| time), line: source.line };
+    let wanted = RestoreTarget { time: source.to.and_then(|RestorePoint(time)| time), line: source.line };
     let fetched = moment::fetch(&bucket, &source.recovery_key()?, wanted, findings, progress).await;
     bar.finish_and_clear();
-    let Fetched { archive, replaces } = fetched?;
-    Ok(Source { path: bucket.location("").into(), archive, replaces: Some(replaces) })
+    let FetchedArchive { archive, replaces } = fetched?;
+    Ok(SnapshotSource { path: bucket.location("").into(), archive, replaces: Some(replaces) })
 }
 
 /// The file may be a download from the bucket, which is still encrypted.

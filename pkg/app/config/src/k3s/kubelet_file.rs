@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use apimachinery::text::{SettingsError, parse_settings};
 use serde_json::{Map, Value};
 
-use super::Translation;
+use super::K3sTranslation;
 use super::table::ROWS;
 
-impl Translation {
+impl K3sTranslation {
     /// Reads the `*.conf` files of a directory, by name.
     pub(super) fn kubelet_directory(&mut self, directory: &Path) {
         let mut files: Vec<PathBuf> = match std::fs::read_dir(directory) {

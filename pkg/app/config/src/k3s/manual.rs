@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::table::{K3S, ROWS, Row, Rule};
+use super::table::{K3S, K3sFlagRow, K3sFlagRule, ROWS};
 
 pub fn page() -> String {
     let mut text = include_str!("steps.txt").to_owned();
@@ -21,7 +21,7 @@ pub fn page() -> String {
     text
 }
 
-fn name(row: &Row) -> String {
+fn name(row: &K3sFlagRow) -> String {
     match (row.name, row.field) {
         (name, "") => format!("`{name}`"),
         ("", field) => format!("(`{field}`)"),
@@ -29,21 +29,21 @@ fn name(row: &Row) -> String {
     }
 }
 
-fn outcome(row: &Row) -> String {
+fn outcome(row: &K3sFlagRow) -> String {
     let text = row.text;
     match row.rule {
-        Rule::Flag(flag) if flag == row.name => "Works; Coracle's flag has the same name".to_owned(),
-        Rule::Flag(flag) => format!("Works as `{flag}`"),
-        Rule::Part(part) => format!("Works as `disable: {part}` and `disable-on-agents: {part}`"),
-        Rule::Only(values) => format!("Refused unless it is `{}`. {text}", values.replace('|', "` or `")),
-        Rule::NoMeaning => format!("No meaning. {text}"),
-        Rule::Refuse => format!("Refused. {text}"),
-        Rule::Arguments(component) => format!("See [below](#{component}-arg)"),
-        Rule::File => "Reads a KubeletConfiguration file".to_owned(),
-        Rule::Directory => "Reads the `*.conf` files of a directory as KubeletConfigurations".to_owned(),
-        Rule::Debug => "Works as `log-level: debug`".to_owned(),
-        Rule::Verbosity => "From 4 on, works as `log-level: debug`".to_owned(),
-        Rule::Disable => format!("Works. {text}"),
-        Rule::Backend | Rule::Ciphers => text.to_owned(),
+        K3sFlagRule::Flag(flag) if flag == row.name => "Works; Coracle's flag has the same name".to_owned(),
+        K3sFlagRule::Flag(flag) => format!("Works as `{flag}`"),
+        K3sFlagRule::Part(part) => format!("Works as `disable: {part}` and `disable-on-agents: {part}`"),
+        K3sFlagRule::Only(values) => format!("Refused unless it is `{}`. {text}", values.replace('|', "` or `")),
+        K3sFlagRule::NoMeaning => format!("No meaning. {text}"),
+        K3sFlagRule::Refuse => format!("Refused. {text}"),
+        K3sFlagRule::Arguments(component) => format!("See [below](#{component}-arg)"),
+        K3sFlagRule::File => "Reads a KubeletConfiguration file".to_owned(),
+        K3sFlagRule::Directory => "Reads the `*.conf` files of a directory as KubeletConfigurations".to_owned(),
+        K3sFlagRule::Debug => "Works as `log-level: debug`".to_owned(),
+        K3sFlagRule::Verbosity => "From 4 on, works as `log-level: debug`".to_owned(),
+        K3sFlagRule::Disable => format!("Works. {text}"),
+        K3sFlagRule::Backend | K3sFlagRule::Ciphers => text.to_owned(),
     }
 }

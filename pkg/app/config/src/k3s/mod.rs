@@ -6,7 +6,7 @@ pub mod table;
 
 use std::path::Path;
 
-use self::table::{K3S, KUBELET, Row, Rule};
+use self::table::{K3S, K3sFlagRow, K3sFlagRule, KUBELET};
 
 /// Shown below the help of servers and agents.
 pub const HELP: &str = "\
@@ -25,7 +25,7 @@ const CIPHERS: [&str; 6] = [
 
 /// A flag of Coracle that a setting stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Assignment {
+pub struct FlagAssignment {
     pub flag: &'static str,
     pub values: Vec<String>,
     /// The setting as the user wrote it, for messages.
@@ -36,8 +36,8 @@ pub struct Assignment {
 
 /// The result of translating settings. No message has a value that may be secret.
 #[derive(Debug, Default)]
-pub struct Translation {
-    pub assignments: Vec<Assignment>,
+pub struct K3sTranslation {
+    pub assignments: Vec<FlagAssignment>,
     /// The settings that have no meaning here, with the reasons.
     pub notes: Vec<(String, &'static str)>,
     pub problems: Vec<String>,
@@ -56,58 +56,61 @@ pub fn runs_on_agents(component: &str) -> bool {
     [KUBELET, "kube-proxy"].contains(&component)
 }
 
-impl Translation {
+impl K3sTranslation {
     /// Adds a setting of k3s. An agent skips the arguments of components that only servers have.
-    pub fn add(&mut self, row: &Row, values: &[String], is_agent: bool) {
-        let is_elsewhere = matches!(row.rule, Rule::Arguments(component) if is_agent && !runs_on_agents(component));
+    pub fn add(&mut self, row: &K3sFlagRow, values: &[String], is_agent: bool) {
+        let is_elsewhere =
+            matches!(row.rule, K3sFlagRule::Arguments(component) if is_agent && !runs_on_agents(component));
         if row.component == K3S && !is_elsewhere {
             self.apply(row, values, row.name);
         }
     }
 
-    fn apply(&mut self, row: &Row, values: &[String], source: &str) {
+    fn apply(&mut self, row: &K3sFlagRow, values: &[String], source: &str) {
         let Some(last) = values.last() else { return };
         let refusal = || format!("{source} is not supported. {}", row.text);
         let items = || values.iter().flat_map(|value| value.split(',')).map(str::trim).filter(|item| !item.is_empty());
         match row.rule {
-            Rule::Flag(flag) => self.assign(flag, values, source),
-            Rule::Part(_) | Rule::Debug if boolean(last).is_none() => {
+            K3sFlagRule::Flag(flag) => self.assign(flag, values, source),
+            K3sFlagRule::Part(_) | K3sFlagRule::Debug if boolean(last).is_none() => {
                 self.problems.push(format!("{source}: expected true or false"))
             }
-            Rule::Part(_) | Rule::Debug if boolean(last) == Some(false) => {}
-            Rule::Part(part) => self.disable_everywhere(part, source),
-            Rule::Debug => self.assign("log-level", &["debug"], source),
-            Rule::Verbosity => match last.parse::<u8>() {
+            K3sFlagRule::Part(_) | K3sFlagRule::Debug if boolean(last) == Some(false) => {}
+            K3sFlagRule::Part(part) => self.disable_everywhere(part, source),
+            K3sFlagRule::Debug => self.assign("log-level", &["debug"], source),
+            K3sFlagRule::Verbosity => match last.parse::<u8>() {
                 Ok(4..) => self.assign("log-level", &["debug"], source),
                 Ok(_) => {}
                 Err(_) => self.problems.push(format!("{source}: expected a number")),
             },
-            Rule::Only(accepted) => {
+            K3sFlagRule::Only(accepted) => {
                 let is_equal =
                     |one: &str| one == last || ["true", "false"].contains(&one) && boolean(one) == boolean(last);
                 if !accepted.split('|').any(is_equal) {
                     self.problems.push(format!("{source}={last} is not supported. {}", row.text));
                 }
             }
-            Rule::NoMeaning => self.notes.push((source.to_owned(), row.text)),
-            Rule::Refuse if last.is_empty() => {}
-            Rule::Ciphers
+            K3sFlagRule::NoMeaning => self.notes.push((source.to_owned(), row.text)),
+            K3sFlagRule::Refuse if last.is_empty() => {}
+            K3sFlagRule::Ciphers
                 if CIPHERS.iter().all(|suite| items().any(|item| item.starts_with(&format!("TLS_ECDHE_{suite}")))) => {}
-            Rule::Backend if ["vxlan", "host-gw", "none"].contains(&last.as_str()) => {
+            K3sFlagRule::Backend if ["vxlan", "host-gw", "none"].contains(&last.as_str()) => {
                 self.assign("flannel-backend", &[last], source)
             }
-            Rule::Backend => self.problems.push(format!("{source}={last} is not supported. {}", row.text)),
-            Rule::Refuse | Rule::Ciphers => self.problems.push(refusal()),
-            Rule::Arguments(component) => values.iter().for_each(|argument| self.argument(component, argument, source)),
-            Rule::File => self.kubelet_file(Path::new(last)),
-            Rule::Directory => self.kubelet_directory(Path::new(last)),
-            Rule::Disable => items().for_each(|part| self.disable(part, source)),
+            K3sFlagRule::Backend => self.problems.push(format!("{source}={last} is not supported. {}", row.text)),
+            K3sFlagRule::Refuse | K3sFlagRule::Ciphers => self.problems.push(refusal()),
+            K3sFlagRule::Arguments(component) => {
+                values.iter().for_each(|argument| self.argument(component, argument, source))
+            }
+            K3sFlagRule::File => self.kubelet_file(Path::new(last)),
+            K3sFlagRule::Directory => self.kubelet_directory(Path::new(last)),
+            K3sFlagRule::Disable => items().for_each(|part| self.disable(part, source)),
         }
     }
 
     fn assign(&mut self, flag: &'static str, values: &[impl ToString], source: &str) {
         let values = values.iter().map(ToString::to_string).collect();
-        self.assignments.push(Assignment { flag, values, source: source.to_owned(), is_of_file: false });
+        self.assignments.push(FlagAssignment { flag, values, source: source.to_owned(), is_of_file: false });
     }
 
     fn disable(&mut self, part: &str, source: &str) {

@@ -6,7 +6,7 @@ pub const K3S: &str = "k3s";
 pub const KUBELET: &str = "kubelet";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub enum K3sFlagRule {
     /// It is this flag of Coracle.
     Flag(&'static str),
     /// It turns this part off on all nodes.
@@ -28,7 +28,7 @@ pub enum Rule {
 }
 
 #[derive(Debug)]
-pub struct Row {
+pub struct K3sFlagRow {
     pub component: &'static str,
     /// Empty if only a KubeletConfiguration has the setting.
     pub name: &'static str,
@@ -36,47 +36,47 @@ pub struct Row {
     pub is_switch: bool,
     /// Its path in a KubeletConfiguration; may be empty.
     pub field: &'static str,
-    pub rule: Rule,
+    pub rule: K3sFlagRule,
     /// The reason or the alternative.
     pub text: &'static str,
 }
 
 /// A test checks that every line is a row.
-pub static ROWS: LazyLock<Vec<Row>> = LazyLock::new(|| lines().filter_map(row).collect());
+pub static ROWS: LazyLock<Vec<K3sFlagRow>> = LazyLock::new(|| lines().filter_map(row).collect());
 
 pub fn lines() -> impl Iterator<Item = &'static str> {
     include_str!("settings.tsv").lines().filter(|line| !line.starts_with('#'))
 }
 
-fn row(line: &'static str) -> Option<Row> {
+fn row(line: &'static str) -> Option<K3sFlagRow> {
     let cells: Vec<&str> = line.split('\t').map(|cell| if cell == "-" { "" } else { cell }).collect();
     let [component, marked, field, rule, argument, text] = cells[..] else { return None };
     let name = marked.trim_end_matches('?');
     let rule = match rule {
-        "same" => Rule::Flag(name),
-        "flag" => Rule::Flag(argument),
-        "part" => Rule::Part(argument),
-        "only" => Rule::Only(argument),
-        "none" => Rule::NoMeaning,
-        "refuse" => Rule::Refuse,
-        "arguments" => Rule::Arguments(argument),
-        "file" => Rule::File,
-        "folder" => Rule::Directory,
-        "disable" => Rule::Disable,
-        "backend" => Rule::Backend,
-        "debug" => Rule::Debug,
-        "verbosity" => Rule::Verbosity,
-        "ciphers" => Rule::Ciphers,
+        "same" => K3sFlagRule::Flag(name),
+        "flag" => K3sFlagRule::Flag(argument),
+        "part" => K3sFlagRule::Part(argument),
+        "only" => K3sFlagRule::Only(argument),
+        "none" => K3sFlagRule::NoMeaning,
+        "refuse" => K3sFlagRule::Refuse,
+        "arguments" => K3sFlagRule::Arguments(argument),
+        "file" => K3sFlagRule::File,
+        "folder" => K3sFlagRule::Directory,
+        "disable" => K3sFlagRule::Disable,
+        "backend" => K3sFlagRule::Backend,
+        "debug" => K3sFlagRule::Debug,
+        "verbosity" => K3sFlagRule::Verbosity,
+        "ciphers" => K3sFlagRule::Ciphers,
         _ => return None,
     };
-    Some(Row { component, name, is_switch: marked != name, field, rule, text })
+    Some(K3sFlagRow { component, name, is_switch: marked != name, field, rule, text })
 }
 
-pub fn find(component: &str, name: &str) -> Option<&'static Row> {
+pub fn find(component: &str, name: &str) -> Option<&'static K3sFlagRow> {
     ROWS.iter().find(|row| row.component == component && row.name == name && !name.is_empty())
 }
 
 /// The row of a setting of k3s that is not simply Coracle's flag of that name.
-pub fn foreign(name: &str) -> Option<&'static Row> {
-    find(K3S, name).filter(|row| row.rule != Rule::Flag(row.name))
+pub fn foreign(name: &str) -> Option<&'static K3sFlagRow> {
+    find(K3S, name).filter(|row| row.rule != K3sFlagRule::Flag(row.name))
 }

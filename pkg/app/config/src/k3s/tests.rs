@@ -1,11 +1,11 @@
 use clap::{CommandFactory as _, Parser as _};
 
-use super::table::{self, K3S, ROWS, Rule};
-use crate::config_file::{Expanded, expand};
+use super::table::{self, K3S, K3sFlagRule, ROWS};
+use crate::config_file::{ExpandedCommandLine, expand};
 use crate::{Cli, Command, ServerOptions};
 
 /// Expands `coracle COMMAND FLAG…` with a configuration file. `KUBELET` stands for a file with the second text.
-fn run(texts: [&str; 2], line: &[&str]) -> Result<Expanded, String> {
+fn run(texts: [&str; 2], line: &[&str]) -> Result<ExpandedCommandLine, String> {
     let directory = tempfile::tempdir().expect("a directory");
     let config = directory.path().join("config.yaml");
     let kubelet = directory.path().join("kubelet.yaml");
@@ -15,7 +15,7 @@ fn run(texts: [&str; 2], line: &[&str]) -> Result<Expanded, String> {
     expand(line.collect()).map_err(|error| format!("{error:#}"))
 }
 
-fn server(expanded: Expanded) -> ServerOptions {
+fn server(expanded: ExpandedCommandLine) -> ServerOptions {
     match Cli::try_parse_from(expanded.arguments).expect("flags").command {
         Command::Server(options) => options,
         other => panic!("{other:?}"),
@@ -30,8 +30,10 @@ fn every_row_is_whole_and_names_a_flag() {
         cli.find_subcommand("server").expect("a command").get_arguments().filter_map(|flag| flag.get_long()).collect();
     for row in ROWS.iter() {
         match row.rule {
-            Rule::Flag(flag) => assert!(own.contains(&flag), "{row:?}"),
-            Rule::Only(_) | Rule::NoMeaning | Rule::Refuse => assert!(!row.text.is_empty(), "{row:?}"),
+            K3sFlagRule::Flag(flag) => assert!(own.contains(&flag), "{row:?}"),
+            K3sFlagRule::Only(_) | K3sFlagRule::NoMeaning | K3sFlagRule::Refuse => {
+                assert!(!row.text.is_empty(), "{row:?}")
+            }
             _ => {}
         }
     }
@@ -42,22 +44,26 @@ fn each_flag_of_k3s_works_or_is_named_or_is_refused() {
     for name in include_str!("flags.txt").split_whitespace().filter(|name| *name != "config") {
         let row = table::find(K3S, name).unwrap_or_else(|| panic!("{name} has no row"));
         let value = match (row.rule, name) {
-            (Rule::Flag(_), _) | (_, "v") => "4",
-            (Rule::Arguments(_), _) => "v=4",
-            (Rule::Disable, _) => "traefik",
-            (Rule::Backend, _) => "host-gw",
+            (K3sFlagRule::Flag(_), _) | (_, "v") => "4",
+            (K3sFlagRule::Arguments(_), _) => "v=4",
+            (K3sFlagRule::Disable, _) => "traefik",
+            (K3sFlagRule::Backend, _) => "host-gw",
             _ => "true",
         };
         let flag = format!("--{name}={value}");
         for outcome in [run([&format!("{name}: {value}"), ""], &["server"]), run(["", ""], &["server", &flag])] {
             match (row.rule, outcome) {
-                (Rule::Refuse | Rule::Only(_), Err(message)) => assert!(message.contains(row.text), "{message}"),
-                (Rule::NoMeaning, Ok(expanded)) => {
+                (K3sFlagRule::Refuse | K3sFlagRule::Only(_), Err(message)) => {
+                    assert!(message.contains(row.text), "{message}")
+                }
+                (K3sFlagRule::NoMeaning, Ok(expanded)) => {
                     assert!(expanded.notes.len() == 1 && expanded.notes[0].contains(name))
                 }
                 // The value has reached the flag's own parser.
-                (Rule::Flag(flag), Err(message)) => assert!(message.contains(&format!("'--{flag}")), "{message}"),
-                (Rule::Refuse | Rule::Only(_), Ok(_)) => panic!("{name} is accepted"),
+                (K3sFlagRule::Flag(flag), Err(message)) => {
+                    assert!(message.contains(&format!("'--{flag}")), "{message}")
+                }
+                (K3sFlagRule::Refuse | K3sFlagRule::Only(_), Ok(_)) => panic!("{name} is accepted"),
                 (_, Ok(expanded)) => assert!(expanded.arguments.len() > 4, "{name} has no effect"),
                 (_, Err(message)) => panic!("{name}: {message}"),
             }

@@ -7,7 +7,7 @@ use super::CronError;
 pub const ANY: u64 = 1 << 63;
 
 /// The range of a field's numbers, and the names of the first ones.
-pub struct Field {
+pub struct CronField {
     low: u32,
     /// The end of `*` and of `5/15`.
     high: u32,
@@ -16,15 +16,15 @@ pub struct Field {
     names: &'static [&'static str],
 }
 
-pub const MINUTES: Field = Field::new(0, 59, &[]);
-pub const HOURS: Field = Field::new(0, 23, &[]);
-pub const DAYS: Field = Field::new(1, 31, &[]);
-pub const MONTHS: Field =
-    Field::new(1, 12, &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]);
-pub const WEEKDAYS: Field = Field::new(0, 6, &["sun", "mon", "tue", "wed", "thu", "fri", "sat"]);
-pub const CRONTAB_WEEKDAYS: Field = Field { limit: 7, ..WEEKDAYS };
+pub const MINUTES: CronField = CronField::new(0, 59, &[]);
+pub const HOURS: CronField = CronField::new(0, 23, &[]);
+pub const DAYS: CronField = CronField::new(1, 31, &[]);
+pub const MONTHS: CronField =
+    CronField::new(1, 12, &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]);
+pub const WEEKDAYS: CronField = CronField::new(0, 6, &["sun", "mon", "tue", "wed", "thu", "fri", "sat"]);
+pub const CRONTAB_WEEKDAYS: CronField = CronField { limit: 7, ..WEEKDAYS };
 
-impl Field {
+impl CronField {
     const fn new(low: u32, high: u32, names: &'static [&'static str]) -> Self {
         Self { low, high, limit: high, names }
     }

@@ -7,7 +7,7 @@ use jiff::civil::Weekday;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _, Zoned};
 
-use self::field::{ANY, Field};
+use self::field::{ANY, CronField};
 use crate::duration::parse_go_duration;
 use crate::time::named_time_zone;
 
@@ -44,7 +44,7 @@ pub enum CronError {
 
 /// A schedule in a time zone.
 #[derive(Clone, Debug)]
-pub struct Schedule {
+pub struct CronSchedule {
     minutes: u64,
     hours: u64,
     days: u64,
@@ -58,7 +58,7 @@ pub struct Schedule {
 /// A schedule without a match within this many years never runs (30 February).
 const YEARS_MAX: i16 = 5;
 
-impl Schedule {
+impl CronSchedule {
     /// Parses the schedule of a CronJob. A prefix such as `CRON_TZ=Europe/Berlin` replaces `zone`.
     pub fn parse(text: &str, zone: TimeZone) -> Result<Self, CronError> {
         Self::parse_with(text, zone, &field::WEEKDAYS)
@@ -69,7 +69,7 @@ impl Schedule {
         Self::parse_with(text.trim(), zone, &field::CRONTAB_WEEKDAYS)
     }
 
-    fn parse_with(text: &str, zone: TimeZone, weekdays: &Field) -> Result<Self, CronError> {
+    fn parse_with(text: &str, zone: TimeZone, weekdays: &CronField) -> Result<Self, CronError> {
         let zoned = text.strip_prefix("CRON_").unwrap_or(text).strip_prefix("TZ=");
         let (zone, text) = match zoned.and_then(|zoned| zoned.split_once(' ')) {
             Some((name, rest)) => (named_time_zone(name).ok_or_else(|| CronError::TimeZone(name.into()))?, rest.trim()),
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     fn next(schedule: &str, after: &str) -> String {
-        let schedule = Schedule::parse_crontab(schedule, TimeZone::UTC).unwrap();
+        let schedule = CronSchedule::parse_crontab(schedule, TimeZone::UTC).unwrap();
         schedule.next(after.parse().unwrap()).map_or_else(|| "never".into(), |at| at.to_string())
     }
 
@@ -194,7 +194,7 @@ mod tests {
 
     /// The next runs in local time.
     fn runs(zone: &str, schedule: &str, after: &str) -> [String; 4] {
-        let schedule = Schedule::parse(schedule, crate::time::time_zone(zone).unwrap()).unwrap();
+        let schedule = CronSchedule::parse(schedule, crate::time::time_zone(zone).unwrap()).unwrap();
         let mut at: Timestamp = after.parse().unwrap();
         std::array::from_fn(|_| {
             at = schedule.next(at).unwrap();
@@ -305,7 +305,7 @@ mod tests {
             ("@every day", "failed to parse duration @every day: time: invalid duration \"day\""),
             ("0 0 * * 7", "end of range (7) above maximum (6): 7"),
         ] {
-            assert_eq!(Schedule::parse(schedule, TimeZone::UTC).unwrap_err().to_string(), wanted, "{schedule}");
+            assert_eq!(CronSchedule::parse(schedule, TimeZone::UTC).unwrap_err().to_string(), wanted, "{schedule}");
         }
     }
 }

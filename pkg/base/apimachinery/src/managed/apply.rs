@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::entry::{Entry, Managers, Operation};
-use super::track::{Writer, add_update};
-use super::updater::{Updater, Versioned};
-use super::{last_applied, shape::Shape};
+use super::entry::{FieldManagers, ManagerEntry, ManagerOperation};
+use super::track::{WritingManager, add_update};
+use super::updater::{ManagedFieldsUpdater, VersionedObject};
+use super::{last_applied, shape::MergeShape};
 use crate::gvk::GroupVersionKind;
 use crate::meta::ObjectExt as _;
 use crate::status::{ApiError, ApiResult};
@@ -15,11 +15,11 @@ const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
 /// A configuration to apply.
 #[derive(Clone, Copy, Debug)]
-pub struct Applied<'a> {
+pub struct AppliedConfiguration<'a> {
     /// As the client wrote it; other fields are left alone.
     pub config: &'a Value,
     pub kind: &'a GroupVersionKind,
-    pub writer: Writer<'a>,
+    pub writer: WritingManager<'a>,
     /// Takes over fields that others own.
     pub force: bool,
 }
@@ -29,15 +29,19 @@ pub struct Applied<'a> {
 /// them. Values stay as the configuration wrote them; the caller converts them to canonical form.
 ///
 /// Fails with 409 and upstream's message if fields of others would change and `force` is not set.
-pub fn apply(updater: Updater<'_>, live: Option<&Value>, applied: Applied<'_>) -> ApiResult<Value> {
-    let Applied { config, kind, writer, .. } = applied;
+pub fn apply(
+    updater: ManagedFieldsUpdater<'_>,
+    live: Option<&Value>,
+    applied: AppliedConfiguration<'_>,
+) -> ApiResult<Value> {
+    let AppliedConfiguration { config, kind, writer, .. } = applied;
     check_identity(config, kind)?;
     let new = json!({ "apiVersion": writer.api_version, "kind": kind.kind, "metadata": {} });
     let live = live.unwrap_or(&new);
     let failed = |what: &str, why: &dyn std::fmt::Display| ApiError::new(500, "", format!("{what}: {why}"));
     let list = live.get("metadata").and_then(|metadata| metadata.get("managedFields"));
     let mut managers = updater.managers(list).map_err(|why| failed("failed to decode managed fields", &why))?;
-    let shape = updater.shape(writer.api_version).unwrap_or(Shape::Deduced);
+    let shape = updater.shape(writer.api_version).unwrap_or(MergeShape::Deduced);
     if managers.is_empty() {
         own_all(updater, live, writer, &mut managers);
     }
@@ -75,24 +79,24 @@ fn shown(kind: &GroupVersionKind) -> String {
 }
 
 /// Assigns all existing fields to a placeholder owner, so that an apply does not take them over silently.
-fn own_all(updater: Updater<'_>, live: &Value, writer: Writer<'_>, managers: &mut Managers) {
+fn own_all(updater: ManagedFieldsUpdater<'_>, live: &Value, writer: WritingManager<'_>, managers: &mut FieldManagers) {
     let nothing = Value::Object(Map::new());
     let Some(comparison) = updater.compare(&nothing, live, writer.api_version) else { return };
-    let writer = Writer { manager: BEFORE_FIRST_APPLY, ..writer };
+    let writer = WritingManager { manager: BEFORE_FIRST_APPLY, ..writer };
     add_update(managers, writer, comparison.added.union(comparison.modified));
 }
 
 fn merge(
-    updater: Updater<'_>,
-    shape: Shape<'_>,
+    updater: ManagedFieldsUpdater<'_>,
+    shape: MergeShape<'_>,
     live: &Value,
-    applied: Applied<'_>,
-    mut managers: Managers,
-) -> ApiResult<(Value, Managers)> {
-    let Applied { config, writer, force, .. } = applied;
+    applied: AppliedConfiguration<'_>,
+    mut managers: FieldManagers,
+) -> ApiResult<(Value, FieldManagers)> {
+    let AppliedConfiguration { config, writer, force, .. } = applied;
     let types = updater.types();
     let set = updater.settable(types.collect(shape, config));
-    let own = writer.entry(Operation::Apply, set);
+    let own = writer.entry(ManagerOperation::Apply, set);
     let last = managers.find(&own).cloned();
     managers.put(own.clone());
     let merged = types.merge(shape, live, config);
@@ -100,7 +104,7 @@ fn merge(
         Some(last) => updater.prune(merged, writer.api_version, &managers, last),
         None => merged,
     };
-    let from = Versioned { object: live, api_version: writer.api_version };
+    let from = VersionedObject { object: live, api_version: writer.api_version };
     let comparison = updater.compare(live, &object, writer.api_version).unwrap_or_default();
     let taken = updater.take(from, &object, &comparison, &mut managers, Some(&own), force);
     if let Err(conflicts) = taken {
@@ -116,7 +120,7 @@ fn merge(
     if !fields.is_empty() {
         // As upstream, an apply that changes no value keeps the previous time, if there was one.
         let time = if object == *live { last.and_then(|last| last.time) } else { own.time.clone() };
-        managers.put(Entry { fields, time, ..own });
+        managers.put(ManagerEntry { fields, time, ..own });
     }
     Ok((object, managers))
 }

@@ -5,15 +5,15 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-use super::element::{Path, PathElement};
-use super::shape::{Shape, Types};
+use super::element::{ElementPath, PathElement};
+use super::shape::{MergeShape, TypedWalker};
 use crate::decode::STRICT_ERRORS_MAX;
 use crate::go_format::{go_text, go_type};
 use crate::patch::{ScalarKind, TypeId, ValueType};
 
 /// Errors in a configuration, in upstream's words.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TypeErrors(Vec<(Path, String)>);
+pub struct TypeErrors(Vec<(ElementPath, String)>);
 
 impl fmt::Display for TypeErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,26 +29,26 @@ impl fmt::Display for TypeErrors {
     }
 }
 
-fn write_error(f: &mut fmt::Formatter<'_>, path: &Path, why: &str) -> fmt::Result {
+fn write_error(f: &mut fmt::Formatter<'_>, path: &ElementPath, why: &str) -> fmt::Result {
     if path.0.is_empty() { f.write_str(why) } else { write!(f, "{path}: {why}") }
 }
 
-impl Types<'_> {
+impl TypedWalker<'_> {
     /// Checks a whole object.
-    pub fn check(self, shape: Shape<'_>, value: &Value) -> Result<(), TypeErrors> {
-        let mut checker = Checker { types: self, path: Path::default(), errors: TypeErrors::default() };
+    pub fn check(self, shape: MergeShape<'_>, value: &Value) -> Result<(), TypeErrors> {
+        let mut checker = TypeChecker { types: self, path: ElementPath::default(), errors: TypeErrors::default() };
         checker.value(shape, ScalarKind::Any, value);
         if checker.errors.0.is_empty() { Ok(()) } else { Err(checker.errors) }
     }
 }
 
-struct Checker<'a> {
-    types: Types<'a>,
-    path: Path,
+struct TypeChecker<'a> {
+    types: TypedWalker<'a>,
+    path: ElementPath,
     errors: TypeErrors,
 }
 
-impl Checker<'_> {
+impl TypeChecker<'_> {
     fn refuse(&mut self, why: impl Into<String>) {
         if self.errors.0.len() < STRICT_ERRORS_MAX {
             self.errors.0.push((self.path.clone(), why.into()));
@@ -62,21 +62,27 @@ impl Checker<'_> {
     }
 
     /// `scalar` is the type of scalars for which the shape specifies none. Null is valid for every type.
-    fn value(&mut self, shape: Shape<'_>, scalar: ScalarKind, value: &Value) {
+    fn value(&mut self, shape: MergeShape<'_>, scalar: ScalarKind, value: &Value) {
         if value.is_null() {
             return;
         }
         match (shape, value) {
-            (Shape::Leaf(ValueType::Scalar), _) => self.refuse_if(misfit(scalar, value)),
-            (Shape::Deduced, Value::Object(_) | Value::Array(_)) => {}
-            (Shape::Deduced, _) => self.refuse_if(misfit(scalar, value)),
-            (Shape::Leaf(ValueType::List(items)), Value::Array(values)) => self.atomic_items(items, scalar, values),
-            (Shape::Leaf(ValueType::Struct(id)), Value::Object(map)) => self.fields(Shape::Struct(id), scalar, map),
-            (Shape::Leaf(ValueType::Map(items)), Value::Object(map)) => self.fields(Shape::Map(items), scalar, map),
-            (Shape::Leaf(ValueType::Any), _) => {}
-            (Shape::Struct(_) | Shape::Map(_), Value::Object(map)) => self.fields(shape, scalar, map),
-            (Shape::Keyed(..) | Shape::Set, Value::Array(items)) => self.items(shape, scalar, items),
-            (Shape::Leaf(ValueType::List(_)) | Shape::Keyed(..) | Shape::Set, other) => {
+            (MergeShape::Leaf(ValueType::Scalar), _) => self.refuse_if(misfit(scalar, value)),
+            (MergeShape::Deduced, Value::Object(_) | Value::Array(_)) => {}
+            (MergeShape::Deduced, _) => self.refuse_if(misfit(scalar, value)),
+            (MergeShape::Leaf(ValueType::List(items)), Value::Array(values)) => {
+                self.atomic_items(items, scalar, values)
+            }
+            (MergeShape::Leaf(ValueType::Struct(id)), Value::Object(map)) => {
+                self.fields(MergeShape::Struct(id), scalar, map)
+            }
+            (MergeShape::Leaf(ValueType::Map(items)), Value::Object(map)) => {
+                self.fields(MergeShape::Map(items), scalar, map)
+            }
+            (MergeShape::Leaf(ValueType::Any), _) => {}
+            (MergeShape::Struct(_) | MergeShape::Map(_), Value::Object(map)) => self.fields(shape, scalar, map),
+            (MergeShape::Keyed(..) | MergeShape::Set, Value::Array(items)) => self.items(shape, scalar, items),
+            (MergeShape::Leaf(ValueType::List(_)) | MergeShape::Keyed(..) | MergeShape::Set, other) => {
                 self.refuse(format!("expected list, got &{{{}}}", go_text(other)));
             }
             (_, other) => self.refuse(format!("expected map, got &{{{}}}", go_text(other))),
@@ -87,10 +93,10 @@ impl Checker<'_> {
         why.into_iter().for_each(|why| self.refuse(why));
     }
 
-    fn fields(&mut self, shape: Shape<'_>, scalar: ScalarKind, map: &Map<String, Value>) {
+    fn fields(&mut self, shape: MergeShape<'_>, scalar: ScalarKind, map: &Map<String, Value>) {
         for (name, value) in map {
             let Some(inner) = self.types.field(shape, name) else {
-                if matches!(shape, Shape::Struct(id) if self.types.schema.keeps_unknown(id)) {
+                if matches!(shape, MergeShape::Struct(id) if self.types.schema.keeps_unknown(id)) {
                     continue;
                 }
                 self.below(PathElement::field(name), |at| at.refuse("field not declared in schema"));
@@ -98,14 +104,14 @@ impl Checker<'_> {
                 return;
             };
             let scalar = match shape {
-                Shape::Struct(id) => self.types.schema.scalar(id, name),
+                MergeShape::Struct(id) => self.types.schema.scalar(id, name),
                 _ => scalar,
             };
             self.below(PathElement::field(name), |at| at.value(inner, scalar, value));
         }
     }
 
-    fn items(&mut self, shape: Shape<'_>, scalar: ScalarKind, items: &[Value]) {
+    fn items(&mut self, shape: MergeShape<'_>, scalar: ScalarKind, items: &[Value]) {
         let inner = self.types.item(shape);
         let mut seen = std::collections::BTreeSet::new();
         for (i, item) in items.iter().enumerate() {

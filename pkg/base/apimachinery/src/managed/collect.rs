@@ -3,21 +3,21 @@
 use serde_json::Value;
 
 use super::element::PathElement;
-use super::set::{FieldSet, Node as SetNode, Spot};
-use super::shape::{Node, Shape, Types, node};
+use super::set::{FieldSet, FieldSetChild as SetNode, FieldSetNode};
+use super::shape::{MergeShape, TypedValue, TypedWalker, node};
 
-impl<'a> Types<'a> {
+impl<'a> TypedWalker<'a> {
     /// Every leaf of `value` and every item of its lists, which is what the applier of that value owns.
-    pub fn collect(self, shape: Shape<'_>, value: &Value) -> FieldSet {
+    pub fn collect(self, shape: MergeShape<'_>, value: &Value) -> FieldSet {
         match node(shape, value) {
-            Node::Leaf => FieldSet::default(),
-            Node::Fields(map) => {
+            TypedValue::Leaf => FieldSet::default(),
+            TypedValue::Fields(map) => {
                 let mut set = FieldSet::default();
                 for (name, value) in map {
                     let known = self.field(shape, name);
                     // Keys of maps are members themselves; fields of structs only through their content.
-                    let named = matches!(shape, Shape::Struct(_)) && known.is_some();
-                    let inner = known.unwrap_or(Shape::Deduced);
+                    let named = matches!(shape, MergeShape::Struct(_)) && known.is_some();
+                    let inner = known.unwrap_or(MergeShape::Deduced);
                     let mut spot = self.spot(inner, value);
                     spot.member |=
                         !named || value.is_null() || value.as_object().is_some_and(serde_json::Map::is_empty);
@@ -25,19 +25,19 @@ impl<'a> Types<'a> {
                 }
                 set
             }
-            Node::Items(items) => self.collect_items(shape, items),
+            TypedValue::Items(items) => self.collect_items(shape, items),
         }
     }
 
-    fn spot(self, shape: Shape<'_>, value: &Value) -> Spot {
+    fn spot(self, shape: MergeShape<'_>, value: &Value) -> FieldSetNode {
         match node(shape, value) {
             // A missing list or map is not a leaf.
-            Node::Leaf => Spot { member: !is_container(shape), below: FieldSet::default() },
-            _ => Spot { member: false, below: self.collect(shape, value) },
+            TypedValue::Leaf => FieldSetNode { member: !is_container(shape), below: FieldSet::default() },
+            _ => FieldSetNode { member: false, below: self.collect(shape, value) },
         }
     }
 
-    fn collect_items(self, shape: Shape<'_>, items: &[Value]) -> FieldSet {
+    fn collect_items(self, shape: MergeShape<'_>, items: &[Value]) -> FieldSet {
         let mut set = FieldSet::default();
         let mut seen: Vec<(PathElement, usize)> = Vec::with_capacity(items.len());
         for (i, item) in items.iter().enumerate() {
@@ -51,42 +51,42 @@ impl<'a> Types<'a> {
             let [(element, first), ..] = twins else { continue };
             // For items with the same key, only their existence can be recorded.
             let below = if twins.len() > 1 { FieldSet::default() } else { self.collect(inner, &items[*first]) };
-            set.add(element.clone(), Spot { member: true, below });
+            set.add(element.clone(), FieldSetNode { member: true, below });
         }
         set
     }
 
     /// Adds the parent fields of a set's members: `a` for `a.b`, if `a` is a field and not a map key.
-    pub fn ensure_named(self, shape: Shape<'_>, set: &FieldSet) -> FieldSet {
+    pub fn ensure_named(self, shape: MergeShape<'_>, set: &FieldSet) -> FieldSet {
         let nodes = set.nodes().iter().map(|node| {
             let (inner, named) = self.below(shape, &node.element);
             let below = self.ensure_named(inner, &node.spot.below);
             let member = node.spot.member || (named && !below.is_empty());
-            SetNode { element: node.element.clone(), spot: Spot { member, below } }
+            SetNode { element: node.element.clone(), spot: FieldSetNode { member, below } }
         });
         FieldSet::from_nodes(nodes.collect())
     }
 
     /// Updates a set from a time when the schema split a value that is now atomic: owners of parts now own the whole.
-    pub fn up_to_date(self, shape: Shape<'_>, set: FieldSet) -> FieldSet {
+    pub fn up_to_date(self, shape: MergeShape<'_>, set: FieldSet) -> FieldSet {
         set.changed(|element, spot| {
             if spot.below.is_empty() {
                 return;
             }
             match self.below(shape, element) {
-                (Shape::Leaf(_), _) => *spot = Spot::MEMBER,
-                (Shape::Deduced, _) => {}
+                (MergeShape::Leaf(_), _) => *spot = FieldSetNode::MEMBER,
+                (MergeShape::Deduced, _) => {}
                 (inner, _) => spot.below = self.up_to_date(inner, std::mem::take(&mut spot.below)),
             }
         })
     }
 
     /// The shape below an element, and whether the element is a field of a struct.
-    fn below(self, shape: Shape<'_>, element: &PathElement) -> (Shape<'a>, bool) {
+    fn below(self, shape: MergeShape<'_>, element: &PathElement) -> (MergeShape<'a>, bool) {
         match element {
             PathElement::Field(name) => match self.field(shape, name) {
-                Some(inner) => (inner, matches!(shape, Shape::Struct(_))),
-                None => (Shape::Deduced, false),
+                Some(inner) => (inner, matches!(shape, MergeShape::Struct(_))),
+                None => (MergeShape::Deduced, false),
             },
             _ => (self.item(shape), false),
         }
@@ -94,6 +94,6 @@ impl<'a> Types<'a> {
 }
 
 /// Whether a value of this shape consists of fields.
-pub(super) fn is_container(shape: Shape<'_>) -> bool {
-    !matches!(shape, Shape::Leaf(_) | Shape::Deduced)
+pub(super) fn is_container(shape: MergeShape<'_>) -> bool {
+    !matches!(shape, MergeShape::Leaf(_) | MergeShape::Deduced)
 }

@@ -6,19 +6,19 @@ use std::sync::LazyLock;
 use serde_json::{Map, Value};
 
 use super::element::PathElement;
-use super::set::{FieldSet, Spot};
-use super::shape::{NULL, Node, Shape, Types, is_void, node};
-use crate::patch::Present;
+use super::set::{FieldSet, FieldSetNode};
+use super::shape::{MergeShape, NULL, TypedValue, TypedWalker, is_void, node};
+use crate::patch::UnsetFieldForm;
 
 /// The differences between two objects. Each field is in only one of the sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Comparison {
+pub struct FieldComparison {
     pub added: FieldSet,
     pub modified: FieldSet,
     pub removed: FieldSet,
 }
 
-impl Comparison {
+impl FieldComparison {
     pub fn is_same(&self) -> bool {
         self.added.is_empty() && self.modified.is_empty() && self.removed.is_empty()
     }
@@ -26,23 +26,23 @@ impl Comparison {
 
 /// The same for one value and everything below it.
 #[derive(Default)]
-struct Change {
-    added: Spot,
-    modified: Spot,
-    removed: Spot,
+struct SubtreeChange {
+    added: FieldSetNode,
+    modified: FieldSetNode,
+    removed: FieldSetNode,
 }
 
 /// An item of a list with the element that identifies it.
 type Keyed<'v> = (PathElement, &'v Value);
 
-impl Change {
+impl SubtreeChange {
     fn is_empty(&self) -> bool {
         self.added.is_empty() && self.modified.is_empty() && self.removed.is_empty()
     }
 
     /// Adds the changes at `element`.
     fn push(&mut self, element: PathElement, inner: Self) {
-        let Change { added, modified, removed } = inner;
+        let SubtreeChange { added, modified, removed } = inner;
         let sides = [(&mut self.added, added), (&mut self.modified, modified), (&mut self.removed, removed)];
         // Usually only one kind of change is not empty.
         for (side, spot) in sides.into_iter().filter(|(_, spot)| !spot.is_empty()) {
@@ -53,17 +53,17 @@ impl Change {
 
 pub(super) static EMPTY: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));
 
-impl Types<'_> {
+impl TypedWalker<'_> {
     /// Compares two objects. Fields that upstream's typed form always contains count as present on both sides.
-    pub fn compare(self, shape: Shape<'_>, old: &Value, new: &Value) -> Comparison {
-        let Change { added, modified, removed } = self.change(shape, Some(old), Some(new));
-        Comparison { added: added.below, modified: modified.below, removed: removed.below }
+    pub fn compare(self, shape: MergeShape<'_>, old: &Value, new: &Value) -> FieldComparison {
+        let SubtreeChange { added, modified, removed } = self.change(shape, Some(old), Some(new));
+        FieldComparison { added: added.below, modified: modified.below, removed: removed.below }
     }
 
-    fn change(self, shape: Shape<'_>, old: Option<&Value>, new: Option<&Value>) -> Change {
+    fn change(self, shape: MergeShape<'_>, old: Option<&Value>, new: Option<&Value>) -> SubtreeChange {
         // Most parts of two objects are equal, which needs no schema to find out.
         if old == new {
-            return Change::default();
+            return SubtreeChange::default();
         }
         let old_node = old.map(|v| node(shape, v));
         let new_node = new.map(|v| node(shape, v));
@@ -72,19 +72,19 @@ impl Types<'_> {
             _ if old.is_none_or(is_void) && new.is_none_or(is_void) && !self.fills(shape, old, new) => {
                 return leaf(old, new);
             }
-            (Some(Node::Fields(old)), Some(Node::Fields(new))) => self.fields(shape, Some(old), Some(new)),
-            (Some(Node::Fields(old)), _) => self.fields(shape, Some(old), None),
-            (_, Some(Node::Fields(new))) => self.fields(shape, None, Some(new)),
-            (Some(Node::Items(old)), Some(Node::Items(new))) => self.items(shape, old, new),
-            (Some(Node::Items(old)), _) => self.items(shape, old, &[]),
-            (_, Some(Node::Items(new))) => self.items(shape, &[], new),
+            (Some(TypedValue::Fields(old)), Some(TypedValue::Fields(new))) => self.fields(shape, Some(old), Some(new)),
+            (Some(TypedValue::Fields(old)), _) => self.fields(shape, Some(old), None),
+            (_, Some(TypedValue::Fields(new))) => self.fields(shape, None, Some(new)),
+            (Some(TypedValue::Items(old)), Some(TypedValue::Items(new))) => self.items(shape, old, new),
+            (Some(TypedValue::Items(old)), _) => self.items(shape, old, &[]),
+            (_, Some(TypedValue::Items(new))) => self.items(shape, &[], new),
             _ => return leaf(old, new),
         };
         match (old, new) {
             (None, Some(_)) => change.added.member = true,
             (Some(_), None) => change.removed.member = true,
             // A map became a scalar, or the other way round.
-            (Some(old), Some(new)) if shape == Shape::Deduced && old.is_object() != new.is_object() => {
+            (Some(old), Some(new)) if shape == MergeShape::Deduced && old.is_object() != new.is_object() => {
                 change.modified.member = true;
             }
             _ => {}
@@ -93,12 +93,17 @@ impl Types<'_> {
     }
 
     /// Whether an empty struct on one side has fields that are always present, so that it is not a leaf.
-    fn fills(self, shape: Shape<'_>, old: Option<&Value>, new: Option<&Value>) -> bool {
+    fn fills(self, shape: MergeShape<'_>, old: Option<&Value>, new: Option<&Value>) -> bool {
         old.is_some_and(Value::is_object) != new.is_some_and(Value::is_object) && !self.always_present(shape).is_empty()
     }
 
-    fn fields(self, shape: Shape<'_>, old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>) -> Change {
-        let mut change = Change::default();
+    fn fields(
+        self,
+        shape: MergeShape<'_>,
+        old: Option<&Map<String, Value>>,
+        new: Option<&Map<String, Value>>,
+    ) -> SubtreeChange {
+        let mut change = SubtreeChange::default();
         let mut olds = old.into_iter().flatten().peekable();
         let mut news = new.into_iter().flatten().peekable();
         let mut present = self.always_present(shape).iter().peekable();
@@ -128,11 +133,11 @@ impl Types<'_> {
         }
     }
 
-    fn items(self, shape: Shape<'_>, old: &[Value], new: &[Value]) -> Change {
+    fn items(self, shape: MergeShape<'_>, old: &[Value], new: &[Value]) -> SubtreeChange {
         let old = self.sorted(shape, old);
         let new = self.sorted(shape, new);
         let inner = self.item(shape);
-        let mut change = Change::default();
+        let mut change = SubtreeChange::default();
         let mut old = old.as_slice();
         let mut new = new.as_slice();
         while let Some(element) = old.first().into_iter().chain(new.first()).map(|(element, _)| element).min() {
@@ -145,23 +150,25 @@ impl Types<'_> {
     }
 
     /// Compares the items with one key. Several items with the same key are compared as a unit.
-    fn twins(self, shape: Shape<'_>, old: &[Keyed<'_>], new: &[Keyed<'_>]) -> Change {
+    fn twins(self, shape: MergeShape<'_>, old: &[Keyed<'_>], new: &[Keyed<'_>]) -> SubtreeChange {
         let one_old = single(old);
         let one_new = single(new);
         match (old.len(), new.len()) {
             (0 | 1, 0 | 1) => self.change(shape, one_old, one_new),
             (2.., 2..) => {
                 let same = old.iter().map(|(_, v)| v).eq(new.iter().map(|(_, v)| v));
-                let modified = if same { Spot::default() } else { Spot::MEMBER };
-                Change { modified, ..Change::default() }
+                let modified = if same { FieldSetNode::default() } else { FieldSetNode::MEMBER };
+                SubtreeChange { modified, ..SubtreeChange::default() }
             }
             (2.., _) => {
-                let mut change = if new.is_empty() { Change::default() } else { self.change(shape, None, one_new) };
+                let mut change =
+                    if new.is_empty() { SubtreeChange::default() } else { self.change(shape, None, one_new) };
                 change.removed.member = true;
                 change
             }
             _ => {
-                let mut change = if old.is_empty() { Change::default() } else { self.change(shape, one_old, None) };
+                let mut change =
+                    if old.is_empty() { SubtreeChange::default() } else { self.change(shape, one_old, None) };
                 change.added.member = true;
                 change
             }
@@ -169,7 +176,7 @@ impl Types<'_> {
     }
 
     /// The items of a list by their elements, without items that have none.
-    pub(super) fn sorted<'v>(self, shape: Shape<'_>, items: &'v [Value]) -> Vec<Keyed<'v>> {
+    pub(super) fn sorted<'v>(self, shape: MergeShape<'_>, items: &'v [Value]) -> Vec<Keyed<'v>> {
         let keyed = items.iter().filter_map(|item| Some((self.element(shape, item).ok()?, item)));
         let mut keyed: Vec<_> = keyed.collect();
         keyed.sort_by(|a, b| a.0.cmp(&b.0));
@@ -189,20 +196,20 @@ fn split<'s, 'v>(items: &'s [Keyed<'v>], element: &PathElement) -> (&'s [Keyed<'
     items.split_at(items.iter().take_while(|(other, _)| other == element).count())
 }
 
-fn stand_in(present: Present) -> &'static Value {
+fn stand_in(present: UnsetFieldForm) -> &'static Value {
     match present {
-        Present::Empty => &EMPTY,
-        Present::Null => &NULL,
-        Present::Zero(zero) => zero,
+        UnsetFieldForm::Empty => &EMPTY,
+        UnsetFieldForm::Null => &NULL,
+        UnsetFieldForm::Zero(zero) => zero,
     }
 }
 
-fn leaf(old: Option<&Value>, new: Option<&Value>) -> Change {
-    let mut change = Change::default();
+fn leaf(old: Option<&Value>, new: Option<&Value>) -> SubtreeChange {
+    let mut change = SubtreeChange::default();
     match (old, new) {
-        (None, Some(_)) => change.added = Spot::MEMBER,
-        (Some(_), None) => change.removed = Spot::MEMBER,
-        (Some(old), Some(new)) if old != new => change.modified = Spot::MEMBER,
+        (None, Some(_)) => change.added = FieldSetNode::MEMBER,
+        (Some(_), None) => change.removed = FieldSetNode::MEMBER,
+        (Some(old), Some(new)) if old != new => change.modified = FieldSetNode::MEMBER,
         _ => {}
     }
     change

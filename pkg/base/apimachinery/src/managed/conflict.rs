@@ -1,33 +1,33 @@
 //! Conflicts: fields that an applier wants to change but somebody else owns.
 
-use super::element::Path;
-use super::entry::Entry;
+use super::element::ElementPath;
+use super::entry::ManagerEntry;
 use super::set::FieldSet;
-use crate::status::{ApiError, Cause, Details};
+use crate::status::{ApiError, StatusCause, StatusDetails};
 
 /// A manager and its conflicting fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conflict {
+pub struct ApplyConflict {
     /// The manager as named in messages.
     pub manager: String,
     pub fields: FieldSet,
-    order: (String, super::Operation, String, String),
+    order: (String, super::ManagerOperation, String, String),
 }
 
 /// All conflicts of one apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Conflicts(pub Vec<Conflict>);
+pub struct ApplyConflicts(pub Vec<ApplyConflict>);
 
-impl Conflicts {
-    pub(super) fn push(&mut self, entry: &Entry, fields: FieldSet) {
+impl ApplyConflicts {
+    pub(super) fn push(&mut self, entry: &ManagerEntry, fields: FieldSet) {
         let order = (entry.manager.clone(), entry.operation, entry.api_version.clone(), entry.subresource.clone());
-        self.0.push(Conflict { manager: entry.shown(), fields, order });
+        self.0.push(ApplyConflict { manager: entry.shown(), fields, order });
     }
 
     /// Removes the fields in `allowed`.
     #[must_use]
     pub(super) fn except(self, allowed: &FieldSet) -> Self {
-        let rest = self.0.into_iter().map(|one| Conflict { fields: one.fields.difference(allowed), ..one });
+        let rest = self.0.into_iter().map(|one| ApplyConflict { fields: one.fields.difference(allowed), ..one });
         Self(rest.filter(|one| !one.fields.is_empty()).collect())
     }
 
@@ -38,11 +38,12 @@ impl Conflicts {
     /// The 409 error, with a cause for each field.
     pub fn into_error(mut self) -> ApiError {
         self.0.sort_by(|a, b| a.order.cmp(&b.order));
-        let all: Vec<(String, Vec<Path>)> = self.0.into_iter().map(|one| (one.manager, one.fields.paths())).collect();
-        let causes: Vec<Cause> = all
+        let all: Vec<(String, Vec<ElementPath>)> =
+            self.0.into_iter().map(|one| (one.manager, one.fields.paths())).collect();
+        let causes: Vec<StatusCause> = all
             .iter()
             .flat_map(|(manager, paths)| paths.iter().map(move |path| (manager, path)))
-            .map(|(manager, path)| Cause {
+            .map(|(manager, path)| StatusCause {
                 reason: "FieldManagerConflict".to_owned(),
                 message: format!("conflict with {manager}"),
                 field: path.to_string(),
@@ -59,6 +60,6 @@ impl Conflicts {
                 format!("Apply failed with {} conflicts: {}", causes.len(), text.join("\n"))
             }
         };
-        ApiError::new(409, "Conflict", message).with_details(Details { causes, ..Details::default() })
+        ApiError::new(409, "Conflict", message).with_details(StatusDetails { causes, ..StatusDetails::default() })
     }
 }

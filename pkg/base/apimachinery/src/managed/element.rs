@@ -173,9 +173,9 @@ fn value_rank(value: &Value) -> u8 {
 
 /// A whole path, outermost element first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Path(pub Vec<PathElement>);
+pub struct ElementPath(pub Vec<PathElement>);
 
-impl Path {
+impl ElementPath {
     /// A path of field names only.
     pub fn of_fields<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         Self(names.into_iter().map(PathElement::field).collect())
@@ -183,7 +183,7 @@ impl Path {
 }
 
 /// `.spec.containers[name="a"].image`.
-impl fmt::Display for Path {
+impl fmt::Display for ElementPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|element| element.fmt(f))
     }

@@ -8,12 +8,12 @@ use super::set::FieldSet;
 
 /// How a manager acquired its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Operation {
+pub enum ManagerOperation {
     Apply,
     Update,
 }
 
-impl Operation {
+impl ManagerOperation {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Apply => "Apply",
@@ -24,9 +24,9 @@ impl Operation {
 
 /// One entry of the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct ManagerEntry {
     pub manager: String,
-    pub operation: Operation,
+    pub operation: ManagerOperation,
     /// The version in which `fields` is written.
     pub api_version: String,
     /// Empty for the main endpoint.
@@ -36,17 +36,17 @@ pub struct Entry {
     pub fields: FieldSet,
 }
 
-impl Entry {
+impl ManagerEntry {
     /// Whether both entries have the same manager. An applier stays the same in every version.
     pub fn is_same_manager(&self, other: &Self) -> bool {
         self.operation == other.operation
             && self.manager == other.manager
             && self.subresource == other.subresource
-            && (self.operation == Operation::Apply || self.api_version == other.api_version)
+            && (self.operation == ManagerOperation::Apply || self.api_version == other.api_version)
     }
 
     pub fn is_applier(&self) -> bool {
-        self.operation == Operation::Apply
+        self.operation == ManagerOperation::Apply
     }
 
     /// Unix seconds; 0 if there is no time.
@@ -61,7 +61,7 @@ impl Entry {
         if !self.subresource.is_empty() {
             text.push_str(&format!(" with subresource {:?}", self.subresource));
         }
-        if self.operation == Operation::Update {
+        if self.operation == ManagerOperation::Update {
             text.push_str(&format!(" using {}", self.api_version));
         }
         text
@@ -70,8 +70,8 @@ impl Entry {
     fn decode(index: usize, value: &Value) -> Result<Self, EntryError> {
         let text = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
         let operation = match value.get("operation").and_then(Value::as_str) {
-            Some("Apply") => Operation::Apply,
-            Some("Update") => Operation::Update,
+            Some("Apply") => ManagerOperation::Apply,
+            Some("Update") => ManagerOperation::Update,
             _ => return Err(EntryError::Operation),
         };
         if text("apiVersion").is_empty() {
@@ -137,15 +137,15 @@ impl Entry {
 
 /// All entries of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Managers(pub Vec<Entry>);
+pub struct FieldManagers(pub Vec<ManagerEntry>);
 
-impl Managers {
+impl FieldManagers {
     /// Reads `metadata.managedFields`. If a manager has two entries, the later one counts.
     pub fn decode(list: Option<&Value>) -> Result<Self, EntryError> {
         let mut managers = Self::default();
         let mut places = std::collections::BTreeMap::new();
         for (i, value) in list.and_then(Value::as_array).into_iter().flatten().enumerate() {
-            let entry = Entry::decode(i, value)?;
+            let entry = ManagerEntry::decode(i, value)?;
             let text = |name| value.get(name).and_then(Value::as_str).unwrap_or_default();
             let version = if entry.is_applier() { "" } else { text("apiVersion") };
             let place = *places
@@ -162,7 +162,7 @@ impl Managers {
     /// The list to store: appliers first, and older entries before newer ones. `None` if it would be empty.
     pub fn encode(mut self) -> Option<Value> {
         self.sort();
-        (!self.0.is_empty()).then(|| self.0.iter().map(Entry::encode).collect())
+        (!self.0.is_empty()).then(|| self.0.iter().map(ManagerEntry::encode).collect())
     }
 
     /// The same as text, in the notation of [`Ordered`](super::Ordered).
@@ -195,12 +195,12 @@ impl Managers {
         self.0.is_empty()
     }
 
-    pub fn find(&self, like: &Entry) -> Option<&Entry> {
+    pub fn find(&self, like: &ManagerEntry) -> Option<&ManagerEntry> {
         self.0.iter().find(|entry| entry.is_same_manager(like))
     }
 
     /// Adds an entry, replacing the one of the same manager.
-    pub fn put(&mut self, entry: Entry) {
+    pub fn put(&mut self, entry: ManagerEntry) {
         match self.0.iter_mut().find(|other| other.is_same_manager(&entry)) {
             Some(slot) => *slot = entry,
             None => self.0.push(entry),

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::element::PathElement;
 use super::error::FieldsError;
-use super::set::{FieldSet, Spot};
+use super::set::{FieldSet, FieldSetNode};
 use crate::decode::DEPTH_MAX;
 
 /// Larger sets are refused: no object that fits into the store has so many fields.
@@ -90,11 +90,11 @@ pub(super) fn write_text(out: &mut Vec<u8>, text: &str) {
 }
 
 /// A field without anything below it is a member, even without a `.`.
-fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<Spot, FieldsError> {
+fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<FieldSetNode, FieldsError> {
     if depth > DEPTH_MAX {
         return Err(FieldsError::TooDeep);
     }
-    let mut spot = Spot::default();
+    let mut spot = FieldSetNode::default();
     for (key, value) in map {
         *budget = budget.checked_sub(1).ok_or(FieldsError::TooMany)?;
         if key == SELF {
@@ -104,7 +104,7 @@ fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<Sp
         let Some(element) = PathElement::parse(key)? else { continue };
         let inner = match value {
             Value::Object(map) => read(map, depth + 1, budget)?,
-            Value::Null => Spot::MEMBER,
+            Value::Null => FieldSetNode::MEMBER,
             _ => return Err(FieldsError::Value(key.clone())),
         };
         spot.below.add(element, inner);

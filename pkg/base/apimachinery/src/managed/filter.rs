@@ -2,21 +2,21 @@
 //! `status`.
 
 use super::element::PathElement;
-use super::set::{FieldSet, Spot};
+use super::set::{FieldSet, FieldSetNode};
 
 /// Names from the root down; `*` matches any element. Everything below matches as well.
 pub type Pattern = &'static [&'static str];
 
 /// The fields that writers through an endpoint may own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Filter {
+pub enum OwnershipFilter {
     /// All except these.
     Without(&'static [Pattern]),
     /// Only these.
     Only(&'static [Pattern]),
 }
 
-impl Filter {
+impl OwnershipFilter {
     /// Allows all fields.
     pub const NONE: Self = Self::Without(&[]);
 
@@ -43,7 +43,7 @@ fn without(set: FieldSet, patterns: &[Pattern]) -> FieldSet {
     set.changed(|element, spot| {
         let rests = rests(patterns, element);
         if rests.iter().any(|rest| rest.is_empty()) {
-            *spot = Spot::default();
+            *spot = FieldSetNode::default();
         } else if !rests.is_empty() {
             spot.below = without(std::mem::take(&mut spot.below), &rests);
         }
@@ -54,7 +54,7 @@ fn only(set: FieldSet, patterns: &[Pattern]) -> FieldSet {
     set.changed(|element, spot| {
         let rests = rests(patterns, element);
         if rests.is_empty() {
-            *spot = Spot::default();
+            *spot = FieldSetNode::default();
         } else if !rests.iter().any(|rest| rest.is_empty()) {
             spot.below = only(std::mem::take(&mut spot.below), &rests);
         }

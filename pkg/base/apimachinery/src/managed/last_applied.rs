@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::conflict::Conflicts;
+use super::conflict::ApplyConflicts;
 use super::set::FieldSet;
-use super::updater::Updater;
+use super::updater::ManagedFieldsUpdater;
 use crate::meta::{ANNOTATIONS_SIZE_MAX, ObjectExt as _, object_mut};
 
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
@@ -15,12 +15,12 @@ const KUBECTL: &str = "kubectl";
 /// The `conflicts` that remain if kubectl may change what its last client-side apply set. Empty if everything is
 /// allowed.
 pub(super) fn remaining(
-    updater: Updater<'_>,
-    conflicts: Conflicts,
+    updater: ManagedFieldsUpdater<'_>,
+    conflicts: ApplyConflicts,
     live: &Value,
     manager: &str,
     api_version: &str,
-) -> Conflicts {
+) -> ApplyConflicts {
     if manager != KUBECTL {
         return conflicts;
     }
@@ -31,7 +31,7 @@ pub(super) fn remaining(
 }
 
 /// Fields of the last configuration that are unchanged in the live object.
-fn set_last(updater: Updater<'_>, live: &Value, api_version: &str) -> Option<FieldSet> {
+fn set_last(updater: ManagedFieldsUpdater<'_>, live: &Value, api_version: &str) -> Option<FieldSet> {
     let text = live.annotations()?.get(ANNOTATION)?.as_str().filter(|text| !text.is_empty())?;
     let last: Value = serde_json::from_str(text).ok()?;
     if last.api_version() != api_version {

@@ -4,13 +4,13 @@ use serde_json::{Map, Value};
 
 use super::element::PathElement;
 use super::set::FieldSet;
-use super::shape::{Node, Shape, Types, node};
+use super::shape::{MergeShape, TypedValue, TypedWalker, node};
 
-impl Types<'_> {
+impl TypedWalker<'_> {
     /// Merges `config` into `live`: its leaves take precedence, maps and keyed lists merge, and nothing is removed.
-    pub fn merge(self, shape: Shape<'_>, live: &Value, config: &Value) -> Value {
+    pub fn merge(self, shape: MergeShape<'_>, live: &Value, config: &Value) -> Value {
         match (node(shape, live), node(shape, config)) {
-            (Node::Fields(old), Node::Fields(new)) => {
+            (TypedValue::Fields(old), TypedValue::Fields(new)) => {
                 let mut merged = old.clone();
                 for (name, value) in new {
                     let inner = self.field_or_deduced(shape, name);
@@ -19,9 +19,11 @@ impl Types<'_> {
                 }
                 Value::Object(merged)
             }
-            (Node::Items(old), Node::Items(new)) => Value::Array(self.merge_items(shape, old, new)),
+            (TypedValue::Items(old), TypedValue::Items(new)) => Value::Array(self.merge_items(shape, old, new)),
             // Null for a list or map that consists of fields has no effect.
-            (Node::Fields(_) | Node::Items(_), Node::Leaf) if config.is_null() && shape != Shape::Deduced => {
+            (TypedValue::Fields(_) | TypedValue::Items(_), TypedValue::Leaf)
+                if config.is_null() && shape != MergeShape::Deduced =>
+            {
                 live.clone()
             }
             _ => config.clone(),
@@ -29,14 +31,14 @@ impl Types<'_> {
     }
 
     /// Items of both lists in the order of `new`; items only in `old` keep their places between them.
-    fn merge_items(self, shape: Shape<'_>, old: &[Value], new: &[Value]) -> Vec<Value> {
+    fn merge_items(self, shape: MergeShape<'_>, old: &[Value], new: &[Value]) -> Vec<Value> {
         let inner = self.item(shape);
         let keyed = |items: &[Value]| -> Vec<(PathElement, usize)> {
             let elements = items.iter().enumerate().map(|(i, item)| Some((self.element(shape, item).ok()?, i)));
             elements.flatten().collect()
         };
-        let left = Index::new(keyed(old));
-        let right = Index::new(keyed(new));
+        let left = ListIndex::new(keyed(old));
+        let right = ListIndex::new(keyed(new));
         let mut out = Vec::with_capacity(old.len().max(new.len()));
         let mut shared = right.order.iter().filter(|(element, _)| left.find(element).is_some()).peekable();
         let mut done = vec![false; new.len()];
@@ -84,11 +86,11 @@ impl Types<'_> {
     }
 
     /// Removes the fields of `set` and everything below them, including lists and maps that become empty.
-    pub fn remove(self, shape: Shape<'_>, value: &Value, set: &FieldSet) -> Option<Value> {
+    pub fn remove(self, shape: MergeShape<'_>, value: &Value, set: &FieldSet) -> Option<Value> {
         match node(shape, value) {
-            Node::Leaf if super::collect::is_container(shape) => None,
-            Node::Leaf => Some(value.clone()),
-            Node::Fields(map) => {
+            TypedValue::Leaf if super::collect::is_container(shape) => None,
+            TypedValue::Leaf => Some(value.clone()),
+            TypedValue::Fields(map) => {
                 let mut kept = Map::new();
                 for (name, value) in map {
                     let inner = self.field_or_deduced(shape, name);
@@ -105,7 +107,7 @@ impl Types<'_> {
                 }
                 (!kept.is_empty()).then_some(Value::Object(kept))
             }
-            Node::Items(items) => {
+            TypedValue::Items(items) => {
                 let inner = self.item(shape);
                 let kept: Vec<Value> = items
                     .iter()
@@ -124,10 +126,10 @@ impl Types<'_> {
     }
 
     /// Keeps only the fields of `set`; atomic ones as a whole.
-    pub fn extract(self, shape: Shape<'_>, value: &Value, set: &FieldSet) -> Option<Value> {
+    pub fn extract(self, shape: MergeShape<'_>, value: &Value, set: &FieldSet) -> Option<Value> {
         match node(shape, value) {
-            Node::Leaf => Some(value.clone()),
-            Node::Fields(map) => {
+            TypedValue::Leaf => Some(value.clone()),
+            TypedValue::Fields(map) => {
                 let mut kept = Map::new();
                 for (name, value) in map {
                     let Some(spot) = set.get_field(name) else { continue };
@@ -139,7 +141,7 @@ impl Types<'_> {
                 }
                 (!kept.is_empty()).then_some(Value::Object(kept))
             }
-            Node::Items(items) => {
+            TypedValue::Items(items) => {
                 let inner = self.item(shape);
                 let parts = items.iter().filter_map(|item| {
                     let element = self.element(shape, item).ok()?;
@@ -163,13 +165,13 @@ fn hollow(value: &Value) -> Value {
 }
 
 /// The elements of a list in order, with an index to find them.
-struct Index {
+struct ListIndex {
     order: Vec<(PathElement, usize)>,
     /// Positions in `order`, by element.
     sorted: Vec<usize>,
 }
 
-impl Index {
+impl ListIndex {
     fn new(order: Vec<(PathElement, usize)>) -> Self {
         let mut sorted: Vec<usize> = (0..order.len()).collect();
         sorted.sort_by(|a, b| order[*a].0.cmp(&order[*b].0));

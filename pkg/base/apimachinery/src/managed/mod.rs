@@ -1,7 +1,7 @@
 //! Server-side apply and tracking of who set which field (KEP-555), without I/O.
 //! Follows `k8s.io/apimachinery/pkg/util/managedfields`.
 //!
-//! A [`FieldSet`] is a set of fields; [`Managers`] are the entries of `metadata.managedFields`. [`track_update`]
+//! A [`FieldSet`] is a set of fields; [`FieldManagers`] are the entries of `metadata.managedFields`. [`track_update`]
 //! updates the ownership after a create, update or patch, and [`apply()`] merges an applied configuration into the live
 //! object. The schema ([`crate::patch::MergeSchema`]) defines the fields; without one, entries of maps are fields and
 //! lists are atomic.
@@ -31,14 +31,14 @@ mod updater;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{Applied, apply};
-pub use conflict::Conflicts;
-pub use element::{Path, PathElement};
-pub use entry::{Entry, Managers, Operation};
+pub use apply::{AppliedConfiguration, apply};
+pub use conflict::ApplyConflicts;
+pub use element::{ElementPath, PathElement};
+pub use entry::{FieldManagers, ManagerEntry, ManagerOperation};
 pub use error::{EntryError, FieldsError, OverlayError};
-pub use filter::{Filter, Pattern};
-pub use ordered::Ordered;
+pub use filter::{OwnershipFilter, Pattern};
+pub use ordered::OrderedTree;
 pub use overlay::overlay;
-pub use set::{FieldSet, Spot};
-pub use track::{MANAGER_LENGTH_MAX, Writer, track_create, track_update};
-pub use updater::{Updater, Versions};
+pub use set::{FieldSet, FieldSetNode};
+pub use track::{MANAGER_LENGTH_MAX, WritingManager, track_create, track_update};
+pub use updater::{ManagedFieldsUpdater, VersionConverter};

@@ -7,22 +7,24 @@ use serde_json::{Map, Value};
 use super::element::PathElement;
 
 /// A tree whose `fieldsV1`, at any depth, are written in upstream's order.
-pub struct Ordered<'a>(pub &'a Value);
+pub struct OrderedTree<'a>(pub &'a Value);
 
-impl Serialize for Ordered<'_> {
+impl Serialize for OrderedTree<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Value::Array(items) => {
                 let mut out = serializer.serialize_seq(Some(items.len()))?;
-                items.iter().try_for_each(|item| out.serialize_element(&Ordered(item)))?;
+                items.iter().try_for_each(|item| out.serialize_element(&OrderedTree(item)))?;
                 out.end()
             }
             Value::Object(map) => {
                 let mut out = serializer.serialize_map(Some(map.len()))?;
                 for (key, value) in map {
                     match value {
-                        Value::Object(fields) if key == "fieldsV1" => out.serialize_entry(key, &Fields(fields))?,
-                        other => out.serialize_entry(key, &Ordered(other))?,
+                        Value::Object(fields) if key == "fieldsV1" => {
+                            out.serialize_entry(key, &OrderedFields(fields))?
+                        }
+                        other => out.serialize_entry(key, &OrderedTree(other))?,
                     }
                 }
                 out.end()
@@ -33,9 +35,9 @@ impl Serialize for Ordered<'_> {
 }
 
 /// One level of `fieldsV1`.
-struct Fields<'a>(&'a Map<String, Value>);
+struct OrderedFields<'a>(&'a Map<String, Value>);
 
-impl Serialize for Fields<'_> {
+impl Serialize for OrderedFields<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut entries: Vec<(&String, &Value)> = self.0.iter().collect();
         // Names of fields are already in order.
@@ -45,7 +47,7 @@ impl Serialize for Fields<'_> {
         let mut out = serializer.serialize_map(Some(entries.len()))?;
         for (key, value) in entries {
             match value {
-                Value::Object(below) => out.serialize_entry(key, &Fields(below))?,
+                Value::Object(below) => out.serialize_entry(key, &OrderedFields(below))?,
                 other => out.serialize_entry(key, other)?,
             }
         }

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use super::element::{Path, PathElement};
+use super::element::{ElementPath, PathElement};
 use super::error::OverlayError;
-use super::shape::{Node, Shape, Types, node};
+use super::shape::{MergeShape, TypedValue, TypedWalker, node};
 use crate::patch::{MergeSchema, TypeId, ValueType};
 
 /// Merges `configuration` into `live`, an object of type `root` (without a type, fields are deduced). Its leaves take
@@ -20,24 +20,24 @@ pub fn overlay(
     live: &Value,
     configuration: &Value,
 ) -> Result<Value, OverlayError> {
-    let types = Types { schema };
+    let types = TypedWalker { schema };
     let shape = types.root(root);
     let checked = types.check(shape, configuration);
     checked.map_err(|why| OverlayError::Type(why.to_string()))?;
     let mut atomics = Vec::new();
-    types.find_atomics(shape, configuration, &mut Path::default(), &mut atomics);
+    types.find_atomics(shape, configuration, &mut ElementPath::default(), &mut atomics);
     if !atomics.is_empty() {
         return Err(OverlayError::Atomic(atomics));
     }
     Ok(types.merge(shape, live, configuration))
 }
 
-impl Types<'_> {
+impl TypedWalker<'_> {
     /// Paths of atomic values that consist of several parts.
-    fn find_atomics(self, shape: Shape<'_>, value: &Value, path: &mut Path, found: &mut Vec<String>) {
+    fn find_atomics(self, shape: MergeShape<'_>, value: &Value, path: &mut ElementPath, found: &mut Vec<String>) {
         let is_whole = match shape {
-            Shape::Leaf(ValueType::List(_) | ValueType::Any) | Shape::Deduced => value.is_array(),
-            Shape::Leaf(ValueType::Struct(_) | ValueType::Map(_)) => value.is_object(),
+            MergeShape::Leaf(ValueType::List(_) | ValueType::Any) | MergeShape::Deduced => value.is_array(),
+            MergeShape::Leaf(ValueType::Struct(_) | ValueType::Map(_)) => value.is_object(),
             _ => false,
         };
         if is_whole {
@@ -50,13 +50,13 @@ impl Types<'_> {
             path.0.pop();
         };
         match node(shape, value) {
-            Node::Leaf => {}
-            Node::Fields(map) => {
+            TypedValue::Leaf => {}
+            TypedValue::Fields(map) => {
                 map.iter().for_each(|(name, value)| {
                     below(PathElement::field(name), self.field_or_deduced(shape, name), value);
                 });
             }
-            Node::Items(items) => items.iter().zip(0..).for_each(|(item, index)| {
+            TypedValue::Items(items) => items.iter().zip(0..).for_each(|(item, index)| {
                 below(PathElement::Index(index), self.item(shape), item);
             }),
         }

@@ -1,29 +1,29 @@
 //! Sets of fields, as trees of path elements.
 
-use super::element::{Path, PathElement};
+use super::element::{ElementPath, PathElement};
 
 /// A set of fields of an object. A field can be a member without the fields below it, and the other way round.
 ///
 /// Nodes are ordered by element, and each is a member or has members below it, so equal sets are equal trees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FieldSet {
-    nodes: Vec<Node>,
+    nodes: Vec<FieldSetChild>,
 }
 
 /// The part of a set for one field: whether it is a member, and which fields below it are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Spot {
+pub struct FieldSetNode {
     pub member: bool,
     pub below: FieldSet,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct FieldSetChild {
     pub element: PathElement,
-    pub spot: Spot,
+    pub spot: FieldSetNode,
 }
 
-impl Spot {
+impl FieldSetNode {
     pub const MEMBER: Self = Self { member: true, below: FieldSet { nodes: Vec::new() } };
 
     pub fn is_empty(&self) -> bool {
@@ -36,7 +36,7 @@ impl Spot {
 }
 
 impl FieldSet {
-    pub fn of(paths: impl IntoIterator<Item = Path>) -> Self {
+    pub fn of(paths: impl IntoIterator<Item = ElementPath>) -> Self {
         let mut set = Self::default();
         for path in paths {
             set.insert(path);
@@ -53,7 +53,7 @@ impl FieldSet {
         self.nodes.is_empty()
     }
 
-    pub fn nodes(&self) -> &[Node] {
+    pub fn nodes(&self) -> &[FieldSetChild] {
         &self.nodes
     }
 
@@ -62,14 +62,14 @@ impl FieldSet {
         self.nodes.iter().map(|node| usize::from(node.spot.member) + node.spot.below.len()).sum()
     }
 
-    pub fn get(&self, element: &PathElement) -> Option<&Spot> {
+    pub fn get(&self, element: &PathElement) -> Option<&FieldSetNode> {
         let at = self.nodes.binary_search_by(|node| node.element.cmp(element)).ok()?;
         Some(&self.nodes[at].spot)
     }
 
     /// The spot of a field by name, without creating an element.
-    pub fn get_field(&self, name: &str) -> Option<&Spot> {
-        let order = |node: &Node| match &node.element {
+    pub fn get_field(&self, name: &str) -> Option<&FieldSetNode> {
+        let order = |node: &FieldSetChild| match &node.element {
             PathElement::Field(field) => field.as_str().cmp(name),
             // Fields come first.
             _ => std::cmp::Ordering::Greater,
@@ -78,7 +78,7 @@ impl FieldSet {
         Some(&self.nodes[at].spot)
     }
 
-    pub fn contains(&self, path: &Path) -> bool {
+    pub fn contains(&self, path: &ElementPath) -> bool {
         let mut set = self;
         let mut elements = path.0.iter().peekable();
         while let Some(element) = elements.next() {
@@ -92,7 +92,7 @@ impl FieldSet {
     }
 
     /// Adds one field, without its parent fields.
-    pub fn insert(&mut self, path: Path) {
+    pub fn insert(&mut self, path: ElementPath) {
         let mut set = self;
         let mut elements = path.0.into_iter().peekable();
         while let Some(element) = elements.next() {
@@ -106,24 +106,24 @@ impl FieldSet {
     }
 
     /// Adds `spot` to what the set contains for `element`.
-    pub fn add(&mut self, element: PathElement, spot: Spot) {
+    pub fn add(&mut self, element: PathElement, spot: FieldSetNode) {
         if spot.is_empty() {
             return;
         }
         // Fields are nearly always added in order.
         if self.nodes.last().is_none_or(|last| last.element < element) {
-            self.nodes.push(Node { element, spot });
+            self.nodes.push(FieldSetChild { element, spot });
             return;
         }
         let slot = self.spot(element);
         *slot = std::mem::take(slot).union(spot);
     }
 
-    fn spot(&mut self, element: PathElement) -> &mut Spot {
+    fn spot(&mut self, element: PathElement) -> &mut FieldSetNode {
         let at = match self.nodes.binary_search_by(|node| node.element.cmp(&element)) {
             Ok(at) => at,
             Err(at) => {
-                self.nodes.insert(at, Node { element, spot: Spot::default() });
+                self.nodes.insert(at, FieldSetChild { element, spot: FieldSetNode::default() });
                 at
             }
         };
@@ -148,7 +148,7 @@ impl FieldSet {
                 std::cmp::Ordering::Greater => nodes.extend(right.next()),
                 std::cmp::Ordering::Equal => {
                     if let (Some(a), Some(b)) = (left.next(), right.next()) {
-                        nodes.push(Node { element: a.element, spot: a.spot.union(b.spot) });
+                        nodes.push(FieldSetChild { element: a.element, spot: a.spot.union(b.spot) });
                     }
                 }
             }
@@ -165,8 +165,8 @@ impl FieldSet {
         let both = self.nodes.iter().filter_map(|node| {
             let twin = twin(&mut rest, &node.element)?;
             let below = node.spot.below.intersection(&twin.below);
-            let spot = Spot { member: node.spot.member && twin.member, below };
-            (!spot.is_empty()).then(|| Node { element: node.element.clone(), spot })
+            let spot = FieldSetNode { member: node.spot.member && twin.member, below };
+            (!spot.is_empty()).then(|| FieldSetChild { element: node.element.clone(), spot })
         });
         Self { nodes: both.collect() }
     }
@@ -194,7 +194,7 @@ impl FieldSet {
     }
 
     /// Calls `reduce` for each node that `other` has too, and removes nodes that become empty.
-    fn reduced(mut self, other: &Self, reduce: &dyn Fn(&mut Spot, &Spot)) -> Self {
+    fn reduced(mut self, other: &Self, reduce: &dyn Fn(&mut FieldSetNode, &FieldSetNode)) -> Self {
         let mut rest = other.nodes.as_slice();
         if rest.is_empty() {
             return self;
@@ -210,7 +210,7 @@ impl FieldSet {
 
     /// Calls `change` for each node, and removes nodes that become empty.
     #[must_use]
-    pub(super) fn changed(mut self, mut change: impl FnMut(&PathElement, &mut Spot)) -> Self {
+    pub(super) fn changed(mut self, mut change: impl FnMut(&PathElement, &mut FieldSetNode)) -> Self {
         self.nodes.retain_mut(|node| {
             change(&node.element, &mut node.spot);
             !node.spot.is_empty()
@@ -221,10 +221,10 @@ impl FieldSet {
     /// Members without members below them.
     #[must_use]
     pub fn leaves(&self) -> Self {
-        let keep = |node: &Node| {
+        let keep = |node: &FieldSetChild| {
             let member = node.spot.member && node.spot.below.is_empty();
-            let spot = Spot { member, below: node.spot.below.leaves() };
-            (!spot.is_empty()).then(|| Node { element: node.element.clone(), spot })
+            let spot = FieldSetNode { member, below: node.spot.below.leaves() };
+            (!spot.is_empty()).then(|| FieldSetChild { element: node.element.clone(), spot })
         };
         Self { nodes: self.nodes.iter().filter_map(keep).collect() }
     }
@@ -236,13 +236,13 @@ impl FieldSet {
     }
 
     /// All members, each before those below it.
-    pub fn paths(&self) -> Vec<Path> {
+    pub fn paths(&self) -> Vec<ElementPath> {
         let mut paths = Vec::with_capacity(self.len());
-        self.collect(&mut Path::default(), &mut paths);
+        self.collect(&mut ElementPath::default(), &mut paths);
         paths
     }
 
-    fn collect(&self, prefix: &mut Path, paths: &mut Vec<Path>) {
+    fn collect(&self, prefix: &mut ElementPath, paths: &mut Vec<ElementPath>) {
         // As upstream: first the members of a level, then those below.
         for node in self.nodes.iter().filter(|node| node.spot.member) {
             let mut path = prefix.clone();
@@ -257,13 +257,13 @@ impl FieldSet {
     }
 
     /// `nodes` must be in order, and none may be empty.
-    pub(super) fn from_nodes(nodes: Vec<Node>) -> Self {
+    pub(super) fn from_nodes(nodes: Vec<FieldSetChild>) -> Self {
         Self { nodes }
     }
 }
 
 /// What a set contains for `element`; `rest` are the nodes from there on. Elements must be requested in order.
-fn twin<'s>(rest: &mut &'s [Node], element: &PathElement) -> Option<&'s Spot> {
+fn twin<'s>(rest: &mut &'s [FieldSetChild], element: &PathElement) -> Option<&'s FieldSetNode> {
     // Steps that double make this as quick for a small set against a large one as for two similar ones.
     let mut reach = 1;
     while rest.get(reach - 1).is_some_and(|node| node.element < *element) {

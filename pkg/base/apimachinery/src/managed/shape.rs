@@ -4,11 +4,11 @@ use compact_str::CompactString;
 use serde_json::{Map, Value};
 
 use super::element::PathElement;
-use crate::patch::{Element, ListType, MapType, MergeField, MergeSchema, Present, TypeId, ValueType};
+use crate::patch::{ElementType, ListType, MapType, MergeField, MergeSchema, TypeId, UnsetFieldForm, ValueType};
 
 /// How server-side apply treats a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape<'a> {
+pub(super) enum MergeShape<'a> {
     /// Owned as a whole: scalars, atomic lists, maps and structs.
     Leaf(ValueType),
     /// A struct: its fields are known by name.
@@ -30,75 +30,77 @@ pub(super) static NULL: Value = Value::Null;
 
 /// Functions that walk over values, given the types of a schema.
 #[derive(Clone, Copy)]
-pub(super) struct Types<'a> {
+pub(super) struct TypedWalker<'a> {
     pub schema: &'a dyn MergeSchema,
 }
 
-impl<'a> Types<'a> {
+impl<'a> TypedWalker<'a> {
     /// The shape of a whole object; without a type everything is deduced.
-    pub fn root(self, root: Option<TypeId>) -> Shape<'a> {
-        root.map_or(Shape::Deduced, Shape::Struct)
+    pub fn root(self, root: Option<TypeId>) -> MergeShape<'a> {
+        root.map_or(MergeShape::Deduced, MergeShape::Struct)
     }
 
     /// `None` if the struct has no such field.
-    pub fn field(self, shape: Shape<'_>, name: &str) -> Option<Shape<'a>> {
+    pub fn field(self, shape: MergeShape<'_>, name: &str) -> Option<MergeShape<'a>> {
         match shape {
-            Shape::Struct(id) => self.schema.field(id, name).map(|field| self.of_field(&field)),
-            Shape::Map(items) => Some(self.of_items(items)),
-            _ => Some(Shape::Deduced),
+            MergeShape::Struct(id) => self.schema.field(id, name).map(|field| self.of_field(&field)),
+            MergeShape::Map(items) => Some(self.of_items(items)),
+            _ => Some(MergeShape::Deduced),
         }
     }
 
     /// Like [`Self::field`], but unknown fields are deduced.
-    pub fn field_or_deduced(self, shape: Shape<'_>, name: &str) -> Shape<'a> {
-        self.field(shape, name).unwrap_or(Shape::Deduced)
+    pub fn field_or_deduced(self, shape: MergeShape<'_>, name: &str) -> MergeShape<'a> {
+        self.field(shape, name).unwrap_or(MergeShape::Deduced)
     }
 
-    pub fn item(self, shape: Shape<'_>) -> Shape<'a> {
+    pub fn item(self, shape: MergeShape<'_>) -> MergeShape<'a> {
         match shape {
-            Shape::Keyed(_, items) => self.of_items(items),
-            Shape::Set => Shape::Leaf(ValueType::Scalar),
-            _ => Shape::Deduced,
+            MergeShape::Keyed(_, items) => self.of_items(items),
+            MergeShape::Set => MergeShape::Leaf(ValueType::Scalar),
+            _ => MergeShape::Deduced,
         }
     }
 
-    fn of_field(self, field: &MergeField<'a>) -> Shape<'a> {
+    fn of_field(self, field: &MergeField<'a>) -> MergeShape<'a> {
         match field.value {
-            ValueType::Scalar => Shape::Leaf(field.value),
-            ValueType::Any => Shape::Deduced,
-            ValueType::Struct(_) | ValueType::Map(_) if field.map_type == MapType::Atomic => Shape::Leaf(field.value),
+            ValueType::Scalar => MergeShape::Leaf(field.value),
+            ValueType::Any => MergeShape::Deduced,
+            ValueType::Struct(_) | ValueType::Map(_) if field.map_type == MapType::Atomic => {
+                MergeShape::Leaf(field.value)
+            }
             ValueType::Struct(id) => self.of_items(Some(id)),
-            ValueType::Map(items) => Shape::Map(items),
+            ValueType::Map(items) => MergeShape::Map(items),
             ValueType::List(items) => match field.list_type {
-                ListType::Atomic => Shape::Leaf(field.value),
-                ListType::Set => Shape::Set,
-                ListType::Map => Shape::Keyed(field.list_map_keys, items),
+                ListType::Atomic => MergeShape::Leaf(field.value),
+                ListType::Set => MergeShape::Set,
+                ListType::Map => MergeShape::Keyed(field.list_map_keys, items),
             },
         }
     }
 
     /// The shape of items or values.
-    pub fn of_items(self, items: Items) -> Shape<'a> {
-        let Some(id) = items else { return Shape::Deduced };
+    pub fn of_items(self, items: Items) -> MergeShape<'a> {
+        let Some(id) = items else { return MergeShape::Deduced };
         match self.schema.element(id) {
-            Element::Struct => Shape::Struct(id),
-            Element::AtomicStruct => Shape::Leaf(ValueType::Struct(id)),
-            Element::Field(field) => self.of_field(&field),
+            ElementType::Struct => MergeShape::Struct(id),
+            ElementType::AtomicStruct => MergeShape::Leaf(ValueType::Struct(id)),
+            ElementType::Field(field) => self.of_field(&field),
         }
     }
 
     /// Fields that upstream's typed form always contains for a value of this shape.
-    pub fn always_present(self, shape: Shape<'_>) -> &'a [(&'a str, Present)] {
+    pub fn always_present(self, shape: MergeShape<'_>) -> &'a [(&'a str, UnsetFieldForm)] {
         match shape {
-            Shape::Struct(id) => self.schema.always_present(id),
+            MergeShape::Struct(id) => self.schema.always_present(id),
             _ => &[],
         }
     }
 
     /// The element that identifies an item of a keyed list or set.
-    pub fn element(self, shape: Shape<'_>, item: &Value) -> Result<PathElement, String> {
+    pub fn element(self, shape: MergeShape<'_>, item: &Value) -> Result<PathElement, String> {
         match shape {
-            Shape::Keyed(keys, items) => self.key_of(keys, items, item),
+            MergeShape::Keyed(keys, items) => self.key_of(keys, items, item),
             _ => match item {
                 Value::Object(_) => Err("associative list without keys has an element that's a map type".to_owned()),
                 Value::Array(_) => Err("not supported: associative list with lists as elements".to_owned()),
@@ -132,18 +134,20 @@ impl<'a> Types<'a> {
 }
 
 /// A value as seen through a shape.
-pub(super) enum Node<'v> {
+pub(super) enum TypedValue<'v> {
     Leaf,
     Fields(&'v Map<String, Value>),
     Items(&'v [Value]),
 }
 
 /// A value as expected by its shape; any other value is a leaf.
-pub(super) fn node<'v>(shape: Shape<'_>, value: &'v Value) -> Node<'v> {
+pub(super) fn node<'v>(shape: MergeShape<'_>, value: &'v Value) -> TypedValue<'v> {
     match (shape, value) {
-        (Shape::Struct(_) | Shape::Map(_) | Shape::Deduced, Value::Object(map)) => Node::Fields(map),
-        (Shape::Keyed(..) | Shape::Set, Value::Array(items)) => Node::Items(items),
-        _ => Node::Leaf,
+        (MergeShape::Struct(_) | MergeShape::Map(_) | MergeShape::Deduced, Value::Object(map)) => {
+            TypedValue::Fields(map)
+        }
+        (MergeShape::Keyed(..) | MergeShape::Set, Value::Array(items)) => TypedValue::Items(items),
+        _ => TypedValue::Leaf,
     }
 }
 

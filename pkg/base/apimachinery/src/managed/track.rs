@@ -2,10 +2,10 @@
 
 use serde_json::{Map, Value};
 
-use super::compare::Comparison;
-use super::entry::{Entry, Managers, Operation};
+use super::compare::FieldComparison;
+use super::entry::{FieldManagers, ManagerEntry, ManagerOperation};
 use super::set::FieldSet;
-use super::updater::{Updater, Versioned};
+use super::updater::{ManagedFieldsUpdater, VersionedObject};
 
 /// Longer names of managers are truncated or refused, as upstream does.
 pub const MANAGER_LENGTH_MAX: usize = 128;
@@ -16,7 +16,7 @@ const ANCIENT: &str = "ancient-changes";
 
 /// The author of a write.
 #[derive(Clone, Copy, Debug)]
-pub struct Writer<'a> {
+pub struct WritingManager<'a> {
     pub manager: &'a str,
     /// The API version that the writer uses, and in which objects are passed.
     pub api_version: &'a str,
@@ -26,9 +26,9 @@ pub struct Writer<'a> {
     pub now: &'a str,
 }
 
-impl Writer<'_> {
-    pub(super) fn entry(&self, operation: Operation, fields: FieldSet) -> Entry {
-        Entry {
+impl WritingManager<'_> {
+    pub(super) fn entry(&self, operation: ManagerOperation, fields: FieldSet) -> ManagerEntry {
+        ManagerEntry {
             manager: self.manager.to_owned(),
             operation,
             api_version: self.api_version.to_owned(),
@@ -40,7 +40,7 @@ impl Writer<'_> {
 }
 
 /// The owners of a new object's fields. A list sent with the object is used as far as it is valid.
-pub fn track_create(updater: Updater<'_>, new: &Value, writer: Writer<'_>) -> Managers {
+pub fn track_create(updater: ManagedFieldsUpdater<'_>, new: &Value, writer: WritingManager<'_>) -> FieldManagers {
     let mut managers = updater.managers(list_of(new)).unwrap_or_default();
     if managers.is_empty() {
         let claims = updater.claims(new, writer.api_version).unwrap_or_default();
@@ -50,16 +50,21 @@ pub fn track_create(updater: Updater<'_>, new: &Value, writer: Writer<'_>) -> Ma
     let nothing = Value::Object(Map::new());
     match updater.compare(&nothing, new, writer.api_version) {
         Some(comparison) => take_over(updater, &nothing, new, comparison, managers, writer),
-        None => Managers::default(),
+        None => FieldManagers::default(),
     }
 }
 
 /// The updated list after a change from `old` to `new`. Writers of the main endpoint may set it themselves; an
 /// unreadable one is ignored. If an object has no list, its ownership was reset, and only an apply starts a new one.
-pub fn track_update(updater: Updater<'_>, old: &Value, new: &Value, writer: Writer<'_>) -> Option<Value> {
+pub fn track_update(
+    updater: ManagedFieldsUpdater<'_>,
+    old: &Value,
+    new: &Value,
+    writer: WritingManager<'_>,
+) -> Option<Value> {
     let before = list_of(old);
     let sent = list_of(new).filter(|_| writer.subresource.is_empty());
-    if Managers::is_reset(sent) {
+    if FieldManagers::is_reset(sent) {
         return None;
     }
     let is_new = sent.is_some_and(|sent| Some(sent) != before);
@@ -83,14 +88,14 @@ fn list_of(object: &Value) -> Option<&Value> {
 }
 
 fn take_over(
-    updater: Updater<'_>,
+    updater: ManagedFieldsUpdater<'_>,
     old: &Value,
     new: &Value,
-    comparison: Comparison,
-    mut managers: Managers,
-    writer: Writer<'_>,
-) -> Managers {
-    let from = Versioned { object: old, api_version: writer.api_version };
+    comparison: FieldComparison,
+    mut managers: FieldManagers,
+    writer: WritingManager<'_>,
+) -> FieldManagers {
+    let from = VersionedObject { object: old, api_version: writer.api_version };
     // An update always succeeds, so conflicts do not matter.
     let _ = updater.take(from, new, &comparison, &mut managers, None, true);
     add_update(&mut managers, writer, comparison.added.union(comparison.modified));
@@ -99,11 +104,11 @@ fn take_over(
 }
 
 /// Adds `fields` to those that the writer owns.
-pub(super) fn add_update(managers: &mut Managers, writer: Writer<'_>, fields: FieldSet) {
+pub(super) fn add_update(managers: &mut FieldManagers, writer: WritingManager<'_>, fields: FieldSet) {
     if fields.is_empty() {
         return;
     }
-    let mut entry = writer.entry(Operation::Update, fields);
+    let mut entry = writer.entry(ManagerOperation::Update, fields);
     if let Some(previous) = managers.find(&entry) {
         entry.fields = entry.fields.union(previous.fields.clone());
     }
@@ -111,7 +116,7 @@ pub(super) fn add_update(managers: &mut Managers, writer: Writer<'_>, fields: Fi
 }
 
 /// Merges the entries of the oldest updaters by version, until at most `UPDATERS_MAX` remain.
-fn cap(managers: &mut Managers) {
+fn cap(managers: &mut FieldManagers) {
     let updaters = managers.0.iter().filter(|entry| !entry.is_applier()).count();
     if updaters <= UPDATERS_MAX {
         return;
@@ -122,7 +127,7 @@ fn cap(managers: &mut Managers) {
         a.seconds().cmp(&b.seconds()).then_with(|| (&a.manager, &a.api_version).cmp(&(&b.manager, &b.api_version)))
     });
     let mut excess = updaters.len() - UPDATERS_MAX;
-    let mut kept: Vec<Entry> = Vec::with_capacity(UPDATERS_MAX);
+    let mut kept: Vec<ManagerEntry> = Vec::with_capacity(UPDATERS_MAX);
     for entry in updaters {
         // The first entry of a version collects the fields of the following ones.
         let bucket = kept.iter_mut().find(|first| first.api_version == entry.api_version).filter(|_| excess > 0);

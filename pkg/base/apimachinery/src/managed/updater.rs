@@ -5,14 +5,14 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::compare::Comparison;
-use super::conflict::Conflicts;
-use super::element::Path;
-use super::entry::{Entry, Managers};
+use super::compare::FieldComparison;
+use super::conflict::ApplyConflicts;
+use super::element::ElementPath;
+use super::entry::{FieldManagers, ManagerEntry};
 use super::error::EntryError;
-use super::filter::Filter;
+use super::filter::OwnershipFilter;
 use super::set::FieldSet;
-use super::shape::{Shape, Types};
+use super::shape::{MergeShape, TypedWalker};
 use crate::meta::{ObjectExt as _, object_mut};
 use crate::patch::{MergeSchema, TypeId};
 
@@ -29,12 +29,12 @@ static STRIPPED: LazyLock<FieldSet> = LazyLock::new(|| {
         "managedFields",
         "resourceVersion",
     ];
-    let roots = ["apiVersion", "kind", "metadata"].map(|name| Path::of_fields([name]));
-    FieldSet::of(roots.into_iter().chain(of_metadata.map(|name| Path::of_fields(["metadata", name]))))
+    let roots = ["apiVersion", "kind", "metadata"].map(|name| ElementPath::of_fields([name]));
+    FieldSet::of(roots.into_iter().chain(of_metadata.map(|name| ElementPath::of_fields(["metadata", name]))))
 });
 
 /// The versions of one kind, and conversion between them.
-pub trait Versions: Sync {
+pub trait VersionConverter: Sync {
     fn schema(&self) -> &dyn MergeSchema;
     /// The type of objects in `api_version`. `Some(None)` if their fields have to be deduced, `None` if the version no
     /// longer exists.
@@ -42,38 +42,38 @@ pub trait Versions: Sync {
     /// Converts `object` to another version that [`Self::root`] knows.
     fn convert(&self, object: &Value, api_version: &str) -> Value;
     /// The fields that writers through the current endpoint may own.
-    fn filter(&self) -> Filter;
+    fn filter(&self) -> OwnershipFilter;
 }
 
 /// An object with its current version.
 #[derive(Clone, Copy)]
-pub struct Versioned<'a> {
+pub struct VersionedObject<'a> {
     pub object: &'a Value,
     pub api_version: &'a str,
 }
 
 /// Functions for the objects of one kind.
 #[derive(Clone, Copy)]
-pub struct Updater<'a> {
-    versions: &'a dyn Versions,
+pub struct ManagedFieldsUpdater<'a> {
+    versions: &'a dyn VersionConverter,
 }
 
-impl<'a> Updater<'a> {
-    pub fn new(versions: &'a dyn Versions) -> Self {
+impl<'a> ManagedFieldsUpdater<'a> {
+    pub fn new(versions: &'a dyn VersionConverter) -> Self {
         Self { versions }
     }
 
-    pub(super) fn types(self) -> Types<'a> {
-        Types { schema: self.versions.schema() }
+    pub(super) fn types(self) -> TypedWalker<'a> {
+        TypedWalker { schema: self.versions.schema() }
     }
 
     /// The shape of objects in a version; `None` if the version no longer exists.
-    pub(super) fn shape(self, api_version: &str) -> Option<Shape<'a>> {
+    pub(super) fn shape(self, api_version: &str) -> Option<MergeShape<'a>> {
         self.versions.root(api_version).map(|root| self.types().root(root))
     }
 
     /// `object` in `api_version`, converted if necessary.
-    fn convert<'o>(self, from: Versioned<'o>, api_version: &str) -> Cow<'o, Value> {
+    fn convert<'o>(self, from: VersionedObject<'o>, api_version: &str) -> Cow<'o, Value> {
         if from.api_version == api_version {
             return Cow::Borrowed(from.object);
         }
@@ -100,9 +100,9 @@ impl<'a> Updater<'a> {
     }
 
     /// The differences in fields that this endpoint can write. `None` if the version no longer exists.
-    pub(super) fn compare(self, old: &Value, new: &Value, api_version: &str) -> Option<Comparison> {
+    pub(super) fn compare(self, old: &Value, new: &Value, api_version: &str) -> Option<FieldComparison> {
         let comparison = self.types().compare(self.shape(api_version)?, old, new);
-        Some(Comparison {
+        Some(FieldComparison {
             added: self.owned(comparison.added),
             modified: self.owned(comparison.modified),
             removed: self.owned(comparison.removed),
@@ -115,8 +115,8 @@ impl<'a> Updater<'a> {
     }
 
     /// Reads `metadata.managedFields`, and updates all sets to the current schema.
-    pub(super) fn managers(self, list: Option<&Value>) -> Result<Managers, EntryError> {
-        let mut managers = Managers::decode(list)?;
+    pub(super) fn managers(self, list: Option<&Value>) -> Result<FieldManagers, EntryError> {
+        let mut managers = FieldManagers::decode(list)?;
         for entry in &mut managers.0 {
             if let Some(shape) = self.shape(&entry.api_version) {
                 entry.fields = self.types().up_to_date(shape, std::mem::take(&mut entry.fields));
@@ -141,16 +141,16 @@ impl<'a> Updater<'a> {
     /// nothing is removed.
     pub(super) fn take(
         self,
-        old: Versioned<'_>,
+        old: VersionedObject<'_>,
         new: &Value,
-        comparison: &Comparison,
-        managers: &mut Managers,
-        own: Option<&Entry>,
+        comparison: &FieldComparison,
+        managers: &mut FieldManagers,
+        own: Option<&ManagerEntry>,
         force: bool,
-    ) -> Result<(), Conflicts> {
-        let mut conflicts = Conflicts::default();
-        let mut others: Vec<(String, Option<Comparison>)> = Vec::new();
-        let mut changed_of = |entry: &Entry| {
+    ) -> Result<(), ApplyConflicts> {
+        let mut conflicts = ApplyConflicts::default();
+        let mut others: Vec<(String, Option<FieldComparison>)> = Vec::new();
+        let mut changed_of = |entry: &ManagerEntry| {
             if own.is_some_and(|own| own.is_same_manager(entry)) {
                 return Some((FieldSet::default(), FieldSet::default()));
             }
@@ -176,7 +176,7 @@ impl<'a> Updater<'a> {
             .filter_map(|(entry, lost)| {
                 let (changed, removed) = lost?;
                 let fields = entry.fields.difference(&changed).difference(&removed);
-                Some(Entry { fields, ..entry })
+                Some(ManagerEntry { fields, ..entry })
             })
             .filter(|entry| !entry.fields.is_empty())
             .collect();
@@ -185,17 +185,17 @@ impl<'a> Updater<'a> {
 
     fn comparison_in<'c>(
         self,
-        old: Versioned<'_>,
+        old: VersionedObject<'_>,
         new: &Value,
         api_version: &str,
-        known: &'c mut Vec<(String, Option<Comparison>)>,
-    ) -> Option<&'c Comparison> {
+        known: &'c mut Vec<(String, Option<FieldComparison>)>,
+    ) -> Option<&'c FieldComparison> {
         if let Some(at) = known.iter().position(|(version, _)| version == api_version) {
             return known[at].1.as_ref();
         }
         let comparison = self.shape(api_version).and_then(|_| {
             let before = self.convert(old, api_version);
-            let after = self.convert(Versioned { object: new, ..old }, api_version);
+            let after = self.convert(VersionedObject { object: new, ..old }, api_version);
             self.compare(&before, &after, api_version)
         });
         known.push((api_version.to_owned(), comparison));
@@ -204,21 +204,28 @@ impl<'a> Updater<'a> {
 
     /// Removes from `merged` what the applier owned `last` time and no longer names, unless somebody owns it.
     /// `managers` already contains the applier's new entry.
-    pub(super) fn prune(self, merged: Value, api_version: &str, managers: &Managers, last: &Entry) -> Value {
+    pub(super) fn prune(
+        self,
+        merged: Value,
+        api_version: &str,
+        managers: &FieldManagers,
+        last: &ManagerEntry,
+    ) -> Value {
         let (Some(shape), false) = (self.shape(&last.api_version), last.fields.is_empty()) else { return merged };
-        let merged_then = self.convert(Versioned { object: &merged, api_version }, &last.api_version).into_owned();
+        let merged_then =
+            self.convert(VersionedObject { object: &merged, api_version }, &last.api_version).into_owned();
         let last_set = self.types().ensure_named(shape, &last.fields);
         let pruned = self.types().remove(shape, &merged_then, &last_set).unwrap_or(Value::Null);
         let pruned = self.add_back_owned(&merged_then, pruned, &last.api_version, managers);
         // Only fields that the applier owned may be removed.
-        let here = Versioned { object: &merged_then, api_version: &last.api_version };
+        let here = VersionedObject { object: &merged_then, api_version: &last.api_version };
         let gone = self.missing(here, &pruned, shape).intersection(&last_set);
         let kept = self.types().remove(shape, &merged_then, &gone).unwrap_or(Value::Null);
-        self.convert(Versioned { object: &kept, api_version: &last.api_version }, api_version).into_owned()
+        self.convert(VersionedObject { object: &kept, api_version: &last.api_version }, api_version).into_owned()
     }
 
     /// Restores fields that any manager owns, in the versions of all managers, the current one first.
-    fn add_back_owned(self, merged: &Value, pruned: Value, api_version: &str, managers: &Managers) -> Value {
+    fn add_back_owned(self, merged: &Value, pruned: Value, api_version: &str, managers: &FieldManagers) -> Value {
         let mut versions: Vec<&str> = managers.0.iter().map(|entry| entry.api_version.as_str()).collect();
         versions.sort_by_key(|version| (*version != api_version, *version));
         versions.dedup();
@@ -228,17 +235,18 @@ impl<'a> Updater<'a> {
             let owned = managers.0.iter().filter(|entry| entry.api_version == version);
             let owned = owned.fold(FieldSet::default(), |all, entry| all.union(entry.fields.clone()));
             let owned = self.types().ensure_named(shape, &owned);
-            let all = self.convert(Versioned { object: merged, api_version }, version);
-            let left = self.convert(Versioned { object: &pruned, api_version }, version);
-            let gone = self.missing(Versioned { object: &all, api_version: version }, &left, shape).difference(&owned);
+            let all = self.convert(VersionedObject { object: merged, api_version }, version);
+            let left = self.convert(VersionedObject { object: &pruned, api_version }, version);
+            let gone =
+                self.missing(VersionedObject { object: &all, api_version: version }, &left, shape).difference(&owned);
             let kept = self.types().remove(shape, &all, &gone).unwrap_or(Value::Null);
-            pruned = self.convert(Versioned { object: &kept, api_version: version }, api_version).into_owned();
+            pruned = self.convert(VersionedObject { object: &kept, api_version: version }, api_version).into_owned();
         }
         pruned
     }
 
     /// Fields that `all` has and `rest` does not.
-    fn missing(self, all: Versioned<'_>, rest: &Value, shape: Shape<'_>) -> FieldSet {
+    fn missing(self, all: VersionedObject<'_>, rest: &Value, shape: MergeShape<'_>) -> FieldSet {
         let named = |value: &Value| self.types().ensure_named(shape, &self.types().collect(shape, value));
         named(all.object).difference(&named(rest))
     }

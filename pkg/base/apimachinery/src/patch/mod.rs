@@ -15,11 +15,12 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::decode::{ContentType, decode};
-use crate::size::{Allowance, DEPTH_MAX, weight};
-use crate::status::{ApiError, ApiResult, Details};
+use crate::size::{DEPTH_MAX, SizeBudget, weight};
+use crate::status::{ApiError, ApiResult, StatusDetails};
 
 pub use schema::{
-    Element, ListType, MapType, MergeField, MergeSchema, MergeStrategy, Present, ScalarKind, TypeId, ValueType,
+    ElementType, ListType, MapType, MergeField, MergeSchema, MergeStrategy, ScalarKind, TypeId, UnsetFieldForm,
+    ValueType,
 };
 
 /// A JSON patch with more operations is refused.
@@ -89,7 +90,7 @@ impl JsonPatch {
     /// are limited, because a patch can repeat them.
     pub fn apply(&self, object: &mut Value) -> ApiResult<()> {
         let mut patched = object.clone();
-        let mut growth = Growth::default();
+        let mut growth = PatchGrowth::default();
         for operation in &self.0.0 {
             growth.note(operation, &patched)?;
             if is_missing(operation, &patched) {
@@ -107,14 +108,14 @@ impl JsonPatch {
 
 /// What the operations of a patch have added so far.
 #[derive(Default)]
-struct Growth {
+struct PatchGrowth {
     copied: usize,
     shifted: usize,
     /// The weight of copies, and of values that moved to a deeper place: both have to be walked.
-    allowance: Allowance,
+    allowance: SizeBudget,
 }
 
-impl Growth {
+impl PatchGrowth {
     /// Refuses an operation that makes `object` too large or too deep, or the patch too slow.
     fn note(&mut self, operation: &PatchOperation, object: &Value) -> ApiResult<()> {
         self.shifted += shifted(operation, object);
@@ -211,7 +212,7 @@ pub fn merge_patch(object: &mut Value, patch: &Value) -> ApiResult<()> {
 /// Upstream's error for any patch that does not fit the object.
 pub(crate) fn unprocessable() -> ApiError {
     ApiError::new(422, "Invalid", "the server rejected our request due to an error in our request")
-        .with_details(Details::default())
+        .with_details(StatusDetails::default())
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ impl<'a> MergeField<'a> {
 
 /// The type of a list's items or a map's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Element<'a> {
+pub enum ElementType<'a> {
     /// A struct whose fields merge.
     Struct,
     /// A struct that server-side apply always treats as a unit.
@@ -95,8 +95,8 @@ pub trait MergeSchema {
     /// The type's name, for error messages.
     fn type_name(&self, id: TypeId) -> &str;
     /// How values of this type merge inside lists and maps, where no field determines it.
-    fn element(&self, _of: TypeId) -> Element<'_> {
-        Element::Struct
+    fn element(&self, _of: TypeId) -> ElementType<'_> {
+        ElementType::Struct
     }
     /// Whether unknown fields are kept, and merged as deduced from their values.
     fn keeps_unknown(&self, _of: TypeId) -> bool {
@@ -110,8 +110,8 @@ pub trait MergeSchema {
     fn scalar(&self, _of: TypeId, _field: &str) -> ScalarKind {
         ScalarKind::Any
     }
-    /// Fields that upstream's typed form always contains, ordered by name: see [`Present`].
-    fn always_present(&self, _of: TypeId) -> &[(&str, Present)] {
+    /// Fields that upstream's typed form always contains, ordered by name: see [`UnsetFieldForm`].
+    fn always_present(&self, _of: TypeId) -> &[(&str, UnsetFieldForm)] {
         &[]
     }
 }
@@ -128,7 +128,7 @@ pub enum ScalarKind {
 
 /// How upstream's typed form shows a field that nobody set. Whoever fills it first does not own the field itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Present {
+pub enum UnsetFieldForm {
     /// A struct held by value: `{}`.
     Empty,
     /// A time, or a list, map or pointer without `omitempty`: `null`.

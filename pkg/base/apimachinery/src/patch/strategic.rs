@@ -19,14 +19,14 @@ const SET_ORDER: &str = "$setElementOrder/";
 
 /// Type information about the map being merged.
 #[derive(Clone, Copy)]
-enum Scope {
+enum MergeScope {
     Struct(TypeId),
     /// The values of a map: structs, or unknown.
     Values(Option<TypeId>),
     Untyped,
 }
 
-impl From<ValueType> for Scope {
+impl From<ValueType> for MergeScope {
     fn from(value: ValueType) -> Self {
         match value {
             ValueType::Struct(id) => Self::Struct(id),
@@ -44,8 +44,8 @@ pub fn merge(object: &mut Value, patch: Value, schema: &dyn MergeSchema, root: T
         Value::Object(map) => map,
         _ => Map::new(),
     };
-    let merger = Merger { schema };
-    *object = Value::Object(merger.merge_map(original, patch, Scope::Struct(root))?);
+    let merger = StrategicMerger { schema };
+    *object = Value::Object(merger.merge_map(original, patch, MergeScope::Struct(root))?);
     Ok(())
 }
 
@@ -62,8 +62,8 @@ fn not_a_map(patch: &Value) -> ApiError {
 
 /// The same without a schema: lists are replaced, and directives work.
 pub fn merge_untyped(object: &mut Value, patch: Value) -> ApiResult<()> {
-    struct Nothing;
-    impl MergeSchema for Nothing {
+    struct EmptySchema;
+    impl MergeSchema for EmptySchema {
         fn field(&self, _: TypeId, _: &str) -> Option<MergeField<'_>> {
             Some(MergeField::UNTYPED)
         }
@@ -71,22 +71,22 @@ pub fn merge_untyped(object: &mut Value, patch: Value) -> ApiResult<()> {
             ""
         }
     }
-    merge(object, patch, &Nothing, TypeId(0))
+    merge(object, patch, &EmptySchema, TypeId(0))
 }
 
-struct Merger<'a> {
+struct StrategicMerger<'a> {
     schema: &'a dyn MergeSchema,
 }
 
-impl Merger<'_> {
-    fn field(&self, scope: Scope, name: &str) -> ApiResult<MergeField<'_>> {
+impl StrategicMerger<'_> {
+    fn field(&self, scope: MergeScope, name: &str) -> ApiResult<MergeField<'_>> {
         match scope {
-            Scope::Struct(id) => self.schema.field(id, name).ok_or_else(|| {
+            MergeScope::Struct(id) => self.schema.field(id, name).ok_or_else(|| {
                 let of = self.schema.type_name(id).rsplit('.').next().unwrap_or_default();
                 failed(format!("unable to find api field in struct {of} for the json field {name:?}"))
             }),
-            Scope::Values(Some(id)) => Ok(MergeField { value: ValueType::Struct(id), ..MergeField::UNTYPED }),
-            Scope::Values(None) | Scope::Untyped => Ok(MergeField::UNTYPED),
+            MergeScope::Values(Some(id)) => Ok(MergeField { value: ValueType::Struct(id), ..MergeField::UNTYPED }),
+            MergeScope::Values(None) | MergeScope::Untyped => Ok(MergeField::UNTYPED),
         }
     }
 
@@ -94,7 +94,7 @@ impl Merger<'_> {
         &self,
         mut original: Map<String, Value>,
         mut patch: Map<String, Value>,
-        scope: Scope,
+        scope: MergeScope,
     ) -> ApiResult<Map<String, Value>> {
         if let Some(directive) = patch.get(DIRECTIVE) {
             return match directive.as_str() {
@@ -111,7 +111,13 @@ impl Merger<'_> {
         Ok(original)
     }
 
-    fn merge_entry(&self, original: &mut Map<String, Value>, key: String, value: Value, scope: Scope) -> ApiResult<()> {
+    fn merge_entry(
+        &self,
+        original: &mut Map<String, Value>,
+        key: String,
+        value: Value,
+        scope: MergeScope,
+    ) -> ApiResult<()> {
         if let Some(list) = key.strip_prefix(DELETE_FROM_LIST) {
             if let (Some(Value::Array(items)), Value::Array(gone)) = (original.get_mut(list), &value) {
                 let gone: HashSet<&Value> = gone.iter().collect();
@@ -215,7 +221,7 @@ impl Merger<'_> {
         &self,
         original: &mut Map<String, Value>,
         patch: &mut Map<String, Value>,
-        scope: Scope,
+        scope: MergeScope,
     ) -> ApiResult<()> {
         let directives: Vec<String> = patch.keys().filter(|k| k.starts_with(SET_ORDER)).cloned().collect();
         for directive in directives {

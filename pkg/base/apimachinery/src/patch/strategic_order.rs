@@ -19,12 +19,12 @@ fn position(list: &[Value], item: &Value, merge_key: &str) -> Option<usize> {
 }
 
 /// The first position of each identity in a list.
-struct Positions<'a> {
+struct ItemPositions<'a> {
     first: HashMap<&'a Value, usize>,
     merge_key: &'a str,
 }
 
-impl<'a> Positions<'a> {
+impl<'a> ItemPositions<'a> {
     fn of(list: &'a [Value], merge_key: &'a str) -> Self {
         let known = list.iter().enumerate().rev().filter_map(|(at, item)| Some((identity(item, merge_key)?, at)));
         Self { first: known.collect(), merge_key }
@@ -37,7 +37,7 @@ impl<'a> Positions<'a> {
 
 /// Separates the items in `order` from the others.
 pub(super) fn partition(items: Vec<Value>, order: &[Value], merge_key: &str) -> (Vec<Value>, Vec<Value>) {
-    let order = Positions::of(order, merge_key);
+    let order = ItemPositions::of(order, merge_key);
     items.into_iter().partition(|item| order.get(item).is_some())
 }
 
@@ -49,8 +49,8 @@ pub(super) fn normalize_order(
     server_order: &[Value],
     merge_key: &str,
 ) -> Vec<Value> {
-    let order = Positions::of(order, merge_key);
-    let server_order = Positions::of(server_order, merge_key);
+    let order = ItemPositions::of(order, merge_key);
+    let server_order = ItemPositions::of(server_order, merge_key);
     patched.sort_by_cached_key(|item| order.get(item).unwrap_or(usize::MAX));
     server_only.sort_by_cached_key(|item| server_order.get(item).unwrap_or(usize::MAX));
     let mut merged = Vec::with_capacity(patched.len() + server_only.len());

@@ -9,12 +9,12 @@ use serde_json::{Map, Value};
 pub fn yaml_as_text(text: &str) -> Result<Value, serde_saphyr::Error> {
     // Maps and lists must be known before values are read as text.
     let shape: Value = serde_saphyr::from_str(text)?;
-    serde_saphyr::with_deserializer_from_str(text, |yaml| Shaped(&shape).deserialize(yaml))
+    serde_saphyr::with_deserializer_from_str(text, |yaml| TextScalarSeed(&shape).deserialize(yaml))
 }
 
-struct Shaped<'a>(&'a Value);
+struct TextScalarSeed<'a>(&'a Value);
 
-impl<'de> DeserializeSeed<'de> for Shaped<'_> {
+impl<'de> DeserializeSeed<'de> for TextScalarSeed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, yaml: D) -> Result<Value, D::Error> {
@@ -26,7 +26,7 @@ impl<'de> DeserializeSeed<'de> for Shaped<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Shaped<'_> {
+impl<'de> Visitor<'de> for TextScalarSeed<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -36,7 +36,7 @@ impl<'de> Visitor<'de> for Shaped<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Map::new();
         while let Some(key) = entries.next_key::<String>()? {
-            let value = entries.next_value_seed(Shaped(&self.0[&key]))?;
+            let value = entries.next_value_seed(TextScalarSeed(&self.0[&key]))?;
             map.insert(key, value);
         }
         Ok(map.into())
@@ -44,7 +44,7 @@ impl<'de> Visitor<'de> for Shaped<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(item) = items.next_element_seed(Shaped(&self.0[list.len()]))? {
+        while let Some(item) = items.next_element_seed(TextScalarSeed(&self.0[list.len()]))? {
             list.push(item);
         }
         Ok(list.into())

@@ -1,25 +1,25 @@
 //! Checks the lists and maps in an expression: upstream accepts new expressions only if all parts of each have the same
 //! type.
 
-use super::Notes;
-use crate::ast::{Element, Expr, Kind};
+use super::TypeInfoTable;
+use crate::ast::{Expr, ExprKind, ListElement};
 use crate::issue::Issues;
 use crate::types::Type;
 
-pub fn check(expr: &Expr, notes: &mut Notes, issues: &mut Issues) {
+pub fn check(expr: &Expr, notes: &mut TypeInfoTable, issues: &mut Issues) {
     match &expr.kind {
         // Values to be formatted may have different types.
-        Kind::Call { function, .. } if function == "format" => return,
-        Kind::List(elements) => {
+        ExprKind::Call { function, .. } if function == "format" => return,
+        ExprKind::List(elements) => {
             let mut first = None;
-            for Element { optional, value } in elements {
+            for ListElement { optional, value } in elements {
                 // One error is enough; the other parts would lead to the same.
                 if !is_like(&mut first, value, *optional, notes, issues) {
                     break;
                 }
             }
         }
-        Kind::Map(entries) => {
+        ExprKind::Map(entries) => {
             let mut key = None;
             let mut value = None;
             for entry in entries {
@@ -33,7 +33,13 @@ pub fn check(expr: &Expr, notes: &mut Notes, issues: &mut Issues) {
 }
 
 /// Whether a part has the same type as the first one; reports an error if not.
-fn is_like(first: &mut Option<Type>, part: &Expr, optional: bool, notes: &mut Notes, issues: &mut Issues) -> bool {
+fn is_like(
+    first: &mut Option<Type>,
+    part: &Expr,
+    optional: bool,
+    notes: &mut TypeInfoTable,
+    issues: &mut Issues,
+) -> bool {
     let found = match notes.type_of(part) {
         Type::Optional(value) if optional => value.as_ref().clone(),
         found => found,

@@ -1,12 +1,12 @@
 //! Type checking of calls: finds the matching overloads and their result.
 
-use super::Checker;
-use crate::ast::{Expr, Kind, Literal, operator};
+use super::TypeChecker;
+use crate::ast::{Expr, ExprKind, Literal, operator};
 use crate::functions::Overload;
 use crate::types::Type;
 
 /// A call whose function is known.
-struct Call<'t> {
+struct ResolvedCall<'t> {
     expr: &'t Expr,
     function: &'t str,
     /// The first argument is the expression before the dot.
@@ -14,10 +14,10 @@ struct Call<'t> {
     args: Vec<Type>,
 }
 
-impl<'a> Checker<'a> {
+impl<'a> TypeChecker<'a> {
     pub(super) fn call(&mut self, expr: &Expr, target: Option<&'a Expr>, name: &str, args: &'a [Expr]) -> Type {
         let at = expr.at;
-        if let (operator::OPTIONAL_SELECT, [operand, Expr { kind: Kind::Literal(Literal::String(field)), .. }]) =
+        if let (operator::OPTIONAL_SELECT, [operand, Expr { kind: ExprKind::Literal(Literal::String(field)), .. }]) =
             (name, args)
         {
             let found = self.field(at, operand, field, true);
@@ -35,7 +35,9 @@ impl<'a> Checker<'a> {
                     self.notes.set_overloads(expr, overloads.iter().collect());
                     self.logical(args, &found)
                 }
-                Some(overloads) => self.resolve(&Call { expr, function: name, member: false, args: found }, overloads),
+                Some(overloads) => {
+                    self.resolve(&ResolvedCall { expr, function: name, member: false, args: found }, overloads)
+                }
             };
         };
         // `net.IP(x)` and the like are not member calls: the function's name contains dots.
@@ -44,14 +46,14 @@ impl<'a> Checker<'a> {
         if let Some((function, overloads)) =
             qualified.and_then(|name| self.environment.function(name).map(|overloads| (name, overloads)))
         {
-            return self.resolve(&Call { expr, function, member: false, args: found }, overloads);
+            return self.resolve(&ResolvedCall { expr, function, member: false, args: found }, overloads);
         }
         let target = self.check(target);
         match self.environment.function(name) {
             None => self.undeclared(at, name),
             Some(overloads) => {
                 found.insert(0, target);
-                self.resolve(&Call { expr, function: name, member: true, args: found }, overloads)
+                self.resolve(&ResolvedCall { expr, function: name, member: true, args: found }, overloads)
             }
         }
     }
@@ -69,7 +71,7 @@ impl<'a> Checker<'a> {
     }
 
     /// The result type of the matching overloads; `dyn` if they differ.
-    fn resolve(&mut self, call: &Call<'_>, overloads: &'static [Overload]) -> Type {
+    fn resolve(&mut self, call: &ResolvedCall<'_>, overloads: &'static [Overload]) -> Type {
         let mut result: Option<Type> = None;
         let mut fitting = Vec::new();
         for overload in overloads {
@@ -93,7 +95,7 @@ impl<'a> Checker<'a> {
         result.unwrap_or_else(|| self.no_overload(call))
     }
 
-    fn no_overload(&mut self, call: &Call<'_>) -> Type {
+    fn no_overload(&mut self, call: &ResolvedCall<'_>) -> Type {
         let shown: Vec<String> = call.args.iter().map(|arg| self.types().resolve(arg, true).to_string()).collect();
         let signature = match shown.split_first() {
             Some((target, args)) if call.member => format!("{target}.({})", args.join(", ")),

@@ -1,17 +1,17 @@
 //! Checks calls of `format` whose text and values are both literals in the expression: the values must match the
 //! clauses.
 
-use super::Notes;
-use crate::ast::{Element, Entry, Expr, Kind, Literal};
+use super::TypeInfoTable;
+use crate::ast::{Expr, ExprKind, ListElement, Literal, MapEntry};
 use crate::issue::Issues;
-use crate::library::format::{self, Clause};
+use crate::library::format::{self, FormatClause};
 use crate::types::Type;
 
-pub fn check(expr: &Expr, notes: &mut Notes, issues: &mut Issues) {
-    if let Kind::Call { target: Some(target), function, args } = &expr.kind
+pub fn check(expr: &Expr, notes: &mut TypeInfoTable, issues: &mut Issues) {
+    if let ExprKind::Call { target: Some(target), function, args } = &expr.kind
         && function == "format"
-        && let Kind::Literal(Literal::String(text)) = &target.kind
-        && let [Expr { kind: Kind::List(values), .. }] = &args[..]
+        && let ExprKind::Literal(Literal::String(text)) = &target.kind
+        && let [Expr { kind: ExprKind::List(values), .. }] = &args[..]
         && let Err((at, why)) = fits(text, values, notes)
     {
         issues.report(at.unwrap_or(expr.at), why);
@@ -22,7 +22,7 @@ pub fn check(expr: &Expr, notes: &mut Notes, issues: &mut Issues) {
 /// The position of an error, unless it concerns the whole call, and the message.
 type Fault = (Option<usize>, String);
 
-fn fits(text: &str, values: &[Element], notes: &mut Notes) -> Result<(), Fault> {
+fn fits(text: &str, values: &[ListElement], notes: &mut TypeInfoTable) -> Result<(), Fault> {
     let mut rest = text;
     let mut used = 0;
     while let Some(start) = rest.find('%') {
@@ -37,7 +37,7 @@ fn fits(text: &str, values: &[Element], notes: &mut Notes) -> Result<(), Fault> 
         }
         let value = values.get(used).ok_or_else(|| whole(format!("index {used} out of range")))?;
         used += 1;
-        let clause = Clause::read(rest).map_err(whole)?;
+        let clause = FormatClause::read(rest).map_err(whole)?;
         if let Err(at) = takes(clause.letter, &value.value, notes) {
             let given = notes.type_of(at).runtime_name();
             return Err((Some(at.at), format::misfit(clause.letter, &given)));
@@ -52,7 +52,7 @@ fn fits(text: &str, values: &[Element], notes: &mut Notes) -> Result<(), Fault> 
 }
 
 /// Checks whether a clause can format a value, or returns the part that it cannot.
-fn takes<'e>(letter: char, value: &'e Expr, notes: &mut Notes) -> Result<(), &'e Expr> {
+fn takes<'e>(letter: char, value: &'e Expr, notes: &mut TypeInfoTable) -> Result<(), &'e Expr> {
     let of = notes.type_of(value);
     let is_number = matches!(of, Type::Int | Type::Uint);
     let fits = match letter {
@@ -67,8 +67,10 @@ fn takes<'e>(letter: char, value: &'e Expr, notes: &mut Notes) -> Result<(), &'e
         return Err(value);
     }
     match &value.kind {
-        Kind::List(elements) => elements.iter().try_for_each(|Element { value, .. }| takes(letter, value, notes)),
-        Kind::Map(entries) => entries.iter().try_for_each(|Entry { key, value, .. }| {
+        ExprKind::List(elements) => {
+            elements.iter().try_for_each(|ListElement { value, .. }| takes(letter, value, notes))
+        }
+        ExprKind::Map(entries) => entries.iter().try_for_each(|MapEntry { key, value, .. }| {
             takes(letter, key, notes)?;
             takes(letter, value, notes)
         }),

@@ -1,6 +1,6 @@
 //! Checks literals that are used as durations, times and regular expressions. Only definite errors are reported.
 
-use crate::ast::{Expr, Kind, Literal};
+use crate::ast::{Expr, ExprKind, Literal};
 use crate::issue::Issues;
 use crate::pattern::fault;
 use crate::value::{Instant, parse_duration};
@@ -15,17 +15,17 @@ const RULES: &[(&str, Rule)] = &[
 ];
 
 pub fn check(expr: &Expr, issues: &mut Issues) {
-    if let Kind::Call { target, function, args } = &expr.kind
+    if let ExprKind::Call { target, function, args } = &expr.kind
         && let Some((name, rule)) = RULES.iter().find(|(name, _)| name == function)
         && (target.is_some() || *name != "matches")
-        && let [Expr { at, kind: Kind::Literal(Literal::String(text)), .. }, ..] = &args[..]
+        && let [Expr { at, kind: ExprKind::Literal(Literal::String(text)), .. }, ..] = &args[..]
         && !rule(text)
     {
         issues.report(*at, format!("invalid {name} argument"));
     }
     // A literal number is not accepted as a duration, although a computed one is.
-    if let Kind::Call { target: None, function, args } = &expr.kind
-        && let [Expr { at, kind: Kind::Literal(Literal::Int(seconds)), .. }] = &args[..]
+    if let ExprKind::Call { target: None, function, args } = &expr.kind
+        && let [Expr { at, kind: ExprKind::Literal(Literal::Int(seconds)), .. }] = &args[..]
         && (function == "duration" || (function == "timestamp" && Instant::of_seconds(*seconds).is_none()))
     {
         issues.report(*at, format!("invalid {function} argument"));

@@ -9,27 +9,27 @@ mod literals;
 mod notes;
 mod unify;
 
-use crate::ast::{Comprehension, Element, Entry, Expr, Kind, Literal};
-use crate::environment::{Environment, Field};
+use crate::ast::{Comprehension, Expr, ExprKind, ListElement, Literal, MapEntry};
+use crate::environment::{Environment, FieldLookup};
 use crate::issue::Issues;
 use crate::types::Type;
-use unify::{Variables, is_as_general};
+use unify::{TypeVariables, is_as_general};
 
-pub use notes::Notes;
+pub use notes::TypeInfoTable;
 
 /// Limit of steps per byte of an expression; real ones need a hundredth of it.
 const STEPS_PER_BYTE: usize = 2_000;
 const STEPS_MIN: usize = 100_000;
 
 /// An expression without type errors.
-pub struct Checked {
+pub struct CheckedExpr {
     pub of: Type,
-    pub notes: Notes,
+    pub notes: TypeInfoTable,
 }
 
 /// The origin of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum ExprOrigin {
     /// It is being written now: it may be refused even if it could be evaluated.
     New,
     /// It was accepted before, possibly by an older version.
@@ -42,13 +42,13 @@ pub fn check(
     count: usize,
     text: &str,
     environment: &Environment,
-    origin: Origin,
-) -> Result<Checked, Issues> {
+    origin: ExprOrigin,
+) -> Result<CheckedExpr, Issues> {
     let steps = STEPS_MIN + text.len() * STEPS_PER_BYTE;
-    let mut checker = Checker {
+    let mut checker = TypeChecker {
         environment,
         issues: Issues::new(text),
-        notes: Notes::new(count, steps),
+        notes: TypeInfoTable::new(count, steps),
         scopes: Vec::new(),
         mixed: false,
     };
@@ -59,26 +59,26 @@ pub fn check(
     }
     if checker.issues.is_empty() {
         literals::check(expr, &mut checker.issues);
-        if origin == Origin::New {
+        if origin == ExprOrigin::New {
             aggregates::check(expr, &mut checker.notes, &mut checker.issues);
             format::check(expr, &mut checker.notes, &mut checker.issues);
         }
     }
-    if checker.issues.is_empty() { Ok(Checked { of, notes: checker.notes }) } else { Err(checker.issues) }
+    if checker.issues.is_empty() { Ok(CheckedExpr { of, notes: checker.notes }) } else { Err(checker.issues) }
 }
 
-struct Checker<'a> {
+struct TypeChecker<'a> {
     environment: &'a Environment,
     issues: Issues,
-    notes: Notes,
+    notes: TypeInfoTable,
     /// Variables of loops, innermost last.
     scopes: Vec<(&'a str, Type)>,
     /// Inside the arguments of `format`, where lists and maps may have mixed types.
     mixed: bool,
 }
 
-impl<'a> Checker<'a> {
-    fn types(&mut self) -> &mut Variables {
+impl<'a> TypeChecker<'a> {
+    fn types(&mut self) -> &mut TypeVariables {
         self.notes.types()
     }
 
@@ -87,15 +87,15 @@ impl<'a> Checker<'a> {
             return Type::Dyn;
         }
         let found = match &expr.kind {
-            Kind::Literal(literal) => literal_type(literal),
-            Kind::Ident(name) => self.identifier(expr.at, name),
-            Kind::Select { operand, field, test } => self.select(expr, operand, field, *test),
-            Kind::Call { target, function, args } => self.call(expr, target.as_deref(), function, args),
-            Kind::List(elements) => self.list(elements),
-            Kind::Map(entries) => self.map(entries),
-            Kind::Object { name, fields } => self.object(expr.at, name, fields),
-            Kind::Comprehension(comprehension) => self.comprehension(comprehension),
-            Kind::Error => Type::Error,
+            ExprKind::Literal(literal) => literal_type(literal),
+            ExprKind::Ident(name) => self.identifier(expr.at, name),
+            ExprKind::Select { operand, field, test } => self.select(expr, operand, field, *test),
+            ExprKind::Call { target, function, args } => self.call(expr, target.as_deref(), function, args),
+            ExprKind::List(elements) => self.list(elements),
+            ExprKind::Map(entries) => self.map(entries),
+            ExprKind::Object { name, fields } => self.object(expr.at, name, fields),
+            ExprKind::Comprehension(comprehension) => self.comprehension(comprehension),
+            ExprKind::Error => Type::Error,
         };
         let found = if found.is_too_large() { Type::Dyn } else { found };
         self.notes.set_type(expr, &found);
@@ -157,9 +157,9 @@ impl<'a> Checker<'a> {
 
     fn field_of(&mut self, at: usize, object: &str, field: &str) -> Type {
         match self.environment.field(object, field) {
-            Field::Of(found) => return found,
-            Field::Unknown => self.issues.report(at, format!("undefined field '{field}'")),
-            Field::NoFields => self.issues.report(at, format!("unexpected failed resolution of '{object}'")),
+            FieldLookup::Of(found) => return found,
+            FieldLookup::Unknown => self.issues.report(at, format!("undefined field '{field}'")),
+            FieldLookup::NoFields => self.issues.report(at, format!("unexpected failed resolution of '{object}'")),
         }
         Type::Error
     }
@@ -199,19 +199,19 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn list(&mut self, elements: &'a [Element]) -> Type {
+    fn list(&mut self, elements: &'a [ListElement]) -> Type {
         let mut joined = None;
-        for Element { optional, value } in elements {
+        for ListElement { optional, value } in elements {
             let item = self.item(value, *optional);
             joined = Some(self.join(value.at, joined, item));
         }
         Type::list(joined.unwrap_or_else(|| self.types().new_one()))
     }
 
-    fn map(&mut self, entries: &'a [Entry]) -> Type {
+    fn map(&mut self, entries: &'a [MapEntry]) -> Type {
         let mut keys = None;
         let mut values = None;
-        for Entry { optional, key, value } in entries {
+        for MapEntry { optional, key, value } in entries {
             let found = self.check(key);
             keys = Some(self.join(key.at, keys, found));
             let found = self.item(value, *optional);
@@ -222,7 +222,7 @@ impl<'a> Checker<'a> {
         Type::map(keys, values)
     }
 
-    fn object(&mut self, at: usize, name: &str, fields: &'a [crate::ast::Field]) -> Type {
+    fn object(&mut self, at: usize, name: &str, fields: &'a [crate::ast::FieldInitializer]) -> Type {
         let name = name.strip_prefix('.').unwrap_or(name);
         let result = match self.environment.identifier(name) {
             None => return self.undeclared(at, name),

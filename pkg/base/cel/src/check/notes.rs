@@ -1,13 +1,13 @@
 //! Results of type checking for each expression of a tree, for later stages.
 
-use super::unify::Variables;
+use super::unify::TypeVariables;
 use crate::ast::Expr;
 use crate::functions::Overload;
 use crate::types::Type;
 
 /// The results for one expression.
 #[derive(Clone, Debug)]
-struct Note {
+struct ExprTypeInfo {
     of: Type,
     /// The overloads that a call may refer to.
     overloads: Vec<&'static Overload>,
@@ -16,19 +16,19 @@ struct Note {
 }
 
 /// The results for all expressions, by number.
-pub struct Notes {
-    notes: Vec<Note>,
-    types: Variables,
+pub struct TypeInfoTable {
+    notes: Vec<ExprTypeInfo>,
+    types: TypeVariables,
 }
 
-impl Notes {
-    /// `count` is the number of expressions; for `steps` see [`Variables::new`].
+impl TypeInfoTable {
+    /// `count` is the number of expressions; for `steps` see [`TypeVariables::new`].
     pub fn new(count: usize, steps: usize) -> Self {
-        let note = Note { of: Type::Dyn, overloads: Vec::new(), name: None };
-        Self { notes: vec![note; count], types: Variables::new(steps) }
+        let note = ExprTypeInfo { of: Type::Dyn, overloads: Vec::new(), name: None };
+        Self { notes: vec![note; count], types: TypeVariables::new(steps) }
     }
 
-    pub fn types(&mut self) -> &mut Variables {
+    pub fn types(&mut self) -> &mut TypeVariables {
         &mut self.types
     }
 

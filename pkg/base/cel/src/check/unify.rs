@@ -9,7 +9,7 @@ use crate::types::Type;
 const DEPTH_MAX: usize = 100;
 
 /// Bindings of type variables.
-pub struct Variables {
+pub struct TypeVariables {
     bound: Vec<Option<Type>>,
     /// Previous bindings, to undo changes.
     trail: Vec<(usize, Option<Type>)>,
@@ -19,7 +19,7 @@ pub struct Variables {
     steps: usize,
 }
 
-impl Variables {
+impl TypeVariables {
     pub fn new(steps: usize) -> Self {
         Self { bound: Vec::new(), trail: Vec::new(), depth: 0, steps }
     }
@@ -92,8 +92,8 @@ impl Variables {
         if let Type::Param(number) = second {
             match self.stands_for(*number, first) {
                 Ok(()) => return true,
-                Err(Bound(true)) => return false,
-                Err(Bound(false)) => {}
+                Err(BindingState(true)) => return false,
+                Err(BindingState(false)) => {}
             }
         }
         if let Type::Param(number) = first {
@@ -110,7 +110,7 @@ impl Variables {
     }
 
     /// Binds a variable to a type, or to the more general of that and its previous binding.
-    fn stands_for(&mut self, number: u32, wanted: &Type) -> Result<(), Bound> {
+    fn stands_for(&mut self, number: u32, wanted: &Type) -> Result<(), BindingState> {
         if *wanted == Type::Param(number) {
             return Ok(());
         }
@@ -118,7 +118,7 @@ impl Variables {
             Some(known) if known == *wanted => Ok(()),
             Some(known) => {
                 if !self.assignable(wanted, &known) {
-                    return Err(Bound(true));
+                    return Err(BindingState(true));
                 }
                 let general = if is_as_general(wanted, &known) { wanted.clone() } else { known };
                 if !self.mentions(&general, number) {
@@ -126,7 +126,7 @@ impl Variables {
                 }
                 Ok(())
             }
-            None if self.mentions(wanted, number) => Err(Bound(false)),
+            None if self.mentions(wanted, number) => Err(BindingState(false)),
             None => {
                 self.bind(number, wanted.clone());
                 Ok(())
@@ -181,7 +181,7 @@ impl Variables {
 }
 
 /// Whether the variable was already bound.
-struct Bound(bool);
+struct BindingState(bool);
 
 /// Whether `null` is assignable to the type.
 fn is_nullable(of: &Type) -> bool {

@@ -1,26 +1,28 @@
 //! Cost estimates for version 3 of the list extensions, and for sets.
 
-use super::call::{Call, Estimate};
-use super::{LIST, PER_BYTE, Range};
+use super::call::{CallEstimate, CallOperands};
+use super::{CostRange, LIST, PER_BYTE};
 use crate::functions::Overload;
 use crate::types::Type;
 
-pub fn estimate(call: &Call<'_>, overload: &Overload) -> Option<Estimate> {
+pub fn estimate(call: &CallOperands<'_>, overload: &Overload) -> Option<CallEstimate> {
     let target = call.target.as_ref();
     let args = &call.args[..];
     let sets = |factor| match args {
-        [first, second] => Some(Estimate::new(first.size().times(second.size()).scaled(factor).plus(Range::ONE))),
+        [first, second] => {
+            Some(CallEstimate::new(first.size().times(second.size()).scaled(factor).plus(CostRange::ONE)))
+        }
         _ => None,
     };
     let found = match (overload.function, overload.args.first()?) {
         ("sets.contains" | "sets.intersects", _) => return sets(1.0),
         ("sets.equivalent", _) => return sets(2.0),
-        ("lists.range", _) => copy(Range::fixed(whole(args.first()?.int, u64::MAX)), 1.0),
+        ("lists.range", _) => copy(CostRange::fixed(whole(args.first()?.int, u64::MAX)), 1.0),
         ("slice", _) => {
             let start = whole(args.first()?.int, 0);
             let end = whole(args.get(1)?.int, target?.size().max);
             // As upstream: a range that ends before it starts counts as huge.
-            copy(Range::fixed(end.wrapping_sub(start)), 1.0)
+            copy(CostRange::fixed(end.wrapping_sub(start)), 1.0)
         }
         ("reverse", Type::List(_)) => copy(target?.size(), 1.0),
         ("flatten", _) => {
@@ -44,11 +46,11 @@ fn whole(literal: Option<i64>, otherwise: u64) -> u64 {
 }
 
 /// A new list with this many items.
-fn copy(size: Range, factor: f64) -> Estimate {
-    Estimate::sized(size.scaled(factor).plus(Range::ONE).plus(LIST), size)
+fn copy(size: CostRange, factor: f64) -> CallEstimate {
+    CallEstimate::sized(size.scaled(factor).plus(CostRange::ONE).plus(LIST), size)
 }
 
-fn squared(size: Range) -> Range {
+fn squared(size: CostRange) -> CostRange {
     size.times(size)
 }
 

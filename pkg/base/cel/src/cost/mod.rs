@@ -8,120 +8,122 @@ mod lists;
 mod range;
 mod shape;
 
-use crate::ast::{Comprehension, Element, Entry, Expr, Kind, Literal};
-use crate::check::Notes;
+use crate::ast::{Comprehension, Expr, ExprKind, ListElement, Literal, MapEntry};
+use crate::check::TypeInfoTable;
 use crate::environment::Environment;
 use crate::macros;
 use crate::types::Type;
 
-pub use range::Range;
-pub use shape::{Shape, Shapes};
+pub use range::CostRange;
+pub use shape::{SizeShape, VariableShapes};
 
-use shape::{Step, ValueOrigin};
+use shape::{ShapeStep, ValueOrigin};
 
 /// The cost of creating a list, in addition to that of its content.
-const LIST: Range = Range::fixed(10);
-const MAP: Range = Range::fixed(30);
-const OBJECT: Range = Range::fixed(40);
+const LIST: CostRange = CostRange::fixed(10);
+const MAP: CostRange = CostRange::fixed(30);
+const OBJECT: CostRange = CostRange::fixed(40);
 /// The cost of examining a character or a byte.
 const PER_BYTE: f64 = 0.1;
 
-pub fn estimate(expr: &Expr, notes: &mut Notes, environment: &Environment) -> Range {
-    Estimator { notes, shapes: environment.shapes(), locals: Vec::new() }.visit(expr).cost
+pub fn estimate(expr: &Expr, notes: &mut TypeInfoTable, environment: &Environment) -> CostRange {
+    CostEstimator { notes, shapes: environment.shapes(), locals: Vec::new() }.visit(expr).cost
 }
 
 /// Cost and size of an expression's value.
 #[derive(Clone, Copy, Debug)]
-struct Known<'a> {
-    cost: Range,
+struct CostAndSize<'a> {
+    cost: CostRange,
     place: ValueOrigin<'a>,
-    size: Option<Range>,
-    entries: Option<Entries>,
+    size: Option<CostRange>,
+    entries: Option<EntrySizes>,
 }
 
 /// Sizes of the content of a list or map that an expression creates.
 #[derive(Clone, Copy, Debug)]
-struct Entries {
+struct EntrySizes {
     in_list: bool,
-    key: Range,
-    value: Range,
+    key: CostRange,
+    value: CostRange,
 }
 
-impl Entries {
+impl EntrySizes {
     fn union(self, other: Self) -> Self {
         Self { in_list: self.in_list, key: self.key.union(other.key), value: self.value.union(other.value) }
     }
 }
 
-impl Known<'_> {
+impl CostAndSize<'_> {
     /// A value created by the expression.
-    fn made(cost: Range, size: Option<Range>) -> Self {
+    fn made(cost: CostRange, size: Option<CostRange>) -> Self {
         Self { cost, place: ValueOrigin::Nowhere, size, entries: None }
     }
 
-    fn size(&self) -> Range {
-        self.size.unwrap_or(Range::UNKNOWN)
+    fn size(&self) -> CostRange {
+        self.size.unwrap_or(CostRange::UNKNOWN)
     }
 }
 
 /// A loop variable, or another name for a value.
-struct Local<'a> {
+struct LocalEstimate<'a> {
     name: &'a str,
     /// The cost of using the name.
-    cost: Range,
+    cost: CostRange,
     place: ValueOrigin<'a>,
-    size: Option<Range>,
-    entries: Option<Entries>,
+    size: Option<CostRange>,
+    entries: Option<EntrySizes>,
 }
 
-struct Estimator<'a> {
-    notes: &'a mut Notes,
-    shapes: &'a Shapes,
+struct CostEstimator<'a> {
+    notes: &'a mut TypeInfoTable,
+    shapes: &'a VariableShapes,
     /// Innermost last.
-    locals: Vec<Local<'a>>,
+    locals: Vec<LocalEstimate<'a>>,
 }
 
-impl<'a> Estimator<'a> {
-    fn visit(&mut self, expr: &'a Expr) -> Known<'a> {
+impl<'a> CostEstimator<'a> {
+    fn visit(&mut self, expr: &'a Expr) -> CostAndSize<'a> {
         match &expr.kind {
-            Kind::Literal(literal) => Known::made(Range::ZERO, Some(Range::fixed(literal_size(literal)))),
-            Kind::Ident(name) => self.named(expr, name),
-            Kind::Select { operand, field, test } => self.select(expr, operand, field, *test),
-            Kind::Call { target, function, args } => self.call(expr, target.as_deref(), function, args),
-            Kind::List(elements) => self.list(elements),
-            Kind::Map(entries) => self.map(entries),
-            Kind::Object { fields, .. } => {
-                let parts = fields.iter().map(|field| self.visit(&field.value).cost);
-                Known::made(parts.fold(OBJECT, Range::plus), None)
+            ExprKind::Literal(literal) => {
+                CostAndSize::made(CostRange::ZERO, Some(CostRange::fixed(literal_size(literal))))
             }
-            Kind::Comprehension(inner) if is_bind(inner) => self.bind(inner),
-            Kind::Comprehension(inner) => self.comprehension(inner),
-            Kind::Error => Known::made(Range::ZERO, None),
+            ExprKind::Ident(name) => self.named(expr, name),
+            ExprKind::Select { operand, field, test } => self.select(expr, operand, field, *test),
+            ExprKind::Call { target, function, args } => self.call(expr, target.as_deref(), function, args),
+            ExprKind::List(elements) => self.list(elements),
+            ExprKind::Map(entries) => self.map(entries),
+            ExprKind::Object { fields, .. } => {
+                let parts = fields.iter().map(|field| self.visit(&field.value).cost);
+                CostAndSize::made(parts.fold(OBJECT, CostRange::plus), None)
+            }
+            ExprKind::Comprehension(inner) if is_bind(inner) => self.bind(inner),
+            ExprKind::Comprehension(inner) => self.comprehension(inner),
+            ExprKind::Error => CostAndSize::made(CostRange::ZERO, None),
         }
     }
 
     /// The size of a value in the data, or of a type whose values all have the same size.
-    fn size_at(&mut self, expr: &Expr, place: ValueOrigin<'_>) -> Option<Range> {
-        let most = place.most().map(|most| Range::new(0, most));
-        most.or_else(|| is_scalar(&self.notes.type_of(expr)).then_some(Range::ONE))
+    fn size_at(&mut self, expr: &Expr, place: ValueOrigin<'_>) -> Option<CostRange> {
+        let most = place.most().map(|most| CostRange::new(0, most));
+        most.or_else(|| is_scalar(&self.notes.type_of(expr)).then_some(CostRange::ONE))
     }
 
-    fn at(&mut self, expr: &Expr, cost: Range, place: ValueOrigin<'a>) -> Known<'a> {
-        Known { cost, place, size: self.size_at(expr, place), entries: None }
+    fn at(&mut self, expr: &Expr, cost: CostRange, place: ValueOrigin<'a>) -> CostAndSize<'a> {
+        CostAndSize { cost, place, size: self.size_at(expr, place), entries: None }
     }
 
-    fn named(&mut self, expr: &Expr, name: &str) -> Known<'a> {
+    fn named(&mut self, expr: &Expr, name: &str) -> CostAndSize<'a> {
         let name = name.strip_prefix('.').unwrap_or(name);
         let Some(local) = self.locals.iter().rposition(|local| local.name == name) else {
             let place = self.shapes.variable(name);
-            return self.at(expr, Range::ONE, place);
+            return self.at(expr, CostRange::ONE, place);
         };
-        let Local { cost, place, size, entries, .. } = self.locals[local];
+        let LocalEstimate { cost, place, size, entries, .. } = self.locals[local];
         let size = self.size_at(expr, place).or(size);
-        Known { cost, place, size, entries }
+        CostAndSize { cost, place, size, entries }
     }
 
-    fn select(&mut self, expr: &Expr, operand: &'a Expr, field: &str, test: bool) -> Known<'a> {
+    fn select(&mut self, expr: &Expr, operand: &'a Expr, field: &str, test: bool) -> CostAndSize<'a> {
         if let Some(name) = self.notes.name(expr).map(str::to_owned) {
             return self.named(expr, &name);
         }
@@ -131,32 +133,32 @@ impl<'a> Estimator<'a> {
             return self.at(expr, known.cost, ValueOrigin::Nowhere);
         }
         let step = match self.notes.type_of(operand) {
-            Type::Map(_) | Type::Object(_) => Range::ONE,
-            _ => Range::ZERO,
+            Type::Map(_) | Type::Object(_) => CostRange::ONE,
+            _ => CostRange::ZERO,
         };
-        let place = self.shapes.step(known.place, Step::Field(field));
+        let place = self.shapes.step(known.place, ShapeStep::Field(field));
         self.at(expr, known.cost.plus(step), place)
     }
 
-    fn list(&mut self, elements: &'a [Element]) -> Known<'a> {
+    fn list(&mut self, elements: &'a [ListElement]) -> CostAndSize<'a> {
         let mut cost = LIST;
-        let mut value = Range::EMPTY;
+        let mut value = CostRange::EMPTY;
         for element in elements {
             let known = self.visit(&element.value);
             cost = cost.plus(known.cost);
             value = value.union(known.size());
         }
         if elements.is_empty() {
-            value = Range::ZERO;
+            value = CostRange::ZERO;
         }
-        let entries = Entries { in_list: true, key: Range::ONE, value };
-        Known { entries: Some(entries), ..Known::made(cost, Some(Range::fixed(elements.len() as u64))) }
+        let entries = EntrySizes { in_list: true, key: CostRange::ONE, value };
+        CostAndSize { entries: Some(entries), ..CostAndSize::made(cost, Some(CostRange::fixed(elements.len() as u64))) }
     }
 
-    fn map(&mut self, entries: &'a [Entry]) -> Known<'a> {
+    fn map(&mut self, entries: &'a [MapEntry]) -> CostAndSize<'a> {
         let mut cost = MAP;
-        let mut key = Range::EMPTY;
-        let mut value = Range::EMPTY;
+        let mut key = CostRange::EMPTY;
+        let mut value = CostRange::EMPTY;
         for entry in entries {
             let known_key = self.visit(&entry.key);
             let known_value = self.visit(&entry.value);
@@ -164,31 +166,31 @@ impl<'a> Estimator<'a> {
             (key, value) = (key.union(known_key.size()), value.union(known_value.size()));
         }
         if entries.is_empty() {
-            (key, value) = (Range::ZERO, Range::ZERO);
+            (key, value) = (CostRange::ZERO, CostRange::ZERO);
         }
-        let of_all = Entries { in_list: false, key, value };
-        Known { entries: Some(of_all), ..Known::made(cost, Some(Range::fixed(entries.len() as u64))) }
+        let of_all = EntrySizes { in_list: false, key, value };
+        CostAndSize { entries: Some(of_all), ..CostAndSize::made(cost, Some(CostRange::fixed(entries.len() as u64))) }
     }
 
     /// Gives a value another name. In the tree this is a loop over an empty list, which affects the cost.
-    fn bind(&mut self, bind: &'a Comprehension) -> Known<'a> {
-        let Known { cost, place, size, entries } = self.visit(&bind.init);
+    fn bind(&mut self, bind: &'a Comprehension) -> CostAndSize<'a> {
+        let CostAndSize { cost, place, size, entries } = self.visit(&bind.init);
         // Expressions that occur twice in upstream's tree are named once in ours, so each use costs as much as the
         // expression itself.
         let is_repeated = bind.accumulator == macros::REPEATED;
-        let (own, named) = if is_repeated { (Range::ZERO, cost) } else { (LIST.plus(cost), Range::ONE) };
-        self.locals.push(Local { name: &bind.accumulator, cost: named, place, size, entries });
+        let (own, named) = if is_repeated { (CostRange::ZERO, cost) } else { (LIST.plus(cost), CostRange::ONE) };
+        self.locals.push(LocalEstimate { name: &bind.accumulator, cost: named, place, size, entries });
         let result = self.visit(&bind.result);
         self.locals.pop();
-        Known { entries: result.entries, ..Known::made(own.plus(result.cost), result.size) }
+        CostAndSize { entries: result.entries, ..CostAndSize::made(own.plus(result.cost), result.size) }
     }
 
-    fn comprehension(&mut self, inner: &'a Comprehension) -> Known<'a> {
+    fn comprehension(&mut self, inner: &'a Comprehension) -> CostAndSize<'a> {
         let range = self.visit(&inner.range);
         let init = self.visit(&inner.init);
         let outside = self.locals.len();
-        let Known { place, size, entries, .. } = init;
-        self.locals.push(Local { name: &inner.accumulator, cost: Range::ONE, place, size, entries });
+        let CostAndSize { place, size, entries, .. } = init;
+        self.locals.push(LocalEstimate { name: &inner.accumulator, cost: CostRange::ONE, place, size, entries });
         self.push_variables(inner, &range);
         let condition = self.visit(&inner.condition);
         let step = self.visit(&inner.step);
@@ -199,34 +201,37 @@ impl<'a> Estimator<'a> {
         let loops = count.times(step.cost.plus(condition.cost));
         let cost = range.cost.plus(init.cost).plus(result.cost).plus(loops);
         match inner.init.kind {
-            Kind::Literal(_) => Known::made(cost, init.size),
-            Kind::List(_) | Kind::Map(_) => Known { entries: step.entries, ..Known::made(cost, Some(count)) },
-            _ => Known::made(cost, None),
+            ExprKind::Literal(_) => CostAndSize::made(cost, init.size),
+            ExprKind::List(_) | ExprKind::Map(_) => {
+                CostAndSize { entries: step.entries, ..CostAndSize::made(cost, Some(count)) }
+            }
+            _ => CostAndSize::made(cost, None),
         }
     }
 
     /// The variables of a loop: key or index and value, or only an item.
-    fn push_variables(&mut self, inner: &'a Comprehension, range: &Known<'a>) {
+    fn push_variables(&mut self, inner: &'a Comprehension, range: &CostAndSize<'a>) {
         let in_list = match range.entries {
             Some(entries) => entries.in_list,
             None => matches!(self.notes.type_of(&inner.range), Type::List(_)),
         };
-        let key = (if in_list { Step::Position } else { Step::Key }, range.entries.map(|entries| entries.key));
-        let value = (Step::Item, range.entries.map(|entries| entries.value));
+        let key =
+            (if in_list { ShapeStep::Position } else { ShapeStep::Key }, range.entries.map(|entries| entries.key));
+        let value = (ShapeStep::Item, range.entries.map(|entries| entries.value));
         let steps = match (inner.variables.len(), in_list) {
             (1, true) => [value, value],
             _ => [key, value],
         };
         for (name, (step, size)) in inner.variables.iter().zip(steps) {
             let place = self.shapes.step(range.place, step);
-            self.locals.push(Local { name, cost: Range::ONE, place, size, entries: None });
+            self.locals.push(LocalEstimate { name, cost: CostRange::ONE, place, size, entries: None });
         }
     }
 }
 
 fn is_bind(inner: &Comprehension) -> bool {
-    matches!(&inner.range.kind, Kind::List(elements) if elements.is_empty())
-        && matches!(inner.condition.kind, Kind::Literal(Literal::Bool(false)))
+    matches!(&inner.range.kind, ExprKind::List(elements) if elements.is_empty())
+        && matches!(inner.condition.kind, ExprKind::Literal(Literal::Bool(false)))
         && inner.accumulator != macros::ACCUMULATOR
 }
 

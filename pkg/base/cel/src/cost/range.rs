@@ -2,12 +2,12 @@
 
 /// Minimum and maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Range {
+pub struct CostRange {
     pub min: u64,
     pub max: u64,
 }
 
-impl Range {
+impl CostRange {
     pub(crate) const ZERO: Self = Self::fixed(0);
     pub(crate) const ONE: Self = Self::fixed(1);
     /// Nothing is known.
@@ -49,17 +49,17 @@ mod tests {
 
     #[test]
     fn nothing_overflows() {
-        let huge = Range::new(1, u64::MAX);
-        assert_eq!(huge.plus(huge), Range::new(2, u64::MAX));
-        assert_eq!(huge.times(Range::fixed(3)), Range::new(3, u64::MAX));
-        assert_eq!(huge.times(Range::ZERO), Range::ZERO);
-        assert_eq!(huge.scaled(2.0), Range::new(2, u64::MAX));
+        let huge = CostRange::new(1, u64::MAX);
+        assert_eq!(huge.plus(huge), CostRange::new(2, u64::MAX));
+        assert_eq!(huge.times(CostRange::fixed(3)), CostRange::new(3, u64::MAX));
+        assert_eq!(huge.times(CostRange::ZERO), CostRange::ZERO);
+        assert_eq!(huge.scaled(2.0), CostRange::new(2, u64::MAX));
         assert_eq!(huge.scaled(0.1).min, 1);
     }
 
     #[test]
     fn parts_are_rounded_up() {
-        assert_eq!(Range::new(10, 11).scaled(0.1), Range::new(1, 2));
-        assert_eq!(Range::new(0, 7).scaled(0.25), Range::new(0, 2));
+        assert_eq!(CostRange::new(10, 11).scaled(0.1), CostRange::new(1, 2));
+        assert_eq!(CostRange::new(0, 7).scaled(0.25), CostRange::new(0, 2));
     }
 }

@@ -5,61 +5,61 @@ use std::sync::Arc;
 
 /// The maximum size of a value, in characters, bytes, items or entries, and the same for its parts.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct SizeShape {
     most: u64,
-    parts: Parts,
+    parts: ShapeParts,
 }
 
 #[derive(Clone, Debug)]
-enum Parts {
+enum ShapeParts {
     None,
-    List(Arc<Shape>),
+    List(Arc<SizeShape>),
     Map {
-        key: Arc<Shape>,
-        value: Arc<Shape>,
+        key: Arc<SizeShape>,
+        value: Arc<SizeShape>,
         /// Sizes are also known for values that are selected like fields.
         named: bool,
     },
-    Object(HashMap<String, Arc<Shape>>),
+    Object(HashMap<String, Arc<SizeShape>>),
 }
 
-impl Shape {
+impl SizeShape {
     /// A value without parts.
     #[must_use]
     pub const fn simple(most: u64) -> Self {
-        Self { most, parts: Parts::None }
+        Self { most, parts: ShapeParts::None }
     }
 
     #[must_use]
     pub fn list(item: Self, most: u64) -> Self {
-        Self { most, parts: Parts::List(Arc::new(item)) }
+        Self { most, parts: ShapeParts::List(Arc::new(item)) }
     }
 
     #[must_use]
     pub fn map(key: Self, value: Self, most: u64) -> Self {
-        Self { most, parts: Parts::Map { key: Arc::new(key), value: Arc::new(value), named: false } }
+        Self { most, parts: ShapeParts::Map { key: Arc::new(key), value: Arc::new(value), named: false } }
     }
 
     /// A map whose values have known sizes both by name and by index.
     #[must_use]
     pub(crate) fn named_map(key: Self, value: Self, most: u64) -> Self {
-        Self { most, parts: Parts::Map { key: Arc::new(key), value: Arc::new(value), named: true } }
+        Self { most, parts: ShapeParts::Map { key: Arc::new(key), value: Arc::new(value), named: true } }
     }
 
     /// An object, which as in upstream has no size of its own.
     #[must_use]
     pub fn object(fields: impl IntoIterator<Item = (String, Self)>) -> Self {
         let fields = fields.into_iter().map(|(name, shape)| (name, Arc::new(shape))).collect();
-        Self { most: 0, parts: Parts::Object(fields) }
+        Self { most: 0, parts: ShapeParts::Object(fields) }
     }
 
-    fn part(&self, step: Step<'_>) -> Option<&Self> {
+    fn part(&self, step: ShapeStep<'_>) -> Option<&Self> {
         match (&self.parts, step) {
-            (Parts::List(item), Step::Item) => Some(item),
-            (Parts::Map { value, .. }, Step::Item) => Some(value),
-            (Parts::Map { key, .. }, Step::Key) => Some(key),
-            (Parts::Map { value, named: true, .. }, Step::Field(_)) => Some(value),
-            (Parts::Object(fields), Step::Field(name)) => fields.get(name).map(AsRef::as_ref),
+            (ShapeParts::List(item), ShapeStep::Item) => Some(item),
+            (ShapeParts::Map { value, .. }, ShapeStep::Item) => Some(value),
+            (ShapeParts::Map { key, .. }, ShapeStep::Key) => Some(key),
+            (ShapeParts::Map { value, named: true, .. }, ShapeStep::Field(_)) => Some(value),
+            (ShapeParts::Object(fields), ShapeStep::Field(name)) => fields.get(name).map(AsRef::as_ref),
             _ => None,
         }
     }
@@ -67,7 +67,7 @@ impl Shape {
 
 /// A step from a value into it.
 #[derive(Clone, Copy, Debug)]
-pub enum Step<'a> {
+pub enum ShapeStep<'a> {
     /// To the items of a list or the values of a map.
     Item,
     Key,
@@ -78,13 +78,13 @@ pub enum Step<'a> {
 
 /// The shapes of an environment's variables.
 #[derive(Clone, Debug, Default)]
-pub enum Shapes {
+pub enum VariableShapes {
     #[default]
     Unknown,
     /// Of variables by name; the others are unknown.
-    Named(Vec<(&'static str, Arc<Shape>)>),
+    Named(Vec<(&'static str, Arc<SizeShape>)>),
     /// One shape for everything. As in upstream's schemas, this even applies to names that are not variables.
-    Anywhere(Arc<Shape>),
+    Anywhere(Arc<SizeShape>),
 }
 
 /// The position of a value in the data.
@@ -94,10 +94,10 @@ pub enum ValueOrigin<'a> {
     Nowhere,
     /// In data that no shape describes.
     Lost,
-    At(&'a Shape),
+    At(&'a SizeShape),
 }
 
-impl Shapes {
+impl VariableShapes {
     pub fn variable(&self, name: &str) -> ValueOrigin<'_> {
         match self {
             Self::Unknown => ValueOrigin::Lost,
@@ -110,8 +110,8 @@ impl Shapes {
     }
 
     /// Upstream treats the first step from a created value as the name of a variable; this has an effect only with
-    /// [`Shapes::Anywhere`].
-    pub fn step<'a>(&'a self, from: ValueOrigin<'a>, step: Step<'_>) -> ValueOrigin<'a> {
+    /// [`VariableShapes::Anywhere`].
+    pub fn step<'a>(&'a self, from: ValueOrigin<'a>, step: ShapeStep<'_>) -> ValueOrigin<'a> {
         match from {
             ValueOrigin::Nowhere => match self {
                 Self::Anywhere(shape) => ValueOrigin::At(shape),

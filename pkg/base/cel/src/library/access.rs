@@ -6,8 +6,8 @@ use std::sync::Arc;
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::Value;
 
 pub const TABLE: &[Function] = &[
@@ -29,7 +29,7 @@ pub const TABLE: &[Function] = &[
 
 /// The action to check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Access {
+pub struct AccessRequest {
     /// Namespace and name of the service account; none for the user of the request.
     pub service_account: Option<(String, String)>,
     pub verb: String,
@@ -47,7 +47,7 @@ pub struct Access {
 
 /// The authorizer's decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct AccessDecision {
     pub allowed: bool,
     pub reason: String,
     pub error: Option<String>,
@@ -55,27 +55,27 @@ pub struct Verdict {
 
 /// Decides whether something is allowed.
 pub trait Authorizer: Sync {
-    fn authorize(&self, access: &Access) -> Verdict;
+    fn authorize(&self, access: &AccessRequest) -> AccessDecision;
 }
 
 /// A check that is still being built.
 #[derive(Clone)]
-pub struct Check<'a> {
-    pub stage: Stage,
-    pub access: Access,
+pub struct AccessCheck<'a> {
+    pub stage: AccessCheckStage,
+    pub access: AccessRequest,
     pub authorizer: &'a dyn Authorizer,
 }
 
 /// How complete a check is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum AccessCheckStage {
     Authorizer,
     Path,
     Group,
     Resource,
 }
 
-impl fmt::Debug for Check<'_> {
+impl fmt::Debug for AccessCheck<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Check").field("stage", &self.stage).field("access", &self.access).finish_non_exhaustive()
     }
@@ -87,84 +87,84 @@ impl fmt::Debug for dyn Authorizer + '_ {
     }
 }
 
-impl Check<'_> {
+impl AccessCheck<'_> {
     pub fn type_name(&self) -> &'static str {
         match self.stage {
-            Stage::Authorizer => "kubernetes.authorization.Authorizer",
-            Stage::Path => "kubernetes.authorization.PathCheck",
-            Stage::Group => "kubernetes.authorization.GroupCheck",
-            Stage::Resource => "kubernetes.authorization.ResourceCheck",
+            AccessCheckStage::Authorizer => "kubernetes.authorization.Authorizer",
+            AccessCheckStage::Path => "kubernetes.authorization.PathCheck",
+            AccessCheckStage::Group => "kubernetes.authorization.GroupCheck",
+            AccessCheckStage::Resource => "kubernetes.authorization.ResourceCheck",
         }
     }
 }
 
 /// Moves a check to its next stage.
-fn go_on<'a>(check: &Check<'a>, stage: Stage, change: impl FnOnce(&mut Access)) -> Outcome<'a> {
-    let mut next = Check { stage, ..check.clone() };
+fn go_on<'a>(check: &AccessCheck<'a>, stage: AccessCheckStage, change: impl FnOnce(&mut AccessRequest)) -> Outcome<'a> {
+    let mut next = AccessCheck { stage, ..check.clone() };
     change(&mut next.access);
     Ok(Value::Check(Arc::new(next)))
 }
 
 /// Returns the check that a function continues, and its text argument.
-fn at<'v, 'a>(args: &'v [Value<'a>], stage: Stage) -> Result<(&'v Check<'a>, &'v str), Failure> {
+fn at<'v, 'a>(args: &'v [Value<'a>], stage: AccessCheckStage) -> Result<(&'v AccessCheck<'a>, &'v str), EvalError> {
     match args {
         [Value::Check(check), Value::String(text)] if check.stage == stage => Ok((check, text)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn path<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let (check, path) = at(args, Stage::Authorizer)?;
+fn path<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let (check, path) = at(args, AccessCheckStage::Authorizer)?;
     if path.is_empty() {
-        return Err(Failure::error("path must not be empty"));
+        return Err(EvalError::error("path must not be empty"));
     }
-    go_on(check, Stage::Path, |access| access.path = path.to_owned())
+    go_on(check, AccessCheckStage::Path, |access| access.path = path.to_owned())
 }
 
-fn group<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let (check, group) = at(args, Stage::Authorizer)?;
-    go_on(check, Stage::Group, |access| access.group = group.to_owned())
+fn group<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let (check, group) = at(args, AccessCheckStage::Authorizer)?;
+    go_on(check, AccessCheckStage::Group, |access| access.group = group.to_owned())
 }
 
-fn resource<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let (check, resource) = at(args, Stage::Group)?;
+fn resource<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let (check, resource) = at(args, AccessCheckStage::Group)?;
     if resource.is_empty() {
-        return Err(Failure::error("resource must not be empty"));
+        return Err(EvalError::error("resource must not be empty"));
     }
-    go_on(check, Stage::Resource, |access| access.resource = resource.to_owned())
+    go_on(check, AccessCheckStage::Resource, |access| access.resource = resource.to_owned())
 }
 
-fn service_account<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn service_account<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let [Value::Check(check), Value::String(namespace), Value::String(name)] = args else {
-        return Err(Failure::Misfit);
+        return Err(EvalError::Misfit);
     };
-    if check.stage != Stage::Authorizer {
-        return Err(Failure::Misfit);
+    if check.stage != AccessCheckStage::Authorizer {
+        return Err(EvalError::Misfit);
     }
     if !is_dns1123_subdomain(name).is_empty() {
-        return Err(Failure::error("Invalid service account name"));
+        return Err(EvalError::error("Invalid service account name"));
     }
     if !is_dns1123_label(namespace).is_empty() {
-        return Err(Failure::error("Invalid service account namespace"));
+        return Err(EvalError::error("Invalid service account namespace"));
     }
     let account = Some((namespace.to_string(), name.to_string()));
-    go_on(check, Stage::Authorizer, |access| access.service_account = account)
+    go_on(check, AccessCheckStage::Authorizer, |access| access.service_account = account)
 }
 
-fn narrow<'a>(args: &[Value<'a>], change: fn(&mut Access, String)) -> Outcome<'a> {
-    let (check, text) = at(args, Stage::Resource)?;
-    go_on(check, Stage::Resource, |access| change(access, text.to_owned()))
+fn narrow<'a>(args: &[Value<'a>], change: fn(&mut AccessRequest, String)) -> Outcome<'a> {
+    let (check, text) = at(args, AccessCheckStage::Resource)?;
+    go_on(check, AccessCheckStage::Resource, |access| change(access, text.to_owned()))
 }
 
-fn check<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let (check, verb) = at(args, Stage::Resource).or_else(|_| at(args, Stage::Path))?;
-    let access = Access { verb: verb.to_owned(), ..check.access.clone() };
+fn check<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let (check, verb) = at(args, AccessCheckStage::Resource).or_else(|_| at(args, AccessCheckStage::Path))?;
+    let access = AccessRequest { verb: verb.to_owned(), ..check.access.clone() };
     Ok(Value::Verdict(Arc::new(check.authorizer.authorize(&access))))
 }
 
-fn verdict<'v>(args: &'v [Value<'_>]) -> Result<&'v Verdict, Failure> {
+fn verdict<'v>(args: &'v [Value<'_>]) -> Result<&'v AccessDecision, EvalError> {
     match args {
         [Value::Verdict(verdict)] => Ok(verdict),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

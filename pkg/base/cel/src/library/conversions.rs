@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::operators::{overflow, unsigned_overflow};
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::{Instant, Value, parse_duration, seconds_text};
 
 pub const TABLE: &[Function] = &[
@@ -20,11 +20,11 @@ pub const TABLE: &[Function] = &[
 ];
 
 /// The error for a text that does not represent a value of the type.
-fn unreadable(of: &str) -> Failure {
-    Failure::error(format!("type conversion error from 'string' to '{of}'"))
+fn unreadable(of: &str) -> EvalError {
+    EvalError::error(format!("type conversion error from 'string' to '{of}'"))
 }
 
-fn to_bool<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_bool<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value @ Value::Bool(_)] => Ok(value.clone()),
         [Value::String(text)] => match &**text {
@@ -32,28 +32,28 @@ fn to_bool<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Value::Bool(false)),
             _ => Err(unreadable("bool")),
         },
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn to_bytes<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_bytes<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value @ Value::Bytes(_)] => Ok(value.clone()),
         [Value::String(text)] => {
             meter.reserve(text.len())?;
             Ok(Value::Bytes(text.as_bytes().into()))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn to_double<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_double<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value @ Value::Double(_)] => Ok(value.clone()),
         [Value::Int(value)] => Ok(Value::Double(*value as f64)),
         [Value::Uint(value)] => Ok(Value::Double(*value as f64)),
         [Value::String(text)] => parse_double(text).map(Value::Double).ok_or_else(|| unreadable("double")),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
@@ -78,18 +78,18 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     Some(value * 2_f64.powi(shift)).filter(|value| value.is_finite())
 }
 
-fn to_duration<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_duration<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value @ Value::Duration(_)] => Ok(value.clone()),
         [Value::Int(nanos)] => Ok(Value::Duration(*nanos)),
         [Value::String(text)] => {
             parse_duration(text).map(Value::Duration).ok_or_else(|| unreadable("google.protobuf.Duration"))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn to_int<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_int<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     // The largest number below 2^63.
     const MOST: f64 = 9_223_372_036_854_774_784.0;
     match args {
@@ -100,11 +100,11 @@ fn to_int<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
         [Value::Duration(nanos)] => Ok(Value::Int(*nanos)),
         [Value::Timestamp(at)] => Ok(Value::Int(at.seconds)),
         [Value::String(text)] => text.parse().map(Value::Int).map_err(|_| unreadable("int")),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn to_uint<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_uint<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     // The largest number below 2^64.
     const MOST: f64 = 18_446_744_073_709_549_568.0;
     match args {
@@ -116,22 +116,22 @@ fn to_uint<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             text.parse().map(Value::Uint).map_err(|_| unreadable("uint"))
         }
         [Value::String(_)] => Err(unreadable("uint")),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn to_string<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [value] = args else { return Err(Failure::Misfit) };
+fn to_string<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [value] = args else { return Err(EvalError::Misfit) };
     if let Value::Bytes(bytes) = value {
         meter.reserve(bytes.len())?;
         let text = std::str::from_utf8(bytes);
-        let text = text.map_err(|_| Failure::error("invalid UTF-8 in bytes, cannot convert to string"))?;
+        let text = text.map_err(|_| EvalError::error("invalid UTF-8 in bytes, cannot convert to string"))?;
         return Ok(Value::text(text));
     }
     if matches!(value, Value::String(_)) {
         return Ok(value.clone());
     }
-    plain_text(value).map(Value::text).ok_or(Failure::Misfit)
+    plain_text(value).map(Value::text).ok_or(EvalError::Misfit)
 }
 
 /// The text of values that have one; bytes and texts do not count.
@@ -168,15 +168,15 @@ pub fn double_text(value: f64) -> String {
     format!("{digits}e{sign}{:02}", exponent.unsigned_abs())
 }
 
-fn to_timestamp<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn to_timestamp<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value @ Value::Timestamp(_)] => Ok(value.clone()),
         [Value::Int(seconds)] => {
-            Instant::of_seconds(*seconds).map(Value::Timestamp).ok_or_else(|| Failure::error("timestamp overflow"))
+            Instant::of_seconds(*seconds).map(Value::Timestamp).ok_or_else(|| EvalError::error("timestamp overflow"))
         }
         [Value::String(text)] => {
             Instant::parse(text).map(Value::Timestamp).ok_or_else(|| unreadable("google.protobuf.Timestamp"))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::conversions::{double_text, plain_text};
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, prices};
 use crate::value::{List, Map, Value};
 
 pub const TABLE: &[Function] = &[of("format", format, prices::scan_first)];
@@ -17,9 +17,9 @@ const PRECISION: usize = 6;
 /// More digits than any number has.
 const PRECISION_MAX: usize = 1_000;
 
-fn format<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text), Value::List(list)] = args else { return Err(Failure::Misfit) };
-    let mut out = Writer { text: String::new(), meter };
+fn format<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text), Value::List(list)] = args else { return Err(EvalError::Misfit) };
+    let mut out = FormatWriter { text: String::new(), meter };
     let mut rest = &**text;
     let mut index = 0;
     while let Some(start) = rest.find('%') {
@@ -31,9 +31,9 @@ fn format<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             continue;
         }
         if rest.is_empty() {
-            return Err(Failure::error(UNFINISHED));
+            return Err(EvalError::error(UNFINISHED));
         }
-        let value = list.get(index).ok_or_else(|| Failure::error(format!("index {index} out of range")))??;
+        let value = list.get(index).ok_or_else(|| EvalError::error(format!("index {index} out of range")))??;
         index += 1;
         rest = out.clause(rest, &value)?;
     }
@@ -41,20 +41,20 @@ fn format<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::text(out.text))
 }
 
-struct Writer<'m> {
+struct FormatWriter<'m> {
     text: String,
-    meter: &'m mut Meter,
+    meter: &'m mut CostMeter,
 }
 
 /// The part after a percent sign: `.2f`.
-pub struct Clause<'t> {
+pub struct FormatClause<'t> {
     precision: Option<usize>,
     pub letter: char,
     /// The text after it.
     pub after: &'t str,
 }
 
-impl<'t> Clause<'t> {
+impl<'t> FormatClause<'t> {
     /// Parses the clause at the start of a text, or returns an error.
     pub fn read(text: &'t str) -> Result<Self, String> {
         let unreadable = |why: &str| format!("could not parse formatting clause: {why}");
@@ -86,22 +86,22 @@ pub fn misfit(letter: char, given: &str) -> String {
     format!("error during formatting: {rule}, was given {given}")
 }
 
-fn wrong(letter: char, value: &Value<'_>) -> Failure {
-    Failure::error(misfit(letter, value.type_name()))
+fn wrong(letter: char, value: &Value<'_>) -> EvalError {
+    EvalError::error(misfit(letter, value.type_name()))
 }
 
-impl Writer<'_> {
-    fn push(&mut self, text: &str) -> Result<(), Failure> {
+impl FormatWriter<'_> {
+    fn push(&mut self, text: &str) -> Result<(), EvalError> {
         self.meter.reserve(text.len())?;
         self.text.push_str(text);
         Ok(())
     }
 
     /// Formats a value with the clause at the start of `text`; returns the rest.
-    fn clause<'t>(&mut self, text: &'t str, value: &Value<'_>) -> Result<&'t str, Failure> {
-        let Clause { precision, letter, after } = Clause::read(text).map_err(Failure::error)?;
+    fn clause<'t>(&mut self, text: &'t str, value: &Value<'_>) -> Result<&'t str, EvalError> {
+        let FormatClause { precision, letter, after } = FormatClause::read(text).map_err(EvalError::error)?;
         if precision.is_some_and(|precision| precision > PRECISION_MAX) {
-            return Err(Failure::error(format!("precision of more than {PRECISION_MAX} digits")));
+            return Err(EvalError::error(format!("precision of more than {PRECISION_MAX} digits")));
         }
         let written = match (letter, value) {
             ('s', _) => {
@@ -123,12 +123,12 @@ impl Writer<'_> {
         Ok(after)
     }
 
-    fn string(&mut self, value: &Value<'_>) -> Result<(), Failure> {
+    fn string(&mut self, value: &Value<'_>) -> Result<(), EvalError> {
         match value {
             Value::String(text) | Value::Type(text) => self.push(text),
             Value::Bytes(bytes) => match std::str::from_utf8(bytes) {
                 Ok(text) => self.push(text),
-                Err(_) => Err(Failure::error("error during formatting: could not convert argument to string")),
+                Err(_) => Err(EvalError::error("error during formatting: could not convert argument to string")),
             },
             Value::Null => self.push("null"),
             Value::List(list) => self.list(list),
@@ -141,7 +141,7 @@ impl Writer<'_> {
         }
     }
 
-    fn list(&mut self, list: &List<'_>) -> Result<(), Failure> {
+    fn list(&mut self, list: &List<'_>) -> Result<(), EvalError> {
         self.push("[")?;
         for (index, item) in list.iter().enumerate() {
             if index > 0 {
@@ -153,10 +153,10 @@ impl Writer<'_> {
     }
 
     /// Entries ordered by the text of their keys.
-    fn map(&mut self, map: &Map<'_>) -> Result<(), Failure> {
+    fn map(&mut self, map: &Map<'_>) -> Result<(), EvalError> {
         let mut entries = BTreeMap::new();
         for (key, value) in map.entries(self.meter)? {
-            let mut writer = Writer { text: String::new(), meter: self.meter };
+            let mut writer = FormatWriter { text: String::new(), meter: self.meter };
             writer.inner(&key)?;
             entries.insert(writer.text, value);
         }
@@ -171,7 +171,7 @@ impl Writer<'_> {
     }
 
     /// A value inside another one, written as in an expression.
-    fn inner(&mut self, value: &Value<'_>) -> Result<(), Failure> {
+    fn inner(&mut self, value: &Value<'_>) -> Result<(), EvalError> {
         self.meter.reserve_items(1)?;
         match value {
             Value::String(text) => self.push(&quoted(text, true)),
@@ -184,7 +184,7 @@ impl Writer<'_> {
             Value::List(_) | Value::Map(_) => self.string(value),
             _ => {
                 let text = format!("error during formatting: no formatting function for {}", value.type_name());
-                Err(Failure::error(text))
+                Err(EvalError::error(text))
             }
         }
     }
@@ -231,7 +231,7 @@ fn precision(text: &str) -> Result<(Option<usize>, &str), String> {
 }
 
 /// A number; texts can represent infinity and the like.
-fn double(letter: char, value: &Value<'_>) -> Result<f64, Failure> {
+fn double(letter: char, value: &Value<'_>) -> Result<f64, EvalError> {
     match value {
         Value::Double(value) => Ok(*value),
         Value::String(text) => match &**text {
@@ -287,7 +287,7 @@ fn scientific(value: f64, precision: Option<usize>) -> String {
     format!("{written:>width$}", width = precision.unwrap_or(PRECISION))
 }
 
-fn binary(value: &Value<'_>) -> Result<String, Failure> {
+fn binary(value: &Value<'_>) -> Result<String, EvalError> {
     Ok(match value {
         Value::Int(value) if *value < 0 => format!("-{:b}", value.unsigned_abs()),
         Value::Int(value) => format!("{value:b}"),
@@ -297,7 +297,7 @@ fn binary(value: &Value<'_>) -> Result<String, Failure> {
     })
 }
 
-fn hexadecimal(value: &Value<'_>) -> Result<String, Failure> {
+fn hexadecimal(value: &Value<'_>) -> Result<String, EvalError> {
     let bytes = |bytes: &[u8]| hex::encode(bytes);
     Ok(match value {
         Value::Int(value) if *value < 0 => format!("-{:x}", value.unsigned_abs()),

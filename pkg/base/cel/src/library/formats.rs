@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::url::Url;
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::{Instant, Value, parse_date};
 
 pub const TABLE: &[Function] = &[
@@ -33,7 +33,7 @@ pub const TABLE: &[Function] = &[
 
 /// A rule for texts.
 #[derive(Debug)]
-pub struct Format {
+pub struct NamedFormat {
     pub name: &'static str,
     /// The length of upstream's pattern, which determines the cost.
     pub pattern_size: u64,
@@ -41,11 +41,11 @@ pub struct Format {
     faults: fn(&str) -> Vec<String>,
 }
 
-const fn format(name: &'static str, pattern_size: u64, faults: fn(&str) -> Vec<String>) -> Format {
-    Format { name, pattern_size, faults }
+const fn format(name: &'static str, pattern_size: u64, faults: fn(&str) -> Vec<String>) -> NamedFormat {
+    NamedFormat { name, pattern_size, faults }
 }
 
-static FORMATS: &[Format] = &[
+static FORMATS: &[NamedFormat] = &[
     format("dns1123Label", 30, is_dns1123_label),
     format("dns1123Subdomain", 60, is_dns1123_subdomain),
     format("dns1035Label", 30, is_dns1035_label),
@@ -72,22 +72,22 @@ fn is_uuid(text: &str) -> bool {
     is_hex(text, 32) || (groups.len() == 5 && groups.iter().zip([8, 4, 4, 4, 12]).all(|(group, n)| is_hex(group, n)))
 }
 
-fn find(name: &str) -> Option<&'static Format> {
+fn find(name: &str) -> Option<&'static NamedFormat> {
     FORMATS.iter().find(|format| format.name == name)
 }
 
 fn constant<'a>(name: &str) -> Outcome<'a> {
-    find(name).map(Value::Format).ok_or(Failure::Misfit)
+    find(name).map(Value::Format).ok_or(EvalError::Misfit)
 }
 
-fn named<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(name)] = args else { return Err(Failure::Misfit) };
+fn named<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(name)] = args else { return Err(EvalError::Misfit) };
     Ok(find(name).map_or(Value::Optional(None), |format| Value::some(Value::Format(format))))
 }
 
 /// Why a text does not match a format; no value if it does.
-fn validate<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::Format(format), Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn validate<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::Format(format), Value::String(text)] = args else { return Err(EvalError::Misfit) };
     let faults = (format.faults)(text);
     if faults.is_empty() {
         return Ok(Value::Optional(None));
@@ -104,7 +104,7 @@ mod tests {
         for format in FORMATS {
             let name = format!("format.{}", format.name);
             let function = crate::library::find(&name).unwrap_or_else(|| panic!("{name}"));
-            let found = (function.call)(&mut Meter::for_output(), &[]);
+            let found = (function.call)(&mut CostMeter::for_output(), &[]);
             assert!(matches!(found, Ok(Value::Format(found)) if found.name == format.name), "{name}");
         }
     }

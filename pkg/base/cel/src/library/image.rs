@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one};
 use crate::value::Value;
 
 pub const TABLE: &[Function] = &[
@@ -26,14 +26,14 @@ const DEFAULT_REGISTRY: &str = "index.docker.io";
 
 /// The parts of a name, which has either a digest or a tag.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Image {
+pub struct ImageReference {
     registry: String,
     repository: String,
     tag: String,
     digest: String,
 }
 
-impl Image {
+impl ImageReference {
     fn parse(text: &str) -> Option<Self> {
         let (name, digest) = text.split_once('@').map_or((text, None), |(name, digest)| (name, Some(digest)));
         if digest.is_some_and(|digest| !is_digest(digest)) {
@@ -74,24 +74,25 @@ fn is_digest(text: &str) -> bool {
     text.strip_prefix("sha256:").is_some_and(|hex| is_made_of(hex, 64, 64, |c| matches!(c, b'0'..=b'9' | b'a'..=b'f')))
 }
 
-fn image<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
-    let image = Image::parse(text).ok_or_else(|| Failure::error(format!("could not parse reference: {}", &**text)))?;
+fn image<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
+    let image = ImageReference::parse(text)
+        .ok_or_else(|| EvalError::error(format!("could not parse reference: {}", &**text)))?;
     Ok(Value::Image(Arc::new(image)))
 }
 
-fn is_image<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
-    Ok(Value::Bool(Image::parse(text).is_some()))
+fn is_image<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
+    Ok(Value::Bool(ImageReference::parse(text).is_some()))
 }
 
-fn receiver<'v>(args: &'v [Value<'_>]) -> Result<&'v Image, Failure> {
+fn receiver<'v>(args: &'v [Value<'_>]) -> Result<&'v ImageReference, EvalError> {
     match args {
         [Value::Image(image)] => Ok(image),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn part<'a>(args: &[Value<'a>], find: fn(&Image) -> &String) -> Outcome<'a> {
+fn part<'a>(args: &[Value<'a>], find: fn(&ImageReference) -> &String) -> Outcome<'a> {
     receiver(args).map(|image| Value::text(find(image).as_str()))
 }

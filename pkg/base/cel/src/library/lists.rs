@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 
 use super::{Function, of, operators};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::{List, Value, compare, equal};
 
 pub const TABLE: &[Function] = &[
@@ -37,15 +37,15 @@ pub const TABLE: &[Function] = &[
     ),
 ];
 
-fn list<'v, 'a>(args: &'v [Value<'a>]) -> Result<&'v List<'a>, Failure> {
+fn list<'v, 'a>(args: &'v [Value<'a>]) -> Result<&'v List<'a>, EvalError> {
     match args.first() {
         Some(Value::List(list)) => Ok(list),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
 /// The sum; `zero` for an empty list.
-fn sum<'a>(meter: &mut Meter, args: &[Value<'a>], zero: Value<'a>) -> Outcome<'a> {
+fn sum<'a>(meter: &mut CostMeter, args: &[Value<'a>], zero: Value<'a>) -> Outcome<'a> {
     let mut total: Option<Value<'a>> = None;
     for item in list(args)?.iter() {
         let item = item?;
@@ -58,9 +58,9 @@ fn sum<'a>(meter: &mut Meter, args: &[Value<'a>], zero: Value<'a>) -> Outcome<'a
 }
 
 /// Errors about incompatible items do not contain the function's name.
-fn plainly(failure: Failure) -> Failure {
+fn plainly(failure: EvalError) -> EvalError {
     match failure {
-        Failure::Misfit => Failure::error("no such overload"),
+        EvalError::Misfit => EvalError::error("no such overload"),
         _ => failure,
     }
 }
@@ -74,10 +74,10 @@ fn extreme<'a>(args: &[Value<'a>], name: &str, better: fn(Ordering) -> bool) -> 
             _ => Some(item),
         };
     }
-    best.ok_or_else(|| Failure::error(format!("{name} called on empty list")))
+    best.ok_or_else(|| EvalError::error(format!("{name} called on empty list")))
 }
 
-fn is_sorted<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn is_sorted<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let mut before: Option<Value<'a>> = None;
     for item in list(args)?.iter() {
         let item = item?;
@@ -90,8 +90,8 @@ fn is_sorted<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
 }
 
 /// The index of the first or last equal item, -1 if there is none.
-pub fn index_of<'a>(meter: &mut Meter, args: &[Value<'a>], last: bool) -> Outcome<'a> {
-    let [Value::List(list), wanted] = args else { return Err(Failure::Misfit) };
+pub fn index_of<'a>(meter: &mut CostMeter, args: &[Value<'a>], last: bool) -> Outcome<'a> {
+    let [Value::List(list), wanted] = args else { return Err(EvalError::Misfit) };
     let mut found = -1;
     for (index, item) in list.iter().enumerate() {
         if equal(&item?, wanted, meter)? {
@@ -104,14 +104,14 @@ pub fn index_of<'a>(meter: &mut Meter, args: &[Value<'a>], last: bool) -> Outcom
     Ok(Value::Int(found))
 }
 
-fn range<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::Int(count)] = args else { return Err(Failure::Misfit) };
+fn range<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::Int(count)] = args else { return Err(EvalError::Misfit) };
     meter.reserve_items(usize::try_from(*count).unwrap_or(0))?;
     Ok(Value::list((0..*count).map(Value::Int).collect()))
 }
 
-fn slice<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::List(list), Value::Int(start), Value::Int(end)] = args else { return Err(Failure::Misfit) };
+fn slice<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::List(list), Value::Int(start), Value::Int(end)] = args else { return Err(EvalError::Misfit) };
     let length = list.len() as i64;
     let why = match () {
         () if *start < 0 || *end < 0 => format!("cannot slice({start}, {end}), negative indexes not supported"),
@@ -125,15 +125,15 @@ fn slice<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             return items.collect::<Result<_, _>>().map(Value::list);
         }
     };
-    Err(Failure::error(why))
+    Err(EvalError::error(why))
 }
 
-fn flatten<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn flatten<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let depth = match args {
         [_] => 1,
         [_, Value::Int(depth)] if *depth >= 0 => *depth,
-        [_, Value::Int(_)] => return Err(Failure::error("level must be non-negative")),
-        _ => return Err(Failure::Misfit),
+        [_, Value::Int(_)] => return Err(EvalError::error("level must be non-negative")),
+        _ => return Err(EvalError::Misfit),
     };
     let mut items = list(args)?.items(meter)?;
     for _ in 0..depth {
@@ -152,7 +152,7 @@ fn flatten<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::list(items))
 }
 
-fn distinct<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn distinct<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let mut kept: Vec<Value<'a>> = Vec::new();
     for item in list(args)?.items(meter)? {
         let mut is_new = true;
@@ -169,7 +169,7 @@ fn distinct<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::list(kept))
 }
 
-fn reverse<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn reverse<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::String(text)] => {
             meter.reserve(text.len())?;
@@ -191,7 +191,7 @@ fn end<'a>(args: &[Value<'a>], last: bool) -> Outcome<'a> {
 }
 
 /// Sorts the first argument by the items at the same indexes of the argument `by`.
-fn sort<'a>(meter: &mut Meter, args: &[Value<'a>], by: usize) -> Outcome<'a> {
+fn sort<'a>(meter: &mut CostMeter, args: &[Value<'a>], by: usize) -> Outcome<'a> {
     let items = list(args)?.items(meter)?;
     let keys = list(args.get(by..).unwrap_or_default())?.items(meter)?;
     if items.len() != keys.len() {
@@ -201,13 +201,13 @@ fn sort<'a>(meter: &mut Meter, args: &[Value<'a>], by: usize) -> Outcome<'a> {
             items.len(),
             keys.len()
         );
-        return Err(Failure::error(text));
+        return Err(EvalError::error(text));
     }
     if keys.windows(2).any(|pair| pair[0].type_name() != pair[1].type_name()) {
-        return Err(Failure::error("list elements must have the same type"));
+        return Err(EvalError::error("list elements must have the same type"));
     }
     if keys.first().is_some_and(|key| compare(key, key).is_none() && !matches!(key, Value::Double(_))) {
-        return Err(Failure::error("list elements must be comparable"));
+        return Err(EvalError::error("list elements must be comparable"));
     }
     let mut pairs: Vec<(Value<'a>, Value<'a>)> = keys.into_iter().zip(items).collect();
     pairs.sort_by(|(first, _), (second, _)| total_order(first, second));
@@ -222,14 +222,14 @@ fn total_order(first: &Value<'_>, second: &Value<'_>) -> Ordering {
     }
 }
 
-type Relation = for<'a> fn(&List<'a>, &List<'a>, &mut Meter) -> Result<bool, Failure>;
+type Relation = for<'a> fn(&List<'a>, &List<'a>, &mut CostMeter) -> Result<bool, EvalError>;
 
-fn sets<'a>(meter: &mut Meter, args: &[Value<'a>], holds: Relation) -> Outcome<'a> {
-    let [Value::List(first), Value::List(second)] = args else { return Err(Failure::Misfit) };
+fn sets<'a>(meter: &mut CostMeter, args: &[Value<'a>], holds: Relation) -> Outcome<'a> {
+    let [Value::List(first), Value::List(second)] = args else { return Err(EvalError::Misfit) };
     holds(first, second, meter).map(Value::Bool)
 }
 
-fn contains_all<'a>(first: &List<'a>, second: &List<'a>, meter: &mut Meter) -> Result<bool, Failure> {
+fn contains_all<'a>(first: &List<'a>, second: &List<'a>, meter: &mut CostMeter) -> Result<bool, EvalError> {
     for item in second.iter() {
         if !first.contains(&item?, meter)? {
             return Ok(false);
@@ -238,7 +238,7 @@ fn contains_all<'a>(first: &List<'a>, second: &List<'a>, meter: &mut Meter) -> R
     Ok(true)
 }
 
-fn contains_any<'a>(first: &List<'a>, second: &List<'a>, meter: &mut Meter) -> Result<bool, Failure> {
+fn contains_any<'a>(first: &List<'a>, second: &List<'a>, meter: &mut CostMeter) -> Result<bool, EvalError> {
     for item in second.iter() {
         if first.contains(&item?, meter)? {
             return Ok(true);

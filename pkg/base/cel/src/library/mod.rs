@@ -21,12 +21,12 @@ pub mod url;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, Price};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, Price};
 use crate::value::Value;
 
-/// Evaluates a call. [`Failure::Misfit`] means that there is no overload for these arguments.
-type Call = for<'a> fn(&mut Meter, &[Value<'a>]) -> Outcome<'a>;
+/// Evaluates a call. [`EvalError::Misfit`] means that there is no overload for these arguments.
+type Call = for<'a> fn(&mut CostMeter, &[Value<'a>]) -> Outcome<'a>;
 
 #[derive(Debug)]
 pub struct Function {
@@ -34,12 +34,12 @@ pub struct Function {
     pub call: Call,
     /// Calculated before the call.
     pub price: Price,
-    told: Told,
+    told: OverloadErrorStyle,
 }
 
 /// How an error about a missing overload refers to the function.
 #[derive(Debug)]
-enum Told {
+enum OverloadErrorStyle {
     /// Without a name.
     Plain,
     /// With the name of the function.
@@ -49,30 +49,30 @@ enum Told {
 }
 
 const fn of(name: &'static str, call: Call, price: Price) -> Function {
-    Function { name, call, price, told: Told::Types }
+    Function { name, call, price, told: OverloadErrorStyle::Types }
 }
 
 const fn named(name: &'static str, call: Call, price: Price) -> Function {
-    Function { name, call, price, told: Told::Name }
+    Function { name, call, price, told: OverloadErrorStyle::Name }
 }
 
 const fn plain(name: &'static str, call: Call, price: Price) -> Function {
-    Function { name, call, price, told: Told::Plain }
+    Function { name, call, price, told: OverloadErrorStyle::Plain }
 }
 
 impl Function {
     /// The error for arguments that the function does not accept.
-    pub fn misfit(&self, args: &[Value<'_>]) -> Failure {
+    pub fn misfit(&self, args: &[Value<'_>]) -> EvalError {
         match self.told {
-            Told::Plain => Failure::Misfit,
+            OverloadErrorStyle::Plain => EvalError::Misfit,
             // For values without order or sums, the error names the operator.
-            Told::Name if operators::is_operand(self.name, args.first()) => Failure::Misfit,
-            Told::Name => Failure::error(format!("no such overload: {}", self.name)),
-            Told::Types => {
+            OverloadErrorStyle::Name if operators::is_operand(self.name, args.first()) => EvalError::Misfit,
+            OverloadErrorStyle::Name => EvalError::error(format!("no such overload: {}", self.name)),
+            OverloadErrorStyle::Types => {
                 let types: Vec<&str> = args.iter().map(Value::type_name).collect();
                 // Some names include a type.
                 let name = self.name.split('(').next().unwrap_or_default();
-                Failure::error(format!("no such overload: {name}({})", types.join(", ")))
+                EvalError::error(format!("no such overload: {name}({})", types.join(", ")))
             }
         }
     }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::Value;
 
 pub const TABLE: &[Function] = &[
@@ -19,7 +19,7 @@ pub const TABLE: &[Function] = &[
     of("isLinkLocalUnicast", |_, args| of_ip(args, |ip| Value::Bool(is_local_unicast(ip))), one),
     of("isGlobalUnicast", |_, args| of_ip(args, |ip| Value::Bool(is_global_unicast(ip))), one),
     of("cidr", cidr, prices::scan_first),
-    of("isCIDR", |_, args| is(args, |text| Network::parse(text).is_ok()), prices::scan_first),
+    of("isCIDR", |_, args| is(args, |text| CidrValue::parse(text).is_ok()), prices::scan_first),
     of("containsIP", contains_ip, prices::contains_address),
     of("containsCIDR", contains_cidr, prices::contains_network),
     of("prefixLength", |_, args| of_network(args, |network| Value::Int(network.length.into())), one),
@@ -28,27 +28,27 @@ pub const TABLE: &[Function] = &[
 
 /// An address with the length of its network prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
+pub struct CidrValue {
     pub address: IpAddr,
     pub length: u8,
 }
 
-impl fmt::Display for Network {
+impl fmt::Display for CidrValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.address, self.length)
     }
 }
 
-fn parse_ip(text: &str) -> Result<IpAddr, Failure> {
+fn parse_ip(text: &str) -> Result<IpAddr, EvalError> {
     if text.contains('%') && text.split('%').next().is_some_and(|ip| ip.parse::<IpAddr>().is_ok()) {
-        return Err(Failure::error(format!("IP address {text:?} with zone value is not allowed")));
+        return Err(EvalError::error(format!("IP address {text:?} with zone value is not allowed")));
     }
     let ip: IpAddr = text.parse().map_err(|_| {
         let why = format!("ParseAddr({text:?}): unable to parse IP");
-        Failure::error(format!("IP Address {text:?} parse error during conversion from string: {why}"))
+        EvalError::error(format!("IP Address {text:?} parse error during conversion from string: {why}"))
     })?;
     if is_mapped(ip) {
-        return Err(Failure::error(format!("IPv4-mapped IPv6 address {text:?} is not allowed")));
+        return Err(EvalError::error(format!("IPv4-mapped IPv6 address {text:?} is not allowed")));
     }
     Ok(ip)
 }
@@ -58,11 +58,11 @@ fn is_mapped(ip: IpAddr) -> bool {
     matches!(ip, IpAddr::V6(ip) if ip.to_ipv4_mapped().is_some())
 }
 
-impl Network {
-    fn parse(text: &str) -> Result<Self, Failure> {
+impl CidrValue {
+    fn parse(text: &str) -> Result<Self, EvalError> {
         Self::read(text).map_err(|why| {
             let before = "network address parse error during conversion from string";
-            Failure::error(format!("{before}: {before}: netip.ParsePrefix({text:?}): {why}"))
+            EvalError::error(format!("{before}: {before}: netip.ParsePrefix({text:?}): {why}"))
         })
     }
 
@@ -120,64 +120,64 @@ fn is_global_unicast(ip: IpAddr) -> bool {
     !is_broadcast && !ip.is_unspecified() && !ip.is_loopback() && !ip.is_multicast() && !is_local_unicast(ip)
 }
 
-fn ip<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn ip<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::String(text)] => parse_ip(text).map(Value::Ip),
         [Value::Cidr(network)] => Ok(Value::Ip(network.address)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
 fn is<'a>(args: &[Value<'a>], holds: fn(&str) -> bool) -> Outcome<'a> {
     match args {
         [Value::String(text)] => Ok(Value::Bool(holds(text))),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn is_canonical<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn is_canonical<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     Ok(Value::Bool(parse_ip(text)?.to_string() == **text))
 }
 
 fn of_ip<'a>(args: &[Value<'a>], find: fn(IpAddr) -> Value<'static>) -> Outcome<'a> {
     match args {
         [Value::Ip(ip)] => Ok(find(*ip)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn of_network<'a>(args: &[Value<'a>], find: fn(Network) -> Value<'static>) -> Outcome<'a> {
+fn of_network<'a>(args: &[Value<'a>], find: fn(CidrValue) -> Value<'static>) -> Outcome<'a> {
     match args {
         [Value::Cidr(network)] => Ok(find(*network)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn cidr<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn cidr<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
-        [Value::String(text)] => Network::parse(text).map(Value::Cidr),
-        _ => Err(Failure::Misfit),
+        [Value::String(text)] => CidrValue::parse(text).map(Value::Cidr),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn contains_ip<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn contains_ip<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let (network, ip) = match args {
         [Value::Cidr(network), Value::Ip(ip)] => (network, *ip),
         // Upstream has no specific error for a text that is not an address.
         [Value::Cidr(network), Value::String(text)] => {
-            (network, parse_ip(text).map_err(|_| Failure::error("no such overload"))?)
+            (network, parse_ip(text).map_err(|_| EvalError::error("no such overload"))?)
         }
-        _ => return Err(Failure::Misfit),
+        _ => return Err(EvalError::Misfit),
     };
     Ok(Value::Bool(network.contains(ip)))
 }
 
-fn contains_cidr<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn contains_cidr<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let (network, inner) = match args {
         [Value::Cidr(network), Value::Cidr(inner)] => (network, *inner),
-        [Value::Cidr(network), Value::String(text)] => (network, Network::parse(text)?),
-        _ => return Err(Failure::Misfit),
+        [Value::Cidr(network), Value::String(text)] => (network, CidrValue::parse(text)?),
+        _ => return Err(EvalError::Misfit),
     };
     Ok(Value::Bool(network.length <= inner.length && network.contains(inner.address)))
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Function, of, operators};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
-use crate::value::{Instant, Key, Map, Object, Value, equal};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
+use crate::value::{Instant, Map, MapKey, Object, Value, equal};
 
 pub const TABLE: &[Function] =
     &[of("jsonpatch.escapeKey", escape_key, prices::scan_first), of("includes", includes, one)];
@@ -13,18 +13,18 @@ pub const TABLE: &[Function] =
 const PROTOBUF: &str = "google.protobuf.";
 
 /// The value of an object in an expression.
-pub fn make<'a>(object: Object<'a>, meter: &mut Meter) -> Outcome<'a> {
+pub fn make<'a>(object: Object<'a>, meter: &mut CostMeter) -> Outcome<'a> {
     let Some(name) = object.name.strip_prefix(PROTOBUF) else { return Ok(Value::Object(object.into())) };
     let field = |name: &str| object.fields.iter().find(|(known, _)| **known == *name).map(|(_, value)| value.clone());
     let number = |name: &str| match field(name) {
         None => Ok(0),
         Some(Value::Int(value)) => Ok(value),
-        Some(_) => Err(Failure::Misfit),
+        Some(_) => Err(EvalError::Misfit),
     };
     match name {
         "Timestamp" => {
             let at = Instant::of_seconds(number("seconds")?).and_then(|at| at.plus(number("nanos").ok()?));
-            at.map(Value::Timestamp).ok_or_else(|| Failure::error("timestamp overflow"))
+            at.map(Value::Timestamp).ok_or_else(|| EvalError::error("timestamp overflow"))
         }
         "Duration" => {
             let seconds = number("seconds")?.checked_mul(1_000_000_000);
@@ -40,12 +40,12 @@ pub fn make<'a>(object: Object<'a>, meter: &mut Meter) -> Outcome<'a> {
         "Value" => object.fields.first().map_or(Ok(Value::Null), |(_, value)| plain(value, meter)),
         "ListValue" => plain(&field("values").unwrap_or(Value::list(Vec::new())), meter),
         "Struct" => plain(&field("fields").unwrap_or_else(|| Value::Map(Map::made(BTreeMap::new()))), meter),
-        _ => Err(Failure::error(format!("unknown type: {}", object.name))),
+        _ => Err(EvalError::error(format!("unknown type: {}", object.name))),
     }
 }
 
 /// A value as represented by protocol buffers' generic types, where all numbers are floating-point.
-fn plain<'a>(value: &Value<'a>, meter: &mut Meter) -> Outcome<'a> {
+fn plain<'a>(value: &Value<'a>, meter: &mut CostMeter) -> Outcome<'a> {
     Ok(match value {
         Value::Int(value) => Value::Double(*value as f64),
         Value::Uint(value) => Value::Double(*value as f64),
@@ -55,26 +55,26 @@ fn plain<'a>(value: &Value<'a>, meter: &mut Meter) -> Outcome<'a> {
         Value::Map(map) => {
             let entries = map.entries(meter)?;
             let entry = |(key, value): &(Value<'a>, Value<'a>)| {
-                Ok((Key::of(key).ok_or(Failure::Misfit)?, plain(value, meter)?))
+                Ok((MapKey::of(key).ok_or(EvalError::Misfit)?, plain(value, meter)?))
             };
-            Value::Map(Map::made(entries.iter().map(entry).collect::<Result<_, Failure>>()?))
+            Value::Map(Map::made(entries.iter().map(entry).collect::<Result<_, EvalError>>()?))
         }
         _ => value.clone(),
     })
 }
 
 /// A key as part of a JSON pointer.
-fn escape_key<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(key)] = args else { return Err(Failure::Misfit) };
+fn escape_key<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(key)] = args else { return Err(EvalError::Misfit) };
     meter.reserve(key.len().saturating_mul(2))?;
     Ok(Value::text(key.replace('~', "~0").replace('/', "~1")))
 }
 
 /// Whether a device attribute equals a value, or is a list that contains it.
-fn includes<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn includes<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::List(list), wanted] => list.contains(wanted, meter).map(Value::Bool),
         [value, wanted] => equal(value, wanted, meter).map(Value::Bool),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

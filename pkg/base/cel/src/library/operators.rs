@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 
 use super::{Function, named, plain};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::{Text, Value, compare, equal};
 
 pub const TABLE: &[Function] = &[
@@ -39,18 +39,18 @@ pub fn is_operand(name: &str, value: Option<&Value<'_>>) -> bool {
     }
 }
 
-fn not<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn not<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Bool(value)] => Ok(Value::Bool(!value)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn equals<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn equals<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     equal(&args[0], &args[1], meter).map(Value::Bool)
 }
 
-fn differs<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn differs<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     equal(&args[0], &args[1], meter).map(|equal| Value::Bool(!equal))
 }
 
@@ -58,17 +58,17 @@ fn order<'a>(args: &[Value<'a>], wanted: fn(Ordering) -> bool) -> Outcome<'a> {
     let is_nan = |value: &Value<'_>| matches!(value, Value::Double(value) if value.is_nan());
     match compare(&args[0], &args[1]) {
         Some(found) => Ok(Value::Bool(wanted(found))),
-        None if is_nan(&args[0]) || is_nan(&args[1]) => Err(Failure::error("NaN values cannot be ordered")),
-        None => Err(Failure::Misfit),
+        None if is_nan(&args[0]) || is_nan(&args[1]) => Err(EvalError::error("NaN values cannot be ordered")),
+        None => Err(EvalError::Misfit),
     }
 }
 
-pub fn overflow() -> Failure {
-    Failure::error("integer overflow")
+pub fn overflow() -> EvalError {
+    EvalError::error("integer overflow")
 }
 
-pub fn unsigned_overflow() -> Failure {
-    Failure::error("unsigned integer overflow")
+pub fn unsigned_overflow() -> EvalError {
+    EvalError::error("unsigned integer overflow")
 }
 
 fn int<'a>(value: Option<i64>) -> Outcome<'a> {
@@ -84,10 +84,10 @@ fn duration<'a>(value: Option<i64>) -> Outcome<'a> {
 }
 
 fn timestamp<'a>(value: Option<crate::value::Instant>) -> Outcome<'a> {
-    value.map(Value::Timestamp).ok_or_else(|| Failure::error("timestamp overflow"))
+    value.map(Value::Timestamp).ok_or_else(|| EvalError::error("timestamp overflow"))
 }
 
-pub fn add<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+pub fn add<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Int(left), Value::Int(right)] => int(left.checked_add(*right)),
         [Value::Uint(left), Value::Uint(right)] => uint(left.checked_add(*right)),
@@ -105,11 +105,11 @@ pub fn add<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
         [Value::Timestamp(at), Value::Duration(nanos)] | [Value::Duration(nanos), Value::Timestamp(at)] => {
             timestamp(at.plus(*nanos))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn subtract<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn subtract<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Int(left), Value::Int(right)] => int(left.checked_sub(*right)),
         [Value::Uint(left), Value::Uint(right)] => uint(left.checked_sub(*right)),
@@ -119,59 +119,59 @@ fn subtract<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             timestamp(nanos.checked_neg().and_then(|nanos| at.plus(nanos)))
         }
         [Value::Timestamp(left), Value::Timestamp(right)] => duration(left.since(*right)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn multiply<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn multiply<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Int(left), Value::Int(right)] => int(left.checked_mul(*right)),
         [Value::Uint(left), Value::Uint(right)] => uint(left.checked_mul(*right)),
         [Value::Double(left), Value::Double(right)] => Ok(Value::Double(left * right)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn divide<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn divide<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
-        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => Err(Failure::error("division by zero")),
+        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => Err(EvalError::error("division by zero")),
         [Value::Int(left), Value::Int(right)] => int(left.checked_div(*right)),
         [Value::Uint(left), Value::Uint(right)] => uint(left.checked_div(*right)),
         [Value::Double(left), Value::Double(right)] => Ok(Value::Double(left / right)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn modulo<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn modulo<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
-        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => Err(Failure::error("modulus by zero")),
+        [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => Err(EvalError::error("modulus by zero")),
         [Value::Int(left), Value::Int(right)] => int(left.checked_rem(*right)),
         [Value::Uint(left), Value::Uint(right)] => uint(left.checked_rem(*right)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn negate<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn negate<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Int(value)] => int(value.checked_neg()),
         [Value::Double(value)] => Ok(Value::Double(-value)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn contains<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn contains<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value, Value::List(list)] => list.contains(value, meter).map(Value::Bool),
         [key, Value::Map(map)] => Ok(Value::Bool(map.get(key)?.is_some())),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn size<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn size<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [value @ (Value::String(_) | Value::Bytes(_) | Value::List(_) | Value::Map(_))] => {
             Ok(Value::Int(i64::try_from(value.size()).unwrap_or(i64::MAX)))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

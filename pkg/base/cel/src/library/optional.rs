@@ -1,8 +1,8 @@
 //! Optional values.
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one};
 use crate::value::Value;
 
 pub const TABLE: &[Function] = &[
@@ -17,33 +17,33 @@ pub const TABLE: &[Function] = &[
     of("orValue", |_, args| or(args, inner), one),
 ];
 
-fn of_non_zero<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn of_non_zero<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(if args[0].is_zero() { Value::Optional(None) } else { Value::some(args[0].clone()) })
 }
 
 /// The values of all items that have one.
-fn unwrap<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::List(list)] = args else { return Err(Failure::Misfit) };
+fn unwrap<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::List(list)] = args else { return Err(EvalError::Misfit) };
     let mut values = Vec::new();
     for item in list.items(meter)? {
-        let Value::Optional(value) = item else { return Err(Failure::Misfit) };
+        let Value::Optional(value) = item else { return Err(EvalError::Misfit) };
         values.extend(value.map(|value| (*value).clone()));
     }
     Ok(Value::list(values))
 }
 
-fn has_value<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn has_value<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Optional(value)] => Ok(Value::Bool(value.is_some())),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn value<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn value<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Optional(Some(value))] => Ok((**value).clone()),
-        [Value::Optional(None)] => Err(Failure::error("optional.none() dereference")),
-        _ => Err(Failure::Misfit),
+        [Value::Optional(None)] => Err(EvalError::error("optional.none() dereference")),
+        _ => Err(EvalError::Misfit),
     }
 }
 
@@ -59,6 +59,6 @@ fn or<'a>(args: &[Value<'a>], found: fn(&Value<'a>) -> Value<'a>) -> Outcome<'a>
     match args {
         [Value::Optional(None), other] => Ok(other.clone()),
         [value, _] => Ok(found(value)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use apimachinery::quantity::{Format, Quantity};
+use apimachinery::quantity::{Quantity, QuantityFormat};
 
 use super::{Function, of, semver};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::Value;
 
 pub const TABLE: &[Function] = &[
@@ -23,52 +23,52 @@ pub const TABLE: &[Function] = &[
     of("compareTo", |_, args| order(args).map(|order| Value::Int(order as i64)), one),
 ];
 
-fn quantity<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
-    let read = Quantity::parse(text).map_err(|error| Failure::error(error.to_string()))?;
+fn quantity<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
+    let read = Quantity::parse(text).map_err(|error| EvalError::error(error.to_string()))?;
     Ok(Value::Quantity(Arc::new(read)))
 }
 
-fn is_quantity<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn is_quantity<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     Ok(Value::Bool(Quantity::parse(text).is_ok()))
 }
 
-fn receiver(args: &[Value<'_>]) -> Result<Quantity, Failure> {
+fn receiver(args: &[Value<'_>]) -> Result<Quantity, EvalError> {
     match args.first() {
         Some(Value::Quantity(quantity)) => Ok(**quantity),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn sign<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn sign<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let quantity = receiver(args)?;
     Ok(Value::Int(quantity.cmp(&Quantity::ZERO) as i64))
 }
 
 /// The value, if it is a 64-bit integer.
-fn whole(args: &[Value<'_>]) -> Result<Option<i64>, Failure> {
+fn whole(args: &[Value<'_>]) -> Result<Option<i64>, EvalError> {
     let quantity = receiver(args)?;
     let value = quantity.value();
     // The largest integer also represents all larger values.
-    Ok((value < i64::MAX && Quantity::new(value, Format::DecimalSi) == quantity).then_some(value))
+    Ok((value < i64::MAX && Quantity::new(value, QuantityFormat::DecimalSi) == quantity).then_some(value))
 }
 
-fn as_integer<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    whole(args)?.map(Value::Int).ok_or_else(|| Failure::error("cannot convert value to integer"))
+fn as_integer<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    whole(args)?.map(Value::Int).ok_or_else(|| EvalError::error("cannot convert value to integer"))
 }
 
 fn combine<'a>(args: &[Value<'a>], with: fn(Quantity, Quantity) -> Quantity) -> Outcome<'a> {
     let other = match args.get(1) {
         Some(Value::Quantity(other)) => **other,
-        Some(Value::Int(other)) => Quantity::new(*other, Format::DecimalSi),
-        _ => return Err(Failure::Misfit),
+        Some(Value::Int(other)) => Quantity::new(*other, QuantityFormat::DecimalSi),
+        _ => return Err(EvalError::Misfit),
     };
     Ok(Value::Quantity(Arc::new(with(receiver(args)?, other))))
 }
 
 /// Compares two quantities or two versions.
-fn order(args: &[Value<'_>]) -> Result<std::cmp::Ordering, Failure> {
+fn order(args: &[Value<'_>]) -> Result<std::cmp::Ordering, EvalError> {
     match args {
         [Value::Quantity(left), Value::Quantity(right)] => Ok(left.cmp(right)),
         _ => semver::order(args),

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use semver::Version;
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{EvalError, Outcome};
 use crate::run::{one, prices};
 use crate::value::Value;
 
 pub const TABLE: &[Function] = &[
     of(
         "semver",
-        |_, args| read(args)?.map(|version| Value::Semver(Arc::new(version))).map_err(Failure::error),
+        |_, args| read(args)?.map(|version| Value::Semver(Arc::new(version))).map_err(EvalError::error),
         prices::scan_first,
     ),
     of("isSemver", |_, args| Ok(Value::Bool(read(args)?.is_ok())), prices::scan_first),
@@ -23,11 +23,11 @@ pub const TABLE: &[Function] = &[
 ];
 
 /// Parses a version; the optional second argument allows a lenient notation.
-fn read(args: &[Value<'_>]) -> Result<Result<Version, String>, Failure> {
+fn read(args: &[Value<'_>]) -> Result<Result<Version, String>, EvalError> {
     match args {
         [Value::String(text)] | [Value::String(text), Value::Bool(false)] => Ok(parse(text)),
         [Value::String(text), Value::Bool(true)] => Ok(normalized(text).and_then(|text| parse(&text))),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
@@ -98,14 +98,14 @@ fn check_number(name: &str, begins: &str, text: &str) -> Result<(), String> {
 }
 
 fn part<'a>(args: &[Value<'a>], find: fn(&Version) -> u64) -> Outcome<'a> {
-    let [Value::Semver(version)] = args else { return Err(Failure::Misfit) };
+    let [Value::Semver(version)] = args else { return Err(EvalError::Misfit) };
     Ok(Value::Int(i64::try_from(find(version)).unwrap_or(i64::MAX)))
 }
 
 /// Compares two versions, ignoring build metadata.
-pub fn order(args: &[Value<'_>]) -> Result<Ordering, Failure> {
+pub fn order(args: &[Value<'_>]) -> Result<Ordering, EvalError> {
     match args {
         [Value::Semver(left), Value::Semver(right)] => Ok(left.cmp_precedence(right)),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

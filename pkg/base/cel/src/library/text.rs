@@ -3,8 +3,8 @@
 use super::conversions::plain_text;
 use super::format::quoted;
 use super::{Function, of, plain};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
 use crate::value::{Text, Value};
 
 pub const TABLE: &[Function] = &[
@@ -35,16 +35,16 @@ pub fn shown(value: &Value<'_>) -> String {
 fn test<'a>(args: &[Value<'a>], holds: fn(&str, &str) -> bool) -> Outcome<'a> {
     match args {
         [Value::String(text), Value::String(part)] => Ok(Value::Bool(holds(text, part))),
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-pub fn out_of_range(index: i64) -> Failure {
-    Failure::error(format!("index out of range: {index}"))
+pub fn out_of_range(index: i64) -> EvalError {
+    EvalError::error(format!("index out of range: {index}"))
 }
 
 /// The byte offset of a character, or of the end.
-fn offset(text: &str, index: i64) -> Result<usize, Failure> {
+fn offset(text: &str, index: i64) -> Result<usize, EvalError> {
     let wanted = usize::try_from(index).map_err(|_| out_of_range(index))?;
     if text.is_ascii() {
         return if wanted <= text.len() { Ok(wanted) } else { Err(out_of_range(index)) };
@@ -57,14 +57,14 @@ fn place(text: &str, offset: Option<usize>) -> i64 {
     offset.map_or(-1, |offset| i64::try_from(text[..offset].chars().count()).unwrap_or(i64::MAX))
 }
 
-fn char_at<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text), Value::Int(index)] = args else { return Err(Failure::Misfit) };
+fn char_at<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text), Value::Int(index)] = args else { return Err(EvalError::Misfit) };
     let start = offset(text, *index)?;
     let length = text[start..].chars().next().map_or(0, char::len_utf8);
     Ok(Value::String(text.part(start..start + length)))
 }
 
-fn index_of<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn index_of<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::List(_), _] => super::lists::index_of(meter, args, false),
         [Value::String(text), Value::String(part)] => Ok(Value::Int(place(text, text.find(&**part)))),
@@ -76,11 +76,11 @@ fn index_of<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             let found = offset(text, *from).ok().and_then(|from| Some(from + text[from..].find(&**part)?));
             Ok(Value::Int(place(text, found)))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn last_index_of<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn last_index_of<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::List(_), _] => super::lists::index_of(meter, args, true),
         [Value::String(text), Value::String(part)] => Ok(Value::Int(place(text, text.rfind(&**part)))),
@@ -95,47 +95,47 @@ fn last_index_of<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             }
             Ok(Value::Int(place(text, text[..end].rfind(&**part).filter(|found| *found <= from))))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn change_case<'a>(meter: &mut Meter, args: &[Value<'a>], change: fn(&str) -> String) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn change_case<'a>(meter: &mut CostMeter, args: &[Value<'a>], change: fn(&str) -> String) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     meter.reserve(text.len())?;
     Ok(Value::text(change(text)))
 }
 
-fn substring<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn substring<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::String(text), Value::Int(start)] => Ok(Value::String(text.part(offset(text, *start)?..text.len()))),
         [Value::String(text), Value::Int(start), Value::Int(end)] => {
             if start > end {
-                return Err(Failure::error(format!("invalid substring range. start: {start}, end: {end}")));
+                return Err(EvalError::error(format!("invalid substring range. start: {start}, end: {end}")));
             }
             Ok(Value::String(text.part(offset(text, *start)?..offset(text, *end)?)))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }
 
-fn trim<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn trim<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     let start = text.len() - text.trim_start().len();
     Ok(Value::String(text.part(start..start + text.trim().len())))
 }
 
 /// An optional count, unlimited if negative.
-fn count(arg: Option<&Value<'_>>) -> Result<usize, Failure> {
+fn count(arg: Option<&Value<'_>>) -> Result<usize, EvalError> {
     match arg {
         None => Ok(usize::MAX),
         Some(Value::Int(count)) => Ok(usize::try_from(*count).unwrap_or(usize::MAX)),
-        Some(_) => Err(Failure::Misfit),
+        Some(_) => Err(EvalError::Misfit),
     }
 }
 
-fn replace<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn replace<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let [Value::String(text), Value::String(from), Value::String(to), rest @ ..] = args else {
-        return Err(Failure::Misfit);
+        return Err(EvalError::Misfit);
     };
     let most = count(rest.first())?;
     let replaced = text.matches(&**from).count().min(most);
@@ -143,8 +143,8 @@ fn replace<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::text(text.replacen(&**from, to, replaced)))
 }
 
-fn split<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text), Value::String(separator), rest @ ..] = args else { return Err(Failure::Misfit) };
+fn split<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text), Value::String(separator), rest @ ..] = args else { return Err(EvalError::Misfit) };
     let most = count(rest.first())?;
     let mut parts = Vec::new();
     let mut start = 0;
@@ -169,15 +169,15 @@ fn split<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(Value::list(parts))
 }
 
-fn join<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn join<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     let (list, separator) = match args {
         [Value::List(list)] => (list, ""),
         [Value::List(list), Value::String(separator)] => (list, &**separator),
-        _ => return Err(Failure::Misfit),
+        _ => return Err(EvalError::Misfit),
     };
     let mut joined = String::new();
     for (index, item) in list.iter().enumerate() {
-        let Value::String(text) = item? else { return Err(Failure::error("no such overload")) };
+        let Value::String(text) = item? else { return Err(EvalError::error("no such overload")) };
         meter.reserve(text.len() + separator.len())?;
         if index > 0 {
             joined.push_str(separator);
@@ -189,8 +189,8 @@ fn join<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
     Ok(joined)
 }
 
-fn quote<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn quote<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     meter.reserve(text.len().saturating_mul(2))?;
     Ok(Value::text(quoted(text, false)))
 }

@@ -1,9 +1,9 @@
 //! Components of times and durations.
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{EvalError, Outcome};
 use crate::run::one;
-use crate::value::{Civil, Value};
+use crate::value::{CivilTime, Value};
 
 pub const TABLE: &[Function] = &[
     of("getFullYear", |_, args| part(args, |at| at.year), one),
@@ -18,30 +18,30 @@ pub const TABLE: &[Function] = &[
     of("getMilliseconds", milliseconds, one),
 ];
 
-fn part<'a>(args: &[Value<'a>], find: fn(&Civil) -> i64) -> Outcome<'a> {
+fn part<'a>(args: &[Value<'a>], find: fn(&CivilTime) -> i64) -> Outcome<'a> {
     let (at, zone) = match args {
         [Value::Timestamp(at)] => (at, None),
         [Value::Timestamp(at), Value::String(zone)] => (at, Some(&**zone)),
-        _ => return Err(Failure::Misfit),
+        _ => return Err(EvalError::Misfit),
     };
     at.civil(zone).map(|civil| Value::Int(find(&civil)))
 }
 
 /// A component of a time, or the total length of a duration in a unit.
-fn part_or_all<'a>(args: &[Value<'a>], find: fn(&Civil) -> i64, unit: i64) -> Outcome<'a> {
+fn part_or_all<'a>(args: &[Value<'a>], find: fn(&CivilTime) -> i64, unit: i64) -> Outcome<'a> {
     match args {
         [Value::Duration(nanos)] => Ok(Value::Int(nanos / unit)),
         _ => part(args, find),
     }
 }
 
-fn milliseconds<'a>(_: &mut crate::run::Meter, args: &[Value<'a>]) -> Outcome<'a> {
+fn milliseconds<'a>(_: &mut crate::run::CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
     match args {
         [Value::Duration(nanos)] => Ok(Value::Int(nanos / 1_000_000)),
         [Value::Timestamp(at), ..] => {
             part(args, |_| 0)?;
             Ok(Value::Int(i64::from(at.nanos / 1_000_000)))
         }
-        _ => Err(Failure::Misfit),
+        _ => Err(EvalError::Misfit),
     }
 }

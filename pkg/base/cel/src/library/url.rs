@@ -7,9 +7,9 @@ use std::sync::Arc;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::{Function, of};
-use crate::failure::{Failure, Outcome};
-use crate::run::{Meter, one, prices};
-use crate::value::{Key, Map, Text, Value};
+use crate::failure::{EvalError, Outcome};
+use crate::run::{CostMeter, one, prices};
+use crate::value::{Map, MapKey, Text, Value};
 
 pub const TABLE: &[Function] = &[
     of("url", url, prices::scan_first),
@@ -172,27 +172,27 @@ fn unescaped(text: &str) -> Option<String> {
     Some(percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned())
 }
 
-fn url<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn url<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     meter.reserve(text.len().saturating_mul(3))?;
     let url = Url::parse(text)
-        .map_err(|why| Failure::error(format!("URL parse error during conversion from string: {why}")))?;
+        .map_err(|why| EvalError::error(format!("URL parse error during conversion from string: {why}")))?;
     Ok(Value::Url(Arc::new(url)))
 }
 
-fn is_url<'a>(_: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::String(text)] = args else { return Err(Failure::Misfit) };
+fn is_url<'a>(_: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::String(text)] = args else { return Err(EvalError::Misfit) };
     Ok(Value::Bool(Url::parse(text).is_ok()))
 }
 
 fn part<'a>(args: &[Value<'a>], find: fn(&Url) -> &str) -> Outcome<'a> {
-    let [Value::Url(url)] = args else { return Err(Failure::Misfit) };
+    let [Value::Url(url)] = args else { return Err(EvalError::Misfit) };
     Ok(Value::text(find(url)))
 }
 
 /// Names with their values. Like Go, ignores parts that contain a semicolon.
-fn query<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
-    let [Value::Url(url)] = args else { return Err(Failure::Misfit) };
+fn query<'a>(meter: &mut CostMeter, args: &[Value<'a>]) -> Outcome<'a> {
+    let [Value::Url(url)] = args else { return Err(EvalError::Misfit) };
     let mut found: BTreeMap<String, Vec<Value<'a>>> = BTreeMap::new();
     for pair in url.query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';')) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -201,6 +201,7 @@ fn query<'a>(meter: &mut Meter, args: &[Value<'a>]) -> Outcome<'a> {
             found.entry(name).or_default().push(Value::text(value));
         }
     }
-    let entries = found.into_iter().map(|(name, values)| (Key::String(Text::Shared(name.into())), Value::list(values)));
+    let entries =
+        found.into_iter().map(|(name, values)| (MapKey::String(Text::Shared(name.into())), Value::list(values)));
     Ok(Value::Map(Map::made(entries.collect())))
 }

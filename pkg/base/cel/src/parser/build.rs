@@ -1,7 +1,7 @@
 //! Builds nodes of the tree, and reports errors in grammatical but invalid expressions.
 
 use super::{DEPTH_MAX, Parser};
-use crate::ast::{Element, Entry, Expr, Field, Kind, Literal, operator};
+use crate::ast::{Expr, ExprKind, FieldInitializer, ListElement, Literal, MapEntry, operator};
 use crate::literal;
 use crate::macros;
 use crate::token::{Kind as T, Token};
@@ -41,23 +41,23 @@ pub fn is_identifier(name: &str) -> bool {
 }
 
 /// An expression with the nesting depth of its operators, fields and calls.
-pub struct Node {
+pub struct ExprWithDepth {
     pub expr: Expr,
     pub depth: usize,
 }
 
-impl Node {
+impl ExprWithDepth {
     pub fn leaf(expr: Expr) -> Self {
         Self { expr, depth: 0 }
     }
 
     pub fn error(at: usize) -> Self {
-        Self::leaf(Expr::new(at, Kind::Error))
+        Self::leaf(Expr::new(at, ExprKind::Error))
     }
 
     /// Creates a node. One that is too deep is dropped immediately, because trees are walked and dropped recursively.
     fn new(expr: Expr, depth: usize) -> Self {
-        let expr = if depth > DEPTH_MAX { Expr::new(expr.at, Kind::Error) } else { expr };
+        let expr = if depth > DEPTH_MAX { Expr::new(expr.at, ExprKind::Error) } else { expr };
         Self { expr, depth }
     }
 
@@ -80,23 +80,23 @@ impl Node {
         Self::new(balanced(name, &mut terms, places), depth)
     }
 
-    pub fn list(at: usize, elements: Vec<(Element, usize)>) -> Self {
+    pub fn list(at: usize, elements: Vec<(ListElement, usize)>) -> Self {
         let (list, depth) = unzip(elements);
-        Self::new(Expr::new(at, Kind::List(list)), depth)
+        Self::new(Expr::new(at, ExprKind::List(list)), depth)
     }
 
-    pub fn map(at: usize, entries: Vec<(Entry, usize)>) -> Self {
+    pub fn map(at: usize, entries: Vec<(MapEntry, usize)>) -> Self {
         let (list, depth) = unzip(entries);
-        Self::new(Expr::new(at, Kind::Map(list)), depth)
+        Self::new(Expr::new(at, ExprKind::Map(list)), depth)
     }
 
-    pub fn object(at: usize, name: String, fields: Vec<(Field, usize)>) -> Self {
+    pub fn object(at: usize, name: String, fields: Vec<(FieldInitializer, usize)>) -> Self {
         let (fields, depth) = unzip(fields);
-        Self::new(Expr::new(at, Kind::Object { name, fields }), depth)
+        Self::new(Expr::new(at, ExprKind::Object { name, fields }), depth)
     }
 }
 
-fn deepest<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> usize {
+fn deepest<'a>(nodes: impl IntoIterator<Item = &'a ExprWithDepth>) -> usize {
     nodes.into_iter().map(|node| node.depth).max().unwrap_or(0)
 }
 
@@ -109,7 +109,7 @@ fn unzip<T>(items: Vec<(T, usize)>) -> (Vec<T>, usize) {
 fn balanced(name: &str, terms: &mut impl Iterator<Item = Expr>, places: &[usize]) -> Expr {
     let middle = places.len() / 2;
     let Some(&at) = places.get(middle) else {
-        return terms.next().unwrap_or_else(|| Expr::new(0, Kind::Error));
+        return terms.next().unwrap_or_else(|| Expr::new(0, ExprKind::Error));
     };
     let left = balanced(name, terms, &places[..middle]);
     let right = balanced(name, terms, &places[middle + 1..]);
@@ -151,31 +151,43 @@ impl Parser<'_> {
         self.text_of(name).trim_matches('`').to_owned()
     }
 
-    pub(super) fn build_select(&mut self, at: usize, operand: Node, optional: bool, name: Token) -> Node {
+    pub(super) fn build_select(
+        &mut self,
+        at: usize,
+        operand: ExprWithDepth,
+        optional: bool,
+        name: Token,
+    ) -> ExprWithDepth {
         let field = self.name_text(name);
         let depth = operand.depth + 1;
         let expr = if optional {
             let field = Expr::literal(name.start, Literal::String(field));
             Expr::call(at, operator::OPTIONAL_SELECT, vec![operand.expr, field])
         } else {
-            Expr::new(at, Kind::Select { operand: Box::new(operand.expr), field, test: false })
+            Expr::new(at, ExprKind::Select { operand: Box::new(operand.expr), field, test: false })
         };
-        Node::new(expr, depth)
+        ExprWithDepth::new(expr, depth)
     }
 
     /// A call, or the result of the macro with that name.
-    pub(super) fn build_call(&mut self, at: usize, name: &str, target: Option<Node>, args: Vec<Node>) -> Node {
+    pub(super) fn build_call(
+        &mut self,
+        at: usize,
+        name: &str,
+        target: Option<ExprWithDepth>,
+        args: Vec<ExprWithDepth>,
+    ) -> ExprWithDepth {
         let depth = deepest(args.iter().chain(&target)) + usize::from(target.is_some());
         let args = args.into_iter().map(|node| node.expr).collect();
         let target = target.map(|node| node.expr);
         let expr = macros::expand(at, name, target, args).unwrap_or_else(|issue| {
             self.later.report(issue.at, issue.text);
-            Expr::new(at, Kind::Error)
+            Expr::new(at, ExprKind::Error)
         });
-        Node::new(expr, depth)
+        ExprWithDepth::new(expr, depth)
     }
 
-    pub(super) fn build_literal(&mut self, at: usize, token: Token, negative: bool) -> Node {
+    pub(super) fn build_literal(&mut self, at: usize, token: Token, negative: bool) -> ExprWithDepth {
         let text = self.text_of(token);
         let value = match token.kind {
             T::Int => literal::int(text, negative),
@@ -188,10 +200,10 @@ impl Parser<'_> {
             _ => Ok(Literal::Null),
         };
         match value {
-            Ok(value) => Node::leaf(Expr::literal(at, value)),
+            Ok(value) => ExprWithDepth::leaf(Expr::literal(at, value)),
             Err(why) => {
                 self.later.report(at, why);
-                Node::error(at)
+                ExprWithDepth::error(at)
             }
         }
     }

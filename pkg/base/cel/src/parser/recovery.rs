@@ -2,9 +2,9 @@
 //! A missing token is inserted if the current one can follow it. Otherwise tokens are skipped until one fits an open
 //! rule. After an error, no others are reported until a token matches.
 
-use super::{Node, Parser};
+use super::{ExprWithDepth, Parser};
 use crate::lexer::escape_blanks;
-use crate::token::{Kind, Set, Token};
+use crate::token::{Kind, Token, TokenSet};
 
 const RECOVERIES_MAX: usize = 30;
 const SKIPPED_MAX: usize = 256;
@@ -12,7 +12,7 @@ const ERRORS_MAX: usize = 100;
 
 /// Places in rules where errors are detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Site {
+pub enum ErrorSite {
     Start,
     Colon,
     Unary,
@@ -41,57 +41,57 @@ pub enum Site {
 
 /// What can follow: these tokens and, with `ends`, the end of the rule.
 #[derive(Clone, Copy, Debug)]
-pub struct Follow {
-    set: Set,
+pub struct FollowSet {
+    set: TokenSet,
     ends: bool,
 }
 
-impl Follow {
+impl FollowSet {
     /// The rule ends here.
-    pub const END: Self = Self { set: Set::NONE, ends: true };
+    pub const END: Self = Self { set: TokenSet::NONE, ends: true };
 
     pub const fn one(kind: Kind) -> Self {
-        Self { set: Set::of(&[kind]), ends: false }
+        Self { set: TokenSet::of(&[kind]), ends: false }
     }
 
-    pub const fn must(set: Set) -> Self {
+    pub const fn must(set: TokenSet) -> Self {
         Self { set, ends: false }
     }
 
-    pub const fn maybe(set: Set) -> Self {
+    pub const fn maybe(set: TokenSet) -> Self {
         Self { set, ends: true }
     }
 }
 
 /// Why a rule cannot continue.
-pub struct Fault {
-    site: Site,
+pub struct SyntaxFault {
+    site: ErrorSite,
     kind: FaultKind,
 }
 
 enum FaultKind {
     /// The next token is none of these.
-    Mismatch(Set),
+    Mismatch(TokenSet),
     /// No alternative matches these tokens; the last one does not fit.
     NoViable(Token, Token),
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct RecoveryState {
     /// No token has matched since the last error.
     recovering: bool,
     /// The parser has given up.
     stopped: bool,
     /// Position of the last error, and the sites that met it. A site that meets it again skips the token.
     last_index: Option<usize>,
-    last_sites: Vec<Site>,
+    last_sites: Vec<ErrorSite>,
     attempts: usize,
     errors: usize,
     /// What can follow each open rule, innermost last.
-    follow: Vec<Follow>,
+    follow: Vec<FollowSet>,
 }
 
-impl State {
+impl RecoveryState {
     pub fn stopped(&self) -> bool {
         self.stopped
     }
@@ -147,7 +147,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Runs a rule that can be followed by `follow`.
-    pub(super) fn within<T>(&mut self, follow: Follow, rule: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn within<T>(&mut self, follow: FollowSet, rule: impl FnOnce(&mut Self) -> T) -> T {
         self.recovery.follow.push(follow);
         let value = rule(self);
         self.recovery.follow.pop();
@@ -155,36 +155,43 @@ impl<'a> Parser<'a> {
     }
 
     /// Runs a rule. On an error, reports it and skips to a token with which a surrounding rule can continue.
-    pub(super) fn guarded(&mut self, rule: impl FnOnce(&mut Self) -> Result<Node, Fault>) -> Node {
+    pub(super) fn guarded(
+        &mut self,
+        rule: impl FnOnce(&mut Self) -> Result<ExprWithDepth, SyntaxFault>,
+    ) -> ExprWithDepth {
         let at = self.token(1).start;
         rule(self).unwrap_or_else(|fault| {
             self.give_up(&fault);
-            Node::error(at)
+            ExprWithDepth::error(at)
         })
     }
 
     /// The same for a rule that fills a list.
-    pub(super) fn guarded_list<T>(&mut self, list: &mut Vec<T>, rule: fn(&mut Self, &mut Vec<T>) -> Result<(), Fault>) {
+    pub(super) fn guarded_list<T>(
+        &mut self,
+        list: &mut Vec<T>,
+        rule: fn(&mut Self, &mut Vec<T>) -> Result<(), SyntaxFault>,
+    ) {
         if let Err(fault) = rule(self, list) {
             self.give_up(&fault);
         }
     }
 
-    pub(super) fn give_up(&mut self, fault: &Fault) {
+    pub(super) fn give_up(&mut self, fault: &SyntaxFault) {
         self.report(fault);
         self.recover(fault.site);
     }
 
     /// Before a choice: deletes an unexpected token if the next one is in `first`.
-    pub(super) fn sync(&mut self, site: Site, first: Set) -> Result<(), Fault> {
+    pub(super) fn sync(&mut self, site: ErrorSite, first: TokenSet) -> Result<(), SyntaxFault> {
         if self.recovery.recovering || first.has(self.kind(1)) || self.delete_one(first) {
             return Ok(());
         }
-        Err(Fault { site, kind: FaultKind::Mismatch(first) })
+        Err(SyntaxFault { site, kind: FaultKind::Mismatch(first) })
     }
 
     /// Inside a loop: skips tokens that do not fit.
-    pub(super) fn sync_loop(&mut self, first: Set) {
+    pub(super) fn sync_loop(&mut self, first: TokenSet) {
         if self.recovery.recovering || first.has(self.kind(1)) {
             return;
         }
@@ -196,12 +203,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes a token of this kind; `next` is what follows it in the rule.
-    pub(super) fn expect(&mut self, site: Site, kind: Kind, next: Follow) -> Result<Token, Fault> {
+    pub(super) fn expect(&mut self, site: ErrorSite, kind: Kind, next: FollowSet) -> Result<Token, SyntaxFault> {
         if self.kind(1) == kind {
             return Ok(self.take());
         }
         self.attempt();
-        let wanted = Set::of(&[kind]);
+        let wanted = TokenSet::of(&[kind]);
         if self.delete_one(wanted) {
             return Ok(self.take());
         }
@@ -213,15 +220,15 @@ impl<'a> Parser<'a> {
             self.begin_error(here, |shown| format!("missing {wanted} at {shown}"));
             return Ok(Token { kind, start: here.start, end: here.start });
         }
-        Err(Fault { site, kind: FaultKind::Mismatch(wanted) })
+        Err(SyntaxFault { site, kind: FaultKind::Mismatch(wanted) })
     }
 
     /// The error for tokens that match no alternative, up to the `ahead`th.
-    pub(super) fn no_viable(&mut self, site: Site, ahead: usize) -> Fault {
-        Fault { site, kind: FaultKind::NoViable(self.token(1), self.token(ahead)) }
+    pub(super) fn no_viable(&mut self, site: ErrorSite, ahead: usize) -> SyntaxFault {
+        SyntaxFault { site, kind: FaultKind::NoViable(self.token(1), self.token(ahead)) }
     }
 
-    pub(super) fn report(&mut self, fault: &Fault) {
+    pub(super) fn report(&mut self, fault: &SyntaxFault) {
         let here = self.token(1);
         match fault.kind {
             FaultKind::Mismatch(wanted) => {
@@ -244,7 +251,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Deletes the next token if the one after it is `wanted`.
-    fn delete_one(&mut self, wanted: Set) -> bool {
+    fn delete_one(&mut self, wanted: TokenSet) -> bool {
         if !wanted.has(self.kind(2)) || self.kind(1) == Kind::Eof {
             return false;
         }
@@ -254,7 +261,7 @@ impl<'a> Parser<'a> {
         true
     }
 
-    fn unwanted(&mut self, wanted: Set) {
+    fn unwanted(&mut self, wanted: TokenSet) {
         let here = self.token(1);
         self.begin_error(here, |shown| format!("extraneous input {shown} expecting {wanted}"));
     }
@@ -288,7 +295,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn recover(&mut self, site: Site) {
+    fn recover(&mut self, site: ErrorSite) {
         self.attempt();
         let mut skipped = 0;
         if self.recovery.last_index == Some(self.index) && self.recovery.last_sites.contains(&site) {
@@ -320,8 +327,8 @@ impl<'a> Parser<'a> {
     }
 
     /// The tokens that are possible here, according to the open rules.
-    fn possible(&self) -> Set {
-        let mut set = Set::NONE;
+    fn possible(&self) -> TokenSet {
+        let mut set = TokenSet::NONE;
         for follow in self.recovery.follow.iter().rev() {
             set = set.and(follow.set);
             if !follow.ends {
@@ -332,7 +339,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The tokens with which any open rule can continue.
-    fn recovery_set(&self) -> Set {
-        self.recovery.follow.iter().fold(Set::NONE, |set, follow| set.and(follow.set))
+    fn recovery_set(&self) -> TokenSet {
+        self.recovery.follow.iter().fold(TokenSet::NONE, |set, follow| set.and(follow.set))
     }
 }

@@ -14,11 +14,11 @@ const LENGTHS: [char; 3] = ['\u{80}', '\u{800}', '\u{10000}'];
 
 /// The first character of each run of one kind, ascending, with its stand-in. ASCII stands for itself.
 #[derive(Debug)]
-pub struct Alphabet(Vec<(char, char)>);
+pub struct RegexAlphabet(Vec<(char, char)>);
 
 type Ranges = Vec<(char, char)>;
 
-impl Alphabet {
+impl RegexAlphabet {
     pub fn of(pattern: &Hir) -> Self {
         let mut classes = BTreeSet::new();
         collect(pattern, &mut classes);
@@ -123,7 +123,7 @@ mod tests {
         ) {
             let tree = regex_syntax::parse(&parts.concat()).unwrap();
             let whole = Regex { regex: build(&tree, 8 << 20).unwrap(), alphabet: None };
-            let alphabet = Alphabet::of(&tree);
+            let alphabet = RegexAlphabet::of(&tree);
             let small = Regex { regex: build(&alphabet.restrict(&tree), 8 << 20).unwrap(), alphabet: Some(alphabet) };
             prop_assert_eq!(small.find(&text, 99), whole.find(&text, 99));
         }

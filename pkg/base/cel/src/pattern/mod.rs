@@ -18,7 +18,7 @@ use regex_automata::meta;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::hir::Hir;
 
-use alphabet::Alphabet;
+use alphabet::RegexAlphabet;
 pub use syntax::fault;
 
 /// Size limit for a compiled pattern in bytes: several times a thousand letters of any script, which is how often Go
@@ -40,7 +40,7 @@ static KEPT: AtomicUsize = AtomicUsize::new(0);
 #[derive(Debug)]
 pub(crate) struct Regex {
     regex: meta::Regex,
-    alphabet: Option<Alphabet>,
+    alphabet: Option<RegexAlphabet>,
 }
 
 impl Regex {
@@ -59,7 +59,7 @@ impl Regex {
 
     /// Searches take about as much again.
     fn bytes(&self) -> usize {
-        2 * self.regex.memory_usage() + self.alphabet.as_ref().map_or(0, Alphabet::bytes)
+        2 * self.regex.memory_usage() + self.alphabet.as_ref().map_or(0, RegexAlphabet::bytes)
     }
 }
 
@@ -114,7 +114,7 @@ impl Drop for Pattern {
 
 /// Why a pattern was not compiled.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RegexCompileError {
     #[error("{0}")]
     Fault(String),
     #[error("error parsing regexp: expression too large: `{0}`")]
@@ -125,20 +125,20 @@ pub(crate) enum Refusal {
 }
 
 /// Compiles a pattern, if that takes at most `size` bytes.
-pub(crate) fn compile(pattern: &str, size: usize) -> Result<Regex, Refusal> {
-    let too_large = || Refusal::TooLarge(pattern.to_owned());
+pub(crate) fn compile(pattern: &str, size: usize) -> Result<Regex, RegexCompileError> {
+    let too_large = || RegexCompileError::TooLarge(pattern.to_owned());
     if pattern.len() > TEXT_MAX || pattern.matches("\\p").count() + pattern.matches("\\P").count() > CLASSES_MAX {
         return Err(too_large());
     }
     if let Some(fault) = fault(pattern) {
-        return Err(Refusal::Fault(fault));
+        return Err(RegexCompileError::Fault(fault));
     }
-    let tree =
-        regex_syntax::parse(&translate::translated(pattern)).map_err(|_| Refusal::TooDeep(pattern.to_owned()))?;
+    let tree = regex_syntax::parse(&translate::translated(pattern))
+        .map_err(|_| RegexCompileError::TooDeep(pattern.to_owned()))?;
     if let Some(regex) = build(&tree, size.min(SIZE_USUAL)) {
         return Ok(Regex { regex, alphabet: None });
     }
-    let alphabet = Alphabet::of(&tree);
+    let alphabet = RegexAlphabet::of(&tree);
     let regex = build(&alphabet.restrict(&tree), size).ok_or_else(too_large)?;
     Ok(Regex { regex, alphabet: Some(alphabet) })
 }

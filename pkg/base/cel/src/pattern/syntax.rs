@@ -8,7 +8,8 @@ const REPEAT_MAX: u32 = 1_000;
 /// The error of an invalid pattern: `error parsing regexp: …`.
 #[must_use]
 pub fn fault(pattern: &str) -> Option<String> {
-    let mut reader = Reader { whole: pattern, rest: pattern, group: Group::default(), outer: Vec::new() };
+    let mut reader =
+        RegexSyntaxChecker { whole: pattern, rest: pattern, group: RegexGroup::default(), outer: Vec::new() };
     let (why, part) = reader.read().err()?;
     Some(format!("error parsing regexp: {why}: `{part}`"))
 }
@@ -20,17 +21,17 @@ const BAD_ESCAPE: &str = "invalid escape sequence";
 const BAD_RANGE: &str = "invalid character class range";
 const BAD_SYNTAX: &str = "invalid or unsupported Perl syntax";
 
-struct Reader<'a> {
+struct RegexSyntaxChecker<'a> {
     whole: &'a str,
     rest: &'a str,
-    group: Group,
+    group: RegexGroup,
     /// The surrounding groups, outermost first.
-    outer: Vec<Group>,
+    outer: Vec<RegexGroup>,
 }
 
 /// The part of a group read so far.
 #[derive(Default)]
-struct Group {
+struct RegexGroup {
     /// There is an item before this that can be repeated.
     has_item: bool,
     /// Repetitions of the last item, multiplied by those inside it.
@@ -39,7 +40,7 @@ struct Group {
     most: u32,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> RegexSyntaxChecker<'a> {
     fn read(&mut self) -> Result<(), Fault<'a>> {
         // Start of the previous repetition, if there was one.
         let mut repetition: Option<&'a str> = None;
@@ -82,7 +83,7 @@ impl<'a> Reader<'a> {
     }
 
     fn repeated(&mut self, times: u32) {
-        self.group = Group { has_item: true, last: times, most: self.group.most.max(times) };
+        self.group = RegexGroup { has_item: true, last: times, most: self.group.most.max(times) };
     }
 
     /// Handles the text after a backslash, outside brackets.

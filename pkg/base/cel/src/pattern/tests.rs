@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{Pattern, Refusal, compile, fault};
+use super::{Pattern, RegexCompileError, compile, fault};
 
 /// Patterns with Go's errors.
 const FAULTS: &[(&str, &str)] = &[
@@ -198,7 +198,7 @@ fn patterns_have_bounds() {
     assert_eq!(Pattern::new(&nested(2_000)).matches("abc"), Err(&*why));
 
     let large = r"^\pL{1,255}$";
-    assert!(matches!(compile(large, 1 << 12), Err(Refusal::TooLarge(_))));
+    assert!(matches!(compile(large, 1 << 12), Err(RegexCompileError::TooLarge(_))));
     assert_eq!(Pattern::new(large).matches("\u{e4}b"), Ok(true));
     assert_eq!(Pattern::new(r"(\pL{1000}){1}\pL{1000}\pL{1000}").matches("a"), Ok(false));
     let huge = r"\pL{1000}".repeat(200);
@@ -274,7 +274,7 @@ proptest! {
         let pattern = parts.concat();
         if fault(&pattern).is_none() {
             let refusal = compile(&pattern, 1 << 20).err();
-            prop_assert!(matches!(refusal, None | Some(Refusal::TooLarge(_))), "{pattern}: {refusal:?}");
+            prop_assert!(matches!(refusal, None | Some(RegexCompileError::TooLarge(_))), "{pattern}: {refusal:?}");
         }
     }
 }

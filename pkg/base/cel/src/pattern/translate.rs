@@ -8,7 +8,8 @@ use std::str::Chars;
 
 /// Converts a valid pattern. Groups lose their names, which Go allows to repeat.
 pub fn translated(pattern: &str) -> String {
-    let mut reader = Reader { rest: pattern.chars().peekable(), out: String::with_capacity(pattern.len() + 16) };
+    let mut reader =
+        RegexTranslator { rest: pattern.chars().peekable(), out: String::with_capacity(pattern.len() + 16) };
     while let Some(sign) = reader.rest.next() {
         match sign {
             '\\' => reader.escape(),
@@ -21,7 +22,7 @@ pub fn translated(pattern: &str) -> String {
     reader.out
 }
 
-struct Reader<'a> {
+struct RegexTranslator<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
 }
@@ -36,7 +37,7 @@ fn perl_class(letter: char) -> Option<&'static str> {
     })
 }
 
-impl Reader<'_> {
+impl RegexTranslator<'_> {
     /// Whether `{2}`, `{2,}` or `{2,3}` follows an opening brace.
     fn is_count(&self) -> bool {
         let inner: String = self.rest.clone().take_while(|sign| *sign != '}').take(16).collect();

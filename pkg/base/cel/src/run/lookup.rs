@@ -1,6 +1,6 @@
 //! Access to fields, keys and indexes.
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{EvalError, Outcome};
 use crate::library::text::shown;
 use crate::value::{List, Value};
 
@@ -10,20 +10,20 @@ pub fn select<'a>(value: &Value<'a>, key: &Value<'a>) -> Outcome<'a> {
         Value::Map(map) => map.require(key),
         Value::List(list) => match place(list, key)? {
             Some(found) => found,
-            None => Err(Failure::error(format!("index out of bounds: {}", shown(key)))),
+            None => Err(EvalError::error(format!("index out of bounds: {}", shown(key)))),
         },
         Value::Optional(None) => Ok(Value::Optional(None)),
         Value::Optional(Some(inner)) => find(inner, key).map(|found| Value::Optional(found.map(Into::into))),
         Value::Object(object) => {
             let found = object.fields.iter().find(|(name, _)| matches!(key, Value::String(key) if **key == **name));
-            found.map(|(_, value)| value.clone()).ok_or_else(|| Failure::no_such_key(key))
+            found.map(|(_, value)| value.clone()).ok_or_else(|| EvalError::no_such_key(key))
         }
-        _ => Err(Failure::no_such_key(key)),
+        _ => Err(EvalError::no_such_key(key)),
     }
 }
 
 /// The same if the field or item may be missing.
-pub fn find<'a>(value: &Value<'a>, key: &Value<'a>) -> Result<Option<Value<'a>>, Failure> {
+pub fn find<'a>(value: &Value<'a>, key: &Value<'a>) -> Result<Option<Value<'a>>, EvalError> {
     match value {
         Value::Map(map) => map.get(key),
         Value::List(list) => place(list, key)?.transpose(),
@@ -32,29 +32,29 @@ pub fn find<'a>(value: &Value<'a>, key: &Value<'a>) -> Result<Option<Value<'a>>,
     }
 }
 
-pub fn has<'a>(value: &Value<'a>, key: &Value<'a>) -> Result<bool, Failure> {
+pub fn has<'a>(value: &Value<'a>, key: &Value<'a>) -> Result<bool, EvalError> {
     find(value, key).map(|found| found.is_some())
 }
 
 /// The item at an index, which can be any number without a fraction.
-fn place<'a>(list: &List<'a>, key: &Value<'a>) -> Result<Option<Outcome<'a>>, Failure> {
+fn place<'a>(list: &List<'a>, key: &Value<'a>) -> Result<Option<Outcome<'a>>, EvalError> {
     let index = match key {
         Value::Uint(_) | Value::Double(_) if list.is_declared() => {
-            return Err(Failure::error(format!("unsupported index: {}", shown(key))));
+            return Err(EvalError::error(format!("unsupported index: {}", shown(key))));
         }
         Value::Int(index) => usize::try_from(*index).ok(),
         Value::Uint(index) => usize::try_from(*index).ok(),
         Value::Double(index) if index.fract() == 0.0 => (*index >= 0.0).then_some(*index as usize),
         Value::Double(_) => {
-            return Err(Failure::error(format!("unsupported index value {} in list", shown(key))));
+            return Err(EvalError::error(format!("unsupported index value {} in list", shown(key))));
         }
-        _ => return Err(Failure::error(format!("unsupported index type '{}' in list", key.type_name()))),
+        _ => return Err(EvalError::error(format!("unsupported index type '{}' in list", key.type_name()))),
     };
     Ok(index.and_then(|index| list.get(index)))
 }
 
 /// The error of loops, which contains the names of cel-go's internal types.
-pub fn not_iterable(value: &Value<'_>) -> Failure {
+pub fn not_iterable(value: &Value<'_>) -> EvalError {
     let name = match value {
         Value::Null => "types.Null",
         Value::Bool(_) => "types.Bool",
@@ -69,5 +69,5 @@ pub fn not_iterable(value: &Value<'_>) -> Failure {
         Value::Optional(_) => "*types.Optional",
         other => other.type_name(),
     };
-    Failure::error(format!("got '{name}', expected iterable type"))
+    EvalError::error(format!("got '{name}', expected iterable type"))
 }

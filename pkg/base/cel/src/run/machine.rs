@@ -4,94 +4,94 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::lookup;
-use super::node::{Item, Loop, Node};
-use super::{Budget, Levels, Meter, Variables};
-use crate::failure::{Failure, Outcome};
-use crate::value::{Key, List, Map, Object, Reader, Value};
+use super::node::{LiteralItem, PlanNode, PlannedComprehension};
+use super::{CostBudget, CostMeter, EvalDepth, Variables};
+use crate::failure::{EvalError, Outcome};
+use crate::value::{List, Map, MapKey, Object, Value, ValueReader};
 
-pub struct Machine<'a, 'v> {
+pub struct Interpreter<'a, 'v> {
     /// The variables of the program.
-    names: &'a [(String, Reader)],
+    names: &'a [(String, ValueReader)],
     variables: &'v Variables<'a>,
-    budget: &'v mut Budget,
-    levels: Levels,
-    meter: Meter,
+    budget: &'v mut CostBudget,
+    levels: EvalDepth,
+    meter: CostMeter,
     /// Variables of loops, innermost last.
-    locals: Vec<Local<'a>>,
+    locals: Vec<LocalVariable<'a>>,
 }
 
 /// An accumulator can be an error, which a later item may replace with a value.
-struct Local<'a> {
+struct LocalVariable<'a> {
     value: Outcome<'a>,
     /// The cost of using its name, in addition to that of every name.
     price: u64,
 }
 
-impl<'a, 'v> Machine<'a, 'v> {
+impl<'a, 'v> Interpreter<'a, 'v> {
     pub fn new(
-        names: &'a [(String, Reader)],
+        names: &'a [(String, ValueReader)],
         variables: &'v Variables<'a>,
-        budget: &'v mut Budget,
-        levels: Levels,
+        budget: &'v mut CostBudget,
+        levels: EvalDepth,
     ) -> Self {
-        let meter = Meter::new(budget);
+        let meter = CostMeter::new(budget);
         Self { names, variables, budget, levels, meter, locals: Vec::new() }
     }
 
-    pub fn run(mut self, root: &'a Node) -> Outcome<'a> {
+    pub fn run(mut self, root: &'a PlanNode) -> Outcome<'a> {
         let result = self.take(root);
         self.budget.spend(self.meter.spent());
         result
     }
 
-    fn take(&mut self, node: &'a Node) -> Outcome<'a> {
+    fn take(&mut self, node: &'a PlanNode) -> Outcome<'a> {
         match node {
-            Node::Constant(value) => Ok(value.clone()),
-            Node::Variable { index, price } => {
+            PlanNode::Constant(value) => Ok(value.clone()),
+            PlanNode::Variable { index, price } => {
                 self.meter.pay(*price)?;
                 let (name, reader) = &self.names[*index];
                 self.variables.read(name, reader)
             }
-            Node::Local { slot, price } => {
+            PlanNode::Local { slot, price } => {
                 let local = &self.locals[*slot];
                 self.meter.pay(price + local.price)?;
                 local.value.clone()
             }
-            Node::Lazy { name, test } => {
+            PlanNode::Lazy { name, test } => {
                 self.meter.pay(2)?;
                 let value = self.variables.lazy(name, self.budget, &mut self.levels)?;
                 Ok(if *test { Value::Bool(true) } else { value })
             }
-            Node::Select { operand, key, price } => {
+            PlanNode::Select { operand, key, price } => {
                 let operand = self.take(operand)?;
                 self.meter.pay(*price)?;
                 lookup::select(&operand, key)
             }
-            Node::Has { operand, key } => {
+            PlanNode::Has { operand, key } => {
                 let operand = self.take(operand)?;
                 lookup::has(&operand, key).map(Value::Bool)
             }
-            Node::Index { operand, key, price } => {
+            PlanNode::Index { operand, key, price } => {
                 let operand = self.take(operand)?;
                 let key = self.take(key)?;
                 self.meter.pay(*price)?;
                 lookup::select(&operand, &key)
             }
-            Node::Optional { operand, key } => {
+            PlanNode::Optional { operand, key } => {
                 let operand = self.take(operand)?;
                 let key = self.take(key)?;
                 self.meter.pay(1)?;
                 lookup::find(&operand, &key).map(|found| Value::Optional(found.map(Arc::new)))
             }
-            Node::Call { function, args, price } => self.call(function, args, *price),
-            Node::And(parts) => self.logical(parts, false),
-            Node::Or(parts) => self.logical(parts, true),
-            Node::Conditional(parts) => match self.take(&parts[0])? {
+            PlanNode::Call { function, args, price } => self.call(function, args, *price),
+            PlanNode::And(parts) => self.logical(parts, false),
+            PlanNode::Or(parts) => self.logical(parts, true),
+            PlanNode::Conditional(parts) => match self.take(&parts[0])? {
                 Value::Bool(true) => self.take(&parts[1]),
                 Value::Bool(false) => self.take(&parts[2]),
-                _ => Err(Failure::Misfit),
+                _ => Err(EvalError::Misfit),
             },
-            Node::NotFalse(operand) => {
+            PlanNode::NotFalse(operand) => {
                 let found = self.take(operand);
                 self.meter.pay(1)?;
                 match found {
@@ -99,15 +99,20 @@ impl<'a, 'v> Machine<'a, 'v> {
                     found => Ok(Value::Bool(!matches!(found, Ok(Value::Bool(false))))),
                 }
             }
-            Node::List(_) | Node::Map(_) | Node::Object { .. } => self.construct(node),
-            Node::Loop(inner) => self.repeat(inner),
-            Node::Append { slot, item } => self.append(*slot, item),
-            Node::Insert { slot, key, value } => self.insert(*slot, key.as_deref(), value),
+            PlanNode::List(_) | PlanNode::Map(_) | PlanNode::Object { .. } => self.construct(node),
+            PlanNode::Loop(inner) => self.repeat(inner),
+            PlanNode::Append { slot, item } => self.append(*slot, item),
+            PlanNode::Insert { slot, key, value } => self.insert(*slot, key.as_deref(), value),
         }
     }
 
     /// Evaluates a call. All arguments are evaluated before the first error is returned.
-    fn call(&mut self, function: &'static crate::library::Function, args: &'a [Node], has_price: bool) -> Outcome<'a> {
+    fn call(
+        &mut self,
+        function: &'static crate::library::Function,
+        args: &'a [PlanNode],
+        has_price: bool,
+    ) -> Outcome<'a> {
         let mut values = Vec::with_capacity(args.len());
         let mut wrong = None;
         for arg in args {
@@ -124,19 +129,19 @@ impl<'a, 'v> Machine<'a, 'v> {
             self.meter.pay((function.price)(&values))?;
         }
         (function.call)(&mut self.meter, &values).map_err(|failure| match failure {
-            Failure::Misfit => function.misfit(&values),
+            EvalError::Misfit => function.misfit(&values),
             _ => failure,
         })
     }
 
     /// `&&`, which `false` decides, and `||`, which `true` decides, whatever the other operand is.
-    fn logical(&mut self, parts: &'a [Node; 2], decides: bool) -> Outcome<'a> {
+    fn logical(&mut self, parts: &'a [PlanNode; 2], decides: bool) -> Outcome<'a> {
         let mut wrong = None;
         for part in parts {
             match self.take(part) {
                 Ok(Value::Bool(value)) if value == decides => return Ok(Value::Bool(decides)),
                 Ok(Value::Bool(_)) => {}
-                Ok(_) => wrong = wrong.or(Some(Failure::Misfit)),
+                Ok(_) => wrong = wrong.or(Some(EvalError::Misfit)),
                 Err(failure) if failure.is_final() => return Err(failure),
                 Err(failure) => wrong = wrong.or(Some(failure)),
             }
@@ -145,31 +150,31 @@ impl<'a, 'v> Machine<'a, 'v> {
     }
 
     /// The value of a part; `None` if it is optional and missing.
-    fn item(&mut self, item: &'a Item) -> Result<Option<Value<'a>>, Failure> {
+    fn item(&mut self, item: &'a LiteralItem) -> Result<Option<Value<'a>>, EvalError> {
         match self.take(&item.value)? {
             Value::Optional(value) if item.optional => Ok(value.map(|value| (*value).clone())),
             value if item.optional => {
                 let text = format!("cannot initialize optional element from non-optional value {}", value.type_name());
-                Err(Failure::error(text))
+                Err(EvalError::error(text))
             }
             value => Ok(Some(value)),
         }
     }
 
-    fn construct(&mut self, node: &'a Node) -> Outcome<'a> {
+    fn construct(&mut self, node: &'a PlanNode) -> Outcome<'a> {
         match node {
-            Node::Map(entries) => {
+            PlanNode::Map(entries) => {
                 let mut made = BTreeMap::new();
                 for (key, item) in entries {
                     let key = self.take(key)?;
                     let Some(value) = self.item(item)? else { continue };
-                    let unsupported = || Failure::error(format!("unsupported key type: {}", key.type_name()));
-                    made.insert(Key::of(&key).ok_or_else(unsupported)?, value);
+                    let unsupported = || EvalError::error(format!("unsupported key type: {}", key.type_name()));
+                    made.insert(MapKey::of(&key).ok_or_else(unsupported)?, value);
                 }
                 self.meter.pay(30)?;
                 Ok(Value::Map(Map::made(made)))
             }
-            Node::Object { name, fields } => {
+            PlanNode::Object { name, fields } => {
                 let mut made = Vec::with_capacity(fields.len());
                 for (field, item) in fields {
                     if let Some(value) = self.item(item)? {
@@ -179,7 +184,7 @@ impl<'a, 'v> Machine<'a, 'v> {
                 self.meter.pay(40)?;
                 crate::library::objects::make(Object { name: Arc::clone(name), fields: made }, &mut self.meter)
             }
-            Node::List(items) => {
+            PlanNode::List(items) => {
                 let mut made = Vec::with_capacity(items.len());
                 for item in items {
                     made.extend(self.item(item)?);
@@ -191,20 +196,20 @@ impl<'a, 'v> Machine<'a, 'v> {
         }
     }
 
-    fn repeat(&mut self, inner: &'a Loop) -> Outcome<'a> {
+    fn repeat(&mut self, inner: &'a PlannedComprehension) -> Outcome<'a> {
         let range = self.take(&inner.range)?;
         let before = self.meter.spent();
         let init = self.take(&inner.init);
         let price = if inner.repeated { self.meter.spent() - before } else { 0 };
         let slot = self.locals.len();
-        self.locals.push(Local { value: init, price });
+        self.locals.push(LocalVariable { value: init, price });
         let result = self.iterate(inner, &range, slot).and_then(|()| self.take(&inner.result));
         self.locals.truncate(slot);
         result
     }
 
     /// Executes a loop while its condition holds.
-    fn iterate(&mut self, inner: &'a Loop, range: &Value<'a>, slot: usize) -> Result<(), Failure> {
+    fn iterate(&mut self, inner: &'a PlannedComprehension, range: &Value<'a>, slot: usize) -> Result<(), EvalError> {
         let keys = match range {
             Value::Map(map) => map.keys(&mut self.meter)?,
             Value::List(_) => Vec::new(),
@@ -224,9 +229,9 @@ impl<'a, 'v> Machine<'a, 'v> {
                     None => return Ok(()),
                 },
             };
-            self.locals.push(Local { value: first, price: 0 });
+            self.locals.push(LocalVariable { value: first, price: 0 });
             if inner.two {
-                self.locals.push(Local { value: second, price: 0 });
+                self.locals.push(LocalVariable { value: second, price: 0 });
             }
             let step = match self.take(&inner.condition)? {
                 Value::Bool(true) => self.take(&inner.step),
@@ -249,32 +254,32 @@ impl<'a, 'v> Machine<'a, 'v> {
         std::mem::replace(&mut self.locals[slot].value, Ok(Value::Null))
     }
 
-    fn append(&mut self, slot: usize, item: &'a Node) -> Outcome<'a> {
+    fn append(&mut self, slot: usize, item: &'a PlanNode) -> Outcome<'a> {
         // A name, a list and a sum.
         self.meter.pay(12)?;
         let item = self.take(item);
         let accumulated = self.accumulated(slot)?;
-        let Value::List(mut list) = accumulated else { return Err(Failure::Misfit) };
+        let Value::List(mut list) = accumulated else { return Err(EvalError::Misfit) };
         list.push(item?, &mut self.meter)?;
         Ok(Value::List(list))
     }
 
-    fn insert(&mut self, slot: usize, key: Option<&'a Node>, value: &'a Node) -> Outcome<'a> {
+    fn insert(&mut self, slot: usize, key: Option<&'a PlanNode>, value: &'a PlanNode) -> Outcome<'a> {
         self.meter.pay(2)?;
         let key = key.map(|key| self.take(key)).transpose()?;
         let value = self.take(value)?;
         let accumulated = self.accumulated(slot)?;
-        let Value::Map(mut map) = accumulated else { return Err(Failure::Misfit) };
+        let Value::Map(mut map) = accumulated else { return Err(EvalError::Misfit) };
         let entries = match (key, value) {
             (Some(key), value) => vec![(key, value)],
             (None, Value::Map(entries)) => entries.entries(&mut self.meter)?,
-            _ => return Err(Failure::Misfit),
+            _ => return Err(EvalError::Misfit),
         };
         for (key, value) in entries {
-            let place = Key::of(&key).ok_or(Failure::Misfit)?;
+            let place = MapKey::of(&key).ok_or(EvalError::Misfit)?;
             if !map.insert(place, value, &mut self.meter)? {
                 let text = format!("insert failed: key {} already exists", crate::library::text::shown(&key));
-                return Err(Failure::error(text));
+                return Err(EvalError::error(text));
             }
         }
         Ok(Value::Map(map))

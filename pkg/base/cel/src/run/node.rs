@@ -6,7 +6,7 @@ use crate::library::Function;
 use crate::value::Value;
 
 #[derive(Debug)]
-pub enum Node {
+pub enum PlanNode {
     Constant(Value<'static>),
     /// One of the program's variables. Using it costs 1 or nothing.
     Variable {
@@ -24,77 +24,77 @@ pub enum Node {
         test: bool,
     },
     Select {
-        operand: Box<Node>,
+        operand: Box<PlanNode>,
         key: Value<'static>,
         price: u64,
     },
     /// `has(operand.key)`.
     Has {
-        operand: Box<Node>,
+        operand: Box<PlanNode>,
         key: Value<'static>,
     },
     Index {
-        operand: Box<Node>,
-        key: Box<Node>,
+        operand: Box<PlanNode>,
+        key: Box<PlanNode>,
         price: u64,
     },
     /// `operand.?key` and `operand[?key]`.
     Optional {
-        operand: Box<Node>,
-        key: Box<Node>,
+        operand: Box<PlanNode>,
+        key: Box<PlanNode>,
     },
     Call {
         function: &'static Function,
-        args: Vec<Node>,
+        args: Vec<PlanNode>,
         price: bool,
     },
-    And(Box<[Node; 2]>),
-    Or(Box<[Node; 2]>),
-    Conditional(Box<[Node; 3]>),
+    And(Box<[PlanNode; 2]>),
+    Or(Box<[PlanNode; 2]>),
+    Conditional(Box<[PlanNode; 3]>),
     /// Whether a value is not `false`; true for an error as well.
-    NotFalse(Box<Node>),
-    List(Vec<Item>),
-    Map(Vec<(Node, Item)>),
+    NotFalse(Box<PlanNode>),
+    List(Vec<LiteralItem>),
+    Map(Vec<(PlanNode, LiteralItem)>),
     Object {
         name: Arc<str>,
-        fields: Vec<(Arc<str>, Item)>,
+        fields: Vec<(Arc<str>, LiteralItem)>,
     },
-    Loop(Box<Loop>),
+    Loop(Box<PlannedComprehension>),
     /// Adds an item to the list that a loop builds.
     Append {
         slot: usize,
-        item: Box<Node>,
+        item: Box<PlanNode>,
     },
     /// Adds an entry to the map that a loop builds; without a key, all entries of a map.
     Insert {
         slot: usize,
-        key: Option<Box<Node>>,
-        value: Box<Node>,
+        key: Option<Box<PlanNode>>,
+        value: Box<PlanNode>,
     },
 }
 
 /// A part of a list, a map or an object; an optional one is omitted if it has no value.
 #[derive(Debug)]
-pub struct Item {
+pub struct LiteralItem {
     pub optional: bool,
-    pub value: Node,
+    pub value: PlanNode,
 }
 
 /// A loop. Its accumulator is the next local variable, followed by the others.
 #[derive(Debug)]
-pub struct Loop {
+pub struct PlannedComprehension {
     pub two: bool,
-    pub range: Node,
-    pub init: Node,
-    pub condition: Node,
-    pub step: Node,
-    pub result: Node,
+    pub range: PlanNode,
+    pub init: PlanNode,
+    pub condition: PlanNode,
+    pub step: PlanNode,
+    pub result: PlanNode,
     /// Using the accumulator costs as much as computing it: it replaces an expression that upstream's tree contains
     /// twice.
     pub repeated: bool,
 }
 
-impl Node {
+impl PlanNode {
     /// The maximum nesting depth below this step.
     pub fn levels(&self) -> usize {
         let mut most = 0;

@@ -3,76 +3,76 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::node::{Item, Loop, Node};
-use super::{Budget, Meter};
-use crate::ast::{Comprehension, Element, Expr, Kind, Literal, operator};
-use crate::check::Notes;
+use super::node::{LiteralItem, PlanNode, PlannedComprehension};
+use super::{CostBudget, CostMeter};
+use crate::ast::{Comprehension, Expr, ExprKind, ListElement, Literal, operator};
+use crate::check::TypeInfoTable;
 use crate::environment::{Environment, VARIABLES};
-use crate::failure::Failure;
+use crate::failure::EvalError;
 use crate::functions::Overload;
 use crate::library;
 use crate::macros;
 use crate::pattern::{Pattern, fault};
 use crate::types::Type;
-use crate::value::{Key, List, Map, Reader, Text, Value};
+use crate::value::{List, Map, MapKey, Text, Value, ValueReader};
 
 /// Conversions whose result is constant if their argument is.
 const CONVERSIONS: &[&str] =
     &["bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint"];
 
-pub struct Planned {
-    pub root: Node,
-    pub variables: Vec<(String, Reader)>,
+pub struct PlannedExpr {
+    pub root: PlanNode,
+    pub variables: Vec<(String, ValueReader)>,
 }
 
-pub fn plan(expr: &Expr, notes: &Notes, environment: &Environment) -> Result<Planned, Failure> {
+pub fn plan(expr: &Expr, notes: &TypeInfoTable, environment: &Environment) -> Result<PlannedExpr, EvalError> {
     let mut planner = Planner { notes, environment, variables: Vec::new(), locals: Vec::new() };
     let root = planner.node(expr)?;
-    Ok(Planned { root, variables: planner.variables })
+    Ok(PlannedExpr { root, variables: planner.variables })
 }
 
 struct Planner<'e> {
-    notes: &'e Notes,
+    notes: &'e TypeInfoTable,
     environment: &'e Environment,
-    variables: Vec<(String, Reader)>,
+    variables: Vec<(String, ValueReader)>,
     /// Names of loop variables, innermost last. The index in this list is also the index at evaluation.
     locals: Vec<&'e str>,
 }
 
-type Step = Result<Node, Failure>;
+type Step = Result<PlanNode, EvalError>;
 
 impl<'e> Planner<'e> {
     fn node(&mut self, expr: &'e Expr) -> Step {
         Ok(match &expr.kind {
-            Kind::Literal(literal) => Node::Constant(constant(literal)),
-            Kind::Ident(name) => self.named(name),
-            Kind::Select { operand, field, test } => return self.select(expr, operand, field, *test),
-            Kind::Call { target, function, args } => return self.call(expr, target.as_deref(), function, args),
-            Kind::List(elements) => self.list(elements)?,
-            Kind::Map(entries) => {
-                let entry = |entry: &'e crate::ast::Entry| {
+            ExprKind::Literal(literal) => PlanNode::Constant(constant(literal)),
+            ExprKind::Ident(name) => self.named(name),
+            ExprKind::Select { operand, field, test } => return self.select(expr, operand, field, *test),
+            ExprKind::Call { target, function, args } => return self.call(expr, target.as_deref(), function, args),
+            ExprKind::List(elements) => self.list(elements)?,
+            ExprKind::Map(entries) => {
+                let entry = |entry: &'e crate::ast::MapEntry| {
                     Ok((self.node(&entry.key)?, self.item(entry.optional, &entry.value)?))
                 };
-                let entries: Vec<(Node, Item)> = entries.iter().map(entry).collect::<Result<_, _>>()?;
-                constant_map(&entries).unwrap_or(Node::Map(entries))
+                let entries: Vec<(PlanNode, LiteralItem)> = entries.iter().map(entry).collect::<Result<_, _>>()?;
+                constant_map(&entries).unwrap_or(PlanNode::Map(entries))
             }
-            Kind::Object { name, fields } => {
+            ExprKind::Object { name, fields } => {
                 let name = name.strip_prefix('.').unwrap_or(name);
-                let field = |field: &'e crate::ast::Field| {
+                let field = |field: &'e crate::ast::FieldInitializer| {
                     Ok((field.name.as_str().into(), self.item(field.optional, &field.value)?))
                 };
-                Node::Object { name: name.into(), fields: fields.iter().map(field).collect::<Result<_, _>>()? }
+                PlanNode::Object { name: name.into(), fields: fields.iter().map(field).collect::<Result<_, _>>()? }
             }
-            Kind::Comprehension(inner) => self.comprehension(inner)?,
-            Kind::Error => return Err(Failure::error("expression was not read")),
+            ExprKind::Comprehension(inner) => self.comprehension(inner)?,
+            ExprKind::Error => return Err(EvalError::error("expression was not read")),
         })
     }
 
     /// A variable of a loop or of the environment, or a type.
-    fn named(&mut self, name: &str) -> Node {
+    fn named(&mut self, name: &str) -> PlanNode {
         let name = name.strip_prefix('.').unwrap_or(name);
         if let Some(slot) = self.locals.iter().rposition(|local| *local == name) {
-            return Node::Local { slot, price: 1 };
+            return PlanNode::Local { slot, price: 1 };
         }
         match self.environment.reader(name) {
             Some(reader) => {
@@ -81,7 +81,7 @@ impl<'e> Planner<'e> {
                     self.variables.push((name.to_owned(), reader));
                     self.variables.len() - 1
                 });
-                Node::Variable { index, price: 1 }
+                PlanNode::Variable { index, price: 1 }
             }
             None => {
                 let of = self.environment.identifier(name);
@@ -89,7 +89,7 @@ impl<'e> Planner<'e> {
                     Some(Type::Type(Some(of))) => of.runtime_name(),
                     _ => name.to_owned(),
                 };
-                Node::Constant(Value::Type(Text::Shared(name.into())))
+                PlanNode::Constant(Value::Type(Text::Shared(name.into())))
             }
         }
     }
@@ -98,18 +98,18 @@ impl<'e> Planner<'e> {
         if let Some(name) = self.notes.name(expr) {
             return Ok(self.named(name));
         }
-        if matches!(&operand.kind, Kind::Ident(name) if name == "variables")
+        if matches!(&operand.kind, ExprKind::Ident(name) if name == "variables")
             && self.environment.identifier("variables") == Some(Type::object(VARIABLES))
         {
-            return Ok(Node::Lazy { name: field.to_owned(), test });
+            return Ok(PlanNode::Lazy { name: field.to_owned(), test });
         }
         let operand = self.node(operand)?;
         let key = Value::String(Text::Shared(field.into()));
         if test {
-            return Ok(Node::Has { operand: Box::new(operand), key });
+            return Ok(PlanNode::Has { operand: Box::new(operand), key });
         }
         let price = step_price(&operand);
-        Ok(Node::Select { operand: Box::new(operand), key, price })
+        Ok(PlanNode::Select { operand: Box::new(operand), key, price })
     }
 
     fn call(&mut self, expr: &'e Expr, target: Option<&'e Expr>, name: &'e str, args: &'e [Expr]) -> Step {
@@ -124,43 +124,44 @@ impl<'e> Planner<'e> {
             None => name,
         };
         let mut nodes = target.into_iter().chain(args).map(|arg| self.node(arg)).collect::<Result<Vec<_>, _>>()?;
-        let pair = |nodes: Vec<Node>| <[Node; 2]>::try_from(nodes).map(Box::new).map_err(|_| Failure::Misfit);
+        let pair = |nodes: Vec<PlanNode>| <[PlanNode; 2]>::try_from(nodes).map(Box::new).map_err(|_| EvalError::Misfit);
         Ok(match name {
-            operator::AND => Node::And(pair(nodes)?),
-            operator::OR => Node::Or(pair(nodes)?),
+            operator::AND => PlanNode::And(pair(nodes)?),
+            operator::OR => PlanNode::Or(pair(nodes)?),
             operator::CONDITIONAL => {
                 nodes.iter_mut().skip(1).for_each(free_name);
-                Node::Conditional(nodes.try_into().map(Box::new).map_err(|_| Failure::Misfit)?)
+                PlanNode::Conditional(nodes.try_into().map(Box::new).map_err(|_| EvalError::Misfit)?)
             }
-            operator::NOT_STRICTLY_FALSE => Node::NotFalse(Box::new(nodes.pop().ok_or(Failure::Misfit)?)),
+            operator::NOT_STRICTLY_FALSE => PlanNode::NotFalse(Box::new(nodes.pop().ok_or(EvalError::Misfit)?)),
             operator::INDEX => {
                 let [operand, mut key] = *pair(nodes)?;
                 free_name(&mut key);
                 let price = step_price(&operand);
-                Node::Index { operand: Box::new(operand), key: Box::new(key), price }
+                PlanNode::Index { operand: Box::new(operand), key: Box::new(key), price }
             }
             operator::OPTIONAL_INDEX | operator::OPTIONAL_SELECT => {
                 let [operand, key] = *pair(nodes)?;
-                Node::Optional { operand: Box::new(operand), key: Box::new(key) }
+                PlanNode::Optional { operand: Box::new(operand), key: Box::new(key) }
             }
             _ => return function_call(name, nodes),
         })
     }
 
-    fn item(&mut self, optional: bool, value: &'e Expr) -> Result<Item, Failure> {
-        Ok(Item { optional, value: self.node(value)? })
+    fn item(&mut self, optional: bool, value: &'e Expr) -> Result<LiteralItem, EvalError> {
+        Ok(LiteralItem { optional, value: self.node(value)? })
     }
 
     /// A list. One that only contains constants is built once and costs nothing.
-    fn list(&mut self, elements: &'e [Element]) -> Step {
-        let items: Vec<Item> = elements.iter().map(|e| self.item(e.optional, &e.value)).collect::<Result<_, _>>()?;
+    fn list(&mut self, elements: &'e [ListElement]) -> Step {
+        let items: Vec<LiteralItem> =
+            elements.iter().map(|e| self.item(e.optional, &e.value)).collect::<Result<_, _>>()?;
         let constants = items.iter().map(|item| match &item.value {
-            Node::Constant(value) if !item.optional => Some(value.clone()),
+            PlanNode::Constant(value) if !item.optional => Some(value.clone()),
             _ => None,
         });
         Ok(match constants.collect::<Option<Vec<_>>>() {
-            Some(values) => Node::Constant(Value::List(List::made(values))),
-            None => Node::List(items),
+            Some(values) => PlanNode::Constant(Value::List(List::made(values))),
+            None => PlanNode::List(items),
         })
     }
 
@@ -177,27 +178,30 @@ impl<'e> Planner<'e> {
         self.locals.truncate(slot);
         let two = inner.variables.len() == 2;
         let repeated = inner.accumulator == macros::REPEATED;
-        Ok(Node::Loop(Box::new(Loop { two, range, init, condition, step, result, repeated })))
+        Ok(PlanNode::Loop(Box::new(PlannedComprehension { two, range, init, condition, step, result, repeated })))
     }
 
     /// The step of a loop. Additions to the accumulator happen in place.
     fn step(&mut self, expr: &'e Expr, slot: usize) -> Step {
-        let Kind::Call { target: None, function, args } = &expr.kind else { return self.node(expr) };
-        let is_accumulator = |expr: &Expr| matches!(&expr.kind, Kind::Ident(name) if name == macros::ACCUMULATOR);
+        let ExprKind::Call { target: None, function, args } = &expr.kind else { return self.node(expr) };
+        let is_accumulator = |expr: &Expr| matches!(&expr.kind, ExprKind::Ident(name) if name == macros::ACCUMULATOR);
         match (function.as_str(), &args[..]) {
             (operator::CONDITIONAL, [filter, step, otherwise]) if is_accumulator(otherwise) => {
                 let mut otherwise = self.node(otherwise)?;
                 free_name(&mut otherwise);
-                Ok(Node::Conditional(Box::new([self.node(filter)?, self.step(step, slot)?, otherwise])))
+                Ok(PlanNode::Conditional(Box::new([self.node(filter)?, self.step(step, slot)?, otherwise])))
             }
-            (operator::ADD, [first, Expr { kind: Kind::List(items), .. }]) if is_accumulator(first) => match &items[..]
-            {
-                [Element { optional: false, value }] => Ok(Node::Append { slot, item: Box::new(self.node(value)?) }),
-                _ => self.node(expr),
-            },
+            (operator::ADD, [first, Expr { kind: ExprKind::List(items), .. }]) if is_accumulator(first) => {
+                match &items[..] {
+                    [ListElement { optional: false, value }] => {
+                        Ok(PlanNode::Append { slot, item: Box::new(self.node(value)?) })
+                    }
+                    _ => self.node(expr),
+                }
+            }
             ("cel.@mapInsert", [first, rest @ .., value]) if is_accumulator(first) => {
                 let key = rest.first().map(|key| self.node(key)).transpose()?;
-                Ok(Node::Insert { slot, key: key.map(Box::new), value: Box::new(self.node(value)?) })
+                Ok(PlanNode::Insert { slot, key: key.map(Box::new), value: Box::new(self.node(value)?) })
             }
             _ => self.node(expr),
         }
@@ -205,52 +209,58 @@ impl<'e> Planner<'e> {
 }
 
 /// A map of constants, which is built once and costs nothing.
-fn constant_map(entries: &[(Node, Item)]) -> Option<Node> {
+fn constant_map(entries: &[(PlanNode, LiteralItem)]) -> Option<PlanNode> {
     let mut made = BTreeMap::new();
     for entry in entries {
-        let (Node::Constant(key), Item { optional: false, value: Node::Constant(value) }) = entry else { return None };
-        made.insert(Key::of(key)?, value.clone());
+        let (PlanNode::Constant(key), LiteralItem { optional: false, value: PlanNode::Constant(value) }) = entry else {
+            return None;
+        };
+        made.insert(MapKey::of(key)?, value.clone());
     }
-    Some(Node::Constant(Value::Map(Map::made(made))))
+    Some(PlanNode::Constant(Value::Map(Map::made(made))))
 }
 
-fn function_call(name: &str, mut args: Vec<Node>) -> Step {
-    let function = library::find(name).ok_or_else(|| Failure::error(format!("unknown function: {name}")))?;
-    if let ("matches" | "find" | "findAll", Some(Node::Constant(pattern))) = (name, args.get_mut(1))
+fn function_call(name: &str, mut args: Vec<PlanNode>) -> Step {
+    let function = library::find(name).ok_or_else(|| EvalError::error(format!("unknown function: {name}")))?;
+    if let ("matches" | "find" | "findAll", Some(PlanNode::Constant(pattern))) = (name, args.get_mut(1))
         && let Value::String(text) = pattern
     {
         if let Some(why) = fault(text) {
-            return Err(Failure::error(why));
+            return Err(EvalError::error(why));
         }
         *pattern = Value::Pattern(Arc::new(Pattern::new(text)));
     }
-    if let ([Node::Constant(value)], true) = (&args[..], CONVERSIONS.contains(&name)) {
-        let mut meter = Meter::new(&Budget::new(Budget::CALL_MAX));
+    if let ([PlanNode::Constant(value)], true) = (&args[..], CONVERSIONS.contains(&name)) {
+        let mut meter = CostMeter::new(&CostBudget::new(CostBudget::CALL_MAX));
         let args = [value.clone()];
         let found = (function.call)(&mut meter, &args);
-        return found.map(Node::Constant).map_err(|failure| match failure {
-            Failure::Misfit => function.misfit(&args),
+        return found.map(PlanNode::Constant).map_err(|failure| match failure {
+            EvalError::Misfit => function.misfit(&args),
             _ => failure,
         });
     }
     // Upstream searches a list of constants with a lookup table.
-    let price = !(name == operator::IN && matches!(args.get(1), Some(Node::Constant(Value::List(_)))));
-    Ok(Node::Call { function, args, price })
+    let price = !(name == operator::IN && matches!(args.get(1), Some(PlanNode::Constant(Value::List(_)))));
+    Ok(PlanNode::Call { function, args, price })
 }
 
 /// A step into a value without a name costs as much as an additional name.
-fn step_price(operand: &Node) -> u64 {
+fn step_price(operand: &PlanNode) -> u64 {
     match operand {
-        Node::Variable { .. } | Node::Local { .. } | Node::Lazy { .. } | Node::Select { .. } | Node::Index { .. } => 1,
+        PlanNode::Variable { .. }
+        | PlanNode::Local { .. }
+        | PlanNode::Lazy { .. }
+        | PlanNode::Select { .. }
+        | PlanNode::Index { .. } => 1,
         _ => 2,
     }
 }
 
 /// Names selected by a conditional expression, and names used as keys, cost nothing; steps from them do.
-fn free_name(node: &mut Node) {
+fn free_name(node: &mut PlanNode) {
     match node {
-        Node::Variable { price, .. } | Node::Local { price, .. } => *price = 0,
-        Node::Select { operand, .. } | Node::Index { operand, .. } => free_name(operand),
+        PlanNode::Variable { price, .. } | PlanNode::Local { price, .. } => *price = 0,
+        PlanNode::Select { operand, .. } | PlanNode::Index { operand, .. } => free_name(operand),
         _ => {}
     }
 }

@@ -8,9 +8,9 @@ use serde_json::json;
 
 use crate::ast::operator;
 use crate::functions::{COMMON, Overload, PATCHES};
-use crate::kubernetes::Admission;
+use crate::kubernetes::AdmissionVariables;
 use crate::types::Type;
-use crate::{Access, Authorizer, Budget, Environment, Variables, Verdict};
+use crate::{AccessDecision, AccessRequest, Authorizer, CostBudget, Environment, Variables};
 
 /// Functions that no expression can refer to.
 const HIDDEN: &[&str] = &[operator::NOT_STRICTLY_FALSE, "@sortByAssociatedKeys", "cel.@mapInsert"];
@@ -130,8 +130,8 @@ fn written(overload: &Overload, args: &[String]) -> String {
 struct Everybody;
 
 impl Authorizer for Everybody {
-    fn authorize(&self, access: &Access) -> Verdict {
-        Verdict { allowed: access.verb == "get", reason: "so".to_owned(), error: None }
+    fn authorize(&self, access: &AccessRequest) -> AccessDecision {
+        AccessDecision { allowed: access.verb == "get", reason: "so".to_owned(), error: None }
     }
 }
 
@@ -140,9 +140,9 @@ fn disagreement(environment: &Environment, text: &str) -> Option<String> {
     // Constants may fail before there is a program.
     let program = environment.program(text, &[]).ok()?;
     let object = json!({ "i": 7, "f": 2.5, "s": "text" });
-    let access = Access::default();
+    let access = AccessRequest::default();
     let variables = Variables::new().with("object", &object).with_authorizer(&Everybody, &access);
-    let mut budget = Budget::new(20_000);
+    let mut budget = CostBudget::new(20_000);
     match program.run(&variables, &mut budget) {
         Ok(value) => {
             let found = value.type_name();
@@ -162,7 +162,7 @@ fn disagreement(environment: &Environment, text: &str) -> Option<String> {
 }
 
 fn environment() -> Environment {
-    Admission { authorizer: true, patches: true, ..Admission::default() }.environment()
+    AdmissionVariables { authorizer: true, patches: true, ..AdmissionVariables::default() }.environment()
 }
 
 #[test]

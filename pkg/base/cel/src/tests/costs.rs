@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::cost::Shapes;
-use crate::kubernetes::{Admission, device, schema};
-use crate::{Environment, Range, Shape, Type};
+use crate::cost::VariableShapes;
+use crate::kubernetes::{AdmissionVariables, device, schema};
+use crate::{CostRange, Environment, SizeShape, Type};
 
 fn cost(environment: &Environment, text: &str) -> (u64, u64) {
-    let Range { min, max } = environment.estimate(text).unwrap_or_else(|why| panic!("{text}: {why}")).cost;
+    let CostRange { min, max } = environment.estimate(text).unwrap_or_else(|why| panic!("{text}: {why}")).cost;
     (min, max)
 }
 
@@ -51,33 +51,34 @@ fn expressions_without_data() {
 
 #[test]
 fn what_is_stored_is_estimated_by_its_largest_size() {
-    let lists = |most| Shape::list(Shape::simple(0), most);
-    let nested = |outer, inner| Shape::list(lists(inner), outer);
-    let maps =
-        |key, value, most| Shape::map(Shape::simple(key), Shape::map(Shape::simple(0), Shape::simple(0), value), most);
-    let rows: Vec<(&str, &str, Shape, u64, u64)> = vec![
+    let lists = |most| SizeShape::list(SizeShape::simple(0), most);
+    let nested = |outer, inner| SizeShape::list(lists(inner), outer);
+    let maps = |key, value, most| {
+        SizeShape::map(SizeShape::simple(key), SizeShape::map(SizeShape::simple(0), SizeShape::simple(0), value), most)
+    };
+    let rows: Vec<(&str, &str, SizeShape, u64, u64)> = vec![
         ("list(int)", "input", lists(0), 1, 1),
         ("map(string, string)", "input['key']", maps(0, 0, 0), 2, 2),
         ("list(list(int))", "input.all(x, true)", lists(100), 2, 302),
         ("list(list(int))", "input.all(x, x.all(y, true))", nested(50, 10), 2, 1752),
-        ("string", "input.matches('[0-9]')", Shape::simple(500), 3, 103),
-        ("string", "matches(input, '[0-9]')", Shape::simple(500), 2, 2),
-        ("bytes", "string(input)", Shape::simple(500), 1, 51),
-        ("string", "bytes(input)", Shape::simple(500), 1, 51),
-        ("string", "input.contains(input)", Shape::simple(500), 2, 2502),
-        ("string", "'a'.startsWith(input)", Shape::simple(500), 1, 51),
-        ("string", "input.size()", Shape::simple(500), 2, 2),
+        ("string", "input.matches('[0-9]')", SizeShape::simple(500), 3, 103),
+        ("string", "matches(input, '[0-9]')", SizeShape::simple(500), 2, 2),
+        ("bytes", "string(input)", SizeShape::simple(500), 1, 51),
+        ("string", "bytes(input)", SizeShape::simple(500), 1, 51),
+        ("string", "input.contains(input)", SizeShape::simple(500), 2, 2502),
+        ("string", "'a'.startsWith(input)", SizeShape::simple(500), 1, 51),
+        ("string", "input.size()", SizeShape::simple(500), 2, 2),
         ("map(string, Namespace)", "input.all(k, input[k].metadata.generation > 3)", maps(0, 0, 10), 2, 92),
         ("map(string, map(string, int))", "input.all(k, input[k].all(x, true))", maps(0, 10, 5), 2, 187),
         ("map(string, map(string, int))", "input.all(k, k.contains(k))", maps(10, 0, 5), 2, 32),
         ("map(string, map(string, int))", "input.all(k, input[k].all(k, true) && k.contains(k))", maps(5, 2, 2), 2, 34),
         ("list(int)", "(input + input).all(x, true)", lists(10), 4, 64),
         ("list(int)", "(input.size() > 2 ? input : input).all(y, true)", lists(1), 5, 8),
-        ("string", "'abcdefg'.contains(input + input)", Shape::simple(10), 2, 6),
+        ("string", "'abcdefg'.contains(input + input)", SizeShape::simple(10), 2, 6),
     ];
     for (of, text, shape, min, max) in rows {
-        let named = Shapes::Named(vec![("input", Arc::new(shape))]);
-        let admission = Admission::default().environment().with("input", of).with_data(named);
+        let named = VariableShapes::Named(vec![("input", Arc::new(shape))]);
+        let admission = AdmissionVariables::default().environment().with("input", of).with_data(named);
         assert_eq!(cost(&admission, text), (min, max), "{text}");
     }
 }
@@ -206,7 +207,7 @@ fn replaced_texts_have_sizes() {
 
 #[test]
 fn questions_to_the_authorizer() {
-    let environment = Admission { authorizer: true, ..Admission::default() }.environment();
+    let environment = AdmissionVariables { authorizer: true, ..AdmissionVariables::default() }.environment();
     check(
         &environment,
         &[

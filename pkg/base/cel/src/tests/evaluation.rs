@@ -2,11 +2,11 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::kubernetes::Admission;
+use crate::kubernetes::AdmissionVariables;
 use crate::library;
-use crate::run::Meter;
+use crate::run::CostMeter;
 use crate::value::{Text, Value};
-use crate::{Budget, Environment, Type, Variables};
+use crate::{CostBudget, Environment, Type, Variables};
 
 const EXPRESSIONS: &str = include_str!("expressions.txt");
 
@@ -19,7 +19,7 @@ fn evaluate(environment: &Environment, text: &str, object: &Json) -> String {
     let request = request();
     let variables = Variables::new().with("object", object).with("request", &request);
     let variables = variables.with("oldObject", None).with("namespaceObject", None);
-    match program.run(&variables, &mut Budget::new(Budget::REQUEST_MAX)) {
+    match program.run(&variables, &mut CostBudget::new(CostBudget::REQUEST_MAX)) {
         Ok(value) => shown(&value),
         Err(failure) => format!("ERROR {failure}"),
     }
@@ -29,7 +29,7 @@ fn shown(value: &Value<'_>) -> String {
     let format = library::find("format").expect("a function");
     let of = Value::Type(Text::Borrowed(value.type_name()));
     let args = [Value::text("%s %s"), Value::list(vec![of, value.clone()])];
-    match (format.call)(&mut Meter::for_output(), &args) {
+    match (format.call)(&mut CostMeter::for_output(), &args) {
         Ok(Value::String(text)) => text.trim_end().to_owned(),
         // Values without a text have a type.
         _ => value.type_name().to_owned(),
@@ -77,7 +77,7 @@ fn judge(table: &str, evaluate: impl Fn(&str) -> String) {
 #[test]
 fn expressions_give_what_upstream_gives() {
     let object = object();
-    let environment = Admission { authorizer: true, ..Admission::default() }.environment();
+    let environment = AdmissionVariables { authorizer: true, ..AdmissionVariables::default() }.environment();
     judge(EXPRESSIONS, |text| evaluate(&environment, text, &object));
 }
 
@@ -103,7 +103,7 @@ fn devices_are_told_by_their_attributes() {
     ] {
         let program = environment.program(text, &[]).unwrap_or_else(|why| panic!("{text}: {why}"));
         let variables = Variables::new().with("device", &device);
-        let result = program.run(&variables, &mut Budget::new(Budget::CALL_MAX));
+        let result = program.run(&variables, &mut CostBudget::new(CostBudget::CALL_MAX));
         assert_eq!(result.map_or_else(|failure| format!("ERROR {failure}"), |value| shown(&value)), want, "{text}");
     }
 }
@@ -175,7 +175,7 @@ fn rules_of_schemas_read_their_data_as_upstream() {
     judge(include_str!("rules.txt"), |text| match environment.program(text, &[]) {
         Ok(program) => {
             let variables = Variables::new().with("self", &data);
-            let result = program.run(&variables, &mut Budget::new(Budget::REQUEST_MAX));
+            let result = program.run(&variables, &mut CostBudget::new(CostBudget::REQUEST_MAX));
             result.map_or_else(|failure| format!("ERROR {failure}"), |value| shown(&value))
         }
         Err(why) => format!("REFUSED {why}"),

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use proptest::prelude::*;
 
 use crate::Environment;
-use crate::kubernetes::Admission;
+use crate::kubernetes::AdmissionVariables;
 
 /// No expression takes this long, however unusual it is and however slow the machine. Most take a thousandth.
 const LONG: Duration = Duration::from_secs(20);
 
 fn environment() -> Environment {
-    Admission { params: true, authorizer: true, variables: true, patches: true }.environment()
+    AdmissionVariables { params: true, authorizer: true, variables: true, patches: true }.environment()
 }
 
 fn compile(text: &str) {

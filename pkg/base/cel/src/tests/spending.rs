@@ -4,29 +4,29 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::kubernetes::{Admission, schema};
-use crate::{Access, Authorizer, Budget, Failure, Type, Value, Variables, Verdict};
+use crate::kubernetes::{AdmissionVariables, schema};
+use crate::{AccessDecision, AccessRequest, Authorizer, CostBudget, EvalError, Type, Value, Variables};
 
 struct Nobody;
 
 impl Authorizer for Nobody {
-    fn authorize(&self, _: &Access) -> Verdict {
-        Verdict::default()
+    fn authorize(&self, _: &AccessRequest) -> AccessDecision {
+        AccessDecision::default()
     }
 }
 
 fn cost(text: &str) -> u64 {
-    let environment = Admission { authorizer: true, ..Admission::default() }.environment();
+    let environment = AdmissionVariables { authorizer: true, ..AdmissionVariables::default() }.environment();
     let program = environment.program(text, &[]).unwrap_or_else(|why| panic!("{text}: {why}"));
     let object = json!({
         "text": "x".repeat(500), "short": "abc", "one": 1, "list": [1, 2, 3], "map": { "key": 1 }, "none": [],
         "names": ["aa", "bb", "cc", "d", "e", "f", "g", "h", "i", "j"]
     });
-    let access = Access::default();
+    let access = AccessRequest::default();
     let variables = Variables::new().with("object", &object).with_authorizer(&Nobody, &access);
-    let mut budget = Budget::new(Budget::REQUEST_MAX);
+    let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
     program.run(&variables, &mut budget).unwrap_or_else(|failure| panic!("{text}: {failure}"));
-    Budget::REQUEST_MAX - budget.left()
+    CostBudget::REQUEST_MAX - budget.left()
 }
 
 /// The figures are those of upstream's own tests, where constants are built for each evaluation; the API server builds
@@ -94,7 +94,7 @@ fn evaluation_costs_what_it_costs_upstream() {
     }
 }
 
-fn run(text: &str, data: &serde_json::Value, budget: &mut Budget) -> Result<(), Failure> {
+fn run(text: &str, data: &serde_json::Value, budget: &mut CostBudget) -> Result<(), EvalError> {
     let program = schema().program(text, &[]).unwrap_or_else(|why| panic!("{text}: {why}"));
     program.run(&Variables::new().with("self", data), budget).map(drop)
 }
@@ -103,16 +103,16 @@ fn run(text: &str, data: &serde_json::Value, budget: &mut Budget) -> Result<(), 
 fn budgets_are_shared_and_each_evaluation_has_a_limit() {
     let data = json!((0..20_000).collect::<Vec<_>>());
     let loops = "self.all(x, x >= 0)";
-    let mut budget = Budget::new(300_000);
+    let mut budget = CostBudget::new(300_000);
     assert_eq!(run(loops, &data, &mut budget), Ok(()));
     assert_eq!(budget.left(), 300_000 - 100_002);
     assert_eq!(run(loops, &data, &mut budget), Ok(()));
-    assert_eq!(run(loops, &data, &mut budget), Err(Failure::OutOfBudget));
+    assert_eq!(run(loops, &data, &mut budget), Err(EvalError::OutOfBudget));
     assert_eq!((budget.left(), run("true", &data, &mut budget)), (0, Ok(())));
-    let mut budget = Budget::new(Budget::REQUEST_MAX);
+    let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
     let failure = run("self.all(x, self.all(y, true)) || true", &data, &mut budget).expect_err("a limit");
     assert_eq!(failure.to_string(), "operation cancelled: actual cost limit exceeded");
-    assert!((Budget::REQUEST_MAX - budget.left()).abs_diff(Budget::CALL_MAX) < 10);
+    assert!((CostBudget::REQUEST_MAX - budget.left()).abs_diff(CostBudget::CALL_MAX) < 10);
 }
 
 /// No expression takes this long, however slow the machine. All take less than a second on a typical one.
@@ -124,7 +124,7 @@ fn ends(text: &str) {
     });
     let start = Instant::now();
     let program = schema().program(text, &[]).unwrap_or_else(|why| panic!("{text:.200}: {why:.500}"));
-    let mut budget = Budget::new(Budget::REQUEST_MAX);
+    let mut budget = CostBudget::new(CostBudget::REQUEST_MAX);
     let variables = Variables::new().with("self", &data);
     if let Ok(value) = program.run(&variables, &mut budget) {
         drop(value.to_json());
@@ -190,7 +190,7 @@ fn deep_expressions_are_evaluated() {
 /// Each variable refers to the previous one, so their evaluations are nested.
 #[test]
 fn long_chains_of_variables_are_evaluated() {
-    let mut environment = Admission { variables: true, ..Admission::default() }.environment();
+    let mut environment = AdmissionVariables { variables: true, ..AdmissionVariables::default() }.environment();
     let count = 3_000;
     let names: Vec<String> = (0..count).map(|i| format!("v{i}")).collect();
     let mut programs = vec![environment.program("1", &[]).expect("a program")];
@@ -201,6 +201,6 @@ fn long_chains_of_variables_are_evaluated() {
     environment.add_variable(&names[count - 1], &Type::Int);
     let last = environment.program(&format!("variables.v{}", count - 1), &[Type::Int]).expect("a program");
     let variables = names.iter().zip(&programs).fold(Variables::new(), |all, (name, of)| all.with_lazy(name, of));
-    let result = last.run(&variables, &mut Budget::new(Budget::REQUEST_MAX));
+    let result = last.run(&variables, &mut CostBudget::new(CostBudget::REQUEST_MAX));
     assert!(matches!(result, Ok(Value::Int(value)) if value == count as i64), "{result:?}");
 }

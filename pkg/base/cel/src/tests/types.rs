@@ -1,11 +1,12 @@
 //! Types of expressions, and type errors with cel-go's messages and positions.
 
 use super::errors;
-use crate::kubernetes::{Admission, device, schema};
+use crate::kubernetes::{AdmissionVariables, device, schema};
 use crate::{Environment, Type};
 
 fn admission() -> Environment {
-    let mut environment = Admission { params: true, authorizer: true, variables: true, patches: true }.environment();
+    let mut environment =
+        AdmissionVariables { params: true, authorizer: true, variables: true, patches: true }.environment();
     environment.add_variable("count", &Type::Int);
     environment.add_variable("size", &Type::list(Type::object("kubernetes.Quantity")));
     environment
@@ -201,14 +202,14 @@ fn new_expressions_are_looked_at_more_closely() {
 
 #[test]
 fn variables_are_there_where_upstream_has_them() {
-    let base = Admission::default();
+    let base = AdmissionVariables::default();
     for (text, with) in [
-        ("params", Admission { params: true, ..base }),
-        ("authorizer", Admission { authorizer: true, ..base }),
-        ("authorizer.requestResource", Admission { authorizer: true, ..base }),
-        ("variables", Admission { variables: true, ..base }),
-        ("Object{}", Admission { patches: true, ..base }),
-        ("jsonpatch.escapeKey('')", Admission { patches: true, ..base }),
+        ("params", AdmissionVariables { params: true, ..base }),
+        ("authorizer", AdmissionVariables { authorizer: true, ..base }),
+        ("authorizer.requestResource", AdmissionVariables { authorizer: true, ..base }),
+        ("variables", AdmissionVariables { variables: true, ..base }),
+        ("Object{}", AdmissionVariables { patches: true, ..base }),
+        ("jsonpatch.escapeKey('')", AdmissionVariables { patches: true, ..base }),
     ] {
         assert_ne!(errors(&base.environment(), text), [""; 0], "{text}");
         assert_eq!(errors(&with.environment(), text), [""; 0], "{text}");

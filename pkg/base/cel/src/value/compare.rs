@@ -3,18 +3,18 @@
 use std::cmp::Ordering;
 
 use super::Value;
-use crate::failure::Failure;
-use crate::run::Meter;
+use crate::failure::EvalError;
+use crate::run::CostMeter;
 
 /// Numbers are compared across their types; other values of different types are not equal.
-pub fn equal<'a>(left: &Value<'a>, right: &Value<'a>, meter: &mut Meter) -> Result<bool, Failure> {
+pub fn equal<'a>(left: &Value<'a>, right: &Value<'a>, meter: &mut CostMeter) -> Result<bool, EvalError> {
     meter.step()?;
     Ok(match (left, right) {
         (Value::Null, Value::Null) => true,
         (Value::List(left), Value::List(right)) => left.equals(right, meter)?,
         (Value::Map(left), Value::Map(right)) => left.equals(right, meter)?,
-        (Value::List(list), _) if list.is_declared() => return Err(Failure::error("no such overload")),
-        (Value::Map(map), _) if map.is_declared() => return Err(Failure::error("no such overload")),
+        (Value::List(list), _) if list.is_declared() => return Err(EvalError::error("no such overload")),
+        (Value::Map(map), _) if map.is_declared() => return Err(EvalError::error("no such overload")),
         (Value::Optional(left), Value::Optional(right)) => match (left, right) {
             (None, None) => true,
             (Some(left), Some(right)) => equal(left, right, meter)?,

@@ -11,11 +11,11 @@ use serde_json::Value as Json;
 
 use super::time::{parse_date, parse_schema_duration};
 use super::{Instant, List, Map, Text, Value};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{EvalError, Outcome};
 
 /// Reads values of one type.
 #[derive(Clone, Debug)]
-pub enum Reader {
+pub enum ValueReader {
     /// Any JSON.
     Dyn,
     /// The same for declared texts and bools.
@@ -28,22 +28,22 @@ pub enum Reader {
     Quantity,
     /// A device attribute: `{"string": "a"}`, `{"int": 1}`, `{"strings": ["a"]}` …
     Attribute,
-    Optional(Arc<Reader>),
-    List(Arc<Lists>),
-    Map(Arc<Reader>),
-    Object(Arc<Fields>),
+    Optional(Arc<ValueReader>),
+    List(Arc<ListReader>),
+    Map(Arc<ValueReader>),
+    Object(Arc<ObjectFields>),
 }
 
 /// Lists of one type.
 #[derive(Clone, Debug)]
-pub struct Lists {
-    pub item: Reader,
-    pub identity: Identity,
+pub struct ListReader {
+    pub item: ValueReader,
+    pub identity: ListIdentity,
 }
 
 /// What identifies the items of a list, which determines how lists are compared and added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Identity {
+pub enum ListIdentity {
     /// Their index.
     #[default]
     Position,
@@ -55,9 +55,9 @@ pub enum Identity {
 
 /// Properties of an object type. Expressions use other names for some of them: see [`escape`].
 #[derive(Debug, Default)]
-pub struct Fields(pub HashMap<String, Reader>);
+pub struct ObjectFields(pub HashMap<String, ValueReader>);
 
-impl Reader {
+impl ValueReader {
     /// Converts JSON to a value. The content of objects and lists is read when it is used.
     pub fn read<'a>(&'a self, json: &'a Json) -> Outcome<'a> {
         match (self, json) {
@@ -98,10 +98,10 @@ impl Reader {
 }
 
 /// Lists without a declared type.
-pub static DYN_LISTS: Lists = Lists { item: Reader::Dyn, identity: Identity::Position };
+pub static DYN_LISTS: ListReader = ListReader { item: ValueReader::Dyn, identity: ListIdentity::Position };
 
-fn invalid(what: &str, text: &str) -> Failure {
-    Failure::error(format!("Invalid {what} {text}"))
+fn invalid(what: &str, text: &str) -> EvalError {
+    EvalError::error(format!("Invalid {what} {text}"))
 }
 
 fn plain_number<'a>(number: &serde_json::Number) -> Value<'a> {
@@ -123,7 +123,7 @@ fn read_version(json: &Json) -> Outcome<'_> {
 /// A quantity, or the capacity of a device that contains one.
 fn read_quantity(json: &Json) -> Outcome<'_> {
     let json = json.get("value").unwrap_or(json);
-    let quantity = Quantity::from_value(json).map_err(|error| Failure::error(error.to_string()))?;
+    let quantity = Quantity::from_value(json).map_err(|error| EvalError::error(error.to_string()))?;
     Ok(Value::Quantity(Arc::new(quantity)))
 }
 

@@ -4,33 +4,33 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 
-use super::data::Identity;
-use super::{Lists, Map, Reader, Value, equal};
-use crate::failure::{Failure, Outcome};
-use crate::run::Meter;
+use super::data::ListIdentity;
+use super::{ListReader, Map, Value, ValueReader, equal};
+use crate::failure::{EvalError, Outcome};
+use crate::run::CostMeter;
 
 #[derive(Clone, Debug)]
 pub enum List<'a> {
-    Data(&'a [Json], &'a Lists),
-    Made(Arc<Made<'a>>),
+    Data(&'a [Json], &'a ListReader),
+    Made(Arc<ComputedList<'a>>),
 }
 
 /// Items created by an expression, or combined from lists in the data.
 #[derive(Clone, Debug)]
-pub struct Made<'a> {
+pub struct ComputedList<'a> {
     items: Vec<Value<'a>>,
     /// It has the identity of its first part, if that is a set or a map.
-    identity: Option<&'a Identity>,
+    identity: Option<&'a ListIdentity>,
 }
 
 impl<'a> List<'a> {
     pub fn made(items: Vec<Value<'a>>) -> Self {
-        Self::Made(Arc::new(Made { items, identity: None }))
+        Self::Made(Arc::new(ComputedList { items, identity: None }))
     }
 
     /// Whether it has a schema. Then only operations that the schema supports are allowed.
     pub fn is_declared(&self) -> bool {
-        matches!(self, Self::Data(_, lists) if !matches!(lists.item, Reader::Dyn))
+        matches!(self, Self::Data(_, lists) if !matches!(lists.item, ValueReader::Dyn))
     }
 
     pub fn len(&self) -> usize {
@@ -53,20 +53,20 @@ impl<'a> List<'a> {
     }
 
     /// All items, as far as the memory limit allows.
-    pub fn items(&self, meter: &mut Meter) -> Result<Vec<Value<'a>>, Failure> {
+    pub fn items(&self, meter: &mut CostMeter) -> Result<Vec<Value<'a>>, EvalError> {
         meter.reserve_items(self.len())?;
         self.iter().collect()
     }
 
-    fn identity(&self) -> &'a Identity {
+    fn identity(&self) -> &'a ListIdentity {
         match self {
             Self::Data(_, lists) => &lists.identity,
-            Self::Made(made) => made.identity.unwrap_or(&Identity::Position),
+            Self::Made(made) => made.identity.unwrap_or(&ListIdentity::Position),
         }
     }
 
     /// Appends an item, in place if nobody else has the list.
-    pub fn push(&mut self, item: Value<'a>, meter: &mut Meter) -> Result<(), Failure> {
+    pub fn push(&mut self, item: Value<'a>, meter: &mut CostMeter) -> Result<(), EvalError> {
         if let Self::Made(made) = self
             && let Some(made) = Arc::get_mut(made)
         {
@@ -74,43 +74,43 @@ impl<'a> List<'a> {
             made.items.push(item);
             return Ok(());
         }
-        let identity = Some(self.identity()).filter(|identity| **identity != Identity::Position);
+        let identity = Some(self.identity()).filter(|identity| **identity != ListIdentity::Position);
         let mut items = self.items(meter)?;
         items.push(item);
-        *self = Self::Made(Arc::new(Made { items, identity }));
+        *self = Self::Made(Arc::new(ComputedList { items, identity }));
         Ok(())
     }
 
     /// Concatenates two lists. A set only gets items that it does not have; in a list with keys, items of the second
     /// replace those with the same key.
-    pub fn plus(&self, other: &Self, meter: &mut Meter) -> Result<Self, Failure> {
+    pub fn plus(&self, other: &Self, meter: &mut CostMeter) -> Result<Self, EvalError> {
         let identity = self.identity();
-        if *identity == Identity::Position && other.len() == 0 {
+        if *identity == ListIdentity::Position && other.len() == 0 {
             return Ok(self.clone());
         }
         let mut items = self.items(meter)?;
         let added = other.items(meter)?;
-        if *identity == Identity::Position {
+        if *identity == ListIdentity::Position {
             items.extend(added);
             return Ok(Self::made(items));
         }
         for item in added {
             match find(&items, &item, identity, meter)? {
-                Some(place) if *identity != Identity::Value => items[place] = item,
+                Some(place) if *identity != ListIdentity::Value => items[place] = item,
                 Some(_) => {}
                 None => items.push(item),
             }
         }
-        Ok(Self::Made(Arc::new(Made { items, identity: Some(identity) })))
+        Ok(Self::Made(Arc::new(ComputedList { items, identity: Some(identity) })))
     }
 
     /// Whether both have the same items. The order does not matter for sets and lists with keys.
-    pub fn equals(&self, other: &Self, meter: &mut Meter) -> Result<bool, Failure> {
+    pub fn equals(&self, other: &Self, meter: &mut CostMeter) -> Result<bool, EvalError> {
         if self.len() != other.len() {
             return Ok(false);
         }
         let identity = self.identity();
-        if *identity != Identity::Position {
+        if *identity != ListIdentity::Position {
             let items = self.items(meter)?;
             for item in other.iter() {
                 let item = item?;
@@ -129,7 +129,7 @@ impl<'a> List<'a> {
         Ok(true)
     }
 
-    pub fn contains(&self, wanted: &Value<'a>, meter: &mut Meter) -> Result<bool, Failure> {
+    pub fn contains(&self, wanted: &Value<'a>, meter: &mut CostMeter) -> Result<bool, EvalError> {
         for item in self.iter() {
             if equal(&item?, wanted, meter)? {
                 return Ok(true);
@@ -143,13 +143,13 @@ impl<'a> List<'a> {
 fn find<'a>(
     items: &[Value<'a>],
     wanted: &Value<'a>,
-    identity: &Identity,
-    meter: &mut Meter,
-) -> Result<Option<usize>, Failure> {
+    identity: &ListIdentity,
+    meter: &mut CostMeter,
+) -> Result<Option<usize>, EvalError> {
     for (place, item) in items.iter().enumerate() {
         let same = match identity {
-            Identity::Position | Identity::Value => equal(item, wanted, meter)?,
-            Identity::Keys(keys) => has_same_keys(item, wanted, keys, meter)?,
+            ListIdentity::Position | ListIdentity::Value => equal(item, wanted, meter)?,
+            ListIdentity::Keys(keys) => has_same_keys(item, wanted, keys, meter)?,
         };
         if same {
             return Ok(Some(place));
@@ -162,8 +162,8 @@ fn has_same_keys<'a>(
     first: &Value<'a>,
     second: &Value<'a>,
     keys: &[String],
-    meter: &mut Meter,
-) -> Result<bool, Failure> {
+    meter: &mut CostMeter,
+) -> Result<bool, EvalError> {
     let (Value::Map(first), Value::Map(second)) = (first, second) else { return Ok(false) };
     let property = |map: &Map<'a>, key: &str| map.property(key).map(|found| found.unwrap_or(Value::Null));
     for key in keys {

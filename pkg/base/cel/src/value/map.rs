@@ -7,29 +7,29 @@ use std::sync::Arc;
 use serde_json::{Map as JsonMap, Value as Json};
 
 use super::data::{escape, unescape};
-use super::{Fields, Reader, Text, Value, equal};
-use crate::failure::{Failure, Outcome};
-use crate::run::Meter;
+use super::{ObjectFields, Text, Value, ValueReader, equal};
+use crate::failure::{EvalError, Outcome};
+use crate::run::CostMeter;
 
 #[derive(Clone, Debug)]
 pub enum Map<'a> {
     /// All values have one type.
-    Data(&'a JsonMap<String, Json>, &'a Reader),
+    Data(&'a JsonMap<String, Json>, &'a ValueReader),
     /// An object with a schema; properties that the schema does not contain are invisible.
-    Object(&'a JsonMap<String, Json>, &'a Fields),
-    Made(Arc<BTreeMap<Key<'a>, Value<'a>>>),
+    Object(&'a JsonMap<String, Json>, &'a ObjectFields),
+    Made(Arc<BTreeMap<MapKey<'a>, Value<'a>>>),
 }
 
 /// A key of a map built by an expression. Numbers are equal if their values are.
 #[derive(Clone, Debug)]
-pub enum Key<'a> {
+pub enum MapKey<'a> {
     Bool(bool),
     Int(i64),
     Uint(u64),
     String(Text<'a>),
 }
 
-impl<'a> Key<'a> {
+impl<'a> MapKey<'a> {
     pub fn of(value: &Value<'a>) -> Option<Self> {
         Some(match value {
             Value::Bool(value) => Self::Bool(*value),
@@ -59,7 +59,7 @@ impl<'a> Key<'a> {
     }
 }
 
-impl Ord for Key<'_> {
+impl Ord for MapKey<'_> {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
             (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
@@ -71,28 +71,28 @@ impl Ord for Key<'_> {
     }
 }
 
-impl PartialOrd for Key<'_> {
+impl PartialOrd for MapKey<'_> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Key<'_> {
+impl PartialEq for MapKey<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Key<'_> {}
+impl Eq for MapKey<'_> {}
 
 impl<'a> Map<'a> {
-    pub fn made(entries: BTreeMap<Key<'a>, Value<'a>>) -> Self {
+    pub fn made(entries: BTreeMap<MapKey<'a>, Value<'a>>) -> Self {
         Self::Made(Arc::new(entries))
     }
 
     /// Whether it has a schema. Then only operations that the schema supports are allowed.
     pub fn is_declared(&self) -> bool {
-        !matches!(self, Self::Data(_, Reader::Dyn) | Self::Made(_))
+        !matches!(self, Self::Data(_, ValueReader::Dyn) | Self::Made(_))
     }
 
     pub fn len(&self) -> usize {
@@ -103,26 +103,26 @@ impl<'a> Map<'a> {
     }
 
     /// The value of a key. A property without a value counts as missing.
-    pub fn get(&self, key: &Value<'a>) -> Result<Option<Value<'a>>, Failure> {
+    pub fn get(&self, key: &Value<'a>) -> Result<Option<Value<'a>>, EvalError> {
         match (self, key) {
-            (Self::Made(entries), _) => Ok(Key::of(key).and_then(|key| entries.get(&key).cloned())),
+            (Self::Made(entries), _) => Ok(MapKey::of(key).and_then(|key| entries.get(&key).cloned())),
             (_, Value::String(name)) => self.field(name),
-            _ if self.is_declared() => Err(Failure::Misfit),
+            _ if self.is_declared() => Err(EvalError::Misfit),
             _ => Ok(None),
         }
     }
 
     /// The value of a text key.
-    pub fn field(&self, name: &str) -> Result<Option<Value<'a>>, Failure> {
+    pub fn field(&self, name: &str) -> Result<Option<Value<'a>>, EvalError> {
         match self {
             Self::Data(map, reader) => map.get(name).map(|value| reader.read(value)).transpose(),
             Self::Object(..) => unescape(name).map_or(Ok(None), |property| self.property(&property)),
-            Self::Made(entries) => Ok(entries.get(&Key::String(Text::Shared(name.into()))).cloned()),
+            Self::Made(entries) => Ok(entries.get(&MapKey::String(Text::Shared(name.into()))).cloned()),
         }
     }
 
     /// The value of a property by its name in JSON.
-    pub fn property(&self, name: &str) -> Result<Option<Value<'a>>, Failure> {
+    pub fn property(&self, name: &str) -> Result<Option<Value<'a>>, EvalError> {
         match self {
             Self::Object(map, fields) => {
                 let found = map.get(name).filter(|value| !value.is_null());
@@ -133,7 +133,7 @@ impl<'a> Map<'a> {
     }
 
     /// Sorted keys. In upstream their order is undefined.
-    pub fn keys(&self, meter: &mut Meter) -> Result<Vec<Value<'a>>, Failure> {
+    pub fn keys(&self, meter: &mut CostMeter) -> Result<Vec<Value<'a>>, EvalError> {
         meter.reserve_items(self.len())?;
         Ok(match self {
             Self::Data(map, _) => map.keys().map(|key| Value::String(Text::Borrowed(key))).collect(),
@@ -141,11 +141,11 @@ impl<'a> Map<'a> {
                 let known = map.keys().filter(|property| fields.0.contains_key(*property));
                 known.map(|property| escape(property).map_or(Value::text(property.as_str()), Value::text)).collect()
             }
-            Self::Made(entries) => entries.keys().map(Key::value).collect(),
+            Self::Made(entries) => entries.keys().map(MapKey::value).collect(),
         })
     }
 
-    pub fn entries(&self, meter: &mut Meter) -> Result<Vec<(Value<'a>, Value<'a>)>, Failure> {
+    pub fn entries(&self, meter: &mut CostMeter) -> Result<Vec<(Value<'a>, Value<'a>)>, EvalError> {
         let mut entries = Vec::new();
         for key in self.keys(meter)? {
             if let Some(value) = self.get(&key)? {
@@ -156,7 +156,7 @@ impl<'a> Map<'a> {
     }
 
     /// Adds an entry, in place if nobody else has the map. Returns whether the key is new.
-    pub fn insert(&mut self, key: Key<'a>, value: Value<'a>, meter: &mut Meter) -> Result<bool, Failure> {
+    pub fn insert(&mut self, key: MapKey<'a>, value: Value<'a>, meter: &mut CostMeter) -> Result<bool, EvalError> {
         if let Self::Made(entries) = self
             && let Some(entries) = Arc::get_mut(entries)
         {
@@ -164,13 +164,14 @@ impl<'a> Map<'a> {
             return Ok(entries.insert(key, value).is_none());
         }
         let known = self.entries(meter)?;
-        let mut entries: BTreeMap<_, _> = known.into_iter().filter_map(|(key, v)| Some((Key::of(&key)?, v))).collect();
+        let mut entries: BTreeMap<_, _> =
+            known.into_iter().filter_map(|(key, v)| Some((MapKey::of(&key)?, v))).collect();
         let is_new = entries.insert(key, value).is_none();
         *self = Self::made(entries);
         Ok(is_new)
     }
 
-    pub fn equals(&self, other: &Self, meter: &mut Meter) -> Result<bool, Failure> {
+    pub fn equals(&self, other: &Self, meter: &mut CostMeter) -> Result<bool, EvalError> {
         if self.len() != other.len() {
             return Ok(false);
         }
@@ -202,10 +203,12 @@ impl<'a> Map<'a> {
     pub fn require(&self, key: &Value<'a>) -> Outcome<'a> {
         match (self.get(key)?, self) {
             (Some(value), _) => Ok(value),
-            (None, Self::Data(_, Reader::Map(inner))) if matches!(**inner, Reader::Attribute | Reader::Quantity) => {
+            (None, Self::Data(_, ValueReader::Map(inner)))
+                if matches!(**inner, ValueReader::Attribute | ValueReader::Quantity) =>
+            {
                 Ok(Value::Map(Self::made(BTreeMap::new())))
             }
-            _ => Err(Failure::no_such_key(key)),
+            _ => Err(EvalError::no_such_key(key)),
         }
     }
 }

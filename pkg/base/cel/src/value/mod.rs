@@ -14,20 +14,20 @@ use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
 
-use crate::library::access::{Check, Verdict};
-use crate::library::formats::Format;
-use crate::library::image::Image;
-use crate::library::network::Network;
+use crate::library::access::{AccessCheck, AccessDecision};
+use crate::library::formats::NamedFormat;
+use crate::library::image::ImageReference;
+use crate::library::network::CidrValue;
 use crate::library::url::Url;
 use crate::pattern::Pattern;
 
 pub use compare::{compare, equal};
-pub use data::{Fields, Identity, Lists, Reader, escape, unescape};
+pub use data::{ListIdentity, ListReader, ObjectFields, ValueReader, escape, unescape};
 pub use list::List;
-pub use map::{Key, Map};
+pub use map::{Map, MapKey};
 pub use object::Object;
 pub use object::ObjectTypeError;
-pub use time::{Civil, Instant, MIN_SECONDS, parse_date, parse_duration, seconds_text};
+pub use time::{CivilTime, Instant, MIN_SECONDS, parse_date, parse_duration, seconds_text};
 
 /// The value of an expression. It borrows from the expression's data.
 #[derive(Clone, Debug)]
@@ -49,14 +49,14 @@ pub enum Value<'a> {
     Object(Arc<Object<'a>>),
     Optional(Option<Arc<Value<'a>>>),
     Ip(IpAddr),
-    Cidr(Network),
+    Cidr(CidrValue),
     Url(Arc<Url>),
     Quantity(Arc<Quantity>),
     Semver(Arc<semver::Version>),
-    Image(Arc<Image>),
-    Format(&'static Format),
-    Check(Arc<Check<'a>>),
-    Verdict(Arc<Verdict>),
+    Image(Arc<ImageReference>),
+    Format(&'static NamedFormat),
+    Check(Arc<AccessCheck<'a>>),
+    Verdict(Arc<AccessDecision>),
     /// A regular expression that was already parsed.
     Pattern(Arc<Pattern>),
 }

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map as JsonMap, Value as Json};
 
 use super::{Value, seconds_text};
-use crate::failure::Failure;
-use crate::run::Meter;
+use crate::failure::EvalError;
+use crate::run::CostMeter;
 
 impl Value<'_> {
     /// The value, if it is a bool.
@@ -40,11 +40,11 @@ impl Value<'_> {
     }
 
     /// The value as JSON; times, durations and bytes are in the API's notation.
-    pub fn to_json(&self) -> Result<Json, Failure> {
-        self.json(&mut Meter::for_output())
+    pub fn to_json(&self) -> Result<Json, EvalError> {
+        self.json(&mut CostMeter::for_output())
     }
 
-    fn json(&self, meter: &mut Meter) -> Result<Json, Failure> {
+    fn json(&self, meter: &mut CostMeter) -> Result<Json, EvalError> {
         meter.step()?;
         meter.reserve(size_of::<Json>())?;
         Ok(match self {
@@ -62,7 +62,7 @@ impl Value<'_> {
             Self::Duration(nanos) => Json::String(seconds_text(*nanos)),
             Self::Optional(Some(value)) => value.json(meter)?,
             Self::List(list) => {
-                let items: Result<Vec<Json>, Failure> = list.iter().map(|item| item?.json(meter)).collect();
+                let items: Result<Vec<Json>, EvalError> = list.iter().map(|item| item?.json(meter)).collect();
                 Json::Array(items?)
             }
             Self::Map(map) => {
@@ -75,7 +75,7 @@ impl Value<'_> {
             }
             Self::Object(object) => {
                 let fields = object.fields.iter().map(|(name, value)| Ok((name.to_string(), value.json(meter)?)));
-                Json::Object(fields.collect::<Result<_, Failure>>()?)
+                Json::Object(fields.collect::<Result<_, EvalError>>()?)
             }
             Self::Quantity(quantity) => Json::String(quantity.to_string()),
             Self::Ip(ip) => Json::String(ip.to_string()),
@@ -86,6 +86,6 @@ impl Value<'_> {
     }
 }
 
-fn no_json(value: &Value<'_>) -> Failure {
-    Failure::error(format!("a value of type '{}' cannot be written as JSON", value.type_name()))
+fn no_json(value: &Value<'_>) -> EvalError {
+    EvalError::error(format!("a value of type '{}' cannot be written as JSON", value.type_name()))
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use apimachinery::time::time_zone;
 
-use crate::failure::Failure;
+use crate::failure::EvalError;
 
 /// The first and the last second of the valid range: the years 1 to 9999.
 pub const MIN_SECONDS: i64 = -62_135_596_800;
@@ -25,7 +25,7 @@ pub struct Instant {
 
 /// A date and a time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Civil {
+pub struct CivilTime {
     pub year: i64,
     /// Starting at 1.
     pub month: i64,
@@ -47,7 +47,7 @@ fn days_of(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719_468
 }
 
-impl Civil {
+impl CivilTime {
     fn of(seconds: i64) -> Self {
         let days = seconds.div_euclid(DAY);
         let second_of_day = seconds.rem_euclid(DAY);
@@ -114,15 +114,15 @@ impl Instant {
     }
 
     /// Date and time in a zone, which has a name or an offset like `+02:30`; UTC if there is none.
-    pub fn civil(self, zone: Option<&str>) -> Result<Civil, Failure> {
+    pub fn civil(self, zone: Option<&str>) -> Result<CivilTime, EvalError> {
         let offset = zone.map_or(Ok(0), |zone| self.offset_in(zone))?;
-        Ok(Civil::of(self.seconds + offset))
+        Ok(CivilTime::of(self.seconds + offset))
     }
 
-    fn offset_in(self, zone: &str) -> Result<i64, Failure> {
+    fn offset_in(self, zone: &str) -> Result<i64, EvalError> {
         if let Some((hours, minutes)) = zone.split_once(':') {
             let number = |text: &str| {
-                let error = || Failure::error(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
+                let error = || EvalError::error(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
                 text.parse::<i32>().map(i64::from).map_err(|_| error())
             };
             let hours = number(hours)?;
@@ -132,7 +132,7 @@ impl Instant {
         if matches!(zone, "" | "UTC" | "Local") {
             return Ok(0);
         }
-        let found = time_zone(zone).ok_or_else(|| Failure::error(format!("unknown time zone {zone}")))?;
+        let found = time_zone(zone).ok_or_else(|| EvalError::error(format!("unknown time zone {zone}")))?;
         // jiff's range lacks the last day of the calendar.
         let first = jiff::Timestamp::MIN.as_second();
         let last = jiff::Timestamp::MAX.as_second();
@@ -153,7 +153,7 @@ pub fn parse_date(text: &str) -> Option<Instant> {
     let day = digits(day)?;
     let at = Instant::of_seconds(days_of(year, month, day) * DAY)?;
     // An invalid date would be converted to another one.
-    let found = Civil::of(at.seconds);
+    let found = CivilTime::of(at.seconds);
     ((found.year, found.month, found.day) == (year, month, day)).then_some(at)
 }
 
@@ -212,7 +212,8 @@ impl Eq for Instant {}
 impl fmt::Display for Instant {
     /// RFC 3339 with the original offset.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Civil { year, month, day, hour, minute, second, .. } = Civil::of(self.seconds + i64::from(self.offset));
+        let CivilTime { year, month, day, hour, minute, second, .. } =
+            CivilTime::of(self.seconds + i64::from(self.offset));
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
         if self.nanos > 0 {
             write!(f, ".{}", format!("{:09}", self.nanos).trim_end_matches('0'))?;
@@ -310,7 +311,7 @@ mod tests {
         for seconds in (MIN_SECONDS..MAX_SECONDS).step_by(86_400 * 97 + 3_607) {
             let Ok(at) = jiff::Timestamp::from_second(seconds) else { continue };
             let other = at.to_zoned(jiff::tz::TimeZone::UTC);
-            let found = Civil::of(seconds);
+            let found = CivilTime::of(seconds);
             assert_eq!(
                 (found.year, found.month, found.day, found.hour, found.minute, found.second),
                 (

@@ -10,11 +10,11 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use tokio::task::JoinHandle;
 
-use super::Timings;
-use crate::cached::Scope;
+use super::ElectionTimings;
+use crate::cached::WatchScope;
 use crate::informer::Informers;
 
-impl Timings {
+impl ElectionTimings {
     /// For the only server. Nobody waits for its Leases: after a crash it knows them by its saved identity.
     pub const ALONE: Self = Self {
         lease_duration: Duration::from_secs(50),
@@ -36,30 +36,30 @@ impl Timings {
 /// none.
 pub fn run_loops<F>(client: Client, has_others: bool, server_leases: &'static str, shutdown: &Shutdown, start: F)
 where
-    F: Fn(Timings, &Shutdown) -> Vec<JoinHandle<()>> + Send + 'static,
+    F: Fn(ElectionTimings, &Shutdown) -> Vec<JoinHandle<()>> + Send + 'static,
 {
     if has_others {
-        start(Timings::AMONG_SEVERAL, shutdown);
+        start(ElectionTimings::AMONG_SEVERAL, shutdown);
         return;
     }
     let stop = shutdown.clone();
     shutdown.spawn(async move {
         let alone = stop.child();
-        let tasks = start(Timings::ALONE, &alone);
+        let tasks = start(ElectionTimings::ALONE, &alone);
         if stop.race(another_server(client, server_leases, &stop)).await.is_none() {
             return;
         }
         tracing::info!("another server joined; restarting control loops with short Leases");
         alone.trigger();
         futures::future::join_all(tasks).await;
-        start(Timings::AMONG_SEVERAL, &stop);
+        start(ElectionTimings::AMONG_SEVERAL, &stop);
     });
 }
 
 /// Waits for the Lease of an API server.
 async fn another_server(client: Client, server_leases: &str, shutdown: &Shutdown) {
     let informers = Informers::new(client, shutdown.clone());
-    let leases = informers.get::<Lease>(Scope::namespace("kube-system").labels(server_leases));
+    let leases = informers.get::<Lease>(WatchScope::namespace("kube-system").labels(server_leases));
     let mut changes = leases.subscribe();
     while let Some(change) = changes.next().await {
         if change.new.is_some() {
@@ -75,14 +75,14 @@ mod tests {
 
     #[test]
     fn only_slow_writes_lengthen_a_lease() {
-        let allowance = |millis| Timings::AMONG_SEVERAL.allowance(Duration::from_millis(millis)).as_secs();
+        let allowance = |millis| ElectionTimings::AMONG_SEVERAL.allowance(Duration::from_millis(millis)).as_secs();
         assert_eq!([5, 300, 800, 60_000].map(allowance), [0, 0, 3, 10]);
     }
 
     #[test]
     fn a_leader_stops_before_others_take_over() {
-        let several = Timings::AMONG_SEVERAL;
-        for timings in [several, Timings::ALONE, Timings::default()] {
+        let several = ElectionTimings::AMONG_SEVERAL;
+        for timings in [several, ElectionTimings::ALONE, ElectionTimings::default()] {
             assert!(timings.renew_deadline < timings.lease_duration);
             assert!(timings.retry_period * 2 < timings.renew_deadline);
         }

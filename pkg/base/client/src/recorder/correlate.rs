@@ -12,7 +12,7 @@ use component_base::rate_limit::TokenBucket;
 use jiff::Timestamp;
 use tokio::time::Instant;
 
-use super::{EventType, Occurrence};
+use super::{EventOccurrence, EventType};
 
 const SIMILAR_MAX: usize = 10;
 const SIMILAR_WINDOW_SECONDS: i64 = 600;
@@ -23,7 +23,7 @@ const ENTRIES_MAX: usize = 4096;
 
 /// What an Event is about, without its message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Topic {
+struct EventTopic {
     object: [String; 5],
     kind: EventType,
     reason: String,
@@ -31,51 +31,51 @@ struct Topic {
 
 /// Identifies a written Event: a topic with one message, or with all of them combined.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key {
-    topic: Topic,
+pub(super) struct EventKey {
+    topic: EventTopic,
     message: Option<String>,
 }
 
 /// The Event to repeat, and its new count.
-pub(super) struct Repeat {
+pub(super) struct RepeatedEvent {
     pub name: String,
     pub count: u32,
 }
 
-pub(super) enum Verdict {
-    Write { key: Box<Key>, repeat: Option<Repeat> },
+pub(super) enum CorrelationResult {
+    Write { key: Box<EventKey>, repeat: Option<RepeatedEvent> },
     TooMany,
 }
 
-struct Written {
+struct WrittenEvent {
     name: String,
     count: u32,
     last: Timestamp,
 }
 
-struct Similar {
+struct SimilarEvents {
     messages: HashSet<String>,
     last: Timestamp,
 }
 
 #[derive(Default)]
-pub(super) struct Correlator {
-    written: HashMap<Key, Written>,
-    similar: HashMap<Topic, Similar>,
-    buckets: HashMap<Topic, TokenBucket>,
+pub(super) struct EventCorrelator {
+    written: HashMap<EventKey, WrittenEvent>,
+    similar: HashMap<EventTopic, SimilarEvents>,
+    buckets: HashMap<EventTopic, TokenBucket>,
 }
 
-impl Correlator {
+impl EventCorrelator {
     /// Decides about an occurrence, and changes the message of combined ones.
-    pub(super) fn judge(&mut self, occurrence: &mut Occurrence) -> Verdict {
+    pub(super) fn judge(&mut self, occurrence: &mut EventOccurrence) -> CorrelationResult {
         let at = occurrence.at;
-        let topic = Topic { object: object(occurrence), kind: occurrence.kind, reason: occurrence.reason.clone() };
+        let topic = EventTopic { object: object(occurrence), kind: occurrence.kind, reason: occurrence.reason.clone() };
         if !self.spend(topic.clone()) {
-            return Verdict::TooMany;
+            return CorrelationResult::TooMany;
         }
         bound(&mut self.similar, |similar| similar.last);
         let similar =
-            self.similar.entry(topic.clone()).or_insert_with(|| Similar { messages: HashSet::new(), last: at });
+            self.similar.entry(topic.clone()).or_insert_with(|| SimilarEvents { messages: HashSet::new(), last: at });
         if (at.as_second() - similar.last.as_second()) > SIMILAR_WINDOW_SECONDS {
             similar.messages.clear();
         }
@@ -88,22 +88,22 @@ impl Correlator {
         if combined {
             occurrence.message.insert_str(0, "(combined from similar events): ");
         }
-        let key = Key { topic, message };
+        let key = EventKey { topic, message };
         let repeat = self.written.get_mut(&key).map(|written| {
             written.count += 1;
             written.last = at;
-            Repeat { name: written.name.clone(), count: written.count }
+            RepeatedEvent { name: written.name.clone(), count: written.count }
         });
-        Verdict::Write { key: Box::new(key), repeat }
+        CorrelationResult::Write { key: Box::new(key), repeat }
     }
 
     /// Remembers an Event that was created.
-    pub(super) fn written(&mut self, key: Key, name: String) {
+    pub(super) fn written(&mut self, key: EventKey, name: String) {
         bound(&mut self.written, |written| written.last);
-        self.written.insert(key, Written { name, count: 1, last: Timestamp::now() });
+        self.written.insert(key, WrittenEvent { name, count: 1, last: Timestamp::now() });
     }
 
-    fn spend(&mut self, mut topic: Topic) -> bool {
+    fn spend(&mut self, mut topic: EventTopic) -> bool {
         if topic.kind == EventType::Normal {
             topic.reason.clear();
         }
@@ -113,7 +113,7 @@ impl Correlator {
     }
 }
 
-fn object(occurrence: &Occurrence) -> [String; 5] {
+fn object(occurrence: &EventOccurrence) -> [String; 5] {
     let o = &occurrence.regarding;
     [&o.api_version, &o.kind, &o.namespace, &o.name, &o.uid].map(|part| part.clone().unwrap_or_default())
 }
@@ -134,8 +134,8 @@ mod tests {
     use super::*;
     use crate::recorder::ObjectReference;
 
-    fn occurrence(name: &str, message: &str, second: i64) -> Occurrence {
-        Occurrence {
+    fn occurrence(name: &str, message: &str, second: i64) -> EventOccurrence {
+        EventOccurrence {
             regarding: ObjectReference { name: Some(name.into()), ..Default::default() },
             related: None,
             kind: EventType::Normal,
@@ -149,23 +149,29 @@ mod tests {
 
     #[test]
     fn a_repeat_increases_the_count_of_the_first() {
-        let mut correlator = Correlator::default();
-        let Verdict::Write { key, repeat: None } = correlator.judge(&mut occurrence("a", "m", 0)) else { panic!() };
+        let mut correlator = EventCorrelator::default();
+        let CorrelationResult::Write { key, repeat: None } = correlator.judge(&mut occurrence("a", "m", 0)) else {
+            panic!()
+        };
         correlator.written(*key, "a.1".into());
-        let Verdict::Write { repeat: Some(repeat), .. } = correlator.judge(&mut occurrence("a", "m", 1)) else {
+        let CorrelationResult::Write { repeat: Some(repeat), .. } = correlator.judge(&mut occurrence("a", "m", 1))
+        else {
             panic!()
         };
         assert_eq!((repeat.name.as_str(), repeat.count), ("a.1", 2));
-        assert!(matches!(correlator.judge(&mut occurrence("b", "m", 1)), Verdict::Write { repeat: None, .. }));
+        assert!(matches!(
+            correlator.judge(&mut occurrence("b", "m", 1)),
+            CorrelationResult::Write { repeat: None, .. }
+        ));
     }
 
     #[tokio::test(start_paused = true)]
     async fn floods_are_combined_and_cut() {
-        let mut correlator = Correlator::default();
+        let mut correlator = EventCorrelator::default();
         let mut texts = Vec::new();
         for i in 0..26 {
             let mut o = occurrence("a", &format!("m{i}"), 0);
-            if let Verdict::Write { .. } = correlator.judge(&mut o) {
+            if let CorrelationResult::Write { .. } = correlator.judge(&mut o) {
                 texts.push(o.message);
             }
         }
@@ -173,18 +179,19 @@ mod tests {
         assert_eq!(texts[8], "m8");
         assert_eq!(texts[9], "(combined from similar events): m9");
         tokio::time::advance(Duration::from_secs(299)).await;
-        assert!(matches!(correlator.judge(&mut occurrence("a", "x", 299)), Verdict::TooMany));
+        assert!(matches!(correlator.judge(&mut occurrence("a", "x", 299)), CorrelationResult::TooMany));
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(matches!(correlator.judge(&mut occurrence("a", "x", 301)), Verdict::Write { .. }));
+        assert!(matches!(correlator.judge(&mut occurrence("a", "x", 301)), CorrelationResult::Write { .. }));
     }
 
     #[test]
     fn a_flood_hides_no_new_warning() {
-        let mut correlator = Correlator::default();
+        let mut correlator = EventCorrelator::default();
         for (kind, reason) in [(EventType::Normal, "A"), (EventType::Warning, "A"), (EventType::Warning, "B")] {
-            let verdicts = (0..30)
-                .map(|_| correlator.judge(&mut Occurrence { kind, reason: reason.into(), ..occurrence("a", "m", 0) }));
-            assert_eq!(verdicts.filter(|verdict| matches!(verdict, Verdict::Write { .. })).count(), 25);
+            let verdicts = (0..30).map(|_| {
+                correlator.judge(&mut EventOccurrence { kind, reason: reason.into(), ..occurrence("a", "m", 0) })
+            });
+            assert_eq!(verdicts.filter(|verdict| matches!(verdict, CorrelationResult::Write { .. })).count(), 25);
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 /// One line of a watch. The object remains text until its type is known.
 #[derive(Deserialize)]
-pub(super) struct Event<'a> {
+pub(super) struct WatchLine<'a> {
     #[serde(rename = "type", borrow)]
     pub(super) kind: Cow<'a, str>,
     #[serde(borrow)]
@@ -24,11 +24,11 @@ pub(super) fn usual(line: &str) -> Option<(&str, &str)> {
 
 #[derive(Deserialize)]
 pub(super) struct JustRevision {
-    pub(super) metadata: Revision,
+    pub(super) metadata: BookmarkMeta,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Revision {
+pub(super) struct BookmarkMeta {
     #[serde(default, rename = "resourceVersion")]
     pub(super) resource_version: String,
 }

@@ -2,27 +2,27 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{EVENT_BYTES_MAX, Failure};
+use super::{EVENT_BYTES_MAX, ListWatchError};
 
 /// Splits a stream of chunks into lines, without copying if a chunk ends with a line.
 #[derive(Default)]
-pub(super) struct Lines {
+pub(super) struct LineSplitter {
     partial: BytesMut,
     chunk: Bytes,
 }
 
-impl Lines {
+impl LineSplitter {
     pub(super) fn push(&mut self, chunk: Bytes) {
         debug_assert!(self.chunk.is_empty(), "the last chunk was read to its end");
         self.chunk = chunk;
     }
 
     /// The next complete, non-empty line, or `None` if more input is needed.
-    pub(super) fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+    pub(super) fn next(&mut self) -> Result<Option<Bytes>, ListWatchError> {
         loop {
             let Some(end) = memchr::memchr(b'\n', &self.chunk) else {
                 if self.partial.len() + self.chunk.len() > EVENT_BYTES_MAX {
-                    return Err(Failure::TooLarge);
+                    return Err(ListWatchError::TooLarge);
                 }
                 self.partial.extend_from_slice(&self.chunk);
                 self.chunk.clear();
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn lines_are_found_across_chunks() {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         let mut found = Vec::new();
         for chunk in ["{\"a\"", ":1}\n{\"b\":2}\n\n", "{", "}", "\n", "rest"] {
             lines.push(Bytes::from_static(chunk.as_bytes()));
@@ -61,10 +61,10 @@ mod tests {
 
     #[test]
     fn an_endless_line_is_refused() {
-        let mut lines = Lines::default();
+        let mut lines = LineSplitter::default();
         lines.push(Bytes::from(vec![b'x'; EVENT_BYTES_MAX]));
         assert!(lines.next().unwrap().is_none());
         lines.push(Bytes::from_static(b"x"));
-        assert!(matches!(lines.next(), Err(Failure::TooLarge)));
+        assert!(matches!(lines.next(), Err(ListWatchError::TooLarge)));
     }
 }

@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 
 /// Receives the objects. All calls come from one task, in the order of revisions.
-pub trait Sink<T>: Send {
+pub trait ReflectorSink<T>: Send {
     /// `metadata.resourceVersion` of an object.
     fn revision(object: &T) -> &str;
     /// Replaces the whole collection. Objects that are not in `objects` no longer exist.
@@ -15,11 +15,11 @@ pub trait Sink<T>: Send {
     fn not_served(&mut self) {}
 }
 
-/// A [`Sink`] that reads the objects itself. The reflector does not know their type, so that the program has one copy of
+/// A [`ReflectorSink`] that reads the objects itself. The reflector does not know their type, so that the program has one copy of
 /// it for all kinds.
-pub(crate) type Receiver = Box<dyn Receive>;
+pub(crate) type Receiver = Box<dyn UntypedSink>;
 
-pub(crate) trait Receive: Send {
+pub(crate) trait UntypedSink: Send {
     /// Begins a new list and forgets one that was not finished.
     fn begin(&mut self);
     fn add(&mut self, object: &str) -> serde_json::Result<()>;
@@ -31,16 +31,16 @@ pub(crate) trait Receive: Send {
     fn not_served(&mut self);
 }
 
-struct Typed<T, S> {
+struct TypedSink<T, S> {
     sink: S,
     listed: Vec<T>,
 }
 
-pub(crate) fn receiver<T: DeserializeOwned + Send + 'static, S: Sink<T> + 'static>(sink: S) -> Receiver {
-    Box::new(Typed { sink, listed: Vec::new() })
+pub(crate) fn receiver<T: DeserializeOwned + Send + 'static, S: ReflectorSink<T> + 'static>(sink: S) -> Receiver {
+    Box::new(TypedSink { sink, listed: Vec::new() })
 }
 
-impl<T: DeserializeOwned + Send, S: Sink<T>> Receive for Typed<T, S> {
+impl<T: DeserializeOwned + Send, S: ReflectorSink<T>> UntypedSink for TypedSink<T, S> {
     fn begin(&mut self) {
         self.listed = Vec::new();
     }

@@ -24,13 +24,13 @@ static WRITING: Mutex<()> = Mutex::new(());
 /// The JSON of objects by key; `None` stands for a deletion.
 pub(super) type Objects = BTreeMap<String, Option<String>>;
 
-pub(super) struct Journal {
+pub(super) struct CacheJournal {
     path: PathBuf,
     /// The size after the last compaction.
     compact_bytes: u64,
 }
 
-impl Journal {
+impl CacheJournal {
     pub fn new(path: PathBuf) -> Self {
         Self { path, compact_bytes: 0 }
     }
@@ -95,7 +95,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         fs::write(&path, b"\na [1]\nb [1]\na [2\xc3").unwrap();
-        Journal::new(path.clone()).append(&objects(&[("b", None), ("c", Some("[3]"))])).unwrap();
+        CacheJournal::new(path.clone()).append(&objects(&[("b", None), ("c", Some("[3]"))])).unwrap();
         assert_eq!(read(&path).unwrap(), objects(&[("a", Some("[1]")), ("c", Some("[3]"))]));
     }
 
@@ -103,7 +103,7 @@ mod tests {
     fn the_file_stays_in_proportion_to_its_objects() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
-        let mut journal = Journal::new(path.clone());
+        let mut journal = CacheJournal::new(path.clone());
         let large = format!("{:?}", "x".repeat(100_000));
         journal.replace(&objects(&[("a", Some("[1]"))])).unwrap();
         for _ in 0..20 {

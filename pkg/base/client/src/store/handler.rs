@@ -8,27 +8,27 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::Change;
+use super::ObjectChange;
 use crate::cached::Cached;
 
 /// The payload of a panic.
 type Panic = Box<dyn Any + Send>;
 
-/// Takes a [`Change`] of the cache's type.
+/// Takes a [`ObjectChange`] of the cache's type.
 type Call = Box<dyn FnMut(&dyn Any) + Send>;
 
 /// The reflector's side of a [`Handler`], as long as that exists.
-pub(crate) struct Callee {
+pub(crate) struct WeakHandler {
     /// `None` after a panic. The lock is held during calls, which only one task makes.
-    function: Mutex<Option<Function>>,
+    function: Mutex<Option<HandlerFunction>>,
 }
 
-struct Function {
+struct HandlerFunction {
     call: Call,
     panicked: oneshot::Sender<Panic>,
 }
 
-impl Callee {
+impl WeakHandler {
     /// Returns false if the function must not be called again.
     pub(super) fn call(&self, change: &dyn Any) -> bool {
         let mut slot = self.function.lock();
@@ -45,21 +45,24 @@ impl Callee {
 /// A function that is called with each change, created by [`Informer::handle`](crate::Informer::handle). Dropping this
 /// ends the calls; one in progress still finishes.
 pub struct Handler<T> {
-    callee: Arc<Callee>,
+    callee: Arc<WeakHandler>,
     panicked: oneshot::Receiver<Panic>,
     _running: Arc<dyn Send + Sync>,
     kind: PhantomData<fn() -> T>,
 }
 
 impl<T: Cached> Handler<T> {
-    pub(crate) fn new(mut function: impl FnMut(&Change<T>) + Send + 'static, running: Arc<dyn Send + Sync>) -> Self {
+    pub(crate) fn new(
+        mut function: impl FnMut(&ObjectChange<T>) + Send + 'static,
+        running: Arc<dyn Send + Sync>,
+    ) -> Self {
         let (sender, panicked) = oneshot::channel();
         let call = Box::new(move |change: &dyn Any| change.downcast_ref().into_iter().for_each(&mut function));
-        let callee = Arc::new(Callee { function: Mutex::new(Some(Function { call, panicked: sender })) });
+        let callee = Arc::new(WeakHandler { function: Mutex::new(Some(HandlerFunction { call, panicked: sender })) });
         Self { callee, panicked, _running: running, kind: PhantomData }
     }
 
-    pub(crate) fn callee(&self) -> &Arc<Callee> {
+    pub(crate) fn callee(&self) -> &Arc<WeakHandler> {
         &self.callee
     }
 
@@ -69,7 +72,7 @@ impl<T: Cached> Handler<T> {
     }
 }
 
-async fn panicked(panicked: oneshot::Receiver<Panic>, _handler: (Arc<Callee>, Arc<dyn Send + Sync>)) {
+async fn panicked(panicked: oneshot::Receiver<Panic>, _handler: (Arc<WeakHandler>, Arc<dyn Send + Sync>)) {
     // The sender exists as long as the handler, or until a panic.
     if let Ok(panic) = panicked.await {
         std::panic::resume_unwind(panic);

@@ -6,27 +6,27 @@ use std::sync::{Arc, Weak};
 use compact_str::CompactString;
 
 use super::AnyChange;
-use super::handler::Callee;
-use super::subscription::Pending;
-use crate::cached::{Object, ObjectKey};
+use super::handler::WeakHandler;
+use super::subscription::PendingChanges;
+use crate::cached::{ErasedObject, ObjectKey};
 
 /// Returns the values of an object in an index.
-pub(super) type Extract = Box<dyn Fn(&dyn Object) -> Vec<CompactString> + Send + Sync>;
+pub(super) type Extract = Box<dyn Fn(&dyn ErasedObject) -> Vec<CompactString> + Send + Sync>;
 
-pub(super) struct Indexed {
+pub(super) struct IndexEntries {
     name: &'static str,
     extract: Extract,
     /// The objects with each value, by [`address`].
-    pub entries: HashMap<CompactString, HashMap<usize, Arc<dyn Object>>>,
+    pub entries: HashMap<CompactString, HashMap<usize, Arc<dyn ErasedObject>>>,
 }
 
 /// Identifies an object in memory, which is smaller and faster than its key.
-fn address(object: &Arc<dyn Object>) -> usize {
+fn address(object: &Arc<dyn ErasedObject>) -> usize {
     Arc::as_ptr(object).addr()
 }
 
-impl Indexed {
-    fn change(&mut self, old: Option<&Arc<dyn Object>>, new: Option<&Arc<dyn Object>>) {
+impl IndexEntries {
+    fn change(&mut self, old: Option<&Arc<dyn ErasedObject>>, new: Option<&Arc<dyn ErasedObject>>) {
         let after = new.map(|new| (self.extract)(&**new)).unwrap_or_default();
         if let Some(old) = old {
             for value in (self.extract)(&**old) {
@@ -45,20 +45,20 @@ impl Indexed {
 }
 
 #[derive(Default)]
-pub(super) struct State {
-    pub objects: HashMap<CompactString, HashMap<CompactString, Arc<dyn Object>>>,
-    pub indices: Vec<Indexed>,
-    pub subscribers: Vec<Weak<Pending>>,
+pub(super) struct StoreState {
+    pub objects: HashMap<CompactString, HashMap<CompactString, Arc<dyn ErasedObject>>>,
+    pub indices: Vec<IndexEntries>,
+    pub subscribers: Vec<Weak<PendingChanges>>,
     /// New handlers that have not received the contents yet.
-    pub arrived: VecDeque<Weak<Callee>>,
+    pub arrived: VecDeque<Weak<WeakHandler>>,
     pub len: usize,
 }
 
-impl State {
+impl StoreState {
     /// Returns the position of an index and creates it if there is none with this name.
     pub fn index(&mut self, name: &'static str, extract: Extract) -> usize {
         self.indices.iter().position(|index| index.name == name).unwrap_or_else(|| {
-            let mut index = Indexed { name, extract, entries: HashMap::new() };
+            let mut index = IndexEntries { name, extract, entries: HashMap::new() };
             for object in self.all() {
                 index.change(None, Some(object));
             }
@@ -67,11 +67,11 @@ impl State {
         })
     }
 
-    pub fn get(&self, key: &ObjectKey) -> Option<&Arc<dyn Object>> {
+    pub fn get(&self, key: &ObjectKey) -> Option<&Arc<dyn ErasedObject>> {
         self.objects.get(&key.namespace)?.get(&key.name)
     }
 
-    pub fn put(&mut self, key: ObjectKey, new: Arc<dyn Object>) -> AnyChange {
+    pub fn put(&mut self, key: ObjectKey, new: Arc<dyn ErasedObject>) -> AnyChange {
         let namespace = self.objects.entry(key.namespace.clone()).or_default();
         let old = namespace.insert(key.name.clone(), new.clone());
         self.len += usize::from(old.is_none());
@@ -82,7 +82,7 @@ impl State {
     }
 
     /// `last` is the object's state at its deletion, which subscribers get instead of an older one.
-    pub fn remove(&mut self, key: ObjectKey, last: Option<Arc<dyn Object>>) -> Option<AnyChange> {
+    pub fn remove(&mut self, key: ObjectKey, last: Option<Arc<dyn ErasedObject>>) -> Option<AnyChange> {
         let namespace = self.objects.get_mut(&key.namespace)?;
         let old = namespace.remove(&key.name)?;
         if namespace.is_empty() {
@@ -107,7 +107,7 @@ impl State {
         change
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Arc<dyn Object>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<dyn ErasedObject>> {
         self.objects.values().flat_map(HashMap::values)
     }
 }

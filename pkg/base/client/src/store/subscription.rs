@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{AnyChange, Change};
+use super::{AnyChange, ObjectChange};
 use crate::cached::{Cached, ObjectKey};
 
 /// The keys in the order of their first unread change, and the changes.
@@ -17,12 +17,12 @@ type Merged = (VecDeque<ObjectKey>, HashMap<ObjectKey, AnyChange>);
 /// Changes that a subscriber has not read yet. There is at most one per object, so memory is bounded, no final state is
 /// lost, and the reflector never waits.
 #[derive(Default)]
-pub(crate) struct Pending {
+pub(crate) struct PendingChanges {
     changes: Mutex<Merged>,
     ready: Notify,
 }
 
-impl Pending {
+impl PendingChanges {
     pub(super) fn push(&self, change: AnyChange) {
         let mut guard = self.changes.lock();
         let (order, changes) = &mut *guard;
@@ -55,21 +55,21 @@ impl Pending {
     }
 }
 
-/// A stream of [`Change`]s: the contents at subscription as additions, then all later changes. Unread changes of an
+/// A stream of [`ObjectChange`]s: the contents at subscription as additions, then all later changes. Unread changes of an
 /// object are merged. Objects come in the order of their first unread change.
 pub struct Subscription<T> {
-    pending: Arc<Pending>,
+    pending: Arc<PendingChanges>,
     _running: Arc<dyn Send + Sync>,
     kind: PhantomData<fn() -> T>,
 }
 
 impl<T: Cached> Subscription<T> {
-    pub(crate) fn new(pending: Arc<Pending>, running: Arc<dyn Send + Sync>) -> Self {
+    pub(crate) fn new(pending: Arc<PendingChanges>, running: Arc<dyn Send + Sync>) -> Self {
         Self { pending, _running: running, kind: PhantomData }
     }
 
     /// Waits for the next change. Never returns `None`; the `Option` is for `while let`. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Change<T>> {
+    pub async fn next(&mut self) -> Option<ObjectChange<T>> {
         loop {
             if let Some(change) = self.pending.pop() {
                 return Some(change.typed());
@@ -79,7 +79,7 @@ impl<T: Cached> Subscription<T> {
     }
 
     /// Returns a change if there is one already.
-    pub fn try_next(&mut self) -> Option<Change<T>> {
+    pub fn try_next(&mut self) -> Option<ObjectChange<T>> {
         self.pending.pop().map(AnyChange::typed)
     }
 }

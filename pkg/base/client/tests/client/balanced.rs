@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use client::{Balanced, Servers};
+use client::{ServerBalancer, ServerList};
 use component_base::Shutdown;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use pki::{Authority, Identity, Sans};
+use pki::{CertificateAuthority, Sans, TlsIdentity};
 use tokio::net::TcpListener;
 
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -23,9 +23,9 @@ struct Server {
 }
 
 impl Server {
-    async fn start(name: &'static str, ca: &Authority) -> Self {
+    async fn start(name: &'static str, ca: &CertificateAuthority) -> Self {
         let sans = Sans { hostnames: vec!["kubernetes".to_owned()], ips: Vec::new() };
-        let identity = Identity::new(&ca.issue_server(name, &[], &sans).unwrap()).unwrap();
+        let identity = TlsIdentity::new(&ca.issue_server(name, &[], &sans).unwrap()).unwrap();
         let tls = pki::tls::server_config(&identity, pki::tls::roots([ca.cert()]).unwrap()).unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -72,17 +72,17 @@ async fn ask_until_answered(client: &client::Client) -> String {
     panic!("nobody answers");
 }
 
-fn client_of(servers: &Servers, ca: &Authority) -> client::Client {
+fn client_of(servers: &ServerList, ca: &CertificateAuthority) -> client::Client {
     let tls = pki::tls::client_config(pki::tls::roots([ca.cert()]).unwrap(), None).unwrap();
-    Balanced::new(servers.clone(), tls).client("test")
+    ServerBalancer::new(servers.clone(), tls).client("test")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_leaves_a_dead_server_and_finds_it_again() {
-    let ca = Authority::generate("ca").unwrap();
+    let ca = CertificateAuthority::generate("ca").unwrap();
     let a = Server::start("a", &ca).await;
     let b = Server::start("b", &ca).await;
-    let servers = Servers::new(&a.address, None);
+    let servers = ServerList::new(&a.address, None);
     servers.learn(vec![a.address.clone(), b.address.clone()]);
     let client = client_of(&servers, &ca);
     let first = ask(&client).await.unwrap();
@@ -102,10 +102,10 @@ async fn the_client_leaves_a_dead_server_and_finds_it_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_only_refuses_is_skipped() {
-    let ca = Authority::generate("ca").unwrap();
+    let ca = CertificateAuthority::generate("ca").unwrap();
     let a = Server::start("a", &ca).await;
     let b = Server::start("b", &ca).await;
-    let servers = Servers::new(&a.address, None);
+    let servers = ServerList::new(&a.address, None);
     let client = client_of(&servers, &ca);
     assert_eq!(ask(&client).await.unwrap(), "a");
     servers.learn(vec![a.address.clone(), b.address.clone()]);
@@ -115,9 +115,9 @@ async fn a_server_that_only_refuses_is_skipped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_server_is_not_trusted() {
-    let ca = Authority::generate("ca").unwrap();
-    let stranger = Server::start("stranger", &Authority::generate("ca").unwrap()).await;
-    let client = client_of(&Servers::new(&stranger.address, None), &ca);
+    let ca = CertificateAuthority::generate("ca").unwrap();
+    let stranger = Server::start("stranger", &CertificateAuthority::generate("ca").unwrap()).await;
+    let client = client_of(&ServerList::new(&stranger.address, None), &ca);
     let error = format!("{:?}", ask(&client).await.unwrap_err());
     assert!(error.contains("InvalidCertificate"), "{error}");
 }
@@ -125,9 +125,9 @@ async fn an_unknown_server_is_not_trusted() {
 /// The race is rare: with a busy CPU, about one round in fifty meets it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
 async fn a_request_ends_although_its_connection_closes_meanwhile() {
-    let ca = Authority::generate("ca").unwrap();
+    let ca = CertificateAuthority::generate("ca").unwrap();
     let server = Server::start("a", &ca).await;
-    let servers = Servers::new(&server.address, None);
+    let servers = ServerList::new(&server.address, None);
     let client = client_of(&servers, &ca);
     for _ in 0..40 {
         ask_until_answered(&client).await;

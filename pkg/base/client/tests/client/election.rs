@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::election::{Election, Timings, run};
+use client::election::{Election, ElectionTimings, run};
 use component_base::Shutdown;
 use futures::StreamExt as _;
 use http::{Method, Request, Response};
@@ -123,7 +123,7 @@ fn candidate(server: &Server, name: &'static str) -> Candidate {
     let shutdown = Shutdown::new();
     let (sender, leads) = watch::channel(false);
     let sender = Arc::new(sender);
-    let election = Election::new("main", name, Timings::default());
+    let election = Election::new("main", name, ElectionTimings::default());
     let task = run(server.client(name), election, shutdown.clone(), move |term: Shutdown| {
         let sender = sender.clone();
         async move {

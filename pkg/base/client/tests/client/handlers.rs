@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use client::{Change, Handler, Informer, Informers, Scope};
+use client::{Handler, Informer, Informers, ObjectChange, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::ConfigMap;
 use tokio::sync::watch;
@@ -19,11 +19,11 @@ impl Told {
         Self(watch::Sender::new(Vec::new()))
     }
 
-    fn note(&self, change: &Change<ConfigMap>) {
+    fn note(&self, change: &ObjectChange<ConfigMap>) {
         self.0.send_modify(|told| told.push(describe(change)));
     }
 
-    fn noting(&self) -> impl FnMut(&Change<ConfigMap>) + Send + 'static + use<> {
+    fn noting(&self) -> impl FnMut(&ObjectChange<ConfigMap>) + Send + 'static + use<> {
         let told = self.clone();
         move |change| told.note(change)
     }
@@ -47,7 +47,7 @@ impl Told {
 /// An informer that gets these steps. Keep the second value alive.
 fn informer(steps: Vec<Step>) -> (Informer<ConfigMap>, Informers) {
     let informers = Informers::new(Script::new(steps).client(), Shutdown::new());
-    (informers.get::<ConfigMap>(Scope::all()), informers)
+    (informers.get::<ConfigMap>(WatchScope::all()), informers)
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Informer, Informers, Scope, Subscription};
+use client::{Informer, Informers, Subscription, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ struct Run {
 fn run(steps: Vec<Step>) -> Run {
     let script = Script::new(steps);
     let informers = Informers::new(script.client(), Shutdown::new());
-    let informer = informers.get::<ConfigMap>(Scope::all());
+    let informer = informers.get::<ConfigMap>(WatchScope::all());
     let changes = informer.subscribe();
     Run { script, informer, changes, _informers: informers }
 }
@@ -199,8 +199,8 @@ async fn indices_follow_changes() {
 async fn all_handles_share_one_reflector() {
     let script = Script::new([list(5, &[]), Step::Open(vec![]), list(6, &[]), Step::Open(vec![])]);
     let informers = Informers::new(script.client(), Shutdown::new());
-    let first = informers.get::<ConfigMap>(Scope::all());
-    let second = informers.get::<ConfigMap>(Scope::all());
+    let first = informers.get::<ConfigMap>(WatchScope::all());
+    let second = informers.get::<ConfigMap>(WatchScope::all());
     first.synced().await;
     second.synced().await;
     for _ in 0..50 {
@@ -208,7 +208,7 @@ async fn all_handles_share_one_reflector() {
     }
     assert_eq!(script.requests().len(), 2);
     drop((first, second));
-    let again = informers.get::<ConfigMap>(Scope::all());
+    let again = informers.get::<ConfigMap>(WatchScope::all());
     again.synced().await;
     assert!(script.requests().len() >= 3, "a new informer lists again");
 }

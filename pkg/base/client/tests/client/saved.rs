@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use client::{Informer, Informers, Scope};
+use client::{Informer, Informers, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::fake::{Script, Step, describe, event, list, map};
 
 fn start(directory: &Path, steps: Vec<Step>, shutdown: &Shutdown) -> Informer<ConfigMap> {
-    Informers::new(Script::new(steps).client(), shutdown.clone()).saved_in(directory).get(Scope::all())
+    Informers::new(Script::new(steps).client(), shutdown.clone()).saved_in(directory).get(WatchScope::all())
 }
 
 /// Runs an informer for a minute and returns the changes that it saw.

@@ -21,7 +21,7 @@ use tokio::time::Sleep;
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The state of one connection.
-pub struct Activity {
+pub struct ConnectionActivity {
     opened: Instant,
     /// Unfinished responses.
     running: AtomicUsize,
@@ -31,25 +31,25 @@ pub struct Activity {
     /// Streams that users may pause. While there are any, no timeout applies.
     patient: AtomicUsize,
     limit: Duration,
-    streams: Mutex<Vec<Weak<dyn Unread>>>,
+    streams: Mutex<Vec<Weak<dyn ErasedStream>>>,
     armed: AtomicBool,
     fetched: Notify,
 }
 
 /// A streamed body.
-struct Fetched<B> {
+struct StreamedBody<B> {
     body: Option<B>,
     /// When the last chunk was handed out; `None` while the client waits for the server.
     since: Option<Instant>,
 }
 
 /// A streamed body of any type.
-trait Unread: Send + Sync {
+trait ErasedStream: Send + Sync {
     /// Drops the body if its client has not read for `limit`. Returns whether it is left, and whether it may become overdue.
     fn let_go(&self, limit: Duration) -> (bool, bool);
 }
 
-impl<B: Send> Unread for Mutex<Fetched<B>> {
+impl<B: Send> ErasedStream for Mutex<StreamedBody<B>> {
     fn let_go(&self, limit: Duration) -> (bool, bool) {
         let mut stream = self.lock();
         if stream.since.is_some_and(|since| since.elapsed() >= limit) {
@@ -59,7 +59,7 @@ impl<B: Send> Unread for Mutex<Fetched<B>> {
     }
 }
 
-impl Activity {
+impl ConnectionActivity {
     /// `limit` is how long a client may stop reading.
     pub fn new(limit: Duration) -> Arc<Self> {
         Arc::new(Self {
@@ -76,9 +76,9 @@ impl Activity {
     }
 
     /// Counts a running request; it ends when the response is dropped.
-    pub fn begin(self: &Arc<Self>) -> Running {
+    pub fn begin(self: &Arc<Self>) -> RunningRequest {
         self.running.fetch_add(1, Ordering::AcqRel);
-        Running { activity: self.clone(), patient: false }
+        RunningRequest { activity: self.clone(), patient: false }
     }
 
     /// Since when the connection has no request; `None` while it has one.
@@ -167,12 +167,12 @@ impl Activity {
 }
 
 /// A running request.
-pub struct Running {
-    activity: Arc<Activity>,
+pub struct RunningRequest {
+    activity: Arc<ConnectionActivity>,
     patient: bool,
 }
 
-impl Running {
+impl RunningRequest {
     /// Marks the response as one that a user may pause. With `for_good`, it takes over the connection.
     pub fn be_patient(&mut self, for_good: bool) {
         self.activity.patient.fetch_add(1, Ordering::AcqRel);
@@ -180,7 +180,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningRequest {
     fn drop(&mut self) {
         let activity = &*self.activity;
         if self.patient {
@@ -195,43 +195,43 @@ impl Drop for Running {
 }
 
 /// The response body, with its request.
-pub struct Answer<B> {
-    kind: Kind<B>,
-    running: Running,
+pub struct TrackedBody<B> {
+    kind: BodyKind<B>,
+    running: RunningRequest,
 }
 
-enum Kind<B> {
+enum BodyKind<B> {
     Whole(B),
-    Stream(Arc<Mutex<Fetched<B>>>),
+    Stream(Arc<Mutex<StreamedBody<B>>>),
 }
 
-impl<B: Send + 'static> Answer<B> {
+impl<B: Send + 'static> TrackedBody<B> {
     /// A body that `is_whole` is handed out at once, so nothing has to watch it.
-    pub fn new(body: B, is_whole: bool, running: Running) -> Self {
+    pub fn new(body: B, is_whole: bool, running: RunningRequest) -> Self {
         let activity = &running.activity;
         if is_whole || running.patient {
-            return Self { kind: Kind::Whole(body), running };
+            return Self { kind: BodyKind::Whole(body), running };
         }
-        let stream = Arc::new(Mutex::new(Fetched { body: Some(body), since: None }));
+        let stream = Arc::new(Mutex::new(StreamedBody { body: Some(body), since: None }));
         let mut streams = activity.streams.lock();
         if streams.len() == streams.capacity() {
             streams.retain(|stream| stream.strong_count() > 0);
         }
         streams.push(Arc::downgrade(&stream) as _);
         drop(streams);
-        Self { kind: Kind::Stream(stream), running }
+        Self { kind: BodyKind::Stream(stream), running }
     }
 }
 
-impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Answer<B> {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for TrackedBody<B> {
     type Data = Bytes;
     type Error = BoxError;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = self.get_mut();
         let stream = match &mut this.kind {
-            Kind::Whole(body) => return Pin::new(body).poll_frame(context).map_err(Into::into),
-            Kind::Stream(stream) => stream,
+            BodyKind::Whole(body) => return Pin::new(body).poll_frame(context).map_err(Into::into),
+            BodyKind::Stream(stream) => stream,
         };
         let mut stream = stream.lock();
         stream.since = None;
@@ -248,28 +248,28 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Answer<B> {
 
     fn is_end_stream(&self) -> bool {
         match &self.kind {
-            Kind::Whole(body) => body.is_end_stream(),
-            Kind::Stream(stream) => stream.lock().body.as_ref().is_some_and(Body::is_end_stream),
+            BodyKind::Whole(body) => body.is_end_stream(),
+            BodyKind::Stream(stream) => stream.lock().body.as_ref().is_some_and(Body::is_end_stream),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.kind {
-            Kind::Whole(body) => body.size_hint(),
-            Kind::Stream(stream) => stream.lock().body.as_ref().map_or_else(SizeHint::default, Body::size_hint),
+            BodyKind::Whole(body) => body.size_hint(),
+            BodyKind::Stream(stream) => stream.lock().body.as_ref().map_or_else(SizeHint::default, Body::size_hint),
         }
     }
 }
 
 /// A socket that returns an error if it accepts no data for too long.
-pub struct Socket<S> {
+pub struct WriteTimeoutSocket<S> {
     inner: S,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Socket<S> {
-    pub fn new(inner: S, activity: Arc<Activity>) -> Self {
+impl<S> WriteTimeoutSocket<S> {
+    pub fn new(inner: S, activity: Arc<ConnectionActivity>) -> Self {
         Self { inner, activity, stalled: None }
     }
 
@@ -297,13 +297,13 @@ impl<S> Socket<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutSocket<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().inner).poll_read(context, buf)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutSocket<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let outcome = Pin::new(&mut this.inner).poll_write(context, buf);

@@ -5,7 +5,7 @@ mod slots;
 
 use http::{Method, Request, Version};
 
-pub use activity::{Activity, Answer, BoxError, Running, Socket};
+pub use activity::{BoxError, ConnectionActivity, RunningRequest, TrackedBody, WriteTimeoutSocket};
 pub use slots::{ConnectionSlot, ConnectionSlots};
 
 /// Whether the server must leave out the body of its response to a HEAD request. hyper does that only for HTTP/1.

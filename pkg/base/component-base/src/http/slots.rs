@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::Activity;
+use super::ConnectionActivity;
 
 /// Finding idle connections looks at all, so this part of them goes at once.
 const EVICTED_SHARE: usize = 20;
@@ -17,14 +17,14 @@ const EVICTED_SHARE: usize = 20;
 pub struct ConnectionSlots {
     limit: usize,
     next: AtomicU64,
-    taken: Mutex<HashMap<u64, (Arc<Activity>, CancellationToken)>>,
+    taken: Mutex<HashMap<u64, (Arc<ConnectionActivity>, CancellationToken)>>,
 }
 
 /// The slot of one connection. It is free again when this is dropped.
 pub struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     number: u64,
-    pub activity: Arc<Activity>,
+    pub activity: Arc<ConnectionActivity>,
     evicted: CancellationToken,
 }
 
@@ -47,7 +47,7 @@ impl ConnectionSlots {
             return None;
         }
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let activity = Activity::new(stall);
+        let activity = ConnectionActivity::new(stall);
         let evicted = CancellationToken::new();
         taken.insert(number, (activity.clone(), evicted.clone()));
         Some(ConnectionSlot { slots: self.clone(), number, activity, evicted })

@@ -6,14 +6,14 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec};
 use serde::{Deserialize, Serialize};
 
 use super::DISARM;
-use crate::storage::{Reach, is_writable, reaches};
+use crate::storage::{StorageScope, is_writable, reaches};
 
 /// With fewer, the loss of one server ends the quorum, and so would stop the pods of all other nodes.
 pub const VOTERS_MIN: usize = 3;
 
 /// The timer in the kernel that acts when it is no longer fed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Means {
+pub enum FencingMethod {
     /// Drops the packets of the pod.
     Network,
     /// Resets the machine.
@@ -22,7 +22,7 @@ pub enum Means {
 
 /// Why a pod runs without the permit that it asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum PermitRefusal {
     #[error("permits need {VOTERS_MIN} voting servers, and the cluster has {0}; add servers")]
     FewVoters(usize),
     #[error("a server does not support permits; upgrade all servers")]
@@ -45,7 +45,7 @@ pub enum Refusal {
     StaticPod,
 }
 
-impl Refusal {
+impl PermitRefusal {
     pub const REASON: &str = "PermitRefused";
 
     /// The message of the pod's Event.
@@ -55,21 +55,24 @@ impl Refusal {
 }
 
 /// What the pod needs. `bound` finds the PersistentVolume of a claim by the claim's name.
-pub fn means<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str) -> Option<V>) -> Result<Means, Refusal> {
+pub fn means<V: Borrow<PersistentVolume>>(
+    pod: &Pod,
+    bound: impl Fn(&str) -> Option<V>,
+) -> Result<FencingMethod, PermitRefusal> {
     if pod.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "DaemonSet") {
-        return Err(Refusal::DaemonSet);
+        return Err(PermitRefusal::DaemonSet);
     }
-    let Some(spec) = &pod.spec else { return Ok(Means::Watchdog) };
-    let mut means = if can_avoid_a_filter(spec) { Means::Watchdog } else { Means::Network };
+    let Some(spec) = &pod.spec else { return Ok(FencingMethod::Watchdog) };
+    let mut means = if can_avoid_a_filter(spec) { FencingMethod::Watchdog } else { FencingMethod::Network };
     for (volume, reach) in reaches(pod, bound) {
         match reach {
-            Reach::Local => return Err(Refusal::LocalVolume(volume.name.clone())),
+            StorageScope::Local => return Err(PermitRefusal::LocalVolume(volume.name.clone())),
             _ if !is_writable(spec, volume) => {}
             // Its data would stay behind. If it is a mount of the host's, nobody here could unmount it.
-            Reach::HostPath => return Err(Refusal::HostPath(volume.name.clone())),
+            StorageScope::HostPath => return Err(PermitRefusal::HostPath(volume.name.clone())),
             // The kernel writes the pages of a killed process when the link returns.
-            Reach::Shared | Reach::Unknown => means = Means::Watchdog,
-            Reach::Pod => {}
+            StorageScope::Shared | StorageScope::Unknown => means = FencingMethod::Watchdog,
+            StorageScope::Pod => {}
         }
     }
     Ok(means)
@@ -94,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    fn judge(spec: Value) -> Result<Means, Refusal> {
+    fn judge(spec: Value) -> Result<FencingMethod, PermitRefusal> {
         let pinned = json!({"spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": {}}}});
         let pinned: PersistentVolume = from_value(pinned).unwrap();
         means(&from_value(json!({"spec": spec})).unwrap(), |claim| (claim == "local").then_some(&pinned))
@@ -109,13 +112,13 @@ mod tests {
             )
         };
         let claim = |name| json!({"persistentVolumeClaim": {"claimName": name}});
-        assert_eq!(mounted(json!({"emptyDir": {}}), false), Ok(Means::Network));
-        assert_eq!(mounted(json!({"nfs": {}}), true), Ok(Means::Network));
-        assert_eq!(mounted(json!({"nfs": {}}), false), Ok(Means::Watchdog));
-        assert_eq!(mounted(claim("unknown"), false), Ok(Means::Watchdog));
-        assert_eq!(mounted(claim("local"), true), Err(Refusal::LocalVolume("data".into())));
-        assert_eq!(mounted(json!({"hostPath": {}}), true), Ok(Means::Network));
-        assert_eq!(mounted(json!({"hostPath": {}}), false), Err(Refusal::HostPath("data".into())));
+        assert_eq!(mounted(json!({"emptyDir": {}}), false), Ok(FencingMethod::Network));
+        assert_eq!(mounted(json!({"nfs": {}}), true), Ok(FencingMethod::Network));
+        assert_eq!(mounted(json!({"nfs": {}}), false), Ok(FencingMethod::Watchdog));
+        assert_eq!(mounted(claim("unknown"), false), Ok(FencingMethod::Watchdog));
+        assert_eq!(mounted(claim("local"), true), Err(PermitRefusal::LocalVolume("data".into())));
+        assert_eq!(mounted(json!({"hostPath": {}}), true), Ok(FencingMethod::Network));
+        assert_eq!(mounted(json!({"hostPath": {}}), false), Err(PermitRefusal::HostPath("data".into())));
     }
 
     #[test]
@@ -124,8 +127,8 @@ mod tests {
         let privileged = json!({"containers": [{"securityContext": {"privileged": true}}]});
         for spec in [json!({"hostNetwork": true}), json!({"runtimeClassName": "kata"}), privileged, adding("NET_ADMIN")]
         {
-            assert_eq!(judge(spec.clone()), Ok(Means::Watchdog), "{spec}");
+            assert_eq!(judge(spec.clone()), Ok(FencingMethod::Watchdog), "{spec}");
         }
-        assert_eq!(judge(adding("NET_BIND_SERVICE")), Ok(Means::Network));
+        assert_eq!(judge(adding("NET_BIND_SERVICE")), Ok(FencingMethod::Network));
     }
 }

@@ -1,6 +1,6 @@
 //! Permits for pods that must never run twice.
 //!
-//! A node lists such pods in its [`Record`], and stops them by itself unless it can read every few seconds that the record
+//! A node lists such pods in its [`PermitRecord`], and stops them by itself unless it can read every few seconds that the record
 //! still stands. When the node is lost, a controller revokes the record, waits until every permit has ended, and deletes
 //! the pods. Start reading at [`protocol`].
 
@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-pub use self::means::{Means, Refusal, VOTERS_MIN, means};
-pub use self::record::{RECORD, Record, State};
-use crate::choice::Choice;
+pub use self::means::{FencingMethod, PermitRefusal, VOTERS_MIN, means};
+pub use self::record::{PermitRecord, PermitState, RECORD};
+use crate::choice::FailoverMode;
 use crate::suspicion::is_suspected;
 
 /// With this annotation on a Node, its pods run without permits.
@@ -25,27 +25,31 @@ pub const INHERITED_FROM: &str = "coracle.io/failover-from";
 
 /// Whether the pod asks for a permit.
 pub fn is_asked(pod: &Pod) -> bool {
-    Choice::first_of([&pod.metadata]) == Ok(Choice::Permit)
+    FailoverMode::first_of([&pod.metadata]) == Ok(FailoverMode::Permit)
 }
 
 /// Whether the pod would move if its node were lost.
 pub fn is_covered(pod: &Pod, node: &Node) -> bool {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    is_asked(pod) && Record::of_this_boot(node).is_some_and(|record| record.pods.contains_key(uid))
+    is_asked(pod) && PermitRecord::of_this_boot(node).is_some_and(|record| record.pods.contains_key(uid))
 }
 
 /// Why a pod that asks for a permit has none.
-pub fn refusal(pod: &Pod, node: &Node) -> Option<Refusal> {
+pub fn refusal(pod: &Pod, node: &Node) -> Option<PermitRefusal> {
     if !is_asked(pod) || is_covered(pod, node) {
         return None;
     }
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    Some(Record::of_this_boot(node).and_then(|mut record| record.refused.remove(uid)).unwrap_or(Refusal::NoAnswer))
+    Some(
+        PermitRecord::of_this_boot(node)
+            .and_then(|mut record| record.refused.remove(uid))
+            .unwrap_or(PermitRefusal::NoAnswer),
+    )
 }
 
 /// The time from the revocation of the node's permits to the deletion of its covered pods.
 pub fn moves_after(node: &Node) -> Duration {
-    protocol::wait(Record::of(&node.metadata).map_or(protocol::DURATION, |record| record.duration()))
+    protocol::wait(PermitRecord::of(&node.metadata).map_or(protocol::DURATION, |record| record.duration()))
 }
 
 /// Any value but `false` disarms, so that a typing error before work on the network stops no pod.
@@ -57,12 +61,12 @@ pub fn is_disarmed(node: &Node) -> bool {
 pub fn must_revoke(node: &Node) -> bool {
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let is_ready = conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    (is_suspected(node) || !is_ready) && Record::of_this_boot(node).is_some()
+    (is_suspected(node) || !is_ready) && PermitRecord::of_this_boot(node).is_some()
 }
 
 /// The pods, by UID, that a controller deletes unless their node returns.
-pub fn to_be_fenced(node: &Node) -> BTreeMap<String, Means> {
-    Record::of(&node.metadata).filter(|_| must_revoke(node)).map(|record| record.pods).unwrap_or_default()
+pub fn to_be_fenced(node: &Node) -> BTreeMap<String, FencingMethod> {
+    PermitRecord::of(&node.metadata).filter(|_| must_revoke(node)).map(|record| record.pods).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -83,8 +87,8 @@ mod tests {
         let pod = |uid| from_value(json!({"metadata": {"uid": uid, "annotations": {ANNOTATION: "permit"}}})).unwrap();
         assert!(is_covered(&pod("covered"), &node("first")));
         assert_eq!(refusal(&pod("covered"), &node("first")), None);
-        assert_eq!(refusal(&pod("refused"), &node("first")), Some(Refusal::Disarmed));
-        assert_eq!(refusal(&pod("covered"), &node("second")), Some(Refusal::NoAnswer));
+        assert_eq!(refusal(&pod("refused"), &node("first")), Some(PermitRefusal::Disarmed));
+        assert_eq!(refusal(&pod("covered"), &node("second")), Some(PermitRefusal::NoAnswer));
         assert!(must_revoke(&node("first")) && !must_revoke(&node("second")));
         assert_eq!(moves_after(&node("first")), Duration::from_secs(75));
     }

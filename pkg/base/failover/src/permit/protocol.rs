@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::record::{Record, State};
+use super::record::{PermitRecord, PermitState};
 
 /// How long a permit lasts by default, and at least.
 pub const DURATION: Duration = Duration::from_secs(15);
@@ -37,8 +37,9 @@ pub struct Permit {
 
 impl Permit {
     /// The result of a consistent read. `sent` is a time before the request was sent.
-    pub fn from_read(record: &Record, sent: Duration) -> Option<Self> {
-        (record.state == State::Granted).then(|| Self { record: record.id.clone(), until: sent + record.duration() })
+    pub fn from_read(record: &PermitRecord, sent: Duration) -> Option<Self> {
+        (record.state == PermitState::Granted)
+            .then(|| Self { record: record.id.clone(), until: sent + record.duration() })
     }
 
     /// Answers may arrive in any order.
@@ -55,7 +56,7 @@ impl Permit {
 
 /// What the guard knows about a pod that needs the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum WatchdogState {
     Permitted,
     /// Its permit has ended, but it has a process or a mount, or the kubelet may be about to give it one.
     Overdue,
@@ -70,10 +71,10 @@ pub enum WatchdogStep {
     Stop,
 }
 
-pub fn watchdog_step(pods: &[Standing]) -> WatchdogStep {
-    if pods.contains(&Standing::Overdue) {
+pub fn watchdog_step(pods: &[WatchdogState]) -> WatchdogStep {
+    if pods.contains(&WatchdogState::Overdue) {
         WatchdogStep::Starve
-    } else if pods.contains(&Standing::Permitted) {
+    } else if pods.contains(&WatchdogState::Permitted) {
         WatchdogStep::Feed
     } else {
         WatchdogStep::Stop
@@ -94,25 +95,25 @@ pub enum ControllerStep {
 
 /// A controller's memory of one node. It is never stored, so a new controller waits from the beginning.
 #[derive(Clone, Debug, Default)]
-pub struct Countdown {
+pub struct FencingCountdown {
     /// The name of a revocation, and when it was first seen.
     seen: Option<(String, Duration)>,
 }
 
-impl Countdown {
+impl FencingCountdown {
     /// `now` is a time after `record` was read. `wait` is the result of [`wait`] for the record's duration.
-    pub fn step(&mut self, record: &Record, is_lost: bool, now: Duration, wait: Duration) -> ControllerStep {
+    pub fn step(&mut self, record: &PermitRecord, is_lost: bool, now: Duration, wait: Duration) -> ControllerStep {
         match &record.state {
-            State::Granted if is_lost && !record.pods.is_empty() => ControllerStep::Revoke,
-            State::Granted => ControllerStep::Rest,
-            State::Revoked(_) if !is_lost => ControllerStep::Cancel,
-            State::Revoked(name) => {
+            PermitState::Granted if is_lost && !record.pods.is_empty() => ControllerStep::Revoke,
+            PermitState::Granted => ControllerStep::Rest,
+            PermitState::Revoked(_) if !is_lost => ControllerStep::Cancel,
+            PermitState::Revoked(name) => {
                 self.seen.take_if(|(seen, _)| seen != name);
                 let (_, since) = self.seen.get_or_insert_with(|| (name.clone(), now));
                 let left = wait.saturating_sub(now.saturating_sub(*since));
                 if left.is_zero() { ControllerStep::Fence } else { ControllerStep::Wait(left) }
             }
-            State::Fenced => ControllerStep::Delete,
+            PermitState::Fenced => ControllerStep::Delete,
         }
     }
 }
@@ -120,22 +121,22 @@ impl Countdown {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::permit::Means;
+    use crate::permit::FencingMethod;
 
     #[test]
     fn each_revocation_has_a_whole_wait() {
-        let mut record = Record::new("id".into(), "boot".into(), 15);
-        let mut countdown = Countdown::default();
-        let mut step = |record: &Record, is_lost, now| {
+        let mut record = PermitRecord::new("id".into(), "boot".into(), 15);
+        let mut countdown = FencingCountdown::default();
+        let mut step = |record: &PermitRecord, is_lost, now| {
             countdown.step(record, is_lost, Duration::from_secs(now), wait(record.duration()))
         };
         assert_eq!(step(&record, true, 0), ControllerStep::Rest);
-        record.pods.insert("pod".into(), Means::Network);
+        record.pods.insert("pod".into(), FencingMethod::Network);
         assert_eq!(step(&record, true, 0), ControllerStep::Revoke);
-        record.state = State::Revoked("first".into());
+        record.state = PermitState::Revoked("first".into());
         assert_eq!(step(&record, true, 100), ControllerStep::Wait(Duration::from_secs(30)));
         assert_eq!(step(&record, false, 110), ControllerStep::Cancel);
-        record.state = State::Revoked("second".into());
+        record.state = PermitState::Revoked("second".into());
         assert_eq!(step(&record, true, 130), ControllerStep::Wait(Duration::from_secs(30)));
         assert_eq!(step(&record, true, 160), ControllerStep::Fence);
     }

@@ -9,30 +9,30 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::means::{Means, Refusal};
+use super::means::{FencingMethod, PermitRefusal};
 
 /// The Node's annotation with the record.
 pub const RECORD: &str = "coracle.io/permits";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct PermitRecord {
     /// Random. A later record of the same node renews no permit of this one.
     pub id: String,
     /// The boot ID of the machine. After another boot it may run a version without permits.
     pub boot: String,
     /// How long a permit lasts. It never falls, because longer permits may still be running.
     pub seconds: u32,
-    pub state: State,
+    pub state: PermitState,
     /// The pods that the node stops by itself, by UID.
     #[serde(default)]
-    pub pods: BTreeMap<String, Means>,
+    pub pods: BTreeMap<String, FencingMethod>,
     /// The pods that ask for a permit but run without one, by UID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub refused: BTreeMap<String, Refusal>,
+    pub refused: BTreeMap<String, PermitRefusal>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum State {
+pub enum PermitState {
     Granted,
     /// No permit is renewed. Each revocation has its own random name, so that its wait counts for no other.
     Revoked(String),
@@ -40,10 +40,10 @@ pub enum State {
     Fenced,
 }
 
-impl Record {
+impl PermitRecord {
     /// A record without pods.
     pub fn new(id: String, boot: String, seconds: u32) -> Self {
-        Self { id, boot, seconds, state: State::Granted, pods: BTreeMap::new(), refused: BTreeMap::new() }
+        Self { id, boot, seconds, state: PermitState::Granted, pods: BTreeMap::new(), refused: BTreeMap::new() }
     }
 
     /// The record of a Node. One that cannot be read grants nothing and moves nothing.
@@ -58,11 +58,11 @@ impl Record {
     }
 
     /// The pod's entry: its means, or the reason why it has no permit.
-    pub fn entry(&self, uid: &str) -> Option<Result<Means, Refusal>> {
+    pub fn entry(&self, uid: &str) -> Option<Result<FencingMethod, PermitRefusal>> {
         self.pods.get(uid).map(|means| Ok(*means)).or_else(|| self.refused.get(uid).cloned().map(Err))
     }
 
-    pub fn set_entry(&mut self, uid: &str, entry: Option<Result<Means, Refusal>>) {
+    pub fn set_entry(&mut self, uid: &str, entry: Option<Result<FencingMethod, PermitRefusal>>) {
         self.retain(|other| other != uid);
         match entry {
             Some(Ok(means)) => self.pods.extend([(uid.to_owned(), means)]),

@@ -8,14 +8,15 @@ use super::ArchiveError;
 
 /// The contents of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     Header,
     Keys,
     Records,
     End,
 }
 
-const KINDS: [(Kind, u8); 4] = [(Kind::Header, 1), (Kind::Keys, 2), (Kind::Records, 3), (Kind::End, 4)];
+const KINDS: [(FrameKind, u8); 4] =
+    [(FrameKind::Header, 1), (FrameKind::Keys, 2), (FrameKind::Records, 3), (FrameKind::End, 4)];
 /// Kind, length, stored length, checksum.
 const HEAD: usize = 13;
 /// Larger frames are rejected. A record has a few megabytes at most.
@@ -24,12 +25,12 @@ const BYTES_MAX: usize = 64 << 20;
 const LEVEL: i32 = 1;
 
 /// Writes frames.
-pub(super) struct Frames<W> {
+pub(super) struct FrameWriter<W> {
     output: W,
     hasher: Sha256,
 }
 
-impl<W: Write> Frames<W> {
+impl<W: Write> FrameWriter<W> {
     pub(super) fn new(output: W) -> Self {
         Self { output, hasher: Sha256::new() }
     }
@@ -39,7 +40,7 @@ impl<W: Write> Frames<W> {
         self.output.write_all(bytes)
     }
 
-    pub(super) fn push(&mut self, kind: Kind, contents: &[u8]) -> io::Result<()> {
+    pub(super) fn push(&mut self, kind: FrameKind, contents: &[u8]) -> io::Result<()> {
         let stored = zstd::bulk::compress(contents, LEVEL)?;
         if contents.len() > BYTES_MAX || stored.len() > BYTES_MAX {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "an object is too large for a snapshot"));
@@ -71,8 +72,8 @@ fn hex(hasher: &Sha256) -> String {
 }
 
 /// A frame that was read.
-pub(super) struct Frame {
-    pub(super) kind: Kind,
+pub(super) struct ArchiveFrame {
+    pub(super) kind: FrameKind,
     pub(super) contents: Vec<u8>,
     /// Its offset in the file.
     pub(super) offset: u64,
@@ -80,20 +81,20 @@ pub(super) struct Frame {
     pub(super) sha256_before: String,
 }
 
-impl Frame {
+impl ArchiveFrame {
     pub(super) fn damaged(&self, detail: impl ToString) -> ArchiveError {
         ArchiveError::Damaged { offset: self.offset, detail: detail.to_string() }
     }
 }
 
 /// Reads frames.
-pub(super) struct Reader<R> {
+pub(super) struct FrameReader<R> {
     input: R,
     offset: u64,
     hasher: Sha256,
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read> FrameReader<R> {
     pub(super) fn new(input: R) -> Self {
         Self { input, offset: 0, hasher: Sha256::new() }
     }
@@ -111,7 +112,7 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    pub(super) fn next(&mut self) -> Result<Frame, ArchiveError> {
+    pub(super) fn next(&mut self) -> Result<ArchiveFrame, ArchiveError> {
         let offset = self.offset;
         let damaged = |detail: &str| ArchiveError::Damaged { offset, detail: detail.to_owned() };
         let sha256_before = hex(&self.hasher);
@@ -143,7 +144,7 @@ impl<R: Read> Reader<R> {
         if contents.len() != length {
             return Err(damaged("a frame has the wrong length"));
         }
-        Ok(Frame { kind, contents, offset, sha256_before })
+        Ok(ArchiveFrame { kind, contents, offset, sha256_before })
     }
 
     /// Fails if anything follows the last frame.

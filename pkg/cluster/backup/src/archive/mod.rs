@@ -4,7 +4,7 @@
 //! |---|---|
 //! | 16 | `coracle-snapshot` |
 //! | 4 | the format's version, little-endian like all numbers |
-//! | frames | one [`Header`], one with keys, any number with records, one end |
+//! | frames | one [`SnapshotHeader`], one with keys, any number with records, one end |
 //!
 //! A frame has a kind (1 byte), the length of its contents, their compressed length, a CRC-32 of the rest of the frame
 //! (4 bytes each), and the contents, compressed with zstd. Records are key and value, each after its length, as in a
@@ -32,7 +32,7 @@ const MAGIC: &[u8; 16] = b"coracle-snapshot";
 
 /// Describes a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Header {
+pub struct SnapshotHeader {
     /// The Kubernetes version of the server, such as `v1.37.0`.
     pub version: String,
     /// The server that saved it.
@@ -49,7 +49,7 @@ pub struct Header {
     pub earlier: Vec<u64>,
     /// The restore or reset with which the cluster began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start: Option<crate::start::Start>,
+    pub start: Option<crate::start::LineageStart>,
     /// The settings that all servers of the cluster share, by flag.
     pub settings: BTreeMap<String, String>,
 }
@@ -58,9 +58,9 @@ pub struct Header {
 pub type Files = Vec<(String, String)>;
 
 /// The contents of a new snapshot.
-pub struct Contents {
+pub struct SnapshotContents {
     /// `revision` and `objects` are ignored and taken from the state.
-    pub header: Header,
+    pub header: SnapshotHeader,
     /// Secret.
     pub files: Files,
     /// All objects.
@@ -69,7 +69,7 @@ pub struct Contents {
 
 /// A snapshot that was read.
 pub struct Archive {
-    pub header: Header,
+    pub header: SnapshotHeader,
     /// Secret.
     pub files: Files,
     /// All objects.
@@ -100,7 +100,7 @@ pub enum ArchiveError {
 
 /// The last frame.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct End {
+struct EndFrame {
     records: u64,
     /// Of all bytes before this frame, in hexadecimal digits.
     sha256: String,

@@ -4,8 +4,8 @@ use bytes::{Buf, Bytes};
 use mvcc::{Record, SnapshotBuilder};
 use serde::de::DeserializeOwned;
 
-use super::frame::{Frame, Kind, Reader};
-use super::{Archive, ArchiveError, End, FORMAT, Files, Header, MAGIC};
+use super::frame::{ArchiveFrame, FrameKind, FrameReader};
+use super::{Archive, ArchiveError, EndFrame, FORMAT, Files, MAGIC, SnapshotHeader};
 
 /// Reads a snapshot. Returns it only if all checksums match.
 pub fn read(input: impl Read) -> Result<Archive, ArchiveError> {
@@ -16,16 +16,16 @@ pub fn read(input: impl Read) -> Result<Archive, ArchiveError> {
 }
 
 /// Checks a snapshot without keeping its contents. `step` gets the number of records read, and can stop the check.
-pub fn check(input: impl Read, step: impl FnMut(u64) -> io::Result<()>) -> Result<Header, ArchiveError> {
+pub fn check(input: impl Read, step: impl FnMut(u64) -> io::Result<()>) -> Result<SnapshotHeader, ArchiveError> {
     walk(input, drop, step).map(|(header, _)| header)
 }
 
 /// Reads only the header.
-pub fn read_header(input: impl Read) -> Result<Header, ArchiveError> {
-    begin(&mut Reader::new(input))
+pub fn read_header(input: impl Read) -> Result<SnapshotHeader, ArchiveError> {
+    begin(&mut FrameReader::new(input))
 }
 
-fn begin(reader: &mut Reader<impl Read>) -> Result<Header, ArchiveError> {
+fn begin(reader: &mut FrameReader<impl Read>) -> Result<SnapshotHeader, ArchiveError> {
     let mut magic = [0; MAGIC.len()];
     if !reader.raw(&mut magic)? || magic != *MAGIC {
         return Err(ArchiveError::Foreign);
@@ -35,7 +35,7 @@ fn begin(reader: &mut Reader<impl Read>) -> Result<Header, ArchiveError> {
         return Err(ArchiveError::Foreign);
     }
     match u32::from_le_bytes(format) {
-        FORMAT => json(&expect(reader, Kind::Header)?),
+        FORMAT => json(&expect(reader, FrameKind::Header)?),
         other => Err(ArchiveError::Format(other)),
     }
 }
@@ -44,21 +44,21 @@ fn walk(
     input: impl Read,
     mut visit: impl FnMut(Record),
     mut step: impl FnMut(u64) -> io::Result<()>,
-) -> Result<(Header, Files), ArchiveError> {
-    let mut reader = Reader::new(input);
+) -> Result<(SnapshotHeader, Files), ArchiveError> {
+    let mut reader = FrameReader::new(input);
     let header = begin(&mut reader)?;
-    let files = json(&expect(&mut reader, Kind::Keys)?)?;
+    let files = json(&expect(&mut reader, FrameKind::Keys)?)?;
     let mut records = 0;
     loop {
         let frame = reader.next()?;
         match frame.kind {
-            Kind::Records => {
+            FrameKind::Records => {
                 records += read_records(&frame, &mut visit)?;
                 step(records)?;
             }
-            Kind::End => {
-                let end: End = json(&frame)?;
-                if end != (End { records, sha256: frame.sha256_before.clone() }) || header.objects != records {
+            FrameKind::End => {
+                let end: EndFrame = json(&frame)?;
+                if end != (EndFrame { records, sha256: frame.sha256_before.clone() }) || header.objects != records {
                     return Err(frame.damaged("the data before it has changed"));
                 }
                 reader.end()?;
@@ -69,7 +69,7 @@ fn walk(
     }
 }
 
-pub(super) fn expect(reader: &mut Reader<impl Read>, kind: Kind) -> Result<Frame, ArchiveError> {
+pub(super) fn expect(reader: &mut FrameReader<impl Read>, kind: FrameKind) -> Result<ArchiveFrame, ArchiveError> {
     let frame = reader.next()?;
     if frame.kind != kind {
         return Err(frame.damaged("an unexpected frame"));
@@ -77,11 +77,11 @@ pub(super) fn expect(reader: &mut Reader<impl Read>, kind: Kind) -> Result<Frame
     Ok(frame)
 }
 
-pub(super) fn json<T: DeserializeOwned>(frame: &Frame) -> Result<T, ArchiveError> {
+pub(super) fn json<T: DeserializeOwned>(frame: &ArchiveFrame) -> Result<T, ArchiveError> {
     serde_json::from_slice(&frame.contents).map_err(|error| frame.damaged(error))
 }
 
-fn read_records(frame: &Frame, visit: &mut impl FnMut(Record)) -> Result<u64, ArchiveError> {
+fn read_records(frame: &ArchiveFrame, visit: &mut impl FnMut(Record)) -> Result<u64, ArchiveError> {
     let mut rest = Bytes::copy_from_slice(&frame.contents);
     let mut records = 0;
     while !rest.is_empty() {

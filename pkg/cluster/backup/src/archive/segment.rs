@@ -1,6 +1,6 @@
 //! The format of a segment: the changes of some seconds, for a restore to a moment.
 //!
-//! It has the frames of a snapshot behind the text `coracle-changes1`: a header with the list of [`Step`]s, the records of
+//! It has the frames of a snapshot behind the text `coracle-changes1`: a header with the list of [`SegmentStep`]s, the records of
 //! all steps in order, and the end. A record with an empty value is a deletion.
 
 use std::io::{self, Read, Write};
@@ -10,16 +10,16 @@ use bytes::Bytes;
 use mvcc::Record;
 use serde::{Deserialize, Serialize};
 
-use super::frame::{Frames, Kind, Reader};
+use super::frame::{FrameKind, FrameReader, FrameWriter};
 use super::read::{expect, json, part};
 use super::write::{FRAME_BYTES, put_pair};
-use super::{ArchiveError, End, Files};
+use super::{ArchiveError, EndFrame, Files};
 
 const MAGIC: &[u8; 16] = b"coracle-changes1";
 
 /// A step from one state of the cluster to a later one.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Step {
+pub struct SegmentStep {
     /// The revisions before and after.
     pub from: u64,
     pub to: u64,
@@ -33,74 +33,74 @@ pub struct Step {
     pub files: Option<Files>,
     /// The last change of each key.
     #[serde(skip)]
-    pub changes: Vec<Change>,
+    pub changes: Vec<KeyChange>,
 }
 
 #[derive(Clone)]
-pub enum Change {
+pub enum KeyChange {
     Put(Arc<Record>),
     Delete(Bytes),
 }
 
-pub fn write(output: impl Write, steps: &[Step]) -> io::Result<()> {
-    let mut frames = Frames::new(output);
+pub fn write(output: impl Write, steps: &[SegmentStep]) -> io::Result<()> {
+    let mut frames = FrameWriter::new(output);
     frames.raw(MAGIC)?;
     let counted: Vec<_> = steps.iter().map(|step| (step.changes.len(), step)).collect();
-    frames.push(Kind::Header, &serde_json::to_vec(&counted)?)?;
+    frames.push(FrameKind::Header, &serde_json::to_vec(&counted)?)?;
     let mut buffer = Vec::new();
     let mut value = Vec::new();
     let mut records = 0;
     for change in steps.iter().flat_map(|step| &step.changes) {
         value.clear();
         let key = match change {
-            Change::Put(record) => {
+            KeyChange::Put(record) => {
                 record.encode(&mut value);
                 record.key()
             }
-            Change::Delete(key) => key,
+            KeyChange::Delete(key) => key,
         };
         put_pair(&mut buffer, key, &value);
         records += 1;
         if buffer.len() >= FRAME_BYTES {
-            frames.push(Kind::Records, &buffer)?;
+            frames.push(FrameKind::Records, &buffer)?;
             buffer.clear();
         }
     }
-    frames.push(Kind::Records, &buffer)?;
-    let end = End { records, sha256: frames.sha256() };
-    frames.push(Kind::End, &serde_json::to_vec(&end)?)
+    frames.push(FrameKind::Records, &buffer)?;
+    let end = EndFrame { records, sha256: frames.sha256() };
+    frames.push(FrameKind::End, &serde_json::to_vec(&end)?)
 }
 
 /// Reads a segment. Returns it only if all checksums match.
-pub fn read(input: impl Read) -> Result<Vec<Step>, ArchiveError> {
-    let mut reader = Reader::new(input);
+pub fn read(input: impl Read) -> Result<Vec<SegmentStep>, ArchiveError> {
+    let mut reader = FrameReader::new(input);
     let mut magic = [0; MAGIC.len()];
     if !reader.raw(&mut magic)? || magic != *MAGIC {
         return Err(ArchiveError::Foreign);
     }
-    let counted: Vec<(usize, Step)> = json(&expect(&mut reader, Kind::Header)?)?;
+    let counted: Vec<(usize, SegmentStep)> = json(&expect(&mut reader, FrameKind::Header)?)?;
     let mut changes = Vec::new();
     let last = loop {
         let frame = reader.next()?;
-        if frame.kind != Kind::Records {
+        if frame.kind != FrameKind::Records {
             break frame;
         }
         let mut rest = Bytes::copy_from_slice(&frame.contents);
         while !rest.is_empty() {
             let (key, value) = part(&mut rest).zip(part(&mut rest)).ok_or_else(|| frame.damaged("a record is cut"))?;
             changes.push(match value.is_empty() {
-                true => Change::Delete(key),
-                false => Change::Put(Arc::new(Record::decode(&key, value).map_err(|error| frame.damaged(error))?)),
+                true => KeyChange::Delete(key),
+                false => KeyChange::Put(Arc::new(Record::decode(&key, value).map_err(|error| frame.damaged(error))?)),
             });
         }
     };
-    if json::<End>(&last)? != (End { records: changes.len() as u64, sha256: last.sha256_before.clone() }) {
+    if json::<EndFrame>(&last)? != (EndFrame { records: changes.len() as u64, sha256: last.sha256_before.clone() }) {
         return Err(last.damaged("the data before it has changed"));
     }
     reader.end()?;
     let mut changes = changes.into_iter();
     Ok(counted
         .into_iter()
-        .map(|(count, step)| Step { changes: changes.by_ref().take(count).collect(), ..step })
+        .map(|(count, step)| SegmentStep { changes: changes.by_ref().take(count).collect(), ..step })
         .collect())
 }

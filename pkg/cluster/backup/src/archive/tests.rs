@@ -3,12 +3,12 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use mvcc::{Limits, Operation, Store, Transaction};
+use mvcc::{HistoryLimits, Operation, Store, Transaction};
 
 use super::*;
 
 pub(crate) fn state(keys: usize, body: usize) -> mvcc::Snapshot {
-    let store = Store::new(Limits::default());
+    let store = Store::new(HistoryLimits::default());
     for number in 0..keys {
         let text = format!("{{\"revision\":\"\",\"number\":{number},\"padding\":\"{}\"}}", "x".repeat(body));
         let key = Bytes::from(format!("/registry/a/{number:05}"));
@@ -19,20 +19,25 @@ pub(crate) fn state(keys: usize, body: usize) -> mvcc::Snapshot {
     store.snapshot()
 }
 
-fn contents(keys: usize, body: usize) -> Contents {
+fn contents(keys: usize, body: usize) -> SnapshotContents {
     let settings = BTreeMap::from([("--cluster-cidr".to_owned(), "10.42.0.0/16".to_owned())]);
-    let header =
-        Header { node: "n".into(), created: 1_800_000_000, cluster: Some(u64::MAX), settings, ..Header::default() };
-    Contents { header, files: vec![("ca.key".to_owned(), "secret".to_owned())], state: state(keys, body) }
+    let header = SnapshotHeader {
+        node: "n".into(),
+        created: 1_800_000_000,
+        cluster: Some(u64::MAX),
+        settings,
+        ..SnapshotHeader::default()
+    };
+    SnapshotContents { header, files: vec![("ca.key".to_owned(), "secret".to_owned())], state: state(keys, body) }
 }
 
-fn written(contents: &Contents) -> Vec<u8> {
+fn written(contents: &SnapshotContents) -> Vec<u8> {
     let mut bytes = Vec::new();
     write(&mut bytes, contents, |_| Ok(())).unwrap();
     bytes
 }
 
-fn check(input: impl io::Read) -> Result<Header, ArchiveError> {
+fn check(input: impl io::Read) -> Result<SnapshotHeader, ArchiveError> {
     super::check(input, |_| Ok(()))
 }
 

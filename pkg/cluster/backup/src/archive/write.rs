@@ -1,7 +1,7 @@
 use std::io::{self, Write};
 
-use super::frame::{Frames, Kind};
-use super::{Contents, End, FORMAT, Header, MAGIC};
+use super::frame::{FrameKind, FrameWriter};
+use super::{EndFrame, FORMAT, MAGIC, SnapshotContents, SnapshotHeader};
 
 /// A frame of records is complete when it reaches this size.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
@@ -10,16 +10,16 @@ pub(super) const FRAME_BYTES: usize = 256 << 10;
 /// stop it.
 pub fn write(
     output: impl Write,
-    contents: &Contents,
+    contents: &SnapshotContents,
     mut step: impl FnMut(u64) -> io::Result<()>,
-) -> io::Result<Header> {
-    let Contents { header, files, state } = contents;
-    let header = Header { revision: state.revision().get(), objects: state.len() as u64, ..header.clone() };
-    let mut frames = Frames::new(output);
+) -> io::Result<SnapshotHeader> {
+    let SnapshotContents { header, files, state } = contents;
+    let header = SnapshotHeader { revision: state.revision().get(), objects: state.len() as u64, ..header.clone() };
+    let mut frames = FrameWriter::new(output);
     frames.raw(MAGIC)?;
     frames.raw(&FORMAT.to_le_bytes())?;
-    frames.push(Kind::Header, &serde_json::to_vec(&header)?)?;
-    frames.push(Kind::Keys, &serde_json::to_vec(files)?)?;
+    frames.push(FrameKind::Header, &serde_json::to_vec(&header)?)?;
+    frames.push(FrameKind::Keys, &serde_json::to_vec(files)?)?;
     let mut buffer = Vec::new();
     let mut value = Vec::new();
     let mut records = 0;
@@ -29,17 +29,17 @@ pub fn write(
         put_pair(&mut buffer, record.key(), &value);
         records += 1;
         if buffer.len() >= FRAME_BYTES {
-            frames.push(Kind::Records, &buffer)?;
+            frames.push(FrameKind::Records, &buffer)?;
             buffer.clear();
             step(records)?;
         }
     }
     if !buffer.is_empty() {
-        frames.push(Kind::Records, &buffer)?;
+        frames.push(FrameKind::Records, &buffer)?;
     }
     step(records)?;
-    let end = End { records, sha256: frames.sha256() };
-    frames.push(Kind::End, &serde_json::to_vec(&end)?)?;
+    let end = EndFrame { records, sha256: frames.sha256() };
+    frames.push(FrameKind::End, &serde_json::to_vec(&end)?)?;
     Ok(header)
 }
 

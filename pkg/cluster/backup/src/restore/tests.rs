@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use bytes::Bytes;
-use mvcc::{Limits, Operation, Store, Transaction};
+use mvcc::{HistoryLimits, Operation, Store, Transaction};
 
 use super::*;
-use crate::archive::Contents;
-use crate::archive::Header;
+use crate::archive::SnapshotContents;
+use crate::archive::SnapshotHeader;
 use crate::directory;
 
 const NOW: u64 = 1_795_000_000;
@@ -24,7 +24,7 @@ impl Site {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         let authority = root.path().join("authority");
-        let pki = pki::Pki::load_or_create(&authority, &pki::Options::default()).unwrap();
+        let pki = pki::Pki::load_or_create(&authority, &pki::PkiOptions::default()).unwrap();
         let mut files = pki.shared_files();
         files.push((TOKEN.to_owned(), "K10…::server:secret\n".to_owned()));
         let keys = [
@@ -35,16 +35,23 @@ impl Site {
             format!("{LEASES}/kube-system/somebody-else"),
             format!("{LEASES}/default/kube-scheduler"),
         ];
-        let store = Store::new(Limits::default());
+        let store = Store::new(HistoryLimits::default());
         for key in keys {
             let put = Operation::Put { key: key.into(), body: Bytes::new(), stamp_at: 0, attributes: Bytes::new() };
             store.apply(&Transaction { preconditions: Vec::new(), operations: vec![put] }, Instant::now());
         }
         let settings = BTreeMap::from([("--cluster-domain".to_owned(), "a.b".to_owned())]);
-        let header =
-            Header { node: "n".into(), created: 5, cluster: Some(7), earlier: vec![6], settings, ..Header::default() };
-        let contents = Contents { header, files, state: store.snapshot() };
-        let saved = directory::save(&root.path().join("snapshots"), "x", &contents, &crate::Saving::default()).unwrap();
+        let header = SnapshotHeader {
+            node: "n".into(),
+            created: 5,
+            cluster: Some(7),
+            earlier: vec![6],
+            settings,
+            ..SnapshotHeader::default()
+        };
+        let contents = SnapshotContents { header, files, state: store.snapshot() };
+        let saved =
+            directory::save(&root.path().join("snapshots"), "x", &contents, &crate::SaveHandle::default()).unwrap();
         let snapshot = root.path().join("snapshots").join(saved.name);
         Self { root, snapshot }
     }
@@ -53,7 +60,7 @@ impl Site {
         self.root.path().join(name)
     }
 
-    fn restore(&self, name: &str, now: u64) -> Result<Restored, Error> {
+    fn restore(&self, name: &str, now: u64) -> Result<RestoreOutcome, Error> {
         restore((&self.snapshot, open(&self.snapshot)?), None, &self.data(name), now, &mut drop)
     }
 }
@@ -200,8 +207,8 @@ async fn a_restore_interrupted_between_steps_changes_nothing() {
 #[test]
 fn a_reset_is_refused_while_others_run() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let there = Other { name: "there".into(), address: listener.local_addr().unwrap().to_string() };
-    let gone = |address: &str| Other { name: "gone".into(), address: address.into() };
+    let there = PeerMember { name: "there".into(), address: listener.local_addr().unwrap().to_string() };
+    let gone = |address: &str| PeerMember { name: "gone".into(), address: address.into() };
     refuse_others(&[gone(""), gone("127.0.0.1:1"), gone("no such host:2380")]).unwrap();
     let error = refuse_others(&[gone("127.0.0.1:1"), there.clone()]).unwrap_err().to_string();
     assert!(error.contains(&format!("there ({})", there.address)) && !error.contains("gone"), "{error}");

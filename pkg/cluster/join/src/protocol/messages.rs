@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::settings::SharedSettings;
-use super::{CLOCK_SKEW_MAX, Mismatch, version_skew};
+use super::{CLOCK_SKEW_MAX, ClusterMismatch, version_skew};
 
 /// What an agent must know about the cluster. Agents keep it on disk, to start without a server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,20 +57,22 @@ impl ClusterInfo {
     }
 
     /// Checks that an agent of version `own`, whose clock shows `now`, can join.
-    pub fn check_agent(&self, own: &str, now: u64) -> Result<(), Mismatch> {
+    pub fn check_agent(&self, own: &str, now: u64) -> Result<(), ClusterMismatch> {
         let skew = now.abs_diff(self.time);
         if skew > CLOCK_SKEW_MAX {
             let side = if now > self.time { "ahead of" } else { "behind" };
-            return Err(Mismatch::Clock { seconds: skew, side });
+            return Err(ClusterMismatch::Clock { seconds: skew, side });
         }
         version_skew::check_agent(own, &self.version)
     }
 
     /// Checks an agent's own `--flannel-backend`, if it has one.
-    pub fn check_backend(&self, own: Option<&str>) -> Result<(), Mismatch> {
+    pub fn check_backend(&self, own: Option<&str>) -> Result<(), ClusterMismatch> {
         let cluster = &self.flannel_backend;
         match own {
-            Some(own) if own != cluster => Err(Mismatch::Backend { own: own.to_owned(), cluster: cluster.clone() }),
+            Some(own) if own != cluster => {
+                Err(ClusterMismatch::Backend { own: own.to_owned(), cluster: cluster.clone() })
+            }
             _ => Ok(()),
         }
     }
@@ -81,7 +83,7 @@ impl ClusterInfo {
 pub struct ClusterInfoResponse {
     #[serde(flatten)]
     pub cluster: ClusterInfo,
-    pub lineage: Lineage,
+    pub lineage: ClusterLineage,
     /// The flags for virtual addresses, which servers compare when they start. Older servers do not send them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtual_addresses: Option<SharedSettings>,
@@ -92,7 +94,7 @@ pub struct ClusterInfoResponse {
 
 /// Identifies the cluster to servers that may belong to another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
+pub struct ClusterLineage {
     pub cluster: Option<u64>,
     /// The ids that the cluster had before it was restored or reset.
     pub earlier: Vec<u64>,
@@ -148,7 +150,7 @@ mod tests {
 
     #[test]
     fn older_agents_can_read_what_servers_say() {
-        let lineage = Lineage { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
+        let lineage = ClusterLineage { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
         let response = serde_json::to_value(ClusterInfoResponse {
             cluster: info(5),
             lineage,

@@ -10,7 +10,9 @@ pub mod messages;
 pub mod settings;
 pub mod version_skew;
 
-pub use messages::{ClusterInfo, ClusterInfoResponse, ClusterRanges, KeysRequest, Lineage, MemberRequest, SharedKeys};
+pub use messages::{
+    ClusterInfo, ClusterInfoResponse, ClusterLineage, ClusterRanges, KeysRequest, MemberRequest, SharedKeys,
+};
 pub use settings::SharedSettings;
 
 /// How far the clocks of two machines may differ, in seconds. Certificates start this long in the past.
@@ -23,7 +25,7 @@ pub const KEYS_KNOWN: &str = "coracle.dev/keys-known";
 
 /// Why a machine does not fit its cluster: the cause and the remedy, for the user who starts it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Mismatch {
+pub enum ClusterMismatch {
     #[error("this machine's clock is {seconds} s {side} the server's; set it (timedatectl set-ntp true) and try again")]
     Clock { seconds: u64, side: &'static str },
     #[error("--flannel-backend is {own}, the cluster has {cluster}: leave it out, agents get it from the servers")]

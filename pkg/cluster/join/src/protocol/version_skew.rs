@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/releases/version-skew-policy/>.
 
-use super::Mismatch;
+use super::ClusterMismatch;
 
 const SERVER_SKEW: u32 = 1;
 const AGENT_SKEW: u32 = 3;
@@ -15,18 +15,18 @@ fn major_minor(version: &str) -> Option<(u32, u32)> {
 }
 
 /// Checks that a server of version `own` can join servers of version `cluster`.
-pub fn check_server(own: &str, cluster: &str) -> Result<(), Mismatch> {
+pub fn check_server(own: &str, cluster: &str) -> Result<(), ClusterMismatch> {
     match (major_minor(own), major_minor(cluster)) {
         (Some((major, a)), Some((other, b))) if major == other && a.abs_diff(b) <= SERVER_SKEW => Ok(()),
-        _ => Err(Mismatch::ServerVersion { own: own.to_owned(), cluster: cluster.to_owned() }),
+        _ => Err(ClusterMismatch::ServerVersion { own: own.to_owned(), cluster: cluster.to_owned() }),
     }
 }
 
 /// Checks that an agent of version `own` can join servers of version `servers`.
-pub fn check_agent(own: &str, servers: &str) -> Result<(), Mismatch> {
+pub fn check_agent(own: &str, servers: &str) -> Result<(), ClusterMismatch> {
     match (major_minor(own), major_minor(servers)) {
         (Some((major, a)), Some((other, b))) if major == other && a <= b && b - a <= AGENT_SKEW => Ok(()),
-        _ => Err(Mismatch::AgentVersion { own: own.to_owned(), servers: servers.to_owned() }),
+        _ => Err(ClusterMismatch::AgentVersion { own: own.to_owned(), servers: servers.to_owned() }),
     }
 }
 

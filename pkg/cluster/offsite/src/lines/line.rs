@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use backup::Header;
-use backup::lineage::Start;
+use backup::SnapshotHeader;
+use backup::lineage::LineageStart;
 use jiff::Timestamp;
 
-use crate::line_id::Id;
+use crate::line_id::LineId;
 
 /// Two machines whose clocks seem closer than this count as agreeing: an upload can take as long.
 const SKEW_MIN: i64 = 30;
@@ -15,22 +15,22 @@ const SKEW_MIN: i64 = 30;
 const SPAN_MIN: i64 = 10;
 
 /// A snapshot or a segment.
-pub(crate) struct Trace<'a> {
+pub(crate) struct BackupEntry<'a> {
     pub revision: u64,
     /// Unix time in seconds, by the server's clock.
     pub time: i64,
     /// When the bucket got it, by its own clock.
     pub stored: Option<i64>,
     /// `None` for a segment.
-    pub header: Option<&'a Header>,
+    pub header: Option<&'a SnapshotHeader>,
     /// Whether servers see it, which have no recovery key.
     pub is_listed: bool,
 }
 
 /// The backups of a cluster between two restores.
 #[derive(Debug)]
-pub struct Line {
-    pub id: Id,
+pub struct BackupLine {
+    pub id: LineId,
     /// Its ancestors, newest first.
     pub earlier: Vec<u64>,
     pub nodes: BTreeSet<String>,
@@ -38,7 +38,7 @@ pub struct Line {
     pub revision: u64,
     /// The administrator has chosen another line.
     pub is_dropped: bool,
-    pub(super) start: Option<Start>,
+    pub(super) start: Option<LineageStart>,
     /// Like `revision`, without the snapshots that have no description.
     listed_revision: u64,
     first_revision: u64,
@@ -52,8 +52,8 @@ pub struct Line {
     has_upload_times: bool,
 }
 
-impl Line {
-    pub(super) fn new(id: u64, traces: &[Trace<'_>], is_dropped: bool) -> Self {
+impl BackupLine {
+    pub(super) fn new(id: u64, traces: &[BackupEntry<'_>], is_dropped: bool) -> Self {
         let headers = || traces.iter().filter_map(|trace| trace.header);
         let starts = headers().filter_map(|header| header.start.as_ref());
         let start = starts.max_by_key(|start| start.replaces.is_some()).cloned();
@@ -68,7 +68,7 @@ impl Line {
         let span = (-head.1).saturating_sub(first);
         let stored_span = stored().max().unwrap_or(0) - stored().min().unwrap_or(0);
         Self {
-            id: Id(id),
+            id: LineId(id),
             // Servers that joined under version 0.2.0 name no earlier IDs.
             earlier: headers().map(|header| &header.earlier).max_by_key(|ids| ids.len()).cloned().unwrap_or_default(),
             nodes: headers().map(|header| header.node.clone()).collect(),
@@ -126,14 +126,14 @@ impl Line {
     }
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for BackupLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.nodes.iter().map(String::as_str).collect::<Vec<_>>().join(", ").as_str() {
             "" => write!(f, "{} (no snapshot left", self.id)?,
             nodes => write!(f, "{} (on {nodes}", self.id)?,
         }
         match self.earlier.first() {
-            Some(parent) => write!(f, ", restored from {} at {}", Id(*parent), self.began_at())?,
+            Some(parent) => write!(f, ", restored from {} at {}", LineId(*parent), self.began_at())?,
             None => write!(f, ", backups since {}", self.began_at())?,
         }
         write!(f, ", last write at {})", self.last_write())

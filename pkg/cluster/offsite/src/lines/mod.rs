@@ -1,6 +1,6 @@
 //! Decides whose backups a restore takes.
 //!
-//! Each restore or reset gives the cluster a new ID, and so begins a new [`Line`] in the bucket. The new line records the
+//! Each restore or reset gives the cluster a new ID, and so begins a new [`BackupLine`] in the bucket. The new line records the
 //! last revision that each related line had there. A line that stays at that revision has ended. One that goes beyond
 //! it still had running servers, as production has during a drill. Then two lines are current, and only the
 //! administrator knows which one counts.
@@ -9,25 +9,30 @@ mod line;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use backup::lineage::Replaced;
+use backup::lineage::ReplacedCluster;
 use jiff::Timestamp;
 
-pub use self::line::Line;
-pub(crate) use self::line::Trace;
+pub(crate) use self::line::BackupEntry;
+pub use self::line::BackupLine;
 use crate::Error;
-pub use crate::line_id::{Id, NotAnId};
+pub use crate::line_id::{LineId, NotAnId};
 
-pub struct Lines {
+pub struct BackupLines {
     /// The bucket's folder, for messages.
     location: String,
     /// Oldest first.
-    all: Vec<Line>,
+    all: Vec<BackupLine>,
 }
 
-impl Lines {
-    pub(crate) fn new(location: String, traces: BTreeMap<u64, Vec<Trace<'_>>>, dropped: &BTreeSet<Id>) -> Self {
-        let line = |(id, traces): (&u64, &Vec<Trace<'_>>)| Line::new(*id, traces, dropped.contains(&Id(*id)));
-        let mut all: Vec<Line> = traces.iter().map(line).collect();
+impl BackupLines {
+    pub(crate) fn new(
+        location: String,
+        traces: BTreeMap<u64, Vec<BackupEntry<'_>>>,
+        dropped: &BTreeSet<LineId>,
+    ) -> Self {
+        let line =
+            |(id, traces): (&u64, &Vec<BackupEntry<'_>>)| BackupLine::new(*id, traces, dropped.contains(&LineId(*id)));
+        let mut all: Vec<BackupLine> = traces.iter().map(line).collect();
         all.sort_by_key(|line| (line.begun, line.revision));
         // A restore from the snapshot of a server that joined under version 0.2.0 knows only its parent.
         let known: BTreeMap<u64, Vec<u64>> = all.iter().map(|line| (line.id.0, line.earlier.clone())).collect();
@@ -44,29 +49,29 @@ impl Lines {
         Self { location, all }
     }
 
-    pub fn all(&self) -> &[Line] {
+    pub fn all(&self) -> &[BackupLine] {
         &self.all
     }
 
-    pub(crate) fn get(&self, cluster: u64) -> Option<&Line> {
+    pub(crate) fn get(&self, cluster: u64) -> Option<&BackupLine> {
         self.all.iter().find(|line| line.id.0 == cluster)
     }
 
-    pub(crate) fn named(&self, id: Id) -> Result<&Line, Error> {
+    pub(crate) fn named(&self, id: LineId) -> Result<&BackupLine, Error> {
         self.get(id.0).ok_or_else(|| Error::NoLine { location: self.location.clone(), line: id })
     }
 
     /// The lines that no other has ended, and that the administrator has not dropped.
-    pub fn current(&self) -> Vec<&Line> {
+    pub fn current(&self) -> Vec<&BackupLine> {
         self.current_among(|line| !line.is_dropped)
     }
 
-    fn current_among(&self, counts: impl Fn(&Line) -> bool) -> Vec<&Line> {
+    fn current_among(&self, counts: impl Fn(&BackupLine) -> bool) -> Vec<&BackupLine> {
         let counted = || self.all.iter().filter(|line| counts(line));
-        let can_be_restored = |line: &&Line| line.first_snapshot.is_some();
+        let can_be_restored = |line: &&BackupLine| line.first_snapshot.is_some();
         let is_ended =
-            |line: &Line| counted().filter(can_be_restored).any(|next| next.ends(line, are_related(next, line)));
-        let mut current: Vec<&Line> = counted().filter(|line| !is_ended(line)).collect();
+            |line: &BackupLine| counted().filter(can_be_restored).any(|next| next.ends(line, are_related(next, line)));
+        let mut current: Vec<&BackupLine> = counted().filter(|line| !is_ended(line)).collect();
         // A log without snapshots matters only if it has the newest writes, which a restore would then lack.
         let newest = current.iter().copied().filter(can_be_restored).map(|line| line.last).max();
         current.retain(|line| can_be_restored(line) || Some(line.last) > newest);
@@ -74,7 +79,7 @@ impl Lines {
     }
 
     /// The line that was the cluster at `wanted`, or is now.
-    pub(crate) fn at(&self, wanted: Option<Timestamp>) -> Result<&Line, Error> {
+    pub(crate) fn at(&self, wanted: Option<Timestamp>) -> Result<&BackupLine, Error> {
         let now = self.current();
         let Some(wanted) = wanted else {
             // If all lines are dropped, the chosen one has lost its backups.
@@ -83,7 +88,7 @@ impl Lines {
                 false => self.only(&now, Error::Empty),
             };
         };
-        let has_begun = |line: &Line| line.first_snapshot.is_some_and(|first| first < wanted.as_second());
+        let has_begun = |line: &BackupLine| line.first_snapshot.is_some_and(|first| first < wanted.as_second());
         let ancestors = match now[..] {
             [line] if has_begun(line) => return Ok(line),
             [line] => &line.earlier[..],
@@ -95,7 +100,7 @@ impl Lines {
         chosen.map_or_else(|| self.only(&then, Error::NoSnapshot), Ok)
     }
 
-    fn only<'a>(&self, lines: &[&'a Line], none: fn(String) -> Error) -> Result<&'a Line, Error> {
+    fn only<'a>(&self, lines: &[&'a BackupLine], none: fn(String) -> Error) -> Result<&'a BackupLine, Error> {
         match lines {
             [] => Err(none(self.location.clone())),
             [line] => Ok(line),
@@ -103,7 +108,7 @@ impl Lines {
         }
     }
 
-    fn several(&self, lines: &[&Line]) -> Error {
+    fn several(&self, lines: &[&BackupLine]) -> Error {
         Error::SeveralLines {
             location: self.location.clone(),
             lines: lines.iter().map(|line| line.to_string()).collect(),
@@ -112,9 +117,9 @@ impl Lines {
 
     /// The lines from which a cluster with these ancestors takes over: its relatives, and lines that have ended anyway.
     /// A foreign cluster in the same folder remains a second line.
-    pub(crate) fn replaced_by(&self, earlier: &[u64], own: Option<u64>) -> Vec<Replaced> {
+    pub(crate) fn replaced_by(&self, earlier: &[u64], own: Option<u64>) -> Vec<ReplacedCluster> {
         let current = self.current();
-        let is_replaced = |line: &&Line| {
+        let is_replaced = |line: &&BackupLine| {
             let is_own = own.is_some_and(|own| ids(line).any(|id| id == own));
             let has_ended = line.first_snapshot.is_some() && current.iter().all(|one| one.id != line.id);
             !is_own && (has_ended || ids(line).any(|id| earlier.contains(&id)))
@@ -123,12 +128,12 @@ impl Lines {
     }
 
     /// For a restore whose line the administrator has named: that settles it against all others.
-    pub(crate) fn all_replaced(&self) -> Vec<Replaced> {
+    pub(crate) fn all_replaced(&self) -> Vec<ReplacedCluster> {
         self.all.iter().map(replaced).collect()
     }
 
     /// Drops lines until `kept` is the only current one. Returns all dropped lines.
-    pub(crate) fn keep_only(&mut self, kept: Id) -> Result<BTreeSet<Id>, Error> {
+    pub(crate) fn keep_only(&mut self, kept: LineId) -> Result<BTreeSet<LineId>, Error> {
         if self.named(kept)?.first_snapshot.is_none() {
             return Err(Error::NoIntactSnapshot { line: kept, why: "it has none".to_owned() });
         }
@@ -145,16 +150,16 @@ impl Lines {
     }
 }
 
-fn ids(line: &Line) -> impl Iterator<Item = u64> {
+fn ids(line: &BackupLine) -> impl Iterator<Item = u64> {
     [line.id.0].into_iter().chain(line.earlier.iter().copied())
 }
 
-fn are_related(a: &Line, b: &Line) -> bool {
+fn are_related(a: &BackupLine, b: &BackupLine) -> bool {
     ids(a).any(|id| ids(b).any(|other| other == id))
 }
 
-fn replaced(line: &Line) -> Replaced {
-    Replaced { cluster: line.id.0, revision: line.revision }
+fn replaced(line: &BackupLine) -> ReplacedCluster {
+    ReplacedCluster { cluster: line.id.0, revision: line.revision }
 }
 
 #[cfg(test)]

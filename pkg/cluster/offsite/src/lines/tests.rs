@@ -1,7 +1,7 @@
 //! Histories of restores and drills, as the bucket shows them.
 
-use backup::Header;
-use backup::lineage::Start;
+use backup::SnapshotHeader;
+use backup::lineage::LineageStart;
 
 use super::*;
 
@@ -11,12 +11,12 @@ const ZERO: i64 = 1_800_000_000;
 #[derive(Default)]
 struct History {
     /// Cluster, revision, time, the bucket's time, and a snapshot's header.
-    objects: Vec<(u64, u64, i64, i64, Option<Header>)>,
+    objects: Vec<(u64, u64, i64, i64, Option<SnapshotHeader>)>,
     /// The present header of each cluster.
-    clusters: BTreeMap<u64, Header>,
+    clusters: BTreeMap<u64, SnapshotHeader>,
     /// How far each cluster's clock is ahead.
     skews: BTreeMap<u64, i64>,
-    dropped: BTreeSet<Id>,
+    dropped: BTreeSet<LineId>,
     /// The restores are those of version 0.2.0.
     is_old: bool,
     is_copy: bool,
@@ -31,8 +31,10 @@ impl History {
     }
 
     fn found(&mut self, id: u64) -> &mut Self {
-        self.clusters
-            .insert(id, Header { cluster: Some(id), node: format!("node-{id}"), revision: 1, ..Header::default() });
+        self.clusters.insert(
+            id,
+            SnapshotHeader { cluster: Some(id), node: format!("node-{id}"), revision: 1, ..SnapshotHeader::default() },
+        );
         self
     }
 
@@ -47,7 +49,7 @@ impl History {
     }
 
     fn snapshot(&mut self, id: u64, second: i64) -> &mut Self {
-        let header = Header { created: self.clock(id, second).cast_unsigned(), ..self.clusters[&id].clone() };
+        let header = SnapshotHeader { created: self.clock(id, second).cast_unsigned(), ..self.clusters[&id].clone() };
         self.objects.push((id, header.revision, self.clock(id, second), ZERO + second, Some(header)));
         self
     }
@@ -57,11 +59,11 @@ impl History {
         let from = self.clusters[&parent].clone();
         let time = self.clock(id, second).cast_unsigned();
         let earlier = [vec![parent], from.earlier].concat();
-        let start = Start { revision: 1, time, replaces: Some(self.lines().replaced_by(&earlier, None)) };
+        let start = LineageStart { revision: 1, time, replaces: Some(self.lines().replaced_by(&earlier, None)) };
         let header = self.found(id).clusters[&id].clone();
         let revision = backup::revision::after(from.revision, time);
         let start = (!self.is_old).then_some(start);
-        self.clusters.insert(id, Header { revision, earlier, start, ..header });
+        self.clusters.insert(id, SnapshotHeader { revision, earlier, start, ..header });
         self.snapshot(id, second + 2)
     }
 
@@ -72,18 +74,19 @@ impl History {
     }
 
     fn choose(&mut self, id: u64) -> &mut Self {
-        self.dropped = self.lines().keep_only(Id(id)).unwrap();
+        self.dropped = self.lines().keep_only(LineId(id)).unwrap();
         self
     }
 
-    fn lines(&self) -> Lines {
-        let mut traces = BTreeMap::<u64, Vec<Trace<'_>>>::new();
+    fn lines(&self) -> BackupLines {
+        let mut traces = BTreeMap::<u64, Vec<BackupEntry<'_>>>::new();
         for (id, revision, time, stored, header) in &self.objects {
             let stored = Some(if self.is_copy { ZERO + 99_000 } else { *stored });
-            let trace = Trace { revision: *revision, time: *time, stored, header: header.as_ref(), is_listed: true };
+            let trace =
+                BackupEntry { revision: *revision, time: *time, stored, header: header.as_ref(), is_listed: true };
             traces.entry(*id).or_default().push(trace);
         }
-        Lines::new("s3://b/f".to_owned(), traces, &self.dropped)
+        BackupLines::new("s3://b/f".to_owned(), traces, &self.dropped)
     }
 
     fn current(&self) -> Vec<u64> {

@@ -1,7 +1,7 @@
 //! The log archive of one line.
 
 use super::*;
-use crate::segments::Segment;
+use crate::segments::LogSegment;
 
 #[tokio::test]
 async fn a_stopping_archiver_uploads_the_last_changes() {
@@ -47,7 +47,7 @@ async fn beyond_the_retention_only_the_newest_base_stays_with_the_changes_after_
 #[tokio::test]
 async fn changes_that_the_store_has_forgotten_are_reported_as_a_gap() {
     let world = World::new().await;
-    let forgotten = Segment { from: 0, to: 0, ended: 0 };
+    let forgotten = LogSegment { from: 0, to: 0, ended: 0 };
     world.bucket().put(&forgotten.name(world.cluster()), b"x").await.unwrap();
     world.archive("a").await;
     assert_eq!(*world.reasons.lock().unwrap(), ["LogArchiveGap"]);

@@ -25,7 +25,7 @@ impl World {
     /// Runs the loops until status and restore are both fine.
     async fn heal(&self, log_retention: Option<Duration>) {
         self.serve(log_retention, eventually(async || self.problems().await.is_empty())).await;
-        let (found, findings) = self.fetch(Wanted::default()).await;
+        let (found, findings) = self.fetch(RestoreTarget::default()).await;
         assert_eq!(found.unwrap().archive.state.digest(), self.keeper.storage().state().digest());
         assert_eq!(findings.problems, [""; 0]);
     }
@@ -38,7 +38,7 @@ async fn a_damaged_snapshot_gives_way_to_an_older_one_and_is_replaced() {
         world.archive("a").await;
         let newest = world.upload("x").await.name;
         world.harm(&format!("{newest}.age"), harm).await;
-        let (found, findings) = world.fetch(Wanted::default()).await;
+        let (found, findings) = world.fetch(RestoreTarget::default()).await;
         assert_eq!(found.unwrap().archive.state.digest(), world.keeper.storage().state().digest());
         assert!(findings.problems[0].contains(&newest) && findings.problems[0].contains("/log-base-n-"), "{harm:?}");
         let listed = world.bucket().snapshots().await.unwrap();
@@ -59,7 +59,7 @@ async fn a_damaged_segment_fails_a_restore_and_leads_to_a_new_base() {
         world.harm(&segment, harm).await;
         let Err(Error::Incomplete { why, last }) = world.latest().await else { panic!("{harm:?} is not noticed") };
         assert!(why.contains(&segment) && world.problems().await.contains(&segment), "{harm:?}: {why}");
-        let found = world.fetch(Wanted { time: Some(last), line: None }).await.0.unwrap();
+        let found = world.fetch(RestoreTarget { time: Some(last), line: None }).await.0.unwrap();
         assert_eq!(found.archive.state.len(), at, "{harm:?}");
         world.heal(Some(HOUR)).await;
     }
@@ -101,7 +101,7 @@ async fn a_snapshot_is_used_without_its_description() {
         world.write("a").await;
         let newest = world.upload("y").await.name;
         world.harm(&format!("{newest}.json"), harm).await;
-        let (found, findings) = world.fetch(Wanted::default()).await;
+        let (found, findings) = world.fetch(RestoreTarget::default()).await;
         assert_eq!(found.unwrap().archive.state.len(), 1);
         assert!(findings.problems[0].contains("description"), "{:?}", findings.problems);
         world.bucket().delete_snapshot(&newest).await.unwrap();
@@ -127,7 +127,7 @@ async fn foreign_objects_are_left_alone() {
     for name in ["notes.txt", "package.json", "report-2030.json", "mine.age", "log/other/x.age", &in_log] {
         world.bucket().put(name, b"{}").await.unwrap();
     }
-    let (found, findings) = world.fetch(Wanted::default()).await;
+    let (found, findings) = world.fetch(RestoreTarget::default()).await;
     assert!(found.is_ok() && findings.problems.is_empty() && findings.notes.is_empty());
     assert_eq!((world.problems().await.as_str(), world.names().await.len()), ("", 1));
 }
@@ -138,7 +138,7 @@ async fn a_wrong_size_in_a_listing_is_no_damage() {
     world.upload("x").await;
     let survey = world.bucket().survey().await.unwrap();
     let snapshot = survey.snapshots_of(world.cluster())[0];
-    let listed = crate::objects::Object { size: 1, ..snapshot.data.clone().unwrap() };
+    let listed = crate::objects::BucketObject { size: 1, ..snapshot.data.clone().unwrap() };
     for _ in 0..2 {
         world.bucket().verify(&listed, snapshot.checksum.as_ref().unwrap(), false).await.unwrap();
     }

@@ -10,27 +10,27 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use backup::directory::Listed;
-use backup::schedule::Schedule;
+use backup::directory::ListedSnapshot;
+use backup::schedule::SnapshotSchedule;
 use backup::{SnapshotKeeper, keeper};
 use component_base::Shutdown;
 use jiff::Timestamp;
 use object_store::memory::InMemory;
 use serde_json::json;
-use storage::{Attributes, NewObject, Storage};
+use storage::{NewObject, SelectorAttributes, Storage};
 
-use crate::archiver::Archiver;
-use crate::moment::{self, Fetched, Findings, Wanted};
+use crate::archiver::LogArchiver;
+use crate::moment::{self, DamageReport, FetchedArchive, RestoreTarget};
 use crate::segments;
 use crate::uploader::Uploader;
-use crate::{Bucket, Error, Offsite, RecoveryKey};
+use crate::{Bucket, Error, OffsiteTarget, RecoveryKey};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A server with the node name `n`.
 struct World {
-    offsite: Offsite,
+    offsite: OffsiteTarget,
     keeper: SnapshotKeeper,
     key: Arc<RecoveryKey>,
     reasons: Mutex<Vec<String>>,
@@ -46,14 +46,14 @@ impl World {
         let bucket = Bucket::on(Arc::new(InMemory::new()), "b", "a/folder".into(), LIMIT);
         // As Windows saves it.
         let key = RecoveryKey::parse(&secret.replace('\n', "\r\n")).unwrap();
-        Self::open(directory, Offsite::new(bucket, [public].into()), Arc::new(key)).await
+        Self::open(directory, OffsiteTarget::new(bucket, [public].into()), Arc::new(key)).await
     }
 
-    async fn open(directory: tempfile::TempDir, offsite: Offsite, key: Arc<RecoveryKey>) -> Self {
+    async fn open(directory: tempfile::TempDir, offsite: OffsiteTarget, key: Arc<RecoveryKey>) -> Self {
         let server = directory.path().join("server");
-        let keeper = SnapshotKeeper::new(keeper::Source {
+        let keeper = SnapshotKeeper::new(keeper::SnapshotSource {
             storage: Storage::open(storage::Config::new(server.join("db"))).await.unwrap(),
-            pki: pki::Pki::load_or_create(&server.join("tls"), &pki::Options::default()).unwrap(),
+            pki: pki::Pki::load_or_create(&server.join("tls"), &pki::PkiOptions::default()).unwrap(),
             token: server.join("token"),
             directory: directory.path().join("snapshots"),
             node: "n".to_owned(),
@@ -64,13 +64,18 @@ impl World {
     }
 
     /// Another server with the same settings. Unless the restore `sees_bucket`, it is like one from a local file.
-    async fn restored(&self, wanted: Wanted, sees_bucket: bool) -> Self {
+    async fn restored(&self, wanted: RestoreTarget, sees_bucket: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let Fetched { archive, replaces } = self.fetch(wanted).await.0.unwrap();
+        let FetchedArchive { archive, replaces } = self.fetch(wanted).await.0.unwrap();
         let replaces = sees_bucket.then_some(replaces);
         let now = Timestamp::now().as_second().cast_unsigned();
         backup::drill::restore_and_open((Path::new("log"), archive), replaces, directory.path(), now).unwrap();
-        Self::open(directory, Offsite::new(self.bucket().clone(), self.offsite.recipients.clone()), self.key.clone()).await
+        Self::open(
+            directory,
+            OffsiteTarget::new(self.bucket().clone(), self.offsite.recipients.clone()),
+            self.key.clone(),
+        )
+        .await
     }
 
     fn bucket(&self) -> &Bucket {
@@ -82,14 +87,14 @@ impl World {
     }
 
     async fn write(&self, name: &str) {
-        let object = NewObject::encode(&json!({"metadata": {"name": name}}), Attributes::default());
+        let object = NewObject::encode(&json!({"metadata": {"name": name}}), SelectorAttributes::default());
         self.keeper.storage().create(&format!("/registry/things/{name}"), object).await.unwrap();
     }
 
     /// Saves and uploads a snapshot. Returns it with its name in the bucket.
-    async fn upload(&self, name: &str) -> Listed {
+    async fn upload(&self, name: &str) -> ListedSnapshot {
         let saved = self.keeper.save(name, Arc::default()).await.unwrap();
-        Listed { name: self.offsite.upload(&self.keeper, &saved).await.unwrap(), ..saved }
+        ListedSnapshot { name: self.offsite.upload(&self.keeper, &saved).await.unwrap(), ..saved }
     }
 
     fn report(&self) -> impl Fn(&str, &str) {
@@ -108,7 +113,7 @@ impl World {
         Uploader {
             offsite: self.offsite.clone(),
             keeper: self.keeper.clone(),
-            schedule: Schedule {
+            schedule: SnapshotSchedule {
                 next_time: |after: Timestamp| Some(after + HOUR),
                 name: "snapshot".to_owned(),
                 retention: 1,
@@ -121,8 +126,8 @@ impl World {
         }
     }
 
-    fn archiver(&self, interval: Duration) -> Archiver<impl Fn(&str, &str)> {
-        Archiver { offsite: self.offsite.clone(), keeper: self.keeper.clone(), interval, report: self.report() }
+    fn archiver(&self, interval: Duration) -> LogArchiver<impl Fn(&str, &str)> {
+        LogArchiver { offsite: self.offsite.clone(), keeper: self.keeper.clone(), interval, report: self.report() }
     }
 
     /// Runs the server's loops until `work` ends.
@@ -150,17 +155,17 @@ impl World {
 
     /// Whether this server's line gives its present state.
     async fn is_in_bucket(&self) -> bool {
-        let found = self.fetch(Wanted { time: None, line: Some(crate::lines::Id(self.cluster())) }).await.0;
+        let found = self.fetch(RestoreTarget { time: None, line: Some(crate::lines::LineId(self.cluster())) }).await.0;
         found.is_ok_and(|found| found.archive.state.digest() == self.keeper.storage().state().digest())
     }
 
-    async fn fetch(&self, wanted: Wanted) -> (Result<Fetched, Error>, Findings) {
-        let mut findings = Findings::default();
+    async fn fetch(&self, wanted: RestoreTarget) -> (Result<FetchedArchive, Error>, DamageReport) {
+        let mut findings = DamageReport::default();
         (moment::fetch(self.bucket(), &self.key, wanted, &mut findings, |_, _| {}).await, findings)
     }
 
     async fn latest(&self) -> Result<backup::Archive, Error> {
-        self.fetch(Wanted::default()).await.0.map(|found| found.archive)
+        self.fetch(RestoreTarget::default()).await.0.map(|found| found.archive)
     }
 
     /// What `coracle status` would say.

@@ -1,14 +1,14 @@
 //! Several lines in one bucket.
 
 use super::*;
-use crate::lines::Id;
+use crate::lines::LineId;
 
 #[tokio::test]
 async fn a_restore_takes_over_with_its_first_upload() {
     for sees_bucket in [true, false] {
         let old = World::new().await;
         old.archive("a").await;
-        let new = old.restored(Wanted::default(), sees_bucket).await;
+        let new = old.restored(RestoreTarget::default(), sees_bucket).await;
         if !sees_bucket {
             // The file is older than the end of the archive.
             old.archive("lost").await;
@@ -27,7 +27,7 @@ async fn a_snapshot_from_before_a_restore_may_arrive_after_it() {
     old.upload("x").await;
     old.write("a").await;
     let late = old.keeper.save("late", Arc::default()).await.unwrap();
-    let new = old.restored(Wanted::default(), true).await;
+    let new = old.restored(RestoreTarget::default(), true).await;
     new.upload("x").await;
     std::fs::copy(old.keeper.directory().join(&late.name), new.keeper.directory().join(&late.name)).unwrap();
     new.offsite.upload(&new.keeper, &late).await.unwrap();
@@ -38,7 +38,7 @@ async fn a_snapshot_from_before_a_restore_may_arrive_after_it() {
 async fn production_shows_itself_after_a_drill_and_loses_nothing() {
     let production = World::new().await;
     let first = production.upload("snapshot").await;
-    let drill = production.restored(Wanted::default(), true).await;
+    let drill = production.restored(RestoreTarget::default(), true).await;
     // It has the same node name, and keeps one snapshot.
     drill.serve(None, eventually(async || drill.is_in_bucket().await)).await;
     assert!(drill.bucket().prune(Some(drill.cluster()), "snapshot", "n", 1).await.unwrap().is_empty());
@@ -49,10 +49,10 @@ async fn production_shows_itself_after_a_drill_and_loses_nothing() {
     let asks = async || matches!(production.latest().await, Err(Error::SeveralLines { .. }));
     production.serve(None, eventually(asks)).await;
     assert!(production.has_reported("BackupLineConflict") && production.is_in_bucket().await);
-    assert!(production.problems().await.contains(&Id(drill.cluster()).to_string()));
+    assert!(production.problems().await.contains(&LineId(drill.cluster()).to_string()));
 
-    assert!(matches!(production.bucket().choose(Id(7)).await, Err(Error::NoLine { .. })));
-    production.bucket().choose(Id(production.cluster())).await.unwrap();
+    assert!(matches!(production.bucket().choose(LineId(7)).await, Err(Error::NoLine { .. })));
+    production.bucket().choose(LineId(production.cluster())).await.unwrap();
     drill.archive("only-in-the-drill").await;
     assert_eq!(production.latest().await.unwrap().header.cluster, Some(production.cluster()));
     assert!(production.problems().await.is_empty() && drill.problems().await.contains("has dropped"));
@@ -62,12 +62,12 @@ async fn production_shows_itself_after_a_drill_and_loses_nothing() {
 async fn a_restore_of_a_named_line_settles_the_question() {
     let production = World::new().await;
     production.archive("a").await;
-    let drill = production.restored(Wanted::default(), true).await;
+    let drill = production.restored(RestoreTarget::default(), true).await;
     // This write lies between the drill's restore and its start.
     production.archive("b").await;
     drill.archive("c").await;
     assert!(matches!(production.latest().await, Err(Error::SeveralLines { .. })));
-    let next = production.restored(Wanted { time: None, line: Some(Id(production.cluster())) }, true).await;
+    let next = production.restored(RestoreTarget { time: None, line: Some(LineId(production.cluster())) }, true).await;
     next.archive("c").await;
     assert_eq!(next.latest().await.unwrap().header.cluster, Some(next.cluster()));
 }

@@ -4,24 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller::lost_nodes;
-use failover::suspicion::{self, REPORT, Verdict};
+use failover::suspicion::{self, NodeVerdict, REPORT};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Taint};
 
-use crate::settings::Settings;
-use crate::snapshot::Snapshot;
+use crate::settings::FailoverSettings;
+use crate::snapshot::ClusterSnapshot;
 
 /// From a power cut to the taint of a suspected node.
 const SUSPICION: Duration = Duration::from_secs(5);
 
-pub struct Detection {
+pub struct LossDetection {
     /// The time until the node counts as lost, for spares and permits.
     pub after: Duration,
     pub is_mass_failure: bool,
     pub evicts: bool,
 }
 
-impl Detection {
-    pub fn of(lost: &str, snapshot: &Snapshot, settings: &Settings) -> Self {
+impl LossDetection {
+    pub fn of(lost: &str, snapshot: &ClusterSnapshot, settings: &FailoverSettings) -> Self {
         let afterwards = |(name, node): (&String, &Arc<Node>)| {
             if name == lost {
                 Arc::new(silent(node))
@@ -35,7 +35,7 @@ impl Detection {
         };
         let nodes: Vec<Arc<Node>> = snapshot.nodes.iter().map(afterwards).collect();
         let servers: Vec<&Node> = nodes.iter().map(|node| &**node).filter(|node| suspicion::is_server(node)).collect();
-        let is_suspected = Verdict::on(lost, &servers) == Verdict::Silent;
+        let is_suspected = NodeVerdict::on(lost, &servers) == NodeVerdict::Silent;
         Self {
             after: if is_suspected { SUSPICION } else { Duration::from_secs(settings.node_grace_seconds) },
             is_mass_failure: suspicion::is_mass_failure(&nodes),

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use controller::{QuotaUsage, lost_nodes};
 use failover::permit;
-use failover::spare::{self, Refusal};
-use failover::storage::Reach;
+use failover::spare::{self, SpareRefusal};
+use failover::storage::StorageScope;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::detection::Detection;
-use crate::fate::{Fate, NoSpare, Obstacle, Way};
+use super::detection::LossDetection;
+use crate::fate::{FailoverMethod, FailoverObstacle, NoSpare, PodForecast};
 use crate::images;
-use crate::placement::Placement;
-use crate::quota::{OldPod, Quotas};
-use crate::settings::Settings;
-use crate::snapshot::{ActivePod, Snapshot};
+use crate::placement::PlacementSimulator;
+use crate::quota::{OldPod, SimulatedQuotas};
+use crate::settings::FailoverSettings;
+use crate::snapshot::{ActivePod, ClusterSnapshot};
 
 /// For a new leader of the controllers, scheduling, and the start of a pod whose image is there.
 const START: Duration = Duration::from_secs(5);
@@ -28,20 +28,20 @@ pub struct LostPod<'a> {
 }
 
 /// What is known about a pod so far.
-enum Step {
-    Done(Fate),
+enum MoveStep {
+    Done(PodForecast),
     Spare,
     Permit,
     Eviction(NoSpare),
 }
 
-pub struct Moves<'a, 'b> {
-    snapshot: &'a Snapshot,
-    settings: &'a Settings,
+pub struct PodMoves<'a, 'b> {
+    snapshot: &'a ClusterSnapshot,
+    settings: &'a FailoverSettings,
     node: &'a str,
-    placement: &'a mut Placement<'b>,
-    quotas: Quotas<'a>,
-    detection: Detection,
+    placement: &'a mut PlacementSimulator<'b>,
+    quotas: SimulatedQuotas<'a>,
+    detection: LossDetection,
 }
 
 /// The kind of the pod's controller, if Kubernetes' own controllers know it.
@@ -55,86 +55,87 @@ fn is_part_of_node(pod: &ActivePod) -> bool {
 }
 
 /// `None` if the pod asks for no permit; otherwise whether it has one, or why not.
-fn permit_of(snapshot: &Snapshot, pod: &Pod) -> Option<Result<(), permit::Refusal>> {
+fn permit_of(snapshot: &ClusterSnapshot, pod: &Pod) -> Option<Result<(), permit::PermitRefusal>> {
     let node = snapshot.nodes.get(pod.spec.as_ref()?.node_name.as_ref()?)?;
     permit::is_asked(pod).then(|| permit::refusal(pod, node).map_or(Ok(()), Err))
 }
 
 /// Nothing moves, and the permits of all other nodes end too. Adds the pods that stop there.
-pub fn without_quorum<'a>(snapshot: &'a Snapshot, lost: &mut Vec<LostPod<'a>>, node: &str) -> Vec<Fate> {
+pub fn without_quorum<'a>(snapshot: &'a ClusterSnapshot, lost: &mut Vec<LostPod<'a>>, node: &str) -> Vec<PodForecast> {
     let stays = |pod: &LostPod<'_>| match is_part_of_node(pod.active) {
-        true => Fate::EndsWithNode,
-        false => Fate::StaysDown(Obstacle::NoQuorum),
+        true => PodForecast::EndsWithNode,
+        false => PodForecast::StaysDown(FailoverObstacle::NoQuorum),
     };
-    let mut fates: Vec<Fate> = lost.iter().map(stays).collect();
+    let mut fates: Vec<PodForecast> = lost.iter().map(stays).collect();
     for active in snapshot.pods.iter().filter(|pod| pod.scheduled.node_name != node) {
         if let Some(whole) = active.whole.as_deref().filter(|whole| permit_of(snapshot, whole) == Some(Ok(()))) {
             lost.push(LostPod { active, whole, has_successor: false });
-            fates.push(Fate::StaysDown(Obstacle::PermitEnds));
+            fates.push(PodForecast::StaysDown(FailoverObstacle::PermitEnds));
         }
     }
     fates
 }
 
-impl<'a, 'b> Moves<'a, 'b> {
+impl<'a, 'b> PodMoves<'a, 'b> {
     pub fn new(
-        snapshot: &'a Snapshot,
-        settings: &'a Settings,
+        snapshot: &'a ClusterSnapshot,
+        settings: &'a FailoverSettings,
         usage: &'a dyn QuotaUsage,
         node: &'a str,
-        placement: &'a mut Placement<'b>,
+        placement: &'a mut PlacementSimulator<'b>,
     ) -> Self {
-        let detection = Detection::of(node, snapshot, settings);
-        Self { snapshot, settings, node, placement, quotas: Quotas::new(&snapshot.quotas, usage), detection }
+        let detection = LossDetection::of(node, snapshot, settings);
+        Self { snapshot, settings, node, placement, quotas: SimulatedQuotas::new(&snapshot.quotas, usage), detection }
     }
 
     /// The fates are parallel to `pods`.
-    pub fn play(mut self, pods: &[LostPod<'_>]) -> Vec<Fate> {
-        let mut steps: Vec<Step> = pods.iter().map(|pod| self.first_step(pod)).collect();
-        for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, Step::Spare)) {
+    pub fn play(mut self, pods: &[LostPod<'_>]) -> Vec<PodForecast> {
+        let mut steps: Vec<MoveStep> = pods.iter().map(|pod| self.first_step(pod)).collect();
+        for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, MoveStep::Spare)) {
             *step = self.spare(pod);
         }
-        for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, Step::Permit)) {
+        for (pod, step) in pods.iter().zip(&mut steps).filter(|(_, step)| matches!(step, MoveStep::Permit)) {
             self.placement.remove(&pod.active.scheduled);
             let wait = self.snapshot.nodes.get(self.node).map(|node| permit::moves_after(node)).unwrap_or_default();
-            *step = Step::Done(
-                self.replace(pod, self.detection.after + wait + START, Way::Permit).unwrap_or_else(Fate::StaysDown),
+            *step = MoveStep::Done(
+                self.replace(pod, self.detection.after + wait + START, FailoverMethod::Permit)
+                    .unwrap_or_else(PodForecast::StaysDown),
             );
         }
         let last = |(pod, step)| match step {
-            Step::Done(fate) => fate,
-            Step::Eviction(why) => self.evict(pod, why).unwrap_or_else(Fate::StaysDown),
-            Step::Spare | Step::Permit => unreachable!("these have moved above"),
+            MoveStep::Done(fate) => fate,
+            MoveStep::Eviction(why) => self.evict(pod, why).unwrap_or_else(PodForecast::StaysDown),
+            MoveStep::Spare | MoveStep::Permit => unreachable!("these have moved above"),
         };
         pods.iter().zip(steps).map(last).collect()
     }
 
-    fn first_step(&self, pod: &LostPod<'_>) -> Step {
-        let down = |obstacle| Step::Done(Fate::StaysDown(obstacle));
+    fn first_step(&self, pod: &LostPod<'_>) -> MoveStep {
+        let down = |obstacle| MoveStep::Done(PodForecast::StaysDown(obstacle));
         if is_part_of_node(pod.active) {
-            return Step::Done(Fate::EndsWithNode);
+            return MoveStep::Done(PodForecast::EndsWithNode);
         }
-        let Some(controller) = &pod.active.controller else { return down(Obstacle::BarePod) };
+        let Some(controller) = &pod.active.controller else { return down(FailoverObstacle::BarePod) };
         if let Some(claim) = self.local_claim(pod) {
-            return down(Obstacle::LocalVolume(claim));
+            return down(FailoverObstacle::LocalVolume(claim));
         }
         let Some(owner) = self.snapshot.owner(pod.active) else {
-            return Step::Done(Fate::Unknown(controller.kind.clone()));
+            return MoveStep::Done(PodForecast::Unknown(controller.kind.clone()));
         };
         if owner.names_a_node {
-            return down(Obstacle::NodeName);
+            return down(FailoverObstacle::NodeName);
         }
         if owner.has_no_retries {
-            return down(Obstacle::JobFails);
+            return down(FailoverObstacle::JobFails);
         }
         let is_stateful = controller.kind == "StatefulSet";
         match permit_of(self.snapshot, pod.whole) {
-            Some(Ok(())) => Step::Permit,
-            Some(Err(why)) if is_stateful => down(Obstacle::PermitRefused(why)),
-            None if is_stateful => down(Obstacle::NoPermit),
-            _ if owner.waits_for_the_end => down(Obstacle::JobWaits),
-            Some(Err(why)) => Step::Eviction(NoSpare::PermitRefused(why)),
-            None => self.no_spare(pod).map_or(Step::Spare, Step::Eviction),
+            Some(Ok(())) => MoveStep::Permit,
+            Some(Err(why)) if is_stateful => down(FailoverObstacle::PermitRefused(why)),
+            None if is_stateful => down(FailoverObstacle::NoPermit),
+            _ if owner.waits_for_the_end => down(FailoverObstacle::JobWaits),
+            Some(Err(why)) => MoveStep::Eviction(NoSpare::PermitRefused(why)),
+            None => self.no_spare(pod).map_or(MoveStep::Spare, MoveStep::Eviction),
         }
     }
 
@@ -160,7 +161,9 @@ impl<'a, 'b> Moves<'a, 'b> {
         let name = &pod.active.scheduled.metadata.namespace;
         let namespace = self.snapshot.namespaces.get(name).unwrap_or(&unknown);
         match spare::refusal(deployment, namespace, self.settings.default_toleration_seconds.into()) {
-            Some(Refusal::WritableVolume(volume)) if self.is_host_path(pod, &volume) => Some(NoSpare::HostPath(volume)),
+            Some(SpareRefusal::WritableVolume(volume)) if self.is_host_path(pod, &volume) => {
+                Some(NoSpare::HostPath(volume))
+            }
             Some(refusal) => Some(NoSpare::Refused(refusal)),
             None if !self.settings.makes_spares => Some(NoSpare::SwitchedOff),
             None if self.detection.is_mass_failure => Some(NoSpare::MassFailure),
@@ -172,40 +175,40 @@ impl<'a, 'b> Moves<'a, 'b> {
         let namespace = &pod.active.scheduled.metadata.namespace;
         let bound = |claim: &str| self.snapshot.bound(namespace, claim).map(|(volume, _)| volume);
         let mut volumes = pod.whole.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        volumes.any(|volume| volume.name == name && Reach::of(volume, bound) == Reach::HostPath)
+        volumes.any(|volume| volume.name == name && StorageScope::of(volume, bound) == StorageScope::HostPath)
     }
 
-    fn spare(&mut self, pod: &LostPod<'_>) -> Step {
+    fn spare(&mut self, pod: &LostPod<'_>) -> MoveStep {
         if let Some(quota) = self.refusing_quota(pod, OldPod::Counts) {
-            return Step::Eviction(NoSpare::Quota(quota));
+            return MoveStep::Eviction(NoSpare::Quota(quota));
         }
         if let Some(claim) = self.attached_claim(pod) {
-            return Step::Done(Fate::StaysDown(Obstacle::AttachedVolume(claim)));
+            return MoveStep::Done(PodForecast::StaysDown(FailoverObstacle::AttachedVolume(claim)));
         }
-        match self.replace(pod, self.detection.after + START, Way::Spare) {
+        match self.replace(pod, self.detection.after + START, FailoverMethod::Spare) {
             Ok(fate) => {
                 self.charge(pod, OldPod::Counts);
-                Step::Done(fate)
+                MoveStep::Done(fate)
             }
             // It may fit when the old pod is being deleted.
-            Err(Obstacle::NoMatchingNode(reasons)) => Step::Eviction(NoSpare::Placement(reasons)),
-            Err(obstacle) => Step::Done(Fate::StaysDown(obstacle)),
+            Err(FailoverObstacle::NoMatchingNode(reasons)) => MoveStep::Eviction(NoSpare::Placement(reasons)),
+            Err(obstacle) => MoveStep::Done(PodForecast::StaysDown(obstacle)),
         }
     }
 
     /// The old pod stays in the API until its node confirms its end, and so keeps its volumes and its name.
-    fn evict(&mut self, pod: &LostPod<'_>, why: NoSpare) -> Result<Fate, Obstacle> {
+    fn evict(&mut self, pod: &LostPod<'_>, why: NoSpare) -> Result<PodForecast, FailoverObstacle> {
         let spec = pod.whole.spec.as_ref();
         let tolerations = spec.and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
-        let tolerated = lost_nodes::tolerated(tolerations).ok_or(Obstacle::NeverEvicted)?;
+        let tolerated = lost_nodes::tolerated(tolerations).ok_or(FailoverObstacle::NeverEvicted)?;
         if !self.detection.evicts && self.snapshot.nodes.len() > 1 {
-            return Err(Obstacle::EvictionsHalted);
+            return Err(FailoverObstacle::EvictionsHalted);
         }
         if let Some(claim) = self.attached_claim(pod) {
-            return Err(Obstacle::AttachedVolume(claim));
+            return Err(FailoverObstacle::AttachedVolume(claim));
         }
         if let Some(quota) = self.refusing_quota(pod, OldPod::Expired) {
-            return Err(Obstacle::Quota(quota));
+            return Err(FailoverObstacle::Quota(quota));
         }
         let mut after = Duration::from_secs(self.settings.node_grace_seconds).saturating_add(tolerated);
         if self.refusing_quota(pod, OldPod::Counts).is_some() {
@@ -213,7 +216,7 @@ impl<'a, 'b> Moves<'a, 'b> {
             after = after.saturating_add(Duration::from_secs(grace.unsigned_abs()));
         }
         self.placement.evict(&pod.active.scheduled, pod.whole);
-        let fate = self.replace(pod, after, Way::Eviction(why))?;
+        let fate = self.replace(pod, after, FailoverMethod::Eviction(why))?;
         self.charge(pod, OldPod::Expired);
         Ok(fate)
     }
@@ -238,12 +241,17 @@ impl<'a, 'b> Moves<'a, 'b> {
     }
 
     /// Gives the replacement a node. One that lacks its image takes room all the same.
-    fn replace(&mut self, pod: &LostPod<'_>, after: Duration, way: Way) -> Result<Fate, Obstacle> {
+    fn replace(
+        &mut self,
+        pod: &LostPod<'_>,
+        after: Duration,
+        way: FailoverMethod,
+    ) -> Result<PodForecast, FailoverObstacle> {
         let place = self.placement.find(pod.whole)?;
         let lacking = images::obstacle(self.snapshot, pod.whole, &place.candidates, self.settings.shares_images);
         let victims = place.victims.iter().map(|victim| &victim.metadata);
         let preempts = victims.map(|victim| format!("{}/{}", victim.namespace, victim.name)).collect();
         self.placement.take(place);
-        lacking.map_or(Ok(Fate::Returns { after, way, preempts }), Err)
+        lacking.map_or(Ok(PodForecast::Returns { after, way, preempts }), Err)
     }
 }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::{Cluster, owned_by};
 use crate::events::waiting_pods;
-use crate::settings::Server;
-use crate::snapshot::Focus;
+use crate::settings::StoreMember;
+use crate::snapshot::NodeFocus;
 
 const SPARE: &str = "Returns Spare 10";
 
@@ -105,7 +105,7 @@ fn only_a_permit_that_the_node_has_confirmed_moves_a_pod() {
 fn the_end_of_the_quorum_stops_pods_with_permits_on_other_nodes() {
     let mut cluster = asking("b", json!({"pods": {"pods/w-0": "Network"}}));
     cluster.servers =
-        ["a", "b", "c"].map(|name| Server { name: name.into(), voter: true, reachable: name != "c" }).into();
+        ["a", "b", "c"].map(|name| StoreMember { name: name.into(), voter: true, reachable: name != "c" }).into();
     assert_eq!(cluster.verdict("w").message, "no quorum of the servers is left to renew its permit");
 }
 
@@ -147,7 +147,7 @@ fn spares_take_the_room_first_and_each_loss_starts_afresh() {
     assert_eq!(cluster.fate("late"), SPARE);
     assert_eq!(cluster.verdict("early").message, "no other node has room for it (2 Insufficient cpu)");
     for (place, node) in ["a", "b", "c"].into_iter().enumerate() {
-        let alone = cluster.report_on(Focus::Nodes([node.to_owned()].into()));
+        let alone = cluster.report_on(NodeFocus::Nodes([node.to_owned()].into()));
         assert_eq!(json!(alone.nodes), json!([cluster.report().nodes[place]]));
     }
 }
@@ -236,9 +236,9 @@ fn nothing_moves_without_a_quorum() {
         (&["a", "b", "c"], "c", "StaysDown NoMajority"),
     ] {
         let mut cluster = Cluster::of(&["a", "b"]);
-        let server = |name: &&str| Server { name: (*name).to_owned(), voter: true, reachable: *name != down };
+        let server = |name: &&str| StoreMember { name: (*name).to_owned(), voter: true, reachable: *name != down };
         cluster.servers = voters.iter().map(server).collect();
-        cluster.servers.push(Server { name: "without-vote".into(), voter: false, reachable: true });
+        cluster.servers.push(StoreMember { name: "without-vote".into(), voter: false, reachable: true });
         cluster.single("w", json!({})).workload("Deployment", "two", &["a", "b"], json!({}));
         assert_eq!([cluster.fate("w"), cluster.fate("two")], [expected, "StaysUp Replicas"], "{voters:?} {down}");
     }

@@ -14,7 +14,7 @@ const KEPT_MAX: usize = 300;
 
 /// What an autoscaler did recently.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct ScalingHistory {
     recommendations: Vec<(Instant, i32)>,
     /// Positive when the number grew.
     changes: Vec<(Instant, i32)>,
@@ -25,7 +25,7 @@ pub type Why = (&'static str, &'static str);
 
 /// A permitted number of replicas.
 #[derive(Debug, PartialEq)]
-pub struct Settled {
+pub struct NormalizedReplicas {
     pub replicas: i32,
     /// For the condition `AbleToScale`.
     pub stabilized: Why,
@@ -35,7 +35,7 @@ pub struct Settled {
 
 /// The range of an autoscaler.
 #[derive(Clone, Copy, Debug)]
-pub struct Range {
+pub struct ReplicaRange {
     pub min: i32,
     pub max: i32,
 }
@@ -56,7 +56,7 @@ const UP_LIMIT: Why = ("ScaleUpLimit", "the desired replica count is increasing 
 const DOWN_LIMIT: Why =
     ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate");
 
-impl History {
+impl ScalingHistory {
     /// Begins with the present number, so that a restart of the controller does not shrink anything at once.
     pub fn begin(current: i32, now: Instant) -> Self {
         Self { recommendations: vec![(now, current)], changes: Vec::new() }
@@ -72,9 +72,9 @@ impl History {
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
         current: i32,
         desired: i32,
-        range: Range,
+        range: ReplicaRange,
         now: Instant,
-    ) -> Settled {
+    ) -> NormalizedReplicas {
         let up = behavior.and_then(|behavior| behavior.scale_up.as_ref());
         let down = behavior.and_then(|behavior| behavior.scale_down.as_ref());
         let stable = self.stabilize(up, down, current, desired, now);
@@ -95,7 +95,7 @@ impl History {
             () if stable > most => (most, (true, above)),
             () => (stable, (false, WITHIN)),
         };
-        Settled { replicas, stabilized, limited }
+        NormalizedReplicas { replicas, stabilized, limited }
     }
 
     /// Returns the most careful recommendation of the recent past, and remembers this one.

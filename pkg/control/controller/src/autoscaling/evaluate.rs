@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use apimachinery::quantity::{Format, Quantity as Amount};
+use apimachinery::quantity::{Quantity as Amount, QuantityFormat};
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, ExternalMetricStatus, HorizontalPodAutoscalerSpec, MetricSpec, MetricStatus,
@@ -12,17 +12,17 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::error::AutoscalerError;
-use super::replicas::{self, Proposal, Samples, Tolerance};
-use super::report::Report;
-use super::{Autoscaler, Target, metrics};
+use super::replicas::{self, ReplicaProposal, Samples, ScalingTolerance};
+use super::report::AutoscalerReport;
+use super::{Autoscaler, ScaleTarget, metrics};
 
 /// A change of less than a tenth is not worth it.
 const TOLERANCE: f64 = 0.1;
 
-pub struct Evaluation<'a> {
+pub struct MetricEvaluation<'a> {
     pub autoscaler: &'a Autoscaler,
     pub namespace: &'a str,
-    pub target: &'a Target,
+    pub target: &'a ScaleTarget,
     pub pods: &'a [Pod],
 }
 
@@ -36,10 +36,10 @@ fn milli(quantity: &Quantity) -> i64 {
 }
 
 fn quantity(milli: i64) -> Quantity {
-    Quantity(Amount::from_milli(milli, Format::DecimalSi).to_string())
+    Quantity(Amount::from_milli(milli, QuantityFormat::DecimalSi).to_string())
 }
 
-fn current(proposal: &Proposal) -> MetricValueStatus {
+fn current(proposal: &ReplicaProposal) -> MetricValueStatus {
     MetricValueStatus {
         average_utilization: proposal.utilization,
         average_value: Some(quantity(proposal.average)),
@@ -52,12 +52,12 @@ fn value(milli: i64) -> MetricValueStatus {
 }
 
 /// The tolerances of an autoscaler.
-fn tolerance(spec: &HorizontalPodAutoscalerSpec) -> Tolerance {
+fn tolerance(spec: &HorizontalPodAutoscalerSpec) -> ScalingTolerance {
     let behavior = spec.behavior.as_ref();
     let up = behavior.and_then(|behavior| behavior.scale_up.as_ref()?.tolerance.as_ref());
     let down = behavior.and_then(|behavior| behavior.scale_down.as_ref()?.tolerance.as_ref());
     let share = |given: Option<&Quantity>| given.map_or(TOLERANCE, |given| milli(given) as f64 / 1000.0);
-    Tolerance { up: share(up), down: share(down) }
+    ScalingTolerance { up: share(up), down: share(down) }
 }
 
 /// The requests of each pod, or of one container in each. A pod's own request stands for those of its containers.
@@ -93,10 +93,14 @@ pub(super) fn requests(
     pods.iter().map(of_pod).collect()
 }
 
-impl Evaluation<'_> {
+impl MetricEvaluation<'_> {
     /// Returns the largest number that a metric asks for, and the metric's name. If a metric fails, the others may only
     /// let the number grow.
-    pub async fn of_all(&self, spec: &HorizontalPodAutoscalerSpec, report: &mut Report) -> Option<(i32, String)> {
+    pub async fn of_all(
+        &self,
+        spec: &HorizontalPodAutoscalerSpec,
+        report: &mut AutoscalerReport,
+    ) -> Option<(i32, String)> {
         let metrics = spec.metrics.as_deref().unwrap_or_default();
         let mut best: Option<(i32, String)> = None;
         let mut statuses = Vec::new();
@@ -127,7 +131,7 @@ impl Evaluation<'_> {
         Some(best)
     }
 
-    async fn of(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, Failure> {
+    async fn of(&self, metric: &MetricSpec, tolerance: ScalingTolerance) -> Result<Evaluated, Failure> {
         match metric.type_.as_str() {
             "Resource" => self.resource(metric, tolerance).await.map_err(|why| ("FailedGetResourceMetric", why)),
             "ContainerResource" => {
@@ -143,10 +147,10 @@ impl Evaluation<'_> {
     fn by_pods(
         &self,
         samples: &Samples,
-        target: &replicas::Target,
+        target: &replicas::UsageTarget,
         is_cpu: bool,
-        tolerance: Tolerance,
-    ) -> Result<Proposal, AutoscalerError> {
+        tolerance: ScalingTolerance,
+    ) -> Result<ReplicaProposal, AutoscalerError> {
         replicas::by_pods(self.target.replicas, self.pods, samples, target, is_cpu, tolerance, Timestamp::now())
     }
 
@@ -156,13 +160,15 @@ impl Evaluation<'_> {
         resource: &str,
         container: Option<&str>,
         target: &MetricTarget,
-        tolerance: Tolerance,
-    ) -> Result<Proposal, AutoscalerError> {
+        tolerance: ScalingTolerance,
+    ) -> Result<ReplicaProposal, AutoscalerError> {
         let client = self.autoscaler.client();
         let samples = metrics::of_resource(client, self.namespace, &self.target.selector, resource, container).await?;
         let target = match (&target.average_value, target.average_utilization) {
-            (Some(average), _) => replicas::Target::Average(milli(average)),
-            (None, Some(percent)) => replicas::Target::Utilization(percent, requests(self.pods, resource, container)?),
+            (Some(average), _) => replicas::UsageTarget::Average(milli(average)),
+            (None, Some(percent)) => {
+                replicas::UsageTarget::Utilization(percent, requests(self.pods, resource, container)?)
+            }
             _ => {
                 return Err(AutoscalerError::NoResourceTarget);
             }
@@ -170,7 +176,7 @@ impl Evaluation<'_> {
         self.by_pods(&samples, &target, resource == "cpu", tolerance)
     }
 
-    async fn resource(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+    async fn resource(&self, metric: &MetricSpec, tolerance: ScalingTolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.resource.as_ref().ok_or(AutoscalerError::NoSource)?;
         let failed = |cause| AutoscalerError::Utilization { resource: source.name.clone(), cause: Box::new(cause) };
         let proposal = self.usage(&source.name, None, &source.target, tolerance).await.map_err(failed)?;
@@ -180,7 +186,7 @@ impl Evaluation<'_> {
         Ok((proposal.replicas, format!("{} resource{of_request}", source.name), status))
     }
 
-    async fn container(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+    async fn container(&self, metric: &MetricSpec, tolerance: ScalingTolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.container_resource.as_ref().ok_or(AutoscalerError::NoSource)?;
         let failed = |cause| AutoscalerError::Utilization { resource: source.name.clone(), cause: Box::new(cause) };
         let container = Some(source.container.as_str());
@@ -199,13 +205,13 @@ impl Evaluation<'_> {
         Ok((proposal.replicas, format!("{} container resource{of_request}", source.name), status))
     }
 
-    async fn custom(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+    async fn custom(&self, metric: &MetricSpec, tolerance: ScalingTolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.pods.as_ref().ok_or(AutoscalerError::NoSource)?;
         let name = &source.metric.name;
         let selector = source.metric.selector.as_ref();
         let client = self.autoscaler.client();
         let samples = metrics::of_pods(client, self.namespace, &self.target.selector, name, selector).await?;
-        let target = replicas::Target::Average(source.target.average_value.as_ref().map_or(0, milli));
+        let target = replicas::UsageTarget::Average(source.target.average_value.as_ref().map_or(0, milli));
         let proposal = self.by_pods(&samples, &target, false, tolerance)?;
         let status = PodsMetricStatus { metric: source.metric.clone(), current: current(&proposal) };
         let status = MetricStatus { type_: "Pods".to_owned(), pods: Some(status), ..MetricStatus::default() };
@@ -217,7 +223,7 @@ impl Evaluation<'_> {
         &self,
         total: i64,
         target: &MetricTarget,
-        tolerance: Tolerance,
+        tolerance: ScalingTolerance,
     ) -> Result<(i32, MetricValueStatus), AutoscalerError> {
         let running = self.target.scale["status"]["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or(0);
         match (&target.value, &target.average_value) {
@@ -233,7 +239,7 @@ impl Evaluation<'_> {
         }
     }
 
-    async fn object(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+    async fn object(&self, metric: &MetricSpec, tolerance: ScalingTolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.object.as_ref().ok_or(AutoscalerError::NoSource)?;
         let object = &source.described_object;
         let name = &source.metric.name;
@@ -250,7 +256,7 @@ impl Evaluation<'_> {
         Ok((replicas, format!("{} metric {name}", object.kind), status))
     }
 
-    async fn external(&self, metric: &MetricSpec, tolerance: Tolerance) -> Result<Evaluated, AutoscalerError> {
+    async fn external(&self, metric: &MetricSpec, tolerance: ScalingTolerance) -> Result<Evaluated, AutoscalerError> {
         let source = metric.external.as_ref().ok_or(AutoscalerError::NoSource)?;
         let name = &source.metric.name;
         let selector = source.metric.selector.as_ref();

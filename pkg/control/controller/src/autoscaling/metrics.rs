@@ -12,21 +12,21 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::error::AutoscalerError;
-use super::replicas::{Sample, Samples};
+use super::replicas::{PodSample, Samples};
 use crate::skeleton::Error;
 
 /// The window of custom metrics that name none.
 const WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Deserialize)]
-struct List<T> {
+struct MetricList<T> {
     #[serde(default = "Vec::new")]
     items: Vec<T>,
 }
 
 #[derive(Deserialize)]
 struct PodMetrics {
-    metadata: Name,
+    metadata: ObjectName,
     timestamp: Timestamp,
     #[serde(default)]
     window: String,
@@ -35,7 +35,7 @@ struct PodMetrics {
 }
 
 #[derive(Default, Deserialize)]
-struct Name {
+struct ObjectName {
     #[serde(default)]
     name: String,
 }
@@ -52,7 +52,7 @@ struct ContainerMetrics {
 #[serde(rename_all = "camelCase")]
 struct MetricValue {
     #[serde(default)]
-    described_object: Name,
+    described_object: ObjectName,
     value: String,
     timestamp: Timestamp,
     window_seconds: Option<u64>,
@@ -60,7 +60,7 @@ struct MetricValue {
 
 async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
     let text = raw::get(client, path).await?;
-    let list: List<T> = serde_json::from_str(&text)?;
+    let list: MetricList<T> = serde_json::from_str(&text)?;
     Ok(list.items)
 }
 
@@ -112,7 +112,7 @@ pub async fn of_resource(
         let values = values.filter(|values| !values.is_empty())?;
         let window = apimachinery::duration::parse_go_duration(&pod.window).and_then(|nanos| u64::try_from(nanos).ok());
         let window = window.map_or(WINDOW, Duration::from_nanos);
-        Some((pod.metadata.name, Sample { value: values.iter().sum(), at: pod.timestamp, window }))
+        Some((pod.metadata.name, PodSample { value: values.iter().sum(), at: pod.timestamp, window }))
     };
     Ok(pods.into_iter().filter_map(sample).collect())
 }
@@ -137,7 +137,7 @@ pub async fn of_pods(
     })?;
     let sample = |one: MetricValue| {
         let window = one.window_seconds.map_or(WINDOW, Duration::from_secs);
-        Some((one.described_object.name, Sample { value: milli(&one.value)?, at: one.timestamp, window }))
+        Some((one.described_object.name, PodSample { value: milli(&one.value)?, at: one.timestamp, window }))
     };
     Ok(values.into_iter().filter_map(sample).collect())
 }

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Change, Client, EventType, ObjectKey, Scope, Store, WorkQueue};
+use client::{Client, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
@@ -25,12 +25,12 @@ use kube::api::ListParams;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::autoscaling::behavior::{History, Range};
+use crate::autoscaling::behavior::{ReplicaRange, ScalingHistory};
 use crate::autoscaling::error::AutoscalerError;
-use crate::autoscaling::evaluate::Evaluation;
-use crate::autoscaling::report::Report;
-use crate::discovery::{self, Known};
-use crate::skeleton::{Context, Error, SyncResult, Tasks, message};
+use crate::autoscaling::evaluate::MetricEvaluation;
+use crate::autoscaling::report::AutoscalerReport;
+use crate::discovery::{self, KnownKind};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, message};
 use crate::status::write_status;
 
 const NAME: &str = "horizontal-pod-autoscaler";
@@ -38,24 +38,24 @@ const INTERVAL: Duration = Duration::from_secs(15);
 const WORKERS: usize = 5;
 
 struct Autoscaler {
-    context: Context,
+    context: ControllerContext,
     store: Store<HorizontalPodAutoscaler>,
-    histories: Mutex<HashMap<ObjectKey, History>>,
+    histories: Mutex<HashMap<ObjectKey, ScalingHistory>>,
     /// The selector of each autoscaler's pods, to notice two with the same pods.
     selectors: Mutex<HashMap<ObjectKey, String>>,
     /// The kinds of the cluster, read again when one is missing.
-    kinds: Mutex<Arc<Vec<Known>>>,
+    kinds: Mutex<Arc<Vec<KnownKind>>>,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let autoscalers = context.informers.get::<HorizontalPodAutoscaler>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let autoscalers = context.informers.get::<HorizontalPodAutoscaler>(WatchScope::all());
     autoscalers.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&autoscalers, {
         let queue = queue.clone();
         // Changes of the status are our own.
-        move |change: &Change<HorizontalPodAutoscaler>| {
+        move |change: &ObjectChange<HorizontalPodAutoscaler>| {
             let generation = |one: &Option<Arc<HorizontalPodAutoscaler>>| one.as_ref()?.metadata.generation;
             if change.old.is_none() || generation(&change.old) != generation(&change.new) {
                 queue.add(change.key.clone());
@@ -74,7 +74,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
 }
 
 /// What an autoscaler changes, as its `scale` subresource shows it.
-struct Target {
+struct ScaleTarget {
     path: String,
     scale: Value,
     replicas: i32,
@@ -88,7 +88,7 @@ impl Autoscaler {
             self.selectors.lock().remove(&key);
             return Ok(None);
         };
-        let mut report = Report::of(&autoscaler);
+        let mut report = AutoscalerReport::of(&autoscaler);
         self.review(&key, &autoscaler, &mut report).await;
         let reference = client::recorder::reference(&*autoscaler);
         for (kind, reason, text) in report.events.drain(..) {
@@ -99,7 +99,7 @@ impl Autoscaler {
     }
 
     /// Computes and sets the number of replicas. Everything that happens is in the report.
-    async fn review(&self, key: &ObjectKey, autoscaler: &HorizontalPodAutoscaler, report: &mut Report) {
+    async fn review(&self, key: &ObjectKey, autoscaler: &HorizontalPodAutoscaler, report: &mut AutoscalerReport) {
         let spec = &autoscaler.spec;
         let target = match self.target(&key.namespace, autoscaler).await {
             Ok(target) => target,
@@ -107,7 +107,7 @@ impl Autoscaler {
         };
         report.has_scale(target.replicas);
         let current = target.replicas;
-        let range = Range { min: spec.min_replicas.unwrap_or(1), max: spec.max_replicas };
+        let range = ReplicaRange { min: spec.min_replicas.unwrap_or(1), max: spec.max_replicas };
         let (desired, reason) = match () {
             () if current == 0 && range.min != 0 => return report.is_disabled(),
             () if current > range.max => (range.max, "Current number of replicas above Spec.MaxReplicas".to_owned()),
@@ -118,11 +118,11 @@ impl Autoscaler {
                     Err((reason, why)) => return report.no_metrics(reason, &why),
                 };
                 let evaluation =
-                    Evaluation { autoscaler: self, namespace: &key.namespace, target: &target, pods: &pods };
+                    MetricEvaluation { autoscaler: self, namespace: &key.namespace, target: &target, pods: &pods };
                 let Some((proposed, metric)) = evaluation.of_all(spec, report).await else { return };
                 let mut histories = self.histories.lock();
                 let now = Instant::now();
-                let history = histories.entry(key.clone()).or_insert_with(|| History::begin(current, now));
+                let history = histories.entry(key.clone()).or_insert_with(|| ScalingHistory::begin(current, now));
                 let settled = history.settle(spec.behavior.as_ref(), current, proposed, range, now);
                 report.settled(&settled);
                 let reason = if proposed > current {
@@ -140,30 +140,37 @@ impl Autoscaler {
         if outcome.is_ok() {
             let mut histories = self.histories.lock();
             let now = Instant::now();
-            histories.entry(key.clone()).or_insert_with(|| History::begin(current, now)).changed(current, desired, now);
+            histories
+                .entry(key.clone())
+                .or_insert_with(|| ScalingHistory::begin(current, now))
+                .changed(current, desired, now);
         }
         report.rescaled(desired, &reason, outcome);
     }
 
     /// Reads the scale of the target.
-    async fn target(&self, namespace: &str, autoscaler: &HorizontalPodAutoscaler) -> Result<Target, AutoscalerError> {
+    async fn target(
+        &self,
+        namespace: &str,
+        autoscaler: &HorizontalPodAutoscaler,
+    ) -> Result<ScaleTarget, AutoscalerError> {
         let reference = &autoscaler.spec.scale_target_ref;
         let api_version = reference.api_version.as_deref().unwrap_or_default();
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let known = self.find_kind(group, &reference.kind).await?;
         let version = if version.is_empty() { &known.kind.version } else { version };
-        let place = client::Source::at(group, version, &known.plural, Some(namespace)).path;
+        let place = client::ListWatchSource::at(group, version, &known.plural, Some(namespace)).path;
         let path = format!("{place}/{}/scale", reference.name);
         let text = client::raw::get(&self.context.client, &path).await.map_err(Error::Client)?;
         let scale: Value = serde_json::from_str(&text).map_err(Error::Serde)?;
         let replicas = scale["spec"]["replicas"].as_i64().and_then(|n| i32::try_from(n).ok()).unwrap_or(0);
         let selector = scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
-        Ok(Target { path, scale, replicas, selector })
+        Ok(ScaleTarget { path, scale, replicas, selector })
     }
 
     /// Finds a kind of a group by its name.
-    async fn find_kind(&self, group: &str, kind: &str) -> Result<Known, AutoscalerError> {
-        let find = |kinds: &[Known]| kinds.iter().find(|k| k.kind.group == group && k.kind.kind == kind).cloned();
+    async fn find_kind(&self, group: &str, kind: &str) -> Result<KnownKind, AutoscalerError> {
+        let find = |kinds: &[KnownKind]| kinds.iter().find(|k| k.kind.group == group && k.kind.kind == kind).cloned();
         let kinds = self.kinds.lock().clone();
         if let Some(known) = find(&kinds) {
             return Ok(known);
@@ -175,7 +182,7 @@ impl Autoscaler {
     }
 
     /// The target's pods, which must not belong to another autoscaler as well. An error has a reason for the condition.
-    async fn pods(&self, key: &ObjectKey, target: &Target) -> Result<Vec<Pod>, (&'static str, String)> {
+    async fn pods(&self, key: &ObjectKey, target: &ScaleTarget) -> Result<Vec<Pod>, (&'static str, String)> {
         if target.selector.is_empty() {
             return Err(("InvalidSelector", "selector is required".to_owned()));
         }
@@ -212,7 +219,7 @@ impl Autoscaler {
         Err(("AmbiguousSelector", why))
     }
 
-    async fn rescale(&self, target: &Target, replicas: i32) -> Result<(), Error> {
+    async fn rescale(&self, target: &ScaleTarget, replicas: i32) -> Result<(), Error> {
         let mut scale = target.scale.clone();
         scale["spec"]["replicas"] = json!(replicas);
         let sent = client::raw::send(&self.context.client, "PUT", &target.path, &scale).await;

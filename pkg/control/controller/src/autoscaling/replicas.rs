@@ -19,12 +19,12 @@ const FIRST_READINESS: Duration = Duration::from_secs(30);
 
 /// How far the usage may be from the target without a change.
 #[derive(Clone, Copy, Debug)]
-pub struct Tolerance {
+pub struct ScalingTolerance {
     pub up: f64,
     pub down: f64,
 }
 
-impl Tolerance {
+impl ScalingTolerance {
     fn covers(self, ratio: f64) -> bool {
         (1.0 - self.down..=1.0 + self.up).contains(&ratio)
     }
@@ -32,25 +32,25 @@ impl Tolerance {
 
 /// A metric of one pod.
 #[derive(Clone, Copy, Debug)]
-pub struct Sample {
+pub struct PodSample {
     pub value: i64,
     pub at: Timestamp,
     pub window: Duration,
 }
 
 /// By the name of the pod.
-pub type Samples = HashMap<String, Sample>;
+pub type Samples = HashMap<String, PodSample>;
 
 /// What a pod should use.
 #[derive(Debug)]
-pub enum Target {
+pub enum UsageTarget {
     /// Percent of its request. The requests are by the name of the pod.
     Utilization(i32, HashMap<String, i64>),
     Average(i64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Proposal {
+pub struct ReplicaProposal {
     pub replicas: i32,
     /// Percent of the requests.
     pub utilization: Option<i32>,
@@ -58,15 +58,15 @@ pub struct Proposal {
 }
 
 /// The usage in relation to the target, with the values for the status.
-fn usage(samples: &HashMap<&str, i64>, target: &Target) -> Result<(f64, Option<i32>, i64), AutoscalerError> {
+fn usage(samples: &HashMap<&str, i64>, target: &UsageTarget) -> Result<(f64, Option<i32>, i64), AutoscalerError> {
     let total: i64 = samples.values().sum();
     let average = |total: i64, count: usize| total / i64::try_from(count.max(1)).unwrap_or(i64::MAX);
     match target {
-        Target::Average(target) => {
+        UsageTarget::Average(target) => {
             let average = average(total, samples.len());
             Ok((average as f64 / *target as f64, None, average))
         }
-        Target::Utilization(target, requests) => {
+        UsageTarget::Utilization(target, requests) => {
             let known: Vec<(i64, i64)> =
                 samples.iter().filter_map(|(pod, value)| Some((*value, *requests.get(*pod)?))).collect();
             let (used, requested) = known.iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
@@ -81,14 +81,14 @@ fn usage(samples: &HashMap<&str, i64>, target: &Target) -> Result<(f64, Option<i
 
 /// The pods by how their metric counts.
 #[derive(Default)]
-struct Groups<'a> {
+struct PodsByMetricState<'a> {
     ready: usize,
     unready: HashSet<&'a str>,
     missing: HashSet<&'a str>,
 }
 
-fn group<'a>(pods: &'a [Pod], samples: &Samples, is_cpu: bool, now: Timestamp) -> Groups<'a> {
-    let mut groups = Groups::default();
+fn group<'a>(pods: &'a [Pod], samples: &Samples, is_cpu: bool, now: Timestamp) -> PodsByMetricState<'a> {
+    let mut groups = PodsByMetricState::default();
     for pod in pods {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         match phase(pod) {
@@ -117,7 +117,7 @@ fn readiness(pod: &Pod) -> Option<(bool, Timestamp)> {
 }
 
 /// Whether the pod's CPU usage may still be that of its start.
-fn is_warming_up(pod: &Pod, sample: &Sample, now: Timestamp) -> bool {
+fn is_warming_up(pod: &Pod, sample: &PodSample, now: Timestamp) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref()).map(|time| time.0);
     let (Some(started), Some((is_ready, since))) = (started, readiness(pod)) else { return true };
     if started + CPU_INITIALIZATION > now {
@@ -136,11 +136,11 @@ pub fn by_pods(
     current: i32,
     pods: &[Pod],
     samples: &Samples,
-    target: &Target,
+    target: &UsageTarget,
     is_cpu: bool,
-    tolerance: Tolerance,
+    tolerance: ScalingTolerance,
     now: Timestamp,
-) -> Result<Proposal, AutoscalerError> {
+) -> Result<ReplicaProposal, AutoscalerError> {
     if pods.is_empty() {
         return Err(AutoscalerError::NoPods);
     }
@@ -153,7 +153,7 @@ pub fn by_pods(
         return Err(AutoscalerError::NoReadyPods);
     }
     let (ratio, utilization, average) = usage(&values, target)?;
-    let proposal = |replicas| Proposal { replicas, utilization, average };
+    let proposal = |replicas| ReplicaProposal { replicas, utilization, average };
     let grows = ratio > 1.0;
     if groups.missing.is_empty() && (groups.unready.is_empty() || !grows) {
         let ready = i32::try_from(groups.ready).unwrap_or(i32::MAX);
@@ -173,17 +173,17 @@ pub fn by_pods(
 }
 
 /// The assumed usage of a pod without a metric while the load falls.
-fn busy(pod: &str, target: &Target) -> i64 {
+fn busy(pod: &str, target: &UsageTarget) -> i64 {
     match target {
-        Target::Average(target) => *target,
-        Target::Utilization(target, requests) => {
+        UsageTarget::Average(target) => *target,
+        UsageTarget::Utilization(target, requests) => {
             requests.get(pod).copied().unwrap_or(0) * i64::from((*target).max(100)) / 100
         }
     }
 }
 
 /// Computes the replicas for a value that all pods share.
-pub fn by_value(current: i32, pods: &[Pod], value: i64, target: i64, tolerance: Tolerance) -> i32 {
+pub fn by_value(current: i32, pods: &[Pod], value: i64, target: i64, tolerance: ScalingTolerance) -> i32 {
     let ratio = value as f64 / target as f64;
     if current == 0 {
         return ceil(ratio);
@@ -196,11 +196,11 @@ pub fn by_value(current: i32, pods: &[Pod], value: i64, target: i64, tolerance: 
 }
 
 /// Computes the replicas for a value that is divided among the pods, and the part of each.
-pub fn by_share(current: i32, value: i64, target: i64, tolerance: Tolerance) -> Proposal {
+pub fn by_share(current: i32, value: i64, target: i64, tolerance: ScalingTolerance) -> ReplicaProposal {
     let ratio = value as f64 / (target as f64 * f64::from(current));
     let replicas = if current > 0 && tolerance.covers(ratio) { current } else { ceil(value as f64 / target as f64) };
     let share = if current > 0 { (value as f64 / f64::from(current)).ceil() as i64 } else { value };
-    Proposal { replicas, utilization: None, average: share }
+    ReplicaProposal { replicas, utilization: None, average: share }
 }
 
 fn ceil(replicas: f64) -> i32 {

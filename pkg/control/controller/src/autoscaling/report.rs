@@ -8,19 +8,19 @@ use k8s_openapi::api::autoscaling::v2::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::Event;
-use super::behavior::Settled;
+use super::behavior::NormalizedReplicas;
 use crate::skeleton::Error;
 
 const ABLE: &str = "AbleToScale";
 const ACTIVE: &str = "ScalingActive";
 const LIMITED: &str = "ScalingLimited";
 
-pub struct Report {
+pub struct AutoscalerReport {
     pub status: HorizontalPodAutoscalerStatus,
     pub events: Vec<Event>,
 }
 
-impl Report {
+impl AutoscalerReport {
     /// Begins with the present status.
     pub fn of(autoscaler: &HorizontalPodAutoscaler) -> Self {
         let mut status = autoscaler.status.clone().unwrap_or_default();
@@ -87,7 +87,7 @@ impl Report {
         self.set(ACTIVE, true, "ValidMetricFound", text);
     }
 
-    pub fn settled(&mut self, settled: &Settled) {
+    pub fn settled(&mut self, settled: &NormalizedReplicas) {
         let (reason, text) = settled.stabilized;
         let (is_limited, (why, limit)) = settled.limited;
         self.set(ABLE, true, reason, text.to_owned());

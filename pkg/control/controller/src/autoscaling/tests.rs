@@ -8,11 +8,11 @@ use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerBehavior;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::behavior::{History, Range};
+use super::behavior::{ReplicaRange, ScalingHistory};
 use super::evaluate::requests;
-use super::replicas::{Sample, Samples, Target, Tolerance, by_pods, by_share, by_value};
+use super::replicas::{PodSample, Samples, ScalingTolerance, UsageTarget, by_pods, by_share, by_value};
 
-const TENTH: Tolerance = Tolerance { up: 0.1, down: 0.1 };
+const TENTH: ScalingTolerance = ScalingTolerance { up: 0.1, down: 0.1 };
 
 fn now() -> Timestamp {
     "2026-01-01T01:00:00Z".parse().expect("a time")
@@ -36,7 +36,7 @@ fn pod(name: &str, state: &str) -> Pod {
 }
 
 fn samples(values: &[Option<i64>]) -> Samples {
-    let sample = |value: i64| Sample { value, at: now(), window: Duration::from_secs(15) };
+    let sample = |value: i64| PodSample { value, at: now(), window: Duration::from_secs(15) };
     let named = values.iter().enumerate().filter_map(|(i, value)| Some((i.to_string(), sample((*value)?))));
     named.collect()
 }
@@ -60,7 +60,7 @@ fn utilization_leads_to_replicas() {
         let requests: HashMap<String, i64> = (0..pods.len()).map(|i| (i.to_string(), 1000)).collect();
         let current =
             i32::try_from(states.iter().filter(|s| !matches!(**s, "failed" | "deleted")).count()).expect("few");
-        let target = Target::Utilization(50, requests);
+        let target = UsageTarget::Utilization(50, requests);
         let proposal = by_pods(current, &pods, &samples(&values), &target, true, TENTH, now());
         let replicas = proposal.map(|proposal| proposal.replicas).map_err(|error| error.to_string());
         assert_eq!(replicas, expected.map_err(str::to_owned), "{what}");
@@ -104,8 +104,8 @@ fn changes_keep_to_the_rules() {
         (Some(&frozen), 3, 9, 3, "ScaleUpLimit"),
         (Some(&frozen), 3, 2, 3, "ScaleDownStabilized"),
     ] {
-        let range = Range { min: 1, max: 20 };
-        let settled = History::default().settle(behavior, current, desired, range, Instant::now());
+        let range = ReplicaRange { min: 1, max: 20 };
+        let settled = ScalingHistory::default().settle(behavior, current, desired, range, Instant::now());
         assert_eq!(settled.replicas, replicas, "{current} → {desired}");
         if limited != "ScaleDownStabilized" {
             assert_eq!(settled.limited.1.0, limited, "{current} → {desired}");
@@ -116,8 +116,8 @@ fn changes_keep_to_the_rules() {
 #[test]
 fn the_past_makes_changes_slower() {
     let begun = Instant::now();
-    let range = Range { min: 1, max: 20 };
-    let mut history = History::begin(6, begun);
+    let range = ReplicaRange { min: 1, max: 20 };
+    let mut history = ScalingHistory::begin(6, begun);
     let mut at = |seconds: u64, desired: i32| {
         let settled = history.settle(None, 6, desired, range, begun + Duration::from_secs(seconds));
         (settled.replicas, settled.stabilized.0)
@@ -131,7 +131,7 @@ fn the_past_makes_changes_slower() {
     let two_a_minute = behavior(json!({
         "scaleUp": {"policies": [{"type": "Pods", "value": 2, "periodSeconds": 60}]}, "scaleDown": {},
     }));
-    let mut history = History::default();
+    let mut history = ScalingHistory::default();
     let mut grow = |current: i32, seconds: u64| {
         let now = begun + Duration::from_secs(seconds);
         let replicas = history.settle(Some(&two_a_minute), current, 10, range, now).replicas;

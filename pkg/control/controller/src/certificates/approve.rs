@@ -9,10 +9,10 @@ use kube::Api;
 use kube::api::PostParams;
 use pki::{CsrSubject, Sans, SignerName};
 
-use super::identity::{self, Claim};
-use super::serving::{self, Verdict};
+use super::identity::{self, CsrOrigin};
+use super::serving::{self, ServingCsrVerdict};
 use super::{APPROVED, DENIED, certificate, condition, follow, parse, usages, with_condition};
-use crate::skeleton::{Context, Error, SyncResult, ignore_not_found};
+use crate::skeleton::{ControllerContext, Error, SyncResult, ignore_not_found};
 
 const NAME: &str = "csrapproving";
 const REASON: &str = "AutoApproved";
@@ -22,7 +22,7 @@ const NODE_APPROVED: &str = "Auto approving kubelet client certificate after Sub
 /// Runs the controller until shutdown.
 ///
 /// `reserved` are the names and addresses of API servers, for which no node gets a certificate.
-pub async fn run(context: Context, reserved: Sans) -> Result<(), Error> {
+pub async fn run(context: ControllerContext, reserved: Sans) -> Result<(), Error> {
     let reserved = Arc::new(reserved);
     follow(context, NAME, move |context, request| {
         let reserved = reserved.clone();
@@ -31,7 +31,7 @@ pub async fn run(context: Context, reserved: Sans) -> Result<(), Error> {
     .await
 }
 
-async fn sync(context: &Context, reserved: &Sans, request: &CertificateSigningRequest) -> SyncResult {
+async fn sync(context: &ControllerContext, reserved: &Sans, request: &CertificateSigningRequest) -> SyncResult {
     let decided = [APPROVED, DENIED].iter().any(|kind| condition(request, kind).is_some());
     if decided || certificate(request).is_some() {
         return Ok(None);
@@ -43,16 +43,16 @@ async fn sync(context: &Context, reserved: &Sans, request: &CertificateSigningRe
     let decision = match signer {
         SignerName::KubeApiserverClientKubelet => client_certificate(context, request, &subject).await?,
         SignerName::KubeletServing => match serving::decide(context, reserved, request, &subject).await {
-            Verdict::Approve(message) => Some(Decision::Approve(message)),
-            Verdict::Left => None,
-            Verdict::Later(delay) => return Ok(Some(delay)),
+            ServingCsrVerdict::Approve(message) => Some(CsrDecision::Approve(message)),
+            ServingCsrVerdict::Left => None,
+            ServingCsrVerdict::Later(delay) => return Ok(Some(delay)),
         },
         SignerName::KubeApiserverClient => None,
     };
     let Some(decision) = decision else { return Ok(None) };
     let (kind, reason, message) = match &decision {
-        Decision::Approve(message) => (APPROVED, REASON, *message),
-        Decision::Deny { reason, message } => (DENIED, *reason, message.as_str()),
+        CsrDecision::Approve(message) => (APPROVED, REASON, *message),
+        CsrDecision::Deny { reason, message } => (DENIED, *reason, message.as_str()),
     };
     let name = request.metadata.name.as_deref().unwrap_or("");
     tracing::info!(
@@ -68,32 +68,32 @@ async fn sync(context: &Context, reserved: &Sans, request: &CertificateSigningRe
     Ok(None)
 }
 
-enum Decision {
+enum CsrDecision {
     Approve(&'static str),
     Deny { reason: &'static str, message: String },
 }
 
 async fn client_certificate(
-    context: &Context,
+    context: &ControllerContext,
     request: &CertificateSigningRequest,
     subject: &CsrSubject,
-) -> Result<Option<Decision>, Error> {
+) -> Result<Option<CsrDecision>, Error> {
     let own = request.spec.username.as_deref() == Some(&subject.common_name);
     let (claim, approved) = if own && allowed(context, request, "selfnodeclient").await? {
-        (Claim::Renew, SELF_APPROVED)
+        (CsrOrigin::Renew, SELF_APPROVED)
     } else if allowed(context, request, "nodeclient").await? {
-        (Claim::First, NODE_APPROVED)
+        (CsrOrigin::First, NODE_APPROVED)
     } else {
         return Ok(None);
     };
     Ok(Some(match identity::claim(context, subject, claim).await? {
-        Ok(()) => Decision::Approve(approved),
-        Err(message) => Decision::Deny { reason: "NodeIdentityTaken", message },
+        Ok(()) => CsrDecision::Approve(approved),
+        Err(message) => CsrDecision::Deny { reason: "NodeIdentityTaken", message },
     }))
 }
 
 /// Whether the requester may create `certificatesigningrequests/<part>`.
-async fn allowed(context: &Context, request: &CertificateSigningRequest, part: &str) -> Result<bool, Error> {
+async fn allowed(context: &ControllerContext, request: &CertificateSigningRequest, part: &str) -> Result<bool, Error> {
     let attributes = ResourceAttributes {
         group: Some("certificates.k8s.io".to_owned()),
         resource: Some("certificatesigningrequests".to_owned()),

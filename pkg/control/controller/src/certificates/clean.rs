@@ -8,17 +8,17 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Api;
 
 use super::{APPROVED, DENIED, FAILED, certificate, conditions, follow};
-use crate::skeleton::{Context, Error, SyncResult, delete_uid, ignore_not_found};
+use crate::skeleton::{ControllerContext, Error, SyncResult, delete_uid, ignore_not_found};
 
 const NAME: &str = "csrcleaner";
 const DECIDED: SignedDuration = SignedDuration::from_hours(1);
 const PENDING: SignedDuration = SignedDuration::from_hours(24);
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     follow(context, NAME, |context, request| async move { sync(&context, &request).await }).await
 }
 
-async fn sync(context: &Context, request: &CertificateSigningRequest) -> SyncResult {
+async fn sync(context: &ControllerContext, request: &CertificateSigningRequest) -> SyncResult {
     let Some(end) = end(request) else { return Ok(None) };
     let left = end.duration_since(context.now());
     if left > SignedDuration::ZERO {

@@ -3,28 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::PodCertificateRequest;
 use kube::Api;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, enqueue, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found};
 
 const NAME: &str = "podcertificaterequest_cleaner";
 const LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let requests = context.informers.get::<PodCertificateRequest>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let requests = context.informers.get::<PodCertificateRequest>(WatchScope::all());
     requests.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&requests, enqueue(&queue));
     let shared = Arc::new((context.clone(), requests.store()));
     tasks.work_with(NAME, &queue, 1, &shared, |shared, key| async move { sync(&shared.0, &shared.1, key).await });
     tasks.run(&context).await
 }
 
-async fn sync(context: &Context, requests: &Store<PodCertificateRequest>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, requests: &Store<PodCertificateRequest>, key: ObjectKey) -> SyncResult {
     let Some(request) = requests.get_key(&key) else { return Ok(None) };
     let left = left(&request, context.now());
     if !left.is_zero() {

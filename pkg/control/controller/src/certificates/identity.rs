@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Secret};
@@ -16,7 +16,9 @@ use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use pki::CsrSubject;
 use serde_json::json;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, enqueue, ignore_not_found, is_already_exists};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_already_exists,
+};
 
 const NAME: &str = "node_identity";
 const NAMESPACE: &str = "kube-system";
@@ -35,7 +37,7 @@ pub fn secret_name(node: &str) -> String {
 
 /// How a certificate was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Claim {
+pub(super) enum CsrOrigin {
     /// With a token.
     First,
     /// By the node itself with its current certificate; the key may be new.
@@ -43,7 +45,11 @@ pub(super) enum Claim {
 }
 
 /// Reserves the node's name for the key in `subject`. The error text says why another machine has it.
-pub(super) async fn claim(context: &Context, subject: &CsrSubject, claim: Claim) -> Result<Result<(), String>, Error> {
+pub(super) async fn claim(
+    context: &ControllerContext,
+    subject: &CsrSubject,
+    claim: CsrOrigin,
+) -> Result<Result<(), String>, Error> {
     let node = subject.common_name.strip_prefix("system:node:").unwrap_or("");
     let key = pki::fingerprint(subject.public_key());
     let api: Api<Secret> = Api::namespaced(context.client.clone(), NAMESPACE);
@@ -52,8 +58,8 @@ pub(super) async fn claim(context: &Context, subject: &CsrSubject, claim: Claim)
         let known = secret.data.as_ref().and_then(|data| data.get(KEY)).map(|value| value.0.as_slice());
         return match claim {
             _ if known == Some(key.as_bytes()) => Ok(Ok(())),
-            Claim::First => Ok(Err(taken(node))),
-            Claim::Renew => {
+            CsrOrigin::First => Ok(Err(taken(node))),
+            CsrOrigin::Renew => {
                 let patch = json!({ "data": { KEY: ByteString(key.into_bytes()) } });
                 api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
                 Ok(Ok(()))
@@ -61,7 +67,7 @@ pub(super) async fn claim(context: &Context, subject: &CsrSubject, claim: Claim)
         };
     }
     let nodes: Api<Node> = Api::all(context.client.clone());
-    if claim == Claim::First && nodes.get_opt(node).await?.is_some() {
+    if claim == CsrOrigin::First && nodes.get_opt(node).await?.is_some() {
         // The node joined without a token: it is a server's own, or an administrator created it.
         return Ok(Err(taken(node)));
     }
@@ -89,13 +95,13 @@ fn secret(name: &str, key: &str) -> Secret {
 }
 
 /// Runs the controller that makes each Node the owner of its key, and removes keys of nodes that never registered.
-pub async fn run(context: Context) -> Result<(), Error> {
-    let secrets = context.informers.get::<Secret>(Scope::namespace(NAMESPACE).fields(&format!("type={TYPE}")));
-    let nodes = context.informers.get::<Node>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let secrets = context.informers.get::<Secret>(WatchScope::namespace(NAMESPACE).fields(&format!("type={TYPE}")));
+    let nodes = context.informers.get::<Node>(WatchScope::all());
     secrets.synced().await;
     nodes.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&secrets, enqueue(&queue));
     tasks.feed(&nodes, {
         let queue = queue.clone();
@@ -116,22 +122,22 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-async fn sync(context: &Context, secrets: &Store<Secret>, nodes: &Store<Node>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, secrets: &Store<Secret>, nodes: &Store<Node>, key: ObjectKey) -> SyncResult {
     let Some(secret) = secrets.get_key(&key) else { return Ok(None) };
     let Some(name) = key.name.strip_suffix(SUFFIX) else { return Ok(None) };
     let node = nodes.get("", name);
     let api: Api<Secret> = Api::namespaced(context.client.clone(), NAMESPACE);
     match plan(&secret, node.as_deref(), context.now()) {
-        Plan::Nothing => Ok(None),
-        Plan::Wait(delay) => Ok(Some(delay)),
-        Plan::Own(owner) => {
+        NodeIdentityPlan::Nothing => Ok(None),
+        NodeIdentityPlan::Wait(delay) => Ok(Some(delay)),
+        NodeIdentityPlan::Own(owner) => {
             let patch = json!({ "metadata": {
                 "uid": secret.metadata.uid, "resourceVersion": secret.metadata.resource_version, "ownerReferences": [owner],
             } });
             ignore_not_found(api.patch(&key.name, &PatchParams::default(), &Patch::Merge(&patch)).await)?;
             Ok(None)
         }
-        Plan::Remove => {
+        NodeIdentityPlan::Remove => {
             let uid = secret.metadata.uid.as_deref().unwrap_or("");
             ignore_not_found(api.delete(&key.name, &delete_uid(uid)).await)?;
             Ok(None)
@@ -140,7 +146,7 @@ async fn sync(context: &Context, secrets: &Store<Secret>, nodes: &Store<Node>, k
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Plan {
+pub(super) enum NodeIdentityPlan {
     Nothing,
     Wait(Duration),
     Own(OwnerReference),
@@ -148,12 +154,12 @@ pub(super) enum Plan {
 }
 
 /// What to do with a key. Once it has an owner, the garbage collector does the rest.
-pub(super) fn plan(secret: &Secret, node: Option<&Node>, now: Timestamp) -> Plan {
+pub(super) fn plan(secret: &Secret, node: Option<&Node>, now: Timestamp) -> NodeIdentityPlan {
     if secret.metadata.owner_references.as_ref().is_some_and(|owners| !owners.is_empty()) {
-        return Plan::Nothing;
+        return NodeIdentityPlan::Nothing;
     }
     if let Some(node) = node {
-        return Plan::Own(OwnerReference {
+        return NodeIdentityPlan::Own(OwnerReference {
             api_version: "v1".to_owned(),
             kind: "Node".to_owned(),
             name: node.metadata.name.clone().unwrap_or_default(),
@@ -163,5 +169,9 @@ pub(super) fn plan(secret: &Secret, node: Option<&Node>, now: Timestamp) -> Plan
     }
     let created = secret.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
     let left = UNUSED - now.duration_since(created);
-    if left > SignedDuration::ZERO { Plan::Wait(Duration::try_from(left).unwrap_or_default()) } else { Plan::Remove }
+    if left > SignedDuration::ZERO {
+        NodeIdentityPlan::Wait(Duration::try_from(left).unwrap_or_default())
+    } else {
+        NodeIdentityPlan::Remove
+    }
 }

@@ -14,7 +14,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use client::{ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition, CertificateSigningRequestStatus,
@@ -22,22 +22,22 @@ use k8s_openapi::api::certificates::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use pki::{CsrSubject, SignerName};
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue};
 
 const APPROVED: &str = "Approved";
 const DENIED: &str = "Denied";
 const FAILED: &str = "Failed";
 
 /// Runs one of the controllers, which calls `sync` for each new or changed request.
-async fn follow<S, F>(context: Context, name: &'static str, sync: S) -> Result<(), Error>
+async fn follow<S, F>(context: ControllerContext, name: &'static str, sync: S) -> Result<(), Error>
 where
-    S: Fn(Arc<Context>, Arc<CertificateSigningRequest>) -> F + Clone + Send + Sync + 'static,
+    S: Fn(Arc<ControllerContext>, Arc<CertificateSigningRequest>) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = SyncResult> + Send + 'static,
 {
-    let requests = context.informers.get::<CertificateSigningRequest>(Scope::all());
+    let requests = context.informers.get::<CertificateSigningRequest>(WatchScope::all());
     requests.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(name);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&requests, enqueue(&queue));
     let store: Store<CertificateSigningRequest> = requests.store();
     let shared = Arc::new(context.clone());

@@ -2,25 +2,27 @@
 
 use std::sync::Arc;
 
-use client::{Cached as _, Scope, Store, WorkQueue};
+use client::{Cached as _, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, each, ignore_not_found, is_already_exists};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, each, ignore_not_found, is_already_exists,
+};
 
 pub const NAME: &str = "kube-apiserver-serving-clustertrustbundle-publisher";
 const SIGNER: &str = "kubernetes.io/kube-apiserver-serving";
 /// The length of the hash at the end of a bundle's name.
 const HASH_DIGITS: usize = 24;
 
-pub async fn run(context: Context, pem: String) -> Result<(), Error> {
+pub async fn run(context: ControllerContext, pem: String) -> Result<(), Error> {
     let bundles =
-        context.informers.get::<ClusterTrustBundle>(Scope::all().fields(&format!("spec.signerName={SIGNER}")));
+        context.informers.get::<ClusterTrustBundle>(WatchScope::all().fields(&format!("spec.signerName={SIGNER}")));
     bundles.synced().await;
     let queue = WorkQueue::new("ca_cert_publisher_cluster_trust_bundles");
     queue.add(());
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&bundles, {
         let queue = queue.clone();
         move |_| queue.add(())
@@ -41,7 +43,11 @@ fn bundle(pem: String) -> ClusterTrustBundle {
 }
 
 /// Writes the wanted bundle first, so that there always is one, and then deletes the signer's others.
-async fn sync(context: &Context, bundles: &Store<ClusterTrustBundle>, wanted: &ClusterTrustBundle) -> SyncResult {
+async fn sync(
+    context: &ControllerContext,
+    bundles: &Store<ClusterTrustBundle>,
+    wanted: &ClusterTrustBundle,
+) -> SyncResult {
     let api: Api<ClusterTrustBundle> = Api::all(context.client.clone());
     match bundles.get("", wanted.name()) {
         None => match api.create(&PostParams::default(), wanted).await {

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Scope;
+use client::WatchScope;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use pki::{CsrSubject, Sans};
 
-use crate::skeleton::Context;
+use crate::skeleton::ControllerContext;
 
 const APPROVED: &str = "Auto approving kubelet serving certificate for the node's own name and addresses.";
 /// How long a Node may take to report its addresses. Older requests are left to a person.
@@ -23,7 +23,7 @@ const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The result of examining a request.
-pub(super) enum Verdict {
+pub(super) enum ServingCsrVerdict {
     Approve(&'static str),
     /// Not ours to decide.
     Left,
@@ -32,25 +32,25 @@ pub(super) enum Verdict {
 }
 
 pub(super) async fn decide(
-    context: &Context,
+    context: &ControllerContext,
     reserved: &Sans,
     request: &CertificateSigningRequest,
     subject: &CsrSubject,
-) -> Verdict {
+) -> ServingCsrVerdict {
     let requester = request.spec.username.as_deref().unwrap_or("");
     let Some(name) = requester.strip_prefix("system:node:").filter(|_| requester == subject.common_name) else {
-        return Verdict::Left;
+        return ServingCsrVerdict::Left;
     };
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let servers = context.informers.get::<EndpointSlice>(Scope::all());
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let servers = context.informers.get::<EndpointSlice>(WatchScope::all());
     nodes.synced().await;
     servers.synced().await;
     let mut taken = names(reserved);
     taken.extend(server_addresses(&servers.store().get("default", "kubernetes")));
     match judge(name, &subject.sans, &nodes.store().list(), &taken) {
-        Judgement::Own => Verdict::Approve(APPROVED),
-        Judgement::Unknown if is_young(request, context.now()) => Verdict::Later(LOOK_AGAIN),
-        Judgement::Unknown | Judgement::Foreign => Verdict::Left,
+        AddressOwnership::Own => ServingCsrVerdict::Approve(APPROVED),
+        AddressOwnership::Unknown if is_young(request, context.now()) => ServingCsrVerdict::Later(LOOK_AGAIN),
+        AddressOwnership::Unknown | AddressOwnership::Foreign => ServingCsrVerdict::Left,
     }
 }
 
@@ -73,14 +73,14 @@ fn addresses(node: &Node) -> impl Iterator<Item = &str> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Judgement {
+pub(super) enum AddressOwnership {
     Own,
     Unknown,
     Foreign,
 }
 
 /// Finds the owner of the names and addresses in `sans`. `taken` are those of API servers.
-pub(super) fn judge(name: &str, sans: &Sans, nodes: &[Arc<Node>], taken: &BTreeSet<String>) -> Judgement {
+pub(super) fn judge(name: &str, sans: &Sans, nodes: &[Arc<Node>], taken: &BTreeSet<String>) -> AddressOwnership {
     let is_own = |node: &&Arc<Node>| node.metadata.name.as_deref() == Some(name);
     let own: BTreeSet<&str> = nodes.iter().filter(is_own).flat_map(|node| addresses(node)).chain([name]).collect();
     let others: BTreeSet<&str> = nodes.iter().filter(|node| !is_own(node)).flat_map(|node| addresses(node)).collect();
@@ -88,10 +88,10 @@ pub(super) fn judge(name: &str, sans: &Sans, nodes: &[Arc<Node>], taken: &BTreeS
     // The node's name is the only host name allowed; others could belong to anyone.
     let strange_host = sans.hostnames.iter().any(|host| host != name);
     if strange_host || wanted.iter().any(|text| taken.contains(text) || others.contains(text.as_str())) {
-        Judgement::Foreign
+        AddressOwnership::Foreign
     } else if wanted.iter().all(|text| own.contains(text.as_str())) {
-        Judgement::Own
+        AddressOwnership::Own
     } else {
-        Judgement::Unknown
+        AddressOwnership::Unknown
     }
 }

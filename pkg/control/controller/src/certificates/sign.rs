@@ -7,26 +7,26 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Api;
 use kube::api::PostParams;
-use pki::{Authority, CsrError, Sans, SignerName};
+use pki::{CertificateAuthority, CsrError, Sans, SignerName};
 
 use super::{APPROVED, FAILED, certificate, condition, follow, parse, usages, with_condition};
-use crate::skeleton::{Context, Error, SyncResult, ignore_not_found};
+use crate::skeleton::{ControllerContext, Error, SyncResult, ignore_not_found};
 
 const NAME: &str = "certificate";
 
 /// The CAs of the built-in signers.
 #[derive(Clone, Debug)]
-pub struct Signers {
+pub struct CsrSigners {
     /// Signs client certificates of users and nodes.
-    pub client_ca: Authority,
+    pub client_ca: CertificateAuthority,
     /// Signs serving certificates of kubelets.
-    pub server_ca: Authority,
+    pub server_ca: CertificateAuthority,
     /// Names and addresses of API servers besides those in the `kubernetes` EndpointSlice. No node gets a serving
     /// certificate for them.
     pub reserved: Sans,
 }
 
-pub async fn run(context: Context, signers: Signers) -> Result<(), Error> {
+pub async fn run(context: ControllerContext, signers: CsrSigners) -> Result<(), Error> {
     let signers = Arc::new(signers);
     follow(context, NAME, move |context, request| {
         let signers = signers.clone();
@@ -35,7 +35,7 @@ pub async fn run(context: Context, signers: Signers) -> Result<(), Error> {
     .await
 }
 
-async fn sync(context: &Context, signers: &Signers, request: &CertificateSigningRequest) -> SyncResult {
+async fn sync(context: &ControllerContext, signers: &CsrSigners, request: &CertificateSigningRequest) -> SyncResult {
     let Some(signed) = signed(signers, request)? else { return Ok(None) };
     let api: Api<CertificateSigningRequest> = Api::all(context.client.clone());
     let name = request.metadata.name.as_deref().unwrap_or("");
@@ -45,7 +45,7 @@ async fn sync(context: &Context, signers: &Signers, request: &CertificateSigning
 
 /// The request with its certificate, or with a condition that says why there is none; `None` if there is nothing to do.
 pub(super) fn signed(
-    signers: &Signers,
+    signers: &CsrSigners,
     request: &CertificateSigningRequest,
 ) -> Result<Option<CertificateSigningRequest>, Error> {
     let done = certificate(request).is_some() || condition(request, FAILED).is_some();

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::{Node, Secret};
-use pki::{Authority, KeyPair, Sans};
+use pki::{CertificateAuthority, KeyPair, Sans};
 use serde_json::{Value, json};
 
-use super::identity::{self, Plan};
-use super::serving::{Judgement, judge};
-use super::sign::{Signers, signed};
+use super::identity::{self, NodeIdentityPlan};
+use super::serving::{AddressOwnership, judge};
+use super::sign::{CsrSigners, signed};
 use super::{certificate, clean, condition};
 
 const CREATED: &str = "2026-01-01T00:00:00Z";
@@ -35,8 +35,8 @@ fn conditions(kinds: &[&str]) -> Value {
 
 #[test]
 fn what_is_approved_is_signed_or_fails() {
-    let ca = |name: &str| Authority::generate(name).unwrap();
-    let signers = Signers { client_ca: ca("client"), server_ca: ca("server"), reserved: Sans::default() };
+    let ca = |name: &str| CertificateAuthority::generate(name).unwrap();
+    let signers = CsrSigners { client_ca: ca("client"), server_ca: ca("server"), reserved: Sans::default() };
     let kubelet = "kubernetes.io/kube-apiserver-client-kubelet";
     let usages = ["digital signature", "client auth"];
     let node = "system:node:n1";
@@ -70,7 +70,7 @@ fn requests_go_when_they_are_done_with() {
         }
         clean::end(&request("example.com/x", "a", &[], status)).map(|end| end.to_string())
     };
-    let live = Authority::generate("ca").unwrap().issue_client("a", &[]).unwrap().cert_pem();
+    let live = CertificateAuthority::generate("ca").unwrap().issue_client("a", &[]).unwrap().cert_pem();
     assert_eq!(end(&[], None).as_deref(), Some("2026-01-02T00:00:00Z"), "a day without a decision");
     assert_eq!(end(&["Denied"], None).as_deref(), Some("2026-01-01T01:00:00Z"));
     assert_eq!(end(&["Approved", "Failed"], None).as_deref(), Some("2026-01-01T01:00:00Z"));
@@ -89,17 +89,17 @@ fn a_serving_certificate_is_for_what_is_the_nodes_own() {
     };
     let nodes = [node("n1", &["10.0.0.1", "10.0.0.9", "n1"]), node("n2", &["10.0.0.2"]), node("thief", &["10.0.0.9"])];
     let taken = BTreeSet::from(["kubernetes".to_owned(), "10.0.0.100".to_owned()]);
-    let cases: &[(&str, &[&str], &[&str], Judgement)] = &[
-        ("n1", &["n1"], &["10.0.0.1"], Judgement::Own),
-        ("n1", &[], &["10.0.0.1"], Judgement::Own),
-        ("n1", &["n1"], &["10.0.0.3"], Judgement::Unknown),
-        ("n1", &["n1"], &["10.0.0.2"], Judgement::Foreign),
-        ("n1", &["n1"], &["10.0.0.9"], Judgement::Foreign),
-        ("n1", &["n1"], &["10.0.0.1", "10.0.0.100"], Judgement::Foreign),
-        ("n1", &["n2"], &[], Judgement::Foreign),
-        ("new", &["new"], &[], Judgement::Own),
-        ("new", &["new"], &["10.0.0.4"], Judgement::Unknown),
-        ("kubernetes", &["kubernetes"], &[], Judgement::Foreign),
+    let cases: &[(&str, &[&str], &[&str], AddressOwnership)] = &[
+        ("n1", &["n1"], &["10.0.0.1"], AddressOwnership::Own),
+        ("n1", &[], &["10.0.0.1"], AddressOwnership::Own),
+        ("n1", &["n1"], &["10.0.0.3"], AddressOwnership::Unknown),
+        ("n1", &["n1"], &["10.0.0.2"], AddressOwnership::Foreign),
+        ("n1", &["n1"], &["10.0.0.9"], AddressOwnership::Foreign),
+        ("n1", &["n1"], &["10.0.0.1", "10.0.0.100"], AddressOwnership::Foreign),
+        ("n1", &["n2"], &[], AddressOwnership::Foreign),
+        ("new", &["new"], &[], AddressOwnership::Own),
+        ("new", &["new"], &["10.0.0.4"], AddressOwnership::Unknown),
+        ("kubernetes", &["kubernetes"], &[], AddressOwnership::Foreign),
     ];
     for (name, hostnames, ips, want) in cases {
         let hostnames = hostnames.iter().map(|h| (*h).to_owned()).collect();
@@ -121,11 +121,14 @@ fn a_key_belongs_to_its_node() {
         identity::plan(&secret(owners), node, now.parse::<Timestamp>().unwrap())
     };
     let owner = match plan(json!([]), Some(&node), CREATED) {
-        Plan::Own(owner) => json!([owner]),
+        NodeIdentityPlan::Own(owner) => json!([owner]),
         other => panic!("{other:?}"),
     };
     assert_eq!(owner[0]["uid"], "u");
-    assert_eq!(plan(owner, None, "2027-01-01T00:00:00Z"), Plan::Nothing, "left to the garbage collector");
-    assert_eq!(plan(json!([]), None, "2026-01-01T00:59:00Z"), Plan::Wait(std::time::Duration::from_secs(60)));
-    assert_eq!(plan(json!([]), None, "2026-01-01T01:00:00Z"), Plan::Remove);
+    assert_eq!(plan(owner, None, "2027-01-01T00:00:00Z"), NodeIdentityPlan::Nothing, "left to the garbage collector");
+    assert_eq!(
+        plan(json!([]), None, "2026-01-01T00:59:00Z"),
+        NodeIdentityPlan::Wait(std::time::Duration::from_secs(60))
+    );
+    assert_eq!(plan(json!([]), None, "2026-01-01T01:00:00Z"), NodeIdentityPlan::Remove);
 }

@@ -5,8 +5,8 @@ mod plan;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::cron::Schedule;
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use apimachinery::cron::CronSchedule;
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::SignedDuration;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
@@ -17,7 +17,8 @@ use kube::api::{PostParams, PropagationPolicy};
 
 use crate::owner;
 use crate::skeleton::{
-    self, Context, Error, SyncResult, Tasks, delete_uid, each, enqueue, ignore_not_found, is_already_exists,
+    self, ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, each, enqueue, ignore_not_found,
+    is_already_exists,
 };
 use crate::status::write_status;
 use crate::template;
@@ -26,31 +27,31 @@ const NAME: &str = "cronjob";
 const WORKERS: usize = 5;
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
-struct Controller {
+struct CronJobController {
     cron_jobs: Store<CronJob>,
     jobs: Index<Job>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let cron_jobs = context.informers.get::<CronJob>(Scope::all());
-    let jobs = context.informers.get::<Job>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let cron_jobs = context.informers.get::<CronJob>(WatchScope::all());
+    let jobs = context.informers.get::<Job>(WatchScope::all());
     cron_jobs.synced().await;
     jobs.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let by_uid = owner::by_uid(&cron_jobs.store());
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&cron_jobs, enqueue(&queue));
     tasks.feed(&jobs, {
         let queue = queue.clone();
-        move |change: &Change<Job>| {
+        move |change: &ObjectChange<Job>| {
             let owner = change.latest().and_then(|job| owner::controller_of(&job.metadata).cloned());
             for cron_job in owner.map(|owner| by_uid.get(&owner.uid)).unwrap_or_default() {
                 queue.add(ObjectKey::of(&*cron_job));
             }
         }
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(CronJobController {
         cron_jobs: cron_jobs.store(),
         jobs: owner::by_owner(&jobs.store()),
         context: context.clone(),
@@ -66,7 +67,7 @@ fn ended(job: &Job) -> Option<&str> {
     conditions.iter().find(|c| ended(&c.type_) && c.status == "True").map(|c| c.type_.as_str())
 }
 
-impl Controller {
+impl CronJobController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(cron_job) = self.cron_jobs.get_key(&key) else { return Ok(None) };
         let jobs = self.jobs.get(cron_job.metadata.uid.as_deref().unwrap_or(""));
@@ -164,7 +165,7 @@ impl Controller {
         Ok(again)
     }
 
-    fn schedule(&self, cron_job: &CronJob) -> Option<Schedule> {
+    fn schedule(&self, cron_job: &CronJob) -> Option<CronSchedule> {
         let zone = match cron_job.spec.time_zone.as_deref() {
             None => TimeZone::UTC,
             Some(name) => match apimachinery::time::time_zone(name) {
@@ -176,7 +177,7 @@ impl Controller {
                 }
             },
         };
-        match Schedule::parse(&cron_job.spec.schedule, zone) {
+        match CronSchedule::parse(&cron_job.spec.schedule, zone) {
             Ok(schedule) => Some(schedule),
             Err(error) => {
                 let text = format!("unparseable schedule: {:?} : {error}", cron_job.spec.schedule);

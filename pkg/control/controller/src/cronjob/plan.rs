@@ -1,14 +1,14 @@
 //! Calculates when a CronJob is due, without I/O.
 //! See <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>.
 
-use apimachinery::cron::Schedule;
+use apimachinery::cron::CronSchedule;
 use jiff::{SignedDuration, Timestamp};
 
 /// More missed runs than this suggest that the clock jumped.
 const MISSED_MAX: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Due {
+pub(super) struct DueRuns {
     /// The latest due time without a run.
     pub missed: Option<Timestamp>,
     pub too_many: bool,
@@ -16,7 +16,7 @@ pub(super) struct Due {
 }
 
 /// What is due at `now`, given the time of the last run (or of the object's creation).
-pub(super) fn due(schedule: &Schedule, last: Timestamp, deadline_seconds: Option<i64>, now: Timestamp) -> Due {
+pub(super) fn due(schedule: &CronSchedule, last: Timestamp, deadline_seconds: Option<i64>, now: Timestamp) -> DueRuns {
     let mut from = last;
     if let Some(seconds) = deadline_seconds {
         let earliest = now.checked_sub(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MIN);
@@ -38,7 +38,7 @@ pub(super) fn due(schedule: &Schedule, last: Timestamp, deadline_seconds: Option
             }
         }
     }
-    Due { missed, too_many: count > MISSED_MAX, next: schedule.next(now) }
+    DueRuns { missed, too_many: count > MISSED_MAX, next: schedule.next(now) }
 }
 
 #[cfg(test)]
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn the_last_missed_run_counts() {
-        let schedule = Schedule::parse("*/10 * * * *", TimeZone::UTC).unwrap();
+        let schedule = CronSchedule::parse("*/10 * * * *", TimeZone::UTC).unwrap();
         let due = |last: &str, deadline, now: &str| due(&schedule, at(last), deadline, at(now));
         let fresh = due("2026-01-01T00:01:00Z", None, "2026-01-01T00:05:00Z");
         assert_eq!((fresh.missed, fresh.next), (None, Some(at("2026-01-01T00:10:00Z"))));

@@ -14,16 +14,16 @@ const LONGEST: Duration = Duration::from_secs(15 * 60);
 pub(super) type BackoffKey = (String, i64, String);
 
 #[derive(Clone, Copy)]
-struct Wait {
+struct FailedPodDelay {
     since: Instant,
     length: Duration,
 }
 
 /// Places with recent failures. Each is forgotten after long enough without a failure.
 #[derive(Default)]
-pub(super) struct Backoffs(Mutex<HashMap<BackoffKey, Wait>>);
+pub(super) struct FailedPodBackoffs(Mutex<HashMap<BackoffKey, FailedPodDelay>>);
 
-impl Backoffs {
+impl FailedPodBackoffs {
     /// The remaining delay. When it is zero, the failed pod may be deleted, and the next one waits longer.
     pub(super) fn left(&self, place: BackoffKey, now: Instant) -> Duration {
         let mut waits = self.0.lock();
@@ -32,7 +32,7 @@ impl Backoffs {
         let left = known.map_or(Duration::ZERO, |wait| wait.length.saturating_sub(now.duration_since(wait.since)));
         if left.is_zero() {
             let length = known.map_or(FIRST, |wait| exponential_delay(wait.length, LONGEST, 1));
-            waits.insert(place, Wait { since: now, length });
+            waits.insert(place, FailedPodDelay { since: now, length });
         }
         left
     }
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn each_failure_waits_twice_as_long() {
-        let backoffs = Backoffs::default();
+        let backoffs = FailedPodBackoffs::default();
         let start = Instant::now();
         let left = |node: &str, seconds: u64| {
             backoffs.left(("uid".into(), 1, node.into()), start + Duration::from_secs(seconds)).as_secs()

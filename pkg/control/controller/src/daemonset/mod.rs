@@ -7,7 +7,7 @@ mod plan;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
@@ -15,12 +15,12 @@ use kube::Api;
 use kube::api::PostParams;
 use tokio::time::Instant;
 
-use self::backoff::Backoffs;
+use self::backoff::FailedPodBackoffs;
 use crate::expectations::Expectations;
-use crate::history::{self, History};
+use crate::history::{self, RevisionHistory};
 use crate::owner;
 use crate::pod::SlimPod;
-use crate::skeleton::{self, Context, Error, SyncResult, Tasks, each, is_not_found};
+use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult, each, is_not_found};
 use crate::status::write_status;
 use crate::template;
 
@@ -29,7 +29,7 @@ const WORKERS: usize = 2;
 /// Maximum number of pods created in one sync.
 const BURST: usize = 250;
 
-struct Controller {
+struct DaemonSetController {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
     sets: Store<DaemonSet>,
@@ -39,21 +39,21 @@ struct Controller {
     orphans: Index<SlimPod>,
     revisions: Index<ControllerRevision>,
     /// Without these, a pod that fails at startup would be recreated endlessly.
-    backoffs: Backoffs,
-    context: Context,
+    backoffs: FailedPodBackoffs,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let sets = context.informers.get::<DaemonSet>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let revisions = context.informers.get::<ControllerRevision>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let sets = context.informers.get::<DaemonSet>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let revisions = context.informers.get::<ControllerRevision>(WatchScope::all());
     sets.synced().await;
     pods.synced().await;
     nodes.synced().await;
     revisions.synced().await;
     let queue = WorkQueue::new(NAME);
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(DaemonSetController {
         queue: queue.clone(),
         expectations: Expectations::new(&queue),
         by_uid: owner::by_uid(&sets.store()),
@@ -62,10 +62,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         orphans: owner::orphan_pods(&pods.store()),
         revisions: owner::by_owner(&revisions.store()),
-        backoffs: Backoffs::default(),
+        backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&sets, skeleton::enqueue(&controller.queue));
     tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
     tasks.feed_with(&nodes, &controller, |c, change| c.on_node(change));
@@ -73,8 +73,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
-    fn on_pod(&self, change: &Change<SlimPod>) {
+impl DaemonSetController {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let affected = owner::affected(change, "DaemonSet", &self.by_uid, &self.sets, |set, pod| {
             template::selector(Some(&set.spec.selector)).is_ok_and(|selector| pod.matches(&selector))
         });
@@ -82,7 +82,7 @@ impl Controller {
     }
 
     /// Heartbeats do not matter here, only whether pods fit on the node.
-    fn on_node(&self, change: &Change<Node>) {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         let place = |node: &Arc<Node>| (node.metadata.labels.clone(), node.spec.clone());
         if change.old.as_ref().map(place) != change.new.as_ref().map(place) {
             for set in self.sets.list() {
@@ -111,7 +111,7 @@ impl Controller {
         let candidates = self.pods_by_owner.get(uid).into_iter().chain(self.orphans.get(&key.namespace));
         let pods =
             owner::claim_pods(&self.context.client, &*set, candidates, |pod| pod.matches(&selector), None).await?;
-        let history = History {
+        let history = RevisionHistory {
             client: &self.context.client,
             namespace: &key.namespace,
             name: &key.name,

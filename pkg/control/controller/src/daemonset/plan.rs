@@ -30,7 +30,7 @@ pub(super) fn by_node(pods: &[Arc<SlimPod>]) -> ByNode {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct DaemonSetPlan {
     /// Nodes that need a pod.
     pub create: Vec<String>,
     pub delete: Vec<Arc<SlimPod>>,
@@ -73,8 +73,8 @@ pub(super) fn manage(
     pods: &ByNode,
     hash: &str,
     now: Timestamp,
-) -> Plan {
-    let mut plan = Plan::default();
+) -> DaemonSetPlan {
+    let mut plan = DaemonSetPlan::default();
     let known: HashMap<&str, &Arc<Node>> =
         nodes.iter().map(|n| (n.metadata.name.as_deref().unwrap_or(""), n)).collect();
     for node in nodes {
@@ -109,8 +109,14 @@ pub(super) fn is_of(pod: &SlimPod, hash: &str) -> bool {
 }
 
 /// The old pods that a rolling update may delete now, and the nodes that may get a new pod beside an old one.
-pub(super) fn roll(set: &DaemonSet, wanted_nodes: &[String], pods: &ByNode, hash: &str, now: Timestamp) -> Plan {
-    let mut plan = Plan::default();
+pub(super) fn roll(
+    set: &DaemonSet,
+    wanted_nodes: &[String],
+    pods: &ByNode,
+    hash: &str,
+    now: Timestamp,
+) -> DaemonSetPlan {
+    let mut plan = DaemonSetPlan::default();
     let strategy = set.spec.update_strategy.as_ref();
     if strategy.and_then(|s| s.type_.as_deref()).is_some_and(|kind| kind != "RollingUpdate") {
         return plan;

@@ -9,7 +9,7 @@ mod strategy;
 
 use std::sync::Arc;
 
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use kube::Api;
@@ -18,21 +18,21 @@ use serde_json::json;
 
 use crate::owner;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, is_invalid, is_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_invalid, is_not_found};
 use crate::status::write_status;
 use crate::template;
 
 const WORKERS: usize = 5;
 const NAME: &str = "deployment";
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let deployments = context.informers.get::<Deployment>(Scope::all());
-    let sets = context.informers.get::<ReplicaSet>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let deployments = context.informers.get::<Deployment>(WatchScope::all());
+    let sets = context.informers.get::<ReplicaSet>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     deployments.synced().await;
     sets.synced().await;
     pods.synced().await;
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(DeploymentController {
         queue: WorkQueue::new(NAME),
         by_uid: owner::by_uid(&deployments.store()),
         sets_by_uid: owner::by_uid(&sets.store()),
@@ -41,7 +41,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         sets: sets.store(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&deployments, crate::skeleton::enqueue(&controller.queue));
     tasks.feed_with(&sets, &controller, |c, change| c.on_set(change));
     tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
@@ -49,20 +49,20 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-struct Controller {
+struct DeploymentController {
     queue: WorkQueue<ObjectKey>,
     deployments: Store<Deployment>,
     sets: Store<ReplicaSet>,
     by_uid: Index<Deployment>,
     sets_by_uid: Index<ReplicaSet>,
     pods_by_owner: Index<SlimPod>,
-    context: Context,
+    context: ControllerContext,
 }
 
 /// A deployment and its ReplicaSets during a sync. Sizes and revisions written meanwhile are recorded here, so that the
 /// final status includes them.
-struct Sync<'a> {
-    controller: &'a Controller,
+struct DeploymentSync<'a> {
+    controller: &'a DeploymentController,
     deployment: Arc<Deployment>,
     /// The status so far; written once, at the end.
     status: DeploymentStatus,
@@ -71,8 +71,8 @@ struct Sync<'a> {
     now: Timestamp,
 }
 
-impl Controller {
-    fn on_set(&self, change: &Change<ReplicaSet>) {
+impl DeploymentController {
+    fn on_set(&self, change: &ObjectChange<ReplicaSet>) {
         for set in change.old.iter().chain(&change.new) {
             if let Some(owner) = owner::controller_of(&set.metadata) {
                 for deployment in self.by_uid.get(&owner.uid) {
@@ -92,7 +92,7 @@ impl Controller {
     }
 
     /// Only a Recreate rollout waits for pods directly, namely for the last old one to be gone.
-    fn on_pod(&self, change: &Change<SlimPod>) {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let gone = change.new.as_ref().is_none_or(|pod| pod.is_finished());
         let owner = change.latest().filter(|_| gone).and_then(|pod| pod.controller());
         for set in owner.map(|owner| self.sets_by_uid.get(&owner.uid)).unwrap_or_default() {
@@ -122,7 +122,7 @@ impl Controller {
         if !deleting {
             status::note_paused(&deployment, &mut status, now);
         }
-        let mut sync = Sync { controller: self, deployment, status, old, new, now };
+        let mut sync = DeploymentSync { controller: self, deployment, status, old, new, now };
         let outcome = match deleting {
             true => Ok(()),
             false => sync.roll().await,

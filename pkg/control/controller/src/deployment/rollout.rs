@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;
 use kube::api::PostParams;
 
-use super::{Sync, plan, revision, status, strategy};
+use super::{DeploymentSync, plan, revision, status, strategy};
 use crate::owner;
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists, is_terminating, message};
 use crate::template;
@@ -34,7 +34,7 @@ fn without_hash(template: Option<&PodTemplateSpec>) -> PodTemplateSpec {
     template
 }
 
-impl Sync<'_> {
+impl DeploymentSync<'_> {
     pub(super) fn all(&self) -> Vec<ReplicaSet> {
         self.old.iter().chain(&self.new).cloned().collect()
     }

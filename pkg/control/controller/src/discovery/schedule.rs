@@ -16,7 +16,7 @@ const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct Schedule {
+pub(super) struct DiscoverySchedule {
     last: Option<Instant>,
     next: Option<Instant>,
     /// How many of [`LOOKS`] have been used since the last change.
@@ -24,7 +24,7 @@ pub(super) struct Schedule {
     failures: u32,
 }
 
-impl Schedule {
+impl DiscoverySchedule {
     /// When to ask next; `None` while nothing changes.
     pub(super) fn next(&self) -> Option<Instant> {
         self.next
@@ -54,13 +54,13 @@ mod tests {
     use super::*;
 
     /// Milliseconds from `start` to the next request.
-    fn due(schedule: &Schedule, start: Instant) -> Option<u128> {
+    fn due(schedule: &DiscoverySchedule, start: Instant) -> Option<u128> {
         schedule.next().map(|at| (at - start).as_millis())
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_change_is_looked_at_soon_and_twice_more() {
-        let mut schedule = Schedule::default();
+        let mut schedule = DiscoverySchedule::default();
         let start = Instant::now();
         assert_eq!(due(&schedule, start), None);
         schedule.changed(start);
@@ -74,7 +74,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn many_changes_make_one_question_a_second() {
-        let mut schedule = Schedule::default();
+        let mut schedule = DiscoverySchedule::default();
         let start = Instant::now();
         let mut asked = 0;
         for tick in 0..500 {
@@ -90,7 +90,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failures_are_tried_again_ever_more_rarely() {
-        let mut schedule = Schedule::default();
+        let mut schedule = DiscoverySchedule::default();
         let start = Instant::now();
         schedule.changed(start);
         let mut waits = Vec::new();

@@ -1,29 +1,29 @@
 //! Follows the kinds that a server offers.
 
-use client::{Client, Informer, Informers, Source, Subscription};
+use client::{Client, Informer, Informers, ListWatchSource, Subscription};
 use component_helpers::meta::PartialObjectMetadata;
 use tokio::time::{Instant, sleep_until};
 
-use super::schedule::Schedule;
-use super::{Discovered, discover};
-use crate::skeleton::{Context, Error};
+use super::schedule::DiscoverySchedule;
+use super::{DiscoveryResult, discover};
+use crate::skeleton::{ControllerContext, Error};
 
 /// What is served now, and a way to wait for changes.
-pub struct Served {
+pub struct ServedResources {
     client: Client,
-    now: Discovered,
+    now: DiscoveryResult,
     /// None on a server without custom resources.
     definitions: Option<Informer<PartialObjectMetadata>>,
     /// Objects that may change the kinds: definitions, and group versions with their servers.
     changes: Vec<Subscription<PartialObjectMetadata>>,
-    schedule: Schedule,
+    schedule: DiscoverySchedule,
 }
 
-impl Served {
-    pub async fn new(context: &Context) -> Result<Self, Error> {
+impl ServedResources {
+    pub async fn new(context: &ControllerContext) -> Result<Self, Error> {
         let mut now = discover(&context.client).await?;
         now.resources.sort_unstable();
-        complain(&now, &Discovered::default());
+        complain(&now, &DiscoveryResult::default());
         let informer = |group, plural| informer(&context.informers, &now, group, plural);
         let definitions = informer("apiextensions.k8s.io", "customresourcedefinitions");
         let services = informer("apiregistration.k8s.io", "apiservices");
@@ -32,10 +32,10 @@ impl Served {
         }
         // Subscriptions start with the current contents, so changes since the first request are not missed.
         let changes = definitions.iter().chain(&services).map(Informer::subscribe).collect();
-        Ok(Self { client: context.client.clone(), now, definitions, changes, schedule: Schedule::default() })
+        Ok(Self { client: context.client.clone(), now, definitions, changes, schedule: DiscoverySchedule::default() })
     }
 
-    pub fn now(&self) -> &Discovered {
+    pub fn now(&self) -> &DiscoveryResult {
         &self.now
     }
 
@@ -88,12 +88,12 @@ impl Served {
 
 fn informer(
     informers: &Informers,
-    served: &Discovered,
+    served: &DiscoveryResult,
     group: &str,
     plural: &str,
 ) -> Option<Informer<PartialObjectMetadata>> {
     let resource = served.find(group, plural).filter(|resource| resource.can("watch"))?;
-    Some(informers.get_at(Source::at(group, &resource.version, plural, None).metadata_only()))
+    Some(informers.get_at(ListWatchSource::at(group, &resource.version, plural, None).metadata_only()))
 }
 
 /// Waits for a change in any of the subscriptions, and consumes all that have arrived.
@@ -109,19 +109,21 @@ async fn any(changes: &mut [Subscription<PartialObjectMetadata>]) {
 }
 
 /// Logs each group that does not respond, once.
-fn complain(found: &Discovered, before: &Discovered) {
+fn complain(found: &DiscoveryResult, before: &DiscoveryResult) {
     for (version, error) in found.failed.iter().filter(|failure| !before.failed.contains(failure)) {
         tracing::warn!(version, error, "cannot discover a group version; leaving its objects alone");
     }
 }
 
 /// Keeps the previous resources of versions that do not respond, and sorts everything for comparison.
-fn keep_doubtful(found: &mut Discovered, before: &Discovered) {
+fn keep_doubtful(found: &mut DiscoveryResult, before: &DiscoveryResult) {
     let is_doubtful = |group: &str, version: &str| {
         found.failed.iter().any(|(failed, _)| failed.split_once('/') == Some((group, version)))
     };
     let kept: Vec<_> = before.resources.iter().filter(|old| is_doubtful(&old.group, &old.version)).cloned().collect();
-    let replaces = |old: &super::Resource, new: &super::Resource| old.group == new.group && old.plural == new.plural;
+    let replaces = |old: &super::DiscoveredResource, new: &super::DiscoveredResource| {
+        old.group == new.group && old.plural == new.plural
+    };
     found.resources.retain(|new| !kept.iter().any(|old| replaces(old, new)));
     found.resources.extend(kept);
     found.resources.sort_unstable();

@@ -10,7 +10,7 @@ use crate::fake::{DEFINITIONS, Fake, SERVICES};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
-fn plurals(served: &Served) -> Vec<String> {
+fn plurals(served: &ServedResources) -> Vec<String> {
     let custom = served.now().resources.iter().filter(|resource| resource.group.ends_with("example.com"));
     custom.map(|resource| format!("{}/{}", resource.version, resource.plural)).collect()
 }
@@ -19,7 +19,7 @@ fn plurals(served: &Served) -> Vec<String> {
 async fn kinds_are_known_soon_although_the_server_is_late() {
     let fake = Fake::new();
     let context = fake.context();
-    let mut served = Served::new(&context).await.unwrap();
+    let mut served = ServedResources::new(&context).await.unwrap();
     assert!(plurals(&served).is_empty());
     fake.define("things", "example.com");
     let late = fake.clone();
@@ -49,7 +49,7 @@ async fn a_group_that_does_not_answer_is_taken_to_be_as_it_was() {
     let fake = Fake::new();
     fake.serve("down.example.com", "v1", "flunders", "Flunder");
     let context = fake.context();
-    let mut served = Served::new(&context).await.unwrap();
+    let mut served = ServedResources::new(&context).await.unwrap();
     fake.answers("down.example.com", false);
     fake.put(SERVICES, json!({ "metadata": { "name": "v1.down.example.com" } }));
     fake.serve("example.com", "v1", "things", "Thing");
@@ -68,7 +68,7 @@ async fn a_group_that_does_not_answer_is_taken_to_be_as_it_was() {
 async fn nothing_is_asked_while_nothing_changes() {
     let fake = Fake::new();
     let context = fake.context();
-    let mut served = Served::new(&context).await.unwrap();
+    let mut served = ServedResources::new(&context).await.unwrap();
     assert!(timeout(Duration::from_secs(10), served.changed()).await.is_err());
     let before = fake.discoveries();
     assert!(timeout(Duration::from_secs(200), served.changed()).await.is_err());

@@ -7,72 +7,72 @@ mod stale;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached, Change, EventType, Informer, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::suspicion::is_suspected;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Node, ReplicationController};
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 
-use self::scale::{Expected, Scales};
+use self::scale::{ExpectedScale, ScaleFinder};
 use crate::owner;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue};
 use crate::status::write_status;
 use crate::template;
 
 const NAME: &str = "disruption";
 
-struct Controller {
+struct DisruptionController {
     budgets: Store<PodDisruptionBudget>,
     pods: Store<SlimPod>,
     nodes: Store<Node>,
-    scales: Scales,
-    context: Context,
+    scales: ScaleFinder,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let informers = &context.informers;
-    let budgets = informers.get::<PodDisruptionBudget>(Scope::all());
-    let pods = informers.get::<SlimPod>(Scope::all());
-    let nodes = informers.get::<Node>(Scope::all());
+    let budgets = informers.get::<PodDisruptionBudget>(WatchScope::all());
+    let pods = informers.get::<SlimPod>(WatchScope::all());
+    let nodes = informers.get::<Node>(WatchScope::all());
     nodes.synced().await;
     budgets.synced().await;
     pods.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&budgets, enqueue(&queue));
     tasks.feed(&pods, {
         let queue = queue.clone();
         let context = context.clone();
         let budgets = budgets.store();
-        move |change: &Change<SlimPod>| on_pod(&queue, &context, &budgets, change)
+        move |change: &ObjectChange<SlimPod>| on_pod(&queue, &context, &budgets, change)
     });
     tasks.feed(&nodes, {
         let queue = queue.clone();
         let budgets = budgets.store();
-        move |change: &Change<Node>| on_node(&queue, &budgets, change)
+        move |change: &ObjectChange<Node>| on_node(&queue, &budgets, change)
     });
-    let resized = Resized { queue: queue.clone(), budgets: budgets.store() };
-    resized.follow(&mut tasks, &informers.get::<Deployment>(Scope::all()), |object| object.spec.replicas).await;
-    resized.follow(&mut tasks, &informers.get::<StatefulSet>(Scope::all()), |object| object.spec.replicas).await;
+    let resized = ScaleChangeHandler { queue: queue.clone(), budgets: budgets.store() };
+    resized.follow(&mut tasks, &informers.get::<Deployment>(WatchScope::all()), |object| object.spec.replicas).await;
+    resized.follow(&mut tasks, &informers.get::<StatefulSet>(WatchScope::all()), |object| object.spec.replicas).await;
     resized
-        .follow(&mut tasks, &informers.get::<ReplicaSet>(Scope::all()), |object| {
+        .follow(&mut tasks, &informers.get::<ReplicaSet>(WatchScope::all()), |object| {
             // A ReplicaSet that belongs to a Deployment does not count by itself.
             let parent = owner::controller_of(&object.metadata);
             object.spec.replicas.filter(|_| parent.is_none_or(|parent| parent.kind != "Deployment"))
         })
         .await;
     resized
-        .follow(&mut tasks, &informers.get::<ReplicationController>(Scope::all()), |object| {
+        .follow(&mut tasks, &informers.get::<ReplicationController>(WatchScope::all()), |object| {
             object.spec.as_ref().and_then(|spec| spec.replicas)
         })
         .await;
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(DisruptionController {
         budgets: budgets.store(),
         pods: pods.store(),
         nodes: nodes.store(),
-        scales: Scales::new(informers, context.client.clone()),
+        scales: ScaleFinder::new(informers, context.client.clone()),
         context: context.clone(),
     });
     tasks.work_with(NAME, &queue, 1, &controller, |c, key| async move { c.sync(key).await });
@@ -81,7 +81,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
 }
 
 /// Enqueues all budgets when a node becomes suspected or returns, which is rare.
-fn on_node(queue: &WorkQueue<ObjectKey>, budgets: &Store<PodDisruptionBudget>, change: &Change<Node>) {
+fn on_node(queue: &WorkQueue<ObjectKey>, budgets: &Store<PodDisruptionBudget>, change: &ObjectChange<Node>) {
     if change.old.as_deref().is_some_and(is_suspected) != change.new.as_deref().is_some_and(is_suspected) {
         budgets.list().iter().for_each(|budget| queue.add(ObjectKey::of(&**budget)));
     }
@@ -90,9 +90,9 @@ fn on_node(queue: &WorkQueue<ObjectKey>, budgets: &Store<PodDisruptionBudget>, c
 /// Enqueues each budget that selects the pod.
 fn on_pod(
     queue: &WorkQueue<ObjectKey>,
-    context: &Context,
+    context: &ControllerContext,
     budgets: &Store<PodDisruptionBudget>,
-    change: &Change<SlimPod>,
+    change: &ObjectChange<SlimPod>,
 ) {
     let mut matching = Vec::new();
     for budget in budgets.list_namespace(&change.key.namespace) {
@@ -114,17 +114,22 @@ fn on_pod(
 }
 
 /// Scaling a workload changes the number of pods that its budget expects.
-struct Resized {
+struct ScaleChangeHandler {
     queue: WorkQueue<ObjectKey>,
     budgets: Store<PodDisruptionBudget>,
 }
 
-impl Resized {
-    async fn follow<T: Cached>(&self, tasks: &mut Tasks, workloads: &Informer<T>, size: fn(&T) -> Option<i32>) {
+impl ScaleChangeHandler {
+    async fn follow<T: Cached>(
+        &self,
+        tasks: &mut ControllerTasks,
+        workloads: &Informer<T>,
+        size: fn(&T) -> Option<i32>,
+    ) {
         workloads.synced().await;
         let queue = self.queue.clone();
         let budgets = self.budgets.clone();
-        tasks.feed(workloads, move |change: &Change<T>| {
+        tasks.feed(workloads, move |change: &ObjectChange<T>| {
             let of = |object: &Option<Arc<T>>| object.as_deref().and_then(size);
             if of(&change.old) != of(&change.new) {
                 budgets.list_namespace(&change.key.namespace).iter().for_each(|b| queue.add(ObjectKey::of(&**b)));
@@ -137,7 +142,7 @@ fn selector(budget: &PodDisruptionBudget) -> Result<apimachinery::labels::LabelS
     template::selector(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()))
 }
 
-impl Controller {
+impl DisruptionController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(budget) = self.budgets.get_key(&key) else { return Ok(None) };
         let now = self.context.now();
@@ -167,7 +172,7 @@ impl Controller {
             self.event(budget, EventType::Normal, "NoPods", "No matching pods found");
         }
         let expected =
-            if plan::counts_workloads(budget) { self.scales.expected(&pods).await? } else { Expected::default() };
+            if plan::counts_workloads(budget) { self.scales.expected(&pods).await? } else { ExpectedScale::default() };
         if expected.unmanaged {
             let text = plan::unmanaged_text(budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()));
             self.event(budget, EventType::Warning, "UnmanagedPods", &text);

@@ -3,26 +3,26 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Client, Index, Informers, Scope};
+use client::{Client, Index, Informers, WatchScope};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::core::v1::ReplicationController;
 
 use crate::discovery;
 use crate::owner;
-use crate::pod::{Owner, SlimPod};
+use crate::pod::{PodOwner, SlimPod};
 use crate::skeleton::{Error, is_not_found};
 
 /// Total size of the workloads that own some pods.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Expected {
+pub(super) struct ExpectedScale {
     pub pods: i32,
     /// Some pods have no controller; they do not count.
     pub unmanaged: bool,
 }
 
 /// Looks up sizes, in caches for our own kinds and through `scale` for all others.
-pub(super) struct Scales {
+pub(super) struct ScaleFinder {
     deployments: Index<Deployment>,
     replica_sets: Index<ReplicaSet>,
     replication_controllers: Index<ReplicationController>,
@@ -33,19 +33,19 @@ pub(super) struct Scales {
 /// A workload's UID and size.
 type Sized = (String, i32);
 
-impl Scales {
+impl ScaleFinder {
     pub(super) fn new(informers: &Informers, client: Client) -> Self {
         Self {
-            deployments: owner::by_uid(&informers.get(Scope::all()).store()),
-            replica_sets: owner::by_uid(&informers.get(Scope::all()).store()),
-            replication_controllers: owner::by_uid(&informers.get(Scope::all()).store()),
-            stateful_sets: owner::by_uid(&informers.get(Scope::all()).store()),
+            deployments: owner::by_uid(&informers.get(WatchScope::all()).store()),
+            replica_sets: owner::by_uid(&informers.get(WatchScope::all()).store()),
+            replication_controllers: owner::by_uid(&informers.get(WatchScope::all()).store()),
+            stateful_sets: owner::by_uid(&informers.get(WatchScope::all()).store()),
             client,
         }
     }
 
     /// Adds up the workloads of `pods`. [`Error::Invalid`] names a pod whose workload has no known size.
-    pub(super) async fn expected(&self, pods: &[Arc<SlimPod>]) -> Result<Expected, Error> {
+    pub(super) async fn expected(&self, pods: &[Arc<SlimPod>]) -> Result<ExpectedScale, Error> {
         let mut seen = HashSet::new();
         let mut sizes = HashMap::new();
         let mut unmanaged = false;
@@ -63,11 +63,11 @@ impl Scales {
                 sizes.extend([found.ok_or_else(unknown)?]);
             }
         }
-        Ok(Expected { pods: sizes.values().sum(), unmanaged })
+        Ok(ExpectedScale { pods: sizes.values().sum(), unmanaged })
     }
 
     /// A ReplicaSet counts as its Deployment, if it has one.
-    fn cached(&self, owner: &Owner) -> Option<Sized> {
+    fn cached(&self, owner: &PodOwner) -> Option<Sized> {
         let (uid, size) = match (owner.api_version.as_str(), owner.kind.as_str()) {
             ("apps/v1", "ReplicaSet") => {
                 let set = self.replica_sets.get(&owner.uid).pop()?;
@@ -91,7 +91,7 @@ impl Scales {
     }
 
     /// Requests the workload's `scale`; `None` if the workload is gone.
-    async fn live(&self, owner: &Owner, namespace: &str) -> Result<Option<Sized>, Error> {
+    async fn live(&self, owner: &PodOwner, namespace: &str) -> Result<Option<Sized>, Error> {
         let found = discovery::scalable(&self.client, &owner.api_version, &owner.kind).await?;
         let Some((resource, scales)) = found else {
             let kind = owner.kind.as_str();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Change, Informer, ObjectKey, WorkQueue};
+use client::{Cached as _, Informer, ObjectChange, ObjectKey, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
@@ -11,7 +11,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Tasks, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, ignore_not_found};
 
 const NAME: &str = "stale_pod_disruption";
 const CONDITION: &str = "DisruptionTarget";
@@ -19,12 +19,12 @@ const CONDITION: &str = "DisruptionTarget";
 const STALE_AFTER: SignedDuration = SignedDuration::from_secs(120);
 
 /// Adds a task to the controller that follows the pods.
-pub(super) fn start(tasks: &mut Tasks, context: &Context, pods: &Informer<SlimPod>) {
+pub(super) fn start(tasks: &mut ControllerTasks, context: &ControllerContext, pods: &Informer<SlimPod>) {
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     tasks.feed(pods, {
         let queue = queue.clone();
         let context = context.clone();
-        move |change: &Change<SlimPod>| {
+        move |change: &ObjectChange<SlimPod>| {
             if change.new.as_ref().is_some_and(|pod| left(pod, context.now()).is_some()) {
                 queue.add(change.key.clone());
             }

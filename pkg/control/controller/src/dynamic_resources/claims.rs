@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use client::{Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
 use kube::Api;
@@ -16,7 +16,7 @@ use serde_json::json;
 use super::generate::{POD_CLAIM, generate};
 use super::{claim_names, is_reserved_for, owner, pods_by_claim, release, users};
 use crate::pod::{DeviceClaim, SlimPod};
-use crate::skeleton::{Context, Error, SyncResult, Tasks, ignore_not_found, message};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found, message};
 
 const NAME: &str = "resource_claim";
 const WORKERS: usize = 10;
@@ -24,7 +24,7 @@ const WORKERS: usize = 10;
 const USERS_MAX: usize = 256;
 
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-enum Key {
+enum ResourceClaimKey {
     Pod(ObjectKey),
     Claim(ObjectKey),
 }
@@ -32,22 +32,22 @@ enum Key {
 /// Claims that the cache or the pod's status may not show yet: the pod's UID, and names by those within the pod.
 type Created = (String, BTreeMap<String, String>);
 
-struct Controller {
+struct ResourceClaimController {
     pods: Store<SlimPod>,
     claims: Store<ResourceClaim>,
     claims_by_pod: Index<ResourceClaim>,
     created: Mutex<HashMap<ObjectKey, Created>>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let claims = context.informers.get::<ResourceClaim>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let claims = context.informers.get::<ResourceClaim>(WatchScope::all());
     pods.synced().await;
     claims.synced().await;
-    let queue: WorkQueue<Key> = WorkQueue::new(NAME);
+    let queue: WorkQueue<ResourceClaimKey> = WorkQueue::new(NAME);
     let pods_by_claim = pods_by_claim(&pods.store());
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(ResourceClaimController {
         pods: pods.store(),
         claims: claims.store(),
         claims_by_pod: claims
@@ -56,32 +56,32 @@ pub async fn run(context: Context) -> Result<(), Error> {
         created: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&pods, {
         let queue = queue.clone();
         move |change| on_pod(&queue, change)
     });
     tasks.feed(&claims, {
         let queue = queue.clone();
-        move |change: &Change<ResourceClaim>| {
+        move |change: &ObjectChange<ResourceClaim>| {
             if change.new.is_some() {
-                queue.add(Key::Claim(change.key.clone()));
+                queue.add(ResourceClaimKey::Claim(change.key.clone()));
             }
             for pod in pods_by_claim.get(&change.key.to_string()) {
-                queue.add(Key::Pod(ObjectKey::of(&*pod)));
+                queue.add(ResourceClaimKey::Pod(ObjectKey::of(&*pod)));
             }
         }
     });
     tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key| async move {
         match key {
-            Key::Pod(key) => c.sync_pod(key).await,
-            Key::Claim(key) => release::sync(&c.context, &c.pods, &c.claims, key).await,
+            ResourceClaimKey::Pod(key) => c.sync_pod(key).await,
+            ResourceClaimKey::Claim(key) => release::sync(&c.context, &c.pods, &c.claims, key).await,
         }
     });
     tasks.run(&context).await
 }
 
-fn on_pod(queue: &WorkQueue<Key>, change: &Change<SlimPod>) {
+fn on_pod(queue: &WorkQueue<ResourceClaimKey>, change: &ObjectChange<SlimPod>) {
     let facts = |pod: &SlimPod| {
         (
             pod.uid.clone(),
@@ -97,16 +97,16 @@ fn on_pod(queue: &WorkQueue<Key>, change: &Change<SlimPod>) {
     if !has_claims || old.map(facts) == new.map(facts) {
         return;
     }
-    queue.add(Key::Pod(change.key.clone()));
+    queue.add(ResourceClaimKey::Pod(change.key.clone()));
     let gone = old.filter(|old| new.is_none_or(|new| new.uid != old.uid));
     for pod in gone.into_iter().chain(new.filter(|pod| release::is_done(pod))) {
         for name in claim_names(pod) {
-            queue.add(Key::Claim(ObjectKey::new(&pod.namespace, name)));
+            queue.add(ResourceClaimKey::Claim(ObjectKey::new(&pod.namespace, name)));
         }
     }
 }
 
-impl Controller {
+impl ResourceClaimController {
     async fn sync_pod(&self, key: ObjectKey) -> SyncResult {
         let Some(pod) = self.pods.get_key(&key).filter(|pod| !pod.is_deleting() && !release::is_done(pod)) else {
             self.created.lock().remove(&key);

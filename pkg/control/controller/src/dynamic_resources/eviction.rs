@@ -5,19 +5,19 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use device_allocation::taint::applies;
 use device_allocation::{DeviceId, PoolId, Slice};
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{DeviceTaintRule, ResourceClaim};
 use parking_lot::Mutex;
 
-use super::rule_status::{self, Pending};
-use super::taints::{Eviction, device, ending_taints, ends_pods, find_eviction, results};
+use super::rule_status::{self, PendingEvictions};
+use super::taints::{DeviceEviction, device, ending_taints, ends_pods, find_eviction, results};
 use super::{claim_names, is_pod, is_reserved_for, users};
 use crate::node::eviction::evict;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 pub const NAME: &str = "device-taint-eviction-controller";
 const WORKERS: usize = 8;
@@ -25,14 +25,14 @@ const WORKERS: usize = 8;
 const STATUS_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-enum Key {
+enum DeviceEvictionKey {
     Pod(ObjectKey),
     /// By name.
     Rule(String),
 }
 
-struct Controller {
-    queue: WorkQueue<Key>,
+struct DeviceEvictionController {
+    queue: WorkQueue<DeviceEvictionKey>,
     pods: Store<SlimPod>,
     claims: Store<ResourceClaim>,
     slices: Index<Slice>,
@@ -42,16 +42,16 @@ struct Controller {
     marked: Mutex<HashMap<ObjectKey, Timestamp>>,
     /// The number of pods that each rule has ended, by UID.
     evicted: Mutex<HashMap<String, usize>>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let claims = context.informers.get::<ResourceClaim>(Scope::all());
-    let slices = context.informers.get::<Slice>(Scope::all());
-    let rules = context.informers.get::<DeviceTaintRule>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let claims = context.informers.get::<ResourceClaim>(WatchScope::all());
+    let slices = context.informers.get::<Slice>(WatchScope::all());
+    let rules = context.informers.get::<DeviceTaintRule>(WatchScope::all());
     tokio::join!(pods.synced(), claims.synced(), slices.synced(), rules.synced());
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(DeviceEvictionController {
         queue: WorkQueue::new(NAME),
         pods: pods.store(),
         claims: claims.store(),
@@ -62,12 +62,12 @@ pub async fn run(context: Context) -> Result<(), Error> {
         evicted: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&pods, &controller, |c, change| {
         let facts = |pod: &SlimPod| (pod.uid.clone(), pod.node_name.clone(), pod.device_claims.clone());
         let has_claims = change.latest().is_some_and(|pod| !pod.device_claims.is_empty());
         if has_claims && change.old.as_deref().map(facts) != change.new.as_deref().map(facts) {
-            c.queue.add(Key::Pod(change.key.clone()));
+            c.queue.add(DeviceEvictionKey::Pod(change.key.clone()));
         }
     });
     tasks.feed_with(&claims, &controller, |c, change| {
@@ -77,22 +77,22 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed_with(&rules, &controller, |c, change| c.on_rule(change));
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move {
         match key {
-            Key::Pod(key) => c.sync_pod(key).await,
-            Key::Rule(name) => c.sync_rule(&name).await,
+            DeviceEvictionKey::Pod(key) => c.sync_pod(key).await,
+            DeviceEvictionKey::Rule(name) => c.sync_rule(&name).await,
         }
     });
     tasks.run(&context).await
 }
 
-impl Controller {
+impl DeviceEvictionController {
     fn add_users(&self, claim: &ResourceClaim) {
         let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
         for user in users(claim).iter().filter(|user| is_pod(user)) {
-            self.queue.add(Key::Pod(ObjectKey::new(namespace, &user.name)));
+            self.queue.add(DeviceEvictionKey::Pod(ObjectKey::new(namespace, &user.name)));
         }
     }
 
-    fn on_slice(&self, change: &Change<Slice>) {
+    fn on_slice(&self, change: &ObjectChange<Slice>) {
         let taints = |slice: &Option<Arc<Slice>>| {
             let taints = slice.iter().flat_map(|slice| ending_taints(slice));
             taints.map(|(id, taint)| (id.clone(), taint.clone())).collect::<Vec<_>>()
@@ -110,7 +110,7 @@ impl Controller {
         self.claims.list().iter().filter(is_affected).for_each(|claim| self.add_users(claim));
     }
 
-    fn on_rule(&self, change: &Change<DeviceTaintRule>) {
+    fn on_rule(&self, change: &ObjectChange<DeviceTaintRule>) {
         let spec = |rule: &Option<Arc<DeviceTaintRule>>| rule.as_ref().map(|rule| rule.spec.clone());
         if spec(&change.old) == spec(&change.new) {
             return;
@@ -119,7 +119,7 @@ impl Controller {
             self.claims.list().iter().for_each(|claim| self.add_users(claim));
         }
         match &change.new {
-            Some(_) => self.queue.add(Key::Rule(change.key.name.to_string())),
+            Some(_) => self.queue.add(DeviceEvictionKey::Rule(change.key.name.to_string())),
             None => drop(self.evicted.lock().remove(&uid(change.old.as_deref()))),
         }
     }
@@ -138,7 +138,7 @@ impl Controller {
             return Ok(None);
         };
         for rule in &eviction.rules {
-            self.queue.add_after(Key::Rule(rule.clone()), STATUS_PERIOD);
+            self.queue.add_after(DeviceEvictionKey::Rule(rule.clone()), STATUS_PERIOD);
         }
         if eviction.at > now {
             self.marked.lock().insert(key, since);
@@ -155,7 +155,7 @@ impl Controller {
     }
 
     /// Returns when a pod has to go. One without a node uses nothing yet.
-    fn find(&self, pod: &SlimPod, rules: &[Arc<DeviceTaintRule>], since: Timestamp) -> Option<Eviction> {
+    fn find(&self, pod: &SlimPod, rules: &[Arc<DeviceTaintRule>], since: Timestamp) -> Option<DeviceEviction> {
         let names = claim_names(pod).filter(|_| !pod.node_name.is_empty());
         let claims = names.filter_map(|name| self.claims.get(&pod.namespace, name));
         let slices = |pool: &PoolId| self.slices.get(&pool.to_string());
@@ -177,7 +177,7 @@ impl Controller {
     }
 
     /// The pods that a rule ends, or would end if its effect was NoExecute.
-    fn pending(&self, rule: &Arc<DeviceTaintRule>) -> Pending {
+    fn pending(&self, rule: &Arc<DeviceTaintRule>) -> PendingEvictions {
         let mut ending = DeviceTaintRule::clone(rule);
         "NoExecute".clone_into(&mut ending.spec.taint.effect);
         let ending = [Arc::new(ending)];
@@ -194,7 +194,7 @@ impl Controller {
         let slices = self.all_slices.list();
         let published = slices.iter().filter(|slice| newest(slice)).flat_map(|slice| &slice.devices);
         let claims = self.claims.list();
-        Pending {
+        PendingEvictions {
             pods: ended.len(),
             namespaces: ended.iter().map(|pod| &pod.namespace).collect::<BTreeSet<_>>().len(),
             published: published.filter(|device| is_selected(&device.id)).count(),

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{is_pod, owner, users};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, delete_uid, ignore_not_found};
+use crate::skeleton::{ControllerContext, Error, SyncResult, delete_uid, ignore_not_found};
 
 /// Protects allocated claims. The scheduler adds it.
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
@@ -20,7 +20,7 @@ pub fn is_done(pod: &SlimPod) -> bool {
 }
 
 pub async fn sync(
-    context: &Context,
+    context: &ControllerContext,
     pods: &Store<SlimPod>,
     claims: &Store<ResourceClaim>,
     key: ObjectKey,
@@ -56,7 +56,7 @@ pub async fn sync(
 
 /// Whether a user of a claim still needs it. Only pods are known here.
 async fn is_valid(
-    context: &Context,
+    context: &ControllerContext,
     pods: &Store<SlimPod>,
     namespace: &str,
     user: &ResourceClaimConsumerReference,
@@ -74,7 +74,7 @@ async fn is_valid(
 }
 
 #[derive(Debug, Default, PartialEq)]
-struct Changes {
+struct ClaimChanges {
     /// Fields of the status.
     status: Option<Value>,
     finalizers: Option<Vec<String>>,
@@ -82,7 +82,7 @@ struct Changes {
 
 /// A claim loses its devices with its last user, so that the next one can be on another node. If it never had a user, it
 /// keeps them until it is deleted.
-fn find_change(claim: &ResourceClaim, kept: &[&ResourceClaimConsumerReference]) -> Changes {
+fn find_change(claim: &ResourceClaim, kept: &[&ResourceClaimConsumerReference]) -> ClaimChanges {
     let finalizers = claim.metadata.finalizers.as_deref().unwrap_or_default();
     let is_protected = finalizers.iter().any(|finalizer| finalizer == FINALIZER);
     let is_allocated = claim.status.as_ref().is_some_and(|status| status.allocation.is_some());
@@ -94,7 +94,7 @@ fn find_change(claim: &ResourceClaim, kept: &[&ResourceClaimConsumerReference]) 
         (false, false) => None,
     };
     let others = finalizers.iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
-    Changes { status, finalizers: is_over.then(|| others.collect()) }
+    ClaimChanges { status, finalizers: is_over.then(|| others.collect()) }
 }
 
 #[cfg(test)]
@@ -127,7 +127,7 @@ mod tests {
             }))
             .unwrap();
             let kept: Vec<_> = super::users(&claim).iter().take(kept).collect();
-            assert_eq!(find_change(&claim, &kept), Changes { status, finalizers: left }, "{shown}");
+            assert_eq!(find_change(&claim, &kept), ClaimChanges { status, finalizers: left }, "{shown}");
         }
     }
 }

@@ -5,13 +5,13 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-use crate::skeleton::{Context, Error, ignore_not_found};
+use crate::skeleton::{ControllerContext, Error, ignore_not_found};
 
 const CONDITION: &str = "EvictionInProgress";
 
 /// What a rule selects now.
 #[derive(Debug, Default)]
-pub struct Pending {
+pub struct PendingEvictions {
     pub pods: usize,
     pub namespaces: usize,
     /// Devices in ResourceSlices.
@@ -24,7 +24,7 @@ fn count(number: usize, one: &str, many: &str) -> String {
 }
 
 /// Returns the condition's status, reason and message.
-fn describe(effect: &str, pending: &Pending, evicted: usize) -> (bool, &'static str, String) {
+fn describe(effect: &str, pending: &PendingEvictions, evicted: usize) -> (bool, &'static str, String) {
     let pods = |one, many| {
         let namespaces = count(pending.namespaces, "namespace", "different namespaces");
         format!("{} in {namespaces}", count(pending.pods, one, many))
@@ -55,7 +55,12 @@ fn describe(effect: &str, pending: &Pending, evicted: usize) -> (bool, &'static 
 }
 
 /// Writes the condition if it differs.
-pub async fn write(context: &Context, rule: &DeviceTaintRule, pending: &Pending, evicted: usize) -> Result<(), Error> {
+pub async fn write(
+    context: &ControllerContext,
+    rule: &DeviceTaintRule,
+    pending: &PendingEvictions,
+    evicted: usize,
+) -> Result<(), Error> {
     let (is_true, reason, message) = describe(&rule.spec.taint.effect, pending, evicted);
     let status = if is_true { "True" } else { "False" };
     let mut conditions = rule.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -85,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_condition_tells_about_pods() {
-        let pending = |pods, namespaces| Pending { pods, namespaces, published: 1, allocated: 2 };
+        let pending = |pods, namespaces| PendingEvictions { pods, namespaces, published: 1, allocated: 2 };
         for (effect, pending, evicted, expected) in [
             ("NoExecute", pending(0, 0), 0, (false, "NotStarted", "")),
             ("NoExecute", pending(1, 1), 0, (true, "PodsPendingEviction", "1 pod needs to be evicted in 1 namespace.")),

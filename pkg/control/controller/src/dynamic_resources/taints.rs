@@ -14,13 +14,13 @@ use k8s_openapi::api::resource::v1::{
 const NO_EXECUTE: &str = "NoExecute";
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Eviction {
+pub struct DeviceEviction {
     pub at: Timestamp,
     /// The names of the DeviceTaintRules behind it.
     pub rules: BTreeSet<String>,
 }
 
-impl Eviction {
+impl DeviceEviction {
     /// Of several, the earliest counts.
     pub fn join(self, other: Option<Self>) -> Self {
         let Some(other) = other else { return self };
@@ -55,8 +55,8 @@ pub fn find_eviction(
     slices: impl Fn(&PoolId) -> Vec<Arc<Slice>>,
     rules: &[Arc<DeviceTaintRule>],
     since: Timestamp,
-) -> Option<Eviction> {
-    let mut found: Option<Eviction> = None;
+) -> Option<DeviceEviction> {
+    let mut found: Option<DeviceEviction> = None;
     for result in results(claim) {
         let id = device(result);
         let slices = slices(&PoolId { driver: id.driver.clone(), pool: id.pool.clone() });
@@ -68,7 +68,7 @@ pub fn find_eviction(
         let tolerations = result.tolerations.as_deref().unwrap_or_default();
         for (rule, taint) in own.map(|(_, taint)| (None, taint)).chain(of_rules) {
             if let Some(at) = deadline(taint, tolerations, since) {
-                found = Some(Eviction { at, rules: rule.into_iter().collect() }.join(found));
+                found = Some(DeviceEviction { at, rules: rule.into_iter().collect() }.join(found));
             }
         }
     }

@@ -21,7 +21,7 @@ pub(super) type Zones = BTreeMap<String, i64>;
 
 /// The reason why the endpoints get no hints.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unfit {
+pub(super) enum NoHintsReason {
     #[error("Insufficient Node information: allocatable CPU or zone not specified on one or more nodes")]
     Nodes,
     #[error("Nodes only ready in one zone")]
@@ -46,23 +46,26 @@ pub(super) fn weight(node: &Node) -> Option<(Option<&String>, i64)> {
     (is_ready(node) && !is_server).then(|| (zone(node), cpu.map_or(0, |cpu| cpu.milli_value())))
 }
 
-pub(super) fn zones(nodes: &[Arc<Node>]) -> Result<Zones, Unfit> {
+pub(super) fn zones(nodes: &[Arc<Node>]) -> Result<Zones, NoHintsReason> {
     let mut zones = Zones::new();
     for (zone, cpu) in nodes.iter().filter_map(|node| weight(node)) {
-        *zones.entry(zone.filter(|_| cpu > 0).ok_or(Unfit::Nodes)?.clone()).or_default() += cpu;
+        *zones.entry(zone.filter(|_| cpu > 0).ok_or(NoHintsReason::Nodes)?.clone()).or_default() += cpu;
     }
-    if zones.len() < 2 { Err(Unfit::OneZone) } else { Ok(zones) }
+    if zones.len() < 2 { Err(NoHintsReason::OneZone) } else { Ok(zones) }
 }
 
 /// Gives each ready endpoint of one address family a zone: its own if possible.
-pub(super) fn assign<'a>(zones: &Zones, endpoints: impl Iterator<Item = &'a mut Endpoint>) -> Result<(), Unfit> {
+pub(super) fn assign<'a>(
+    zones: &Zones,
+    endpoints: impl Iterator<Item = &'a mut Endpoint>,
+) -> Result<(), NoHintsReason> {
     let is_ready = |endpoint: &&mut Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready) == Some(true);
     let mut ready: Vec<&mut Endpoint> = endpoints.filter(is_ready).collect();
     // The result must not depend on the order of the pods.
     ready.sort_by(|a, b| a.addresses.cmp(&b.addresses));
     let mut chosen: Vec<String> =
-        ready.iter().map(|e| e.zone.clone().ok_or(Unfit::EndpointZone)).collect::<Result<_, _>>()?;
-    let least = least_shares(zones, chosen.len()).ok_or(Unfit::TooFew(chosen.len(), zones.len()))?;
+        ready.iter().map(|e| e.zone.clone().ok_or(NoHintsReason::EndpointZone)).collect::<Result<_, _>>()?;
+    let least = least_shares(zones, chosen.len()).ok_or(NoHintsReason::TooFew(chosen.len(), zones.len()))?;
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     chosen.iter().for_each(|zone| *counts.entry(zone.clone()).or_default() += 1);
     for zone in &mut chosen {
@@ -99,7 +102,7 @@ mod tests {
     use super::*;
 
     /// One letter for each endpoint's zone, and the same for the hints.
-    fn hinted(cpus: &[(&str, i64)], places: &str) -> Result<String, Unfit> {
+    fn hinted(cpus: &[(&str, i64)], places: &str) -> Result<String, NoHintsReason> {
         let endpoint = |(at, zone): (usize, char)| json!({"addresses": [at.to_string()], "zone": zone, "conditions": {"ready": true}});
         let mut all: Vec<Endpoint> =
             serde_json::from_value(places.char_indices().map(endpoint).collect()).expect("endpoints");
@@ -112,9 +115,9 @@ mod tests {
         let even = [("a", 4), ("b", 4)];
         assert_eq!(hinted(&even, "abab").as_deref(), Ok("abab"));
         assert_eq!(hinted(&even, "aaaa").as_deref(), Ok("bbaa"));
-        assert_eq!(hinted(&even, "abc"), Err(Unfit::TooFew(3, 2)));
+        assert_eq!(hinted(&even, "abc"), Err(NoHintsReason::TooFew(3, 2)));
         assert_eq!(hinted(&even, "abcc").as_deref(), Ok("abab"), "no node of the third zone counts");
         assert_eq!(hinted(&[("a", 6), ("b", 2)], "aabb").as_deref(), Ok("aaab"));
-        assert_eq!(hinted(&even, ""), Err(Unfit::TooFew(0, 2)));
+        assert_eq!(hinted(&even, ""), Err(NoHintsReason::TooFew(0, 2)));
     }
 }

@@ -4,16 +4,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::{Cached as _, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
 use families::Family;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, ObjectReference, Service};
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
-use super::{HEADLESS, Port, enqueue_services, is_headless, publishes_not_ready, selector};
+use super::{HEADLESS, ResolvedPort, enqueue_services, is_headless, publishes_not_ready, selector};
 use crate::pod::SlimPod;
 use crate::skeleton::{
-    Context, Error, SyncResult, Tasks, delete_uid, enqueue, ignore_not_found, is_already_exists, is_terminating,
+    ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_already_exists,
+    is_terminating,
 };
 use crate::template;
 
@@ -25,22 +26,22 @@ const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Maximum number of addresses in one object; it is marked if more were cut off.
 const ADDRESSES_MAX: usize = 1000;
 
-struct Controller {
+struct EndpointsController {
     services: Store<Service>,
     pods: Store<SlimPod>,
     endpoints: Store<Endpoints>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let services = context.informers.get::<Service>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let endpoints = context.informers.get::<Endpoints>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let services = context.informers.get::<Service>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let endpoints = context.informers.get::<Endpoints>(WatchScope::all());
     services.synced().await;
     pods.synced().await;
     endpoints.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&services, enqueue(&queue));
     // They have the name of their service.
     tasks.feed(&endpoints, enqueue(&queue));
@@ -49,7 +50,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         let queue = queue.clone();
         move |change| enqueue_services(&services, &queue, change)
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(EndpointsController {
         services: services.store(),
         pods: pods.store(),
         endpoints: endpoints.store(),
@@ -59,7 +60,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
+impl EndpointsController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let api: Api<Endpoints> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let existing = self.endpoints.get_key(&key);
@@ -127,11 +128,11 @@ type Addresses = (BTreeMap<String, EndpointAddress>, BTreeMap<String, EndpointAd
 
 /// The subsets, and whether addresses were cut off. Ports that are served by exactly the same addresses share a subset.
 fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bool) {
-    let mut by_port: BTreeMap<Option<Port>, Addresses> = BTreeMap::new();
+    let mut by_port: BTreeMap<Option<ResolvedPort>, Addresses> = BTreeMap::new();
     for pod in pods {
         let Some(address) = address(service, pod) else { continue };
         let ready = pod.is_ready() || publishes_not_ready(service);
-        let mut ports: Vec<Option<Port>> = super::ports(service, pod).into_iter().map(Some).collect();
+        let mut ports: Vec<Option<ResolvedPort>> = super::ports(service, pod).into_iter().map(Some).collect();
         if service.spec.as_ref().is_none_or(|spec| spec.ports.as_ref().is_none_or(Vec::is_empty))
             && is_headless(service)
         {
@@ -143,7 +144,7 @@ fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bo
             side.insert(format!("{}/{}", address.ip, pod.uid), address.clone());
         }
     }
-    let mut groups: Vec<(Vec<Port>, Addresses)> = Vec::new();
+    let mut groups: Vec<(Vec<ResolvedPort>, Addresses)> = Vec::new();
     for (port, addresses) in by_port {
         let keys = |a: &Addresses| {
             (a.0.keys().cloned().collect::<BTreeSet<_>>(), a.1.keys().cloned().collect::<BTreeSet<_>>())
@@ -161,7 +162,7 @@ fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bo
         left -= ready.len();
         let not_ready: Vec<_> = not_ready.into_values().take(left).collect();
         left -= not_ready.len();
-        let port = |port: Port| EndpointPort {
+        let port = |port: ResolvedPort| EndpointPort {
             name: (!port.name.is_empty()).then_some(port.name),
             port: port.port,
             protocol: Some(port.protocol),

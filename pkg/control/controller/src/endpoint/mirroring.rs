@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{Cached as _, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, Index, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::slice_plan::{self, Wanted};
+use super::slice_plan::{self, DesiredEndpoints};
 use super::slices::{by_service, is_managed_by, on_slice};
-use super::{MANAGED_BY, Port, SERVICE_NAME, endpoints};
+use super::{MANAGED_BY, ResolvedPort, SERVICE_NAME, endpoints};
 use crate::expectations::Expectations;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue};
 use crate::template;
 
 const NAME: &str = "endpoint_slice_mirroring";
@@ -24,30 +24,30 @@ const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
 /// Maximum number of mirrored addresses per subset.
 const ADDRESSES_MAX: usize = 1000;
 
-struct Controller {
+struct MirroringController {
     expectations: Expectations<ObjectKey>,
     services: Store<Service>,
     endpoints: Store<Endpoints>,
     slices: Index<EndpointSlice>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let services = context.informers.get::<Service>(Scope::all());
-    let endpoints = context.informers.get::<Endpoints>(Scope::all());
-    let slices = context.informers.get::<EndpointSlice>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let services = context.informers.get::<Service>(WatchScope::all());
+    let endpoints = context.informers.get::<Endpoints>(WatchScope::all());
+    let slices = context.informers.get::<EndpointSlice>(WatchScope::all());
     services.synced().await;
     endpoints.synced().await;
     slices.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(MirroringController {
         expectations: Expectations::new(&queue),
         services: services.store(),
         endpoints: endpoints.store(),
         slices: by_service(&slices.store()),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&services, enqueue(&queue));
     tasks.feed(&endpoints, enqueue(&queue));
     tasks.feed(&slices, {
@@ -59,7 +59,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
+impl MirroringController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let existing = self.slices.get(&key.to_string());
         let existing: Vec<EndpointSlice> =
@@ -73,7 +73,7 @@ impl Controller {
             return Ok(None);
         }
         let (Some(endpoints), Some(_)) = (endpoints, service) else {
-            let plan = slice_plan::Plan { delete: existing, ..slice_plan::Plan::default() };
+            let plan = slice_plan::EndpointSlicePlan { delete: existing, ..slice_plan::EndpointSlicePlan::default() };
             super::slices_apply::apply(&self.context, &self.expectations, &key, "", plan).await?;
             return Ok(None);
         };
@@ -90,8 +90,8 @@ fn is_mirrored(endpoints: &Endpoints) -> bool {
     label(SKIP).is_none_or(|skip| skip != "true") && !annotation(LEADER) && label(endpoints::MANAGED_BY).is_none()
 }
 
-fn wanted(endpoints: &Endpoints) -> Wanted {
-    let mut wanted = Wanted::default();
+fn wanted(endpoints: &Endpoints) -> DesiredEndpoints {
+    let mut wanted = DesiredEndpoints::default();
     for subset in endpoints.subsets.iter().flatten() {
         let ports = ports(subset);
         let ready = subset.addresses.iter().flatten().map(|address| (address, true));
@@ -105,14 +105,14 @@ fn wanted(endpoints: &Endpoints) -> Wanted {
     wanted
 }
 
-fn ports(subset: &EndpointSubset) -> Vec<Port> {
-    let ports = subset.ports.iter().flatten().map(|port| Port {
+fn ports(subset: &EndpointSubset) -> Vec<ResolvedPort> {
+    let ports = subset.ports.iter().flatten().map(|port| ResolvedPort {
         name: port.name.clone().unwrap_or_default(),
         protocol: port.protocol.clone().unwrap_or_else(|| "TCP".into()),
         port: port.port,
         app_protocol: port.app_protocol.clone(),
     });
-    let mut ports: Vec<Port> = ports.collect();
+    let mut ports: Vec<ResolvedPort> = ports.collect();
     ports.sort();
     ports
 }

@@ -11,7 +11,7 @@ mod slices_apply;
 
 use std::collections::BTreeMap;
 
-use client::{Change, ObjectKey, Store, WorkQueue};
+use client::{ObjectChange, ObjectKey, Store, WorkQueue};
 use families::Family;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -25,7 +25,7 @@ const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 
 /// A port of a service as one pod serves it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Port {
+struct ResolvedPort {
     name: String,
     protocol: String,
     port: i32,
@@ -65,15 +65,15 @@ fn publishes_not_ready(service: &Service) -> bool {
 
 /// The service's ports as the pod serves them. Named target ports are looked up in the pod, and left out if it does not
 /// have them.
-fn ports(service: &Service, pod: &SlimPod) -> Vec<Port> {
+fn ports(service: &Service, pod: &SlimPod) -> Vec<ResolvedPort> {
     let spec = service.spec.as_ref();
     let ports = spec.and_then(|spec| spec.ports.as_ref()).into_iter().flatten();
-    let mut ports: Vec<Port> = ports.filter_map(|port| resolve(port, pod)).collect();
+    let mut ports: Vec<ResolvedPort> = ports.filter_map(|port| resolve(port, pod)).collect();
     ports.sort();
     ports
 }
 
-fn resolve(port: &ServicePort, pod: &SlimPod) -> Option<Port> {
+fn resolve(port: &ServicePort, pod: &SlimPod) -> Option<ResolvedPort> {
     let protocol = port.protocol.as_deref().unwrap_or("TCP");
     let number = match &port.target_port {
         None => port.port,
@@ -86,7 +86,7 @@ fn resolve(port: &ServicePort, pod: &SlimPod) -> Option<Port> {
             pod.ports.iter().find(of)?.1
         }
     };
-    Some(Port {
+    Some(ResolvedPort {
         name: port.name.clone().unwrap_or_default(),
         protocol: protocol.to_owned(),
         port: number,
@@ -107,7 +107,7 @@ fn looks_the_same(a: &SlimPod, b: &SlimPod) -> bool {
 }
 
 /// Enqueues the services that select the pod, or did.
-fn enqueue_services(services: &Store<Service>, queue: &WorkQueue<ObjectKey>, change: &Change<SlimPod>) {
+fn enqueue_services(services: &Store<Service>, queue: &WorkQueue<ObjectKey>, change: &ObjectChange<SlimPod>) {
     if let (Some(old), Some(new)) = (&change.old, &change.new)
         && looks_the_same(old, new)
     {

@@ -8,21 +8,21 @@ use families::Family;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 
-use super::Port;
+use super::ResolvedPort;
 
 /// Maximum number of endpoints in a slice.
 const PER_SLICE_MAX: usize = 100;
 
 /// Endpoints that share ports, for slices of one address type.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct DesiredEndpoints {
     /// By `(address type, ports)`.
-    pub groups: BTreeMap<(String, Vec<Port>), Vec<Endpoint>>,
+    pub groups: BTreeMap<(String, Vec<ResolvedPort>), Vec<Endpoint>>,
 }
 
 /// The slices to write.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct EndpointSlicePlan {
     /// Without names.
     pub create: Vec<EndpointSlice>,
     pub update: Vec<EndpointSlice>,
@@ -37,8 +37,8 @@ fn identity(endpoint: &Endpoint) -> String {
     }
 }
 
-pub(super) fn wire_ports(ports: &[Port]) -> Option<Vec<EndpointPort>> {
-    let wire = |port: &Port| EndpointPort {
+pub(super) fn wire_ports(ports: &[ResolvedPort]) -> Option<Vec<EndpointPort>> {
+    let wire = |port: &ResolvedPort| EndpointPort {
         name: Some(port.name.clone()),
         protocol: Some(port.protocol.clone()),
         port: Some(port.port),
@@ -47,22 +47,26 @@ pub(super) fn wire_ports(ports: &[Port]) -> Option<Vec<EndpointPort>> {
     (!ports.is_empty()).then(|| ports.iter().map(wire).collect())
 }
 
-fn ports_of(slice: &EndpointSlice) -> Vec<Port> {
-    let port = |port: &EndpointPort| Port {
+fn ports_of(slice: &EndpointSlice) -> Vec<ResolvedPort> {
+    let port = |port: &EndpointPort| ResolvedPort {
         name: port.name.clone().unwrap_or_default(),
         protocol: port.protocol.clone().unwrap_or_else(|| "TCP".into()),
         port: port.port.unwrap_or(0),
         app_protocol: port.app_protocol.clone(),
     };
-    let mut ports: Vec<Port> = slice.ports.iter().flatten().map(port).collect();
+    let mut ports: Vec<ResolvedPort> = slice.ports.iter().flatten().map(port).collect();
     ports.sort();
     ports
 }
 
 /// `blank` is a slice without endpoints, ports and name, with the metadata for all slices.
-pub(super) fn plan(wanted: &Wanted, existing: Vec<EndpointSlice>, blank: &EndpointSlice) -> Plan {
-    let mut plan = Plan::default();
-    let mut by_group: BTreeMap<(String, Vec<Port>), Vec<EndpointSlice>> = BTreeMap::new();
+pub(super) fn plan(
+    wanted: &DesiredEndpoints,
+    existing: Vec<EndpointSlice>,
+    blank: &EndpointSlice,
+) -> EndpointSlicePlan {
+    let mut plan = EndpointSlicePlan::default();
+    let mut by_group: BTreeMap<(String, Vec<ResolvedPort>), Vec<EndpointSlice>> = BTreeMap::new();
     for slice in existing {
         by_group.entry((slice.address_type.clone(), ports_of(&slice))).or_default().push(slice);
     }
@@ -76,11 +80,11 @@ pub(super) fn plan(wanted: &Wanted, existing: Vec<EndpointSlice>, blank: &Endpoi
 }
 
 fn plan_group(
-    (address_type, ports): &(String, Vec<Port>),
+    (address_type, ports): &(String, Vec<ResolvedPort>),
     endpoints: &[Endpoint],
     slices: Vec<EndpointSlice>,
     blank: &EndpointSlice,
-    plan: &mut Plan,
+    plan: &mut EndpointSlicePlan,
 ) {
     let mut missing: HashMap<String, &Endpoint> = endpoints.iter().map(|e| (identity(e), e)).collect();
     let mut kept: Vec<(EndpointSlice, EndpointSlice)> = Vec::new();
@@ -122,9 +126,9 @@ fn finish_group(
     kept: Vec<(EndpointSlice, EndpointSlice)>,
     blank: &EndpointSlice,
     address_type: &str,
-    ports: &[Port],
+    ports: &[ResolvedPort],
     nothing: bool,
-    plan: &mut Plan,
+    plan: &mut EndpointSlicePlan,
 ) {
     let mut placeholder = !nothing;
     for (old, mut next) in kept {
@@ -213,12 +217,12 @@ mod tests {
         .unwrap()
     }
 
-    fn port(number: i32) -> Port {
-        Port { name: "http".into(), protocol: "TCP".into(), port: number, app_protocol: None }
+    fn port(number: i32) -> ResolvedPort {
+        ResolvedPort { name: "http".into(), protocol: "TCP".into(), port: number, app_protocol: None }
     }
 
-    fn wanted(number: i32, endpoints: Vec<Endpoint>) -> Wanted {
-        Wanted { groups: BTreeMap::from([(("IPv4".to_owned(), vec![port(number)]), endpoints)]) }
+    fn wanted(number: i32, endpoints: Vec<Endpoint>) -> DesiredEndpoints {
+        DesiredEndpoints { groups: BTreeMap::from([(("IPv4".to_owned(), vec![port(number)]), endpoints)]) }
     }
 
     fn blank() -> EndpointSlice {

@@ -2,32 +2,32 @@
 
 use std::sync::Arc;
 
-use client::{Cached as _, Change, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::auto_hints::{self, zone};
 use super::hints::hints;
-use super::slice_plan::{self, OfPod, Wanted};
+use super::slice_plan::{self, DesiredEndpoints, OfPod};
 use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, enqueue_services, families, is_headless, selector};
 use crate::expectations::Expectations;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 use crate::template;
 
 const NAME: &str = "endpoint_slice";
 const WORKERS: usize = 5;
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 
-struct Controller {
+struct EndpointSliceController {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
     services: Store<Service>,
     pods: Store<SlimPod>,
     nodes: Store<Node>,
     slices: Index<EndpointSlice>,
-    context: Context,
+    context: ControllerContext,
 }
 
 /// Slices by `namespace/service`.
@@ -48,7 +48,7 @@ pub(super) fn on_slice(
     expectations: &Expectations<ObjectKey>,
     queue: &WorkQueue<ObjectKey>,
     manager: &str,
-    change: &Change<EndpointSlice>,
+    change: &ObjectChange<EndpointSlice>,
 ) {
     if let Some(owner) = expectations.created(&change.key) {
         queue.add(owner);
@@ -61,17 +61,17 @@ pub(super) fn on_slice(
     }
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let services = context.informers.get::<Service>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let slices = context.informers.get::<EndpointSlice>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let services = context.informers.get::<Service>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let slices = context.informers.get::<EndpointSlice>(WatchScope::all());
     services.synced().await;
     pods.synced().await;
     nodes.synced().await;
     slices.synced().await;
     let queue = WorkQueue::new(NAME);
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(EndpointSliceController {
         queue: queue.clone(),
         expectations: Expectations::new(&queue),
         services: services.store(),
@@ -80,7 +80,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         slices: by_service(&slices.store()),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&services, crate::skeleton::enqueue(&controller.queue));
     tasks.feed_with(&pods, &controller, |c, change| enqueue_services(&c.services, &c.queue, change));
     tasks.feed_with(&slices, &controller, |c, change| on_slice(&c.expectations, &c.queue, MANAGER, change));
@@ -89,9 +89,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
+impl EndpointSliceController {
     /// A pod's endpoints include the zone of its node, which is often seen later than the pod.
-    fn on_node(&self, change: &Change<Node>) {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         let old = change.old.as_deref();
         let new = change.new.as_deref();
         let has_moved = old.and_then(zone) != new.and_then(zone);
@@ -104,7 +104,7 @@ impl Controller {
     }
 
     /// Gives the endpoints the hints of `topology-mode: Auto`, or says in an Event why they get none.
-    fn add_auto_hints(&self, service: &Service, family: &str, wanted: &mut Wanted) {
+    fn add_auto_hints(&self, service: &Service, family: &str, wanted: &mut DesiredEndpoints) {
         let endpoints =
             wanted.groups.iter_mut().filter(|((of, _), _)| of == family).flat_map(|(_, endpoints)| endpoints);
         if let Err(why) = auto_hints::zones(&self.nodes.list()).and_then(|zones| auto_hints::assign(&zones, endpoints))
@@ -142,8 +142,8 @@ impl Controller {
         Ok(None)
     }
 
-    fn wanted(&self, service: &Service, pods: &[Arc<SlimPod>]) -> Wanted {
-        let mut wanted = Wanted::default();
+    fn wanted(&self, service: &Service, pods: &[Arc<SlimPod>]) -> DesiredEndpoints {
+        let mut wanted = DesiredEndpoints::default();
         let is_auto = auto_hints::is_wanted(service);
         for family in families(service) {
             let mut any = false;

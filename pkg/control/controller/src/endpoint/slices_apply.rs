@@ -6,18 +6,18 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::PostParams;
 
-use super::slice_plan::Plan;
+use super::slice_plan::EndpointSlicePlan;
 use crate::expectations::Expectations;
-use crate::skeleton::{Context, Error, delete_uid, ignore_not_found, is_not_found, is_terminating};
+use crate::skeleton::{ControllerContext, Error, delete_uid, ignore_not_found, is_not_found, is_terminating};
 use crate::template;
 
 /// Carries out `plan` for the object at `owner`; names of its slices begin with `prefix`.
 pub(super) async fn apply(
-    context: &Context,
+    context: &ControllerContext,
     expectations: &Expectations<ObjectKey>,
     owner: &ObjectKey,
     prefix: &str,
-    plan: Plan,
+    plan: EndpointSlicePlan,
 ) -> Result<(), Error> {
     let api: Api<EndpointSlice> = Api::namespaced(context.client.clone(), &owner.namespace);
     let creations = plan.create.into_iter().map(|mut slice| {

@@ -7,24 +7,24 @@ use http::Request;
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
 
-use super::Collector;
-use super::graph::{FOREGROUND, Identity, ORPHAN, Uid};
-use super::monitor::{Fields, Meta};
-use crate::discovery::Resource;
-use crate::pod::Owner;
+use super::GarbageCollector;
+use super::graph::{FOREGROUND, ORPHAN, ObjectIdentity, Uid};
+use super::monitor::{GraphMeta, GraphMetaFields};
+use crate::discovery::DiscoveredResource;
+use crate::pod::PodOwner;
 use crate::skeleton::{Error, SyncResult, ignore_not_found, is_conflict, is_invalid, is_not_found};
 
 /// An object's owners by state.
 #[derive(Default)]
-struct Owners<'a> {
-    solid: Vec<&'a Owner>,
+struct ClassifiedOwners<'a> {
+    solid: Vec<&'a PodOwner>,
     /// Gone, so they hold nothing.
-    dangling: Vec<&'a Owner>,
+    dangling: Vec<&'a PodOwner>,
     /// Being deleted in the foreground, so they wait for this object.
-    waiting: Vec<&'a Owner>,
+    waiting: Vec<&'a PodOwner>,
 }
 
-impl Collector {
+impl GarbageCollector {
     pub(super) async fn attempt_to_delete(&self, uid: Uid) -> SyncResult {
         let Some((identity, waits, is_virtual)) = self.node(&uid) else { return Ok(None) };
         let Some(resource) = self.mapper.resource(&identity.api_version, &identity.kind) else {
@@ -56,7 +56,7 @@ impl Collector {
         }
         let owners = self.classify(&identity, resource.namespaced, &live).await?;
         if !owners.solid.is_empty() {
-            let loose: Vec<&Owner> = owners.dangling.iter().chain(&owners.waiting).copied().collect();
+            let loose: Vec<&PodOwner> = owners.dangling.iter().chain(&owners.waiting).copied().collect();
             if loose.is_empty() {
                 return Ok(None);
             }
@@ -78,7 +78,7 @@ impl Collector {
         self.delete(&resource, &identity, &live, policy).await
     }
 
-    fn node(&self, uid: &str) -> Option<(Identity, bool, bool)> {
+    fn node(&self, uid: &str) -> Option<(ObjectIdentity, bool, bool)> {
         let graph = self.graph.lock();
         let node = graph.get(uid)?;
         Some((node.identity.clone(), node.waits, node.is_virtual))
@@ -102,9 +102,9 @@ impl Collector {
     async fn finish_foreground(
         &self,
         uid: &Uid,
-        resource: &Resource,
-        identity: &Identity,
-        live: &Fields,
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
+        live: &GraphMetaFields,
     ) -> SyncResult {
         let (blocking, waiting) = {
             let graph = self.graph.lock();
@@ -122,8 +122,13 @@ impl Collector {
         self.remove_finalizer(resource, identity, live, FOREGROUND).await
     }
 
-    async fn classify<'a>(&self, identity: &Identity, namespaced: bool, live: &'a Fields) -> Result<Owners<'a>, Error> {
-        let mut owners = Owners::default();
+    async fn classify<'a>(
+        &self,
+        identity: &ObjectIdentity,
+        namespaced: bool,
+        live: &'a GraphMetaFields,
+    ) -> Result<ClassifiedOwners<'a>, Error> {
+        let mut owners = ClassifiedOwners::default();
         for owner in live.owners() {
             if self.is_absent(&owner.uid) {
                 owners.dangling.push(owner);
@@ -148,7 +153,7 @@ impl Collector {
                 owners.solid.push(owner);
                 continue;
             }
-            let wanted = Identity {
+            let wanted = ObjectIdentity {
                 api_version: owner.api_version.clone(),
                 kind: owner.kind.clone(),
                 namespace: identity.namespace.clone(),
@@ -171,10 +176,10 @@ impl Collector {
     /// Removes references from an object that still has other owners.
     async fn drop_references(
         &self,
-        resource: &Resource,
-        identity: &Identity,
-        live: &Fields,
-        loose: &[&Owner],
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
+        live: &GraphMetaFields,
+        loose: &[&PodOwner],
     ) -> SyncResult {
         let kept: Vec<&str> =
             live.owners().iter().map(|o| o.uid.as_str()).filter(|uid| loose.iter().all(|l| l.uid != *uid)).collect();
@@ -182,13 +187,19 @@ impl Collector {
     }
 
     /// Keeps only the references to the `kept` owners.
-    async fn keep_references(&self, resource: &Resource, identity: &Identity, uid: &str, kept: &[&str]) -> SyncResult {
+    async fn keep_references(
+        &self,
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
+        uid: &str,
+        kept: &[&str],
+    ) -> SyncResult {
         let keep = |all: &mut Vec<Value>| all.retain(|owner| kept.iter().any(|uid| owner["uid"] == **uid));
         self.change_references(resource, identity, uid, keep).await
     }
 
     /// Stops this object from blocking the deletion of its owners.
-    async fn unblock(&self, resource: &Resource, identity: &Identity, uid: &str) -> SyncResult {
+    async fn unblock(&self, resource: &DiscoveredResource, identity: &ObjectIdentity, uid: &str) -> SyncResult {
         let unblock =
             |all: &mut Vec<Value>| all.iter_mut().for_each(|owner| owner["blockOwnerDeletion"] = json!(false));
         self.change_references(resource, identity, uid, unblock).await
@@ -197,8 +208,8 @@ impl Collector {
     /// Reads the whole object again, changes its references, and writes it with the resourceVersion that was read.
     async fn change_references(
         &self,
-        resource: &Resource,
-        identity: &Identity,
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
         uid: &str,
         change: impl FnOnce(&mut Vec<Value>),
     ) -> SyncResult {
@@ -223,7 +234,7 @@ impl Collector {
     pub(super) async fn attempt_to_orphan(&self, uid: Uid) -> SyncResult {
         let Some((identity, _, _)) = self.node(&uid) else { return Ok(None) };
         let Some(resource) = self.mapper.resource(&identity.api_version, &identity.kind) else { return Ok(None) };
-        let dependents: Vec<(Uid, Identity, Arc<[Owner]>)> = {
+        let dependents: Vec<(Uid, ObjectIdentity, Arc<[PodOwner]>)> = {
             let graph = self.graph.lock();
             let known =
                 |uid: Uid| graph.get(&uid).map(|node| (uid.clone(), node.identity.clone(), node.owners.clone()));
@@ -245,9 +256,9 @@ impl Collector {
 
     async fn remove_finalizer(
         &self,
-        resource: &Resource,
-        identity: &Identity,
-        live: &Fields,
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
+        live: &GraphMetaFields,
         name: &str,
     ) -> SyncResult {
         if !live.has_finalizer(name) {
@@ -261,11 +272,15 @@ impl Collector {
         self.patch(&path, &patch).await
     }
 
-    async fn get(&self, resource: &Resource, identity: &Identity) -> Result<Option<Fields>, Error> {
+    async fn get(
+        &self,
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
+    ) -> Result<Option<GraphMetaFields>, Error> {
         let path = format!("{}/{}", resource.path(&identity.namespace), identity.name);
-        let accept = format!("{},application/json", client::Source::METADATA_ONLY);
+        let accept = format!("{},application/json", client::ListWatchSource::METADATA_ONLY);
         let request = Request::get(path).header("accept", accept).body(Vec::new()).map_err(kube::Error::HttpError)?;
-        match self.client.request::<Meta>(request).await {
+        match self.client.request::<GraphMeta>(request).await {
             Ok(object) => Ok(Some(object.metadata)),
             Err(error) if is_not_found(&error) => Ok(None),
             Err(error) => Err(error.into()),
@@ -293,7 +308,13 @@ impl Collector {
     }
 
     /// Deletes the object that was examined, if it has not changed since.
-    async fn delete(&self, resource: &Resource, identity: &Identity, live: &Fields, policy: &str) -> SyncResult {
+    async fn delete(
+        &self,
+        resource: &DiscoveredResource,
+        identity: &ObjectIdentity,
+        live: &GraphMetaFields,
+        policy: &str,
+    ) -> SyncResult {
         let options = json!({
             "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy,
             "preconditions": { "uid": live.uid, "resourceVersion": live.resource_version }
@@ -307,7 +328,7 @@ impl Collector {
     }
 }
 
-fn reference(identity: &Identity, uid: &str) -> ObjectReference {
+fn reference(identity: &ObjectIdentity, uid: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some(identity.api_version.to_string()),
         kind: Some(identity.kind.to_string()),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 
-use crate::pod::Owner;
+use crate::pod::PodOwner;
 
 /// `metadata.uid` of an object.
 pub(super) type Uid = CompactString;
@@ -18,11 +18,11 @@ pub(super) const ORPHAN: &str = "orphan";
 
 /// The parts of an object that matter to the graph.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct ObservedObject {
     pub uid: Uid,
     pub namespace: CompactString,
     pub name: CompactString,
-    pub owners: Arc<[Owner]>,
+    pub owners: Arc<[PodOwner]>,
     pub deleting: bool,
     pub foreground: bool,
     pub orphan: bool,
@@ -30,14 +30,14 @@ pub(super) struct Seen {
 
 /// Enough to request the object from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct ObjectIdentity {
     pub api_version: CompactString,
     pub kind: CompactString,
     pub namespace: CompactString,
     pub name: CompactString,
 }
 
-impl Identity {
+impl ObjectIdentity {
     fn group(&self) -> &str {
         group_of(&self.api_version)
     }
@@ -48,9 +48,9 @@ pub(super) fn group_of(api_version: &str) -> &str {
 }
 
 #[derive(Debug)]
-pub(super) struct Node {
-    pub identity: Identity,
-    pub owners: Arc<[Owner]>,
+pub(super) struct GraphNode {
+    pub identity: ObjectIdentity,
+    pub owners: Arc<[PodOwner]>,
     pub dependents: HashSet<Uid>,
     pub deleting: bool,
     /// Is being deleted in the foreground and waits for its dependents.
@@ -61,7 +61,7 @@ pub(super) struct Node {
 
 /// What the collector has to examine after an event.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Work {
+pub(super) struct GcWork {
     /// Objects that may have to be deleted, or checked for existence.
     pub delete: Vec<Uid>,
     /// Objects whose dependents have to be detached.
@@ -71,13 +71,13 @@ pub(super) struct Work {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Graph {
+pub(super) struct OwnerGraph {
     /// Boxed, because a table of several hundred thousand nodes is moved each time it grows.
-    nodes: HashMap<Uid, Box<Node>>,
+    nodes: HashMap<Uid, Box<GraphNode>>,
 }
 
-impl Graph {
-    pub(super) fn get(&self, uid: &str) -> Option<&Node> {
+impl OwnerGraph {
+    pub(super) fn get(&self, uid: &str) -> Option<&GraphNode> {
         self.nodes.get(uid).map(Box::as_ref)
     }
 
@@ -95,14 +95,14 @@ impl Graph {
         self.matching(|node| node.is_virtual && kinds.contains(&(node.identity.group(), node.identity.kind.as_str())))
     }
 
-    fn matching(&self, is_one: impl Fn(&Node) -> bool) -> Vec<Uid> {
+    fn matching(&self, is_one: impl Fn(&GraphNode) -> bool) -> Vec<Uid> {
         self.nodes.iter().filter(|(_, node)| is_one(node)).map(|(uid, _)| uid.clone()).collect()
     }
 
     /// Handles an added or changed object.
-    pub(super) fn upsert(&mut self, api_version: &str, kind: &str, seen: Seen) -> Work {
-        let mut work = Work::default();
-        let identity = Identity {
+    pub(super) fn upsert(&mut self, api_version: &str, kind: &str, seen: ObservedObject) -> GcWork {
+        let mut work = GcWork::default();
+        let identity = ObjectIdentity {
             api_version: api_version.into(),
             kind: kind.into(),
             namespace: seen.namespace.clone(),
@@ -120,7 +120,7 @@ impl Graph {
                 (std::mem::replace(&mut node.owners, seen.owners.clone()), began)
             }
             Entry::Vacant(place) => {
-                let node = Node {
+                let node = GraphNode {
                     identity,
                     owners: seen.owners.clone(),
                     dependents: HashSet::new(),
@@ -147,13 +147,13 @@ impl Graph {
     }
 
     /// Moves the object from its previous to its current owners.
-    fn relink(&mut self, seen: &Seen, before: &[Owner], work: &mut Work) {
+    fn relink(&mut self, seen: &ObservedObject, before: &[PodOwner], work: &mut GcWork) {
         for owner in &*seen.owners {
             let entry = self.nodes.entry(owner.uid.clone()).or_insert_with(|| {
                 // Referenced but not seen: it may not have been listed yet, or be gone for good.
                 work.delete.push(owner.uid.clone());
-                Box::new(Node {
-                    identity: Identity {
+                Box::new(GraphNode {
+                    identity: ObjectIdentity {
                         api_version: owner.api_version.clone(),
                         kind: owner.kind.clone(),
                         namespace: seen.namespace.clone(),
@@ -182,8 +182,8 @@ impl Graph {
     }
 
     /// Handles an object that is gone, according to an event or to the server.
-    pub(super) fn remove(&mut self, uid: &str) -> Work {
-        let mut work = Work::default();
+    pub(super) fn remove(&mut self, uid: &str) -> GcWork {
+        let mut work = GcWork::default();
         let Some(node) = self.nodes.remove(uid) else { return work };
         for owner in &*node.owners {
             if let Some(parent) = self.nodes.get_mut(&owner.uid) {
@@ -223,14 +223,14 @@ impl Graph {
 mod tests {
     use super::*;
 
-    fn owner(uid: &str, blocks: bool) -> Owner {
+    fn owner(uid: &str, blocks: bool) -> PodOwner {
         let name = uid.into();
         let uid = uid.into();
-        Owner { api_version: "apps/v1".into(), kind: "ReplicaSet".into(), name, uid, controller: true, blocks }
+        PodOwner { api_version: "apps/v1".into(), kind: "ReplicaSet".into(), name, uid, controller: true, blocks }
     }
 
-    fn seen(uid: &str, owners: &[Owner]) -> Seen {
-        Seen {
+    fn seen(uid: &str, owners: &[PodOwner]) -> ObservedObject {
+        ObservedObject {
             uid: uid.into(),
             namespace: "ns".into(),
             name: uid.into(),
@@ -248,19 +248,19 @@ mod tests {
 
     #[test]
     fn an_owner_that_is_only_named_is_asked_for() {
-        let mut graph = Graph::default();
+        let mut graph = OwnerGraph::default();
         let work = graph.upsert("v1", "Pod", seen("pod", &[owner("rs", true)]));
         assert_eq!(work.delete, ["rs"]);
         assert!(graph.get("rs").unwrap().is_virtual);
         // It appears: nothing to do.
-        assert_eq!(graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[])), Work::default());
+        assert_eq!(graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[])), GcWork::default());
         assert!(!graph.get("rs").unwrap().is_virtual);
         assert_eq!(graph.dependents("rs"), ["pod"]);
     }
 
     #[test]
     fn what_an_object_leaves_behind_is_looked_at() {
-        let mut graph = Graph::default();
+        let mut graph = OwnerGraph::default();
         graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[]));
         graph.upsert("v1", "Pod", seen("a", &[owner("rs", true)]));
         graph.upsert("v1", "Pod", seen("b", &[owner("rs", true)]));
@@ -274,23 +274,23 @@ mod tests {
 
     #[test]
     fn foreground_deletion_waits_for_those_that_block() {
-        let mut graph = Graph::default();
+        let mut graph = OwnerGraph::default();
         graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[]));
         graph.upsert("v1", "Pod", seen("blocks", &[owner("rs", true)]));
         graph.upsert("v1", "Pod", seen("free", &[owner("rs", false)]));
-        let waiting = Seen { deleting: true, foreground: true, ..seen("rs", &[]) };
+        let waiting = ObservedObject { deleting: true, foreground: true, ..seen("rs", &[]) };
         let work = graph.upsert("apps/v1", "ReplicaSet", waiting.clone());
         assert_eq!(sorted(work.delete), ["blocks", "free", "rs"]);
         assert_eq!(graph.blocking("rs"), ["blocks"]);
-        assert_eq!(graph.upsert("apps/v1", "ReplicaSet", waiting), Work::default(), "once");
+        assert_eq!(graph.upsert("apps/v1", "ReplicaSet", waiting), GcWork::default(), "once");
         assert_eq!(graph.remove("blocks").delete, ["rs"]);
         assert!(graph.blocking("rs").is_empty());
     }
 
     #[test]
     fn a_reference_that_is_taken_off_frees_both_sides() {
-        let mut graph = Graph::default();
-        graph.upsert("apps/v1", "ReplicaSet", Seen { deleting: true, foreground: true, ..seen("rs", &[]) });
+        let mut graph = OwnerGraph::default();
+        graph.upsert("apps/v1", "ReplicaSet", ObservedObject { deleting: true, foreground: true, ..seen("rs", &[]) });
         graph.upsert("v1", "Pod", seen("pod", &[owner("rs", true)]));
         let work = graph.upsert("v1", "Pod", seen("pod", &[]));
         assert_eq!(sorted(work.delete), ["pod", "rs"]);
@@ -299,9 +299,10 @@ mod tests {
 
     #[test]
     fn orphaning_is_asked_for() {
-        let mut graph = Graph::default();
+        let mut graph = OwnerGraph::default();
         graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[]));
-        let work = graph.upsert("apps/v1", "ReplicaSet", Seen { deleting: true, orphan: true, ..seen("rs", &[]) });
+        let work =
+            graph.upsert("apps/v1", "ReplicaSet", ObservedObject { deleting: true, orphan: true, ..seen("rs", &[]) });
         assert_eq!((work.orphan.as_slice(), work.delete.len()), (&[Uid::from("rs")][..], 0));
     }
 }

@@ -14,15 +14,15 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, Scope, WorkQueue};
+use client::{Client, WatchScope, WorkQueue};
 use parking_lot::Mutex;
 
-use self::graph::{Graph, Seen, Uid, Work, group_of};
-use self::monitor::Mapper;
-use self::monitors::Monitors;
-use crate::discovery::{Resource, Served};
+use self::graph::{GcWork, ObservedObject, OwnerGraph, Uid, group_of};
+use self::monitor::RestMapper;
+use self::monitors::ResourceMonitors;
+use crate::discovery::{DiscoveredResource, ServedResources};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error};
 
 const WORKERS: usize = 20;
 /// Cache of owners known to be gone, so that 1,000 dependents do not each cause a request.
@@ -31,30 +31,30 @@ const ABSENT_MAX: usize = 500;
 const FIRST_LISTS: Duration = Duration::from_secs(30);
 
 /// State shared by the workers and the monitors.
-pub(super) struct Collector {
+pub(super) struct GarbageCollector {
     client: Client,
     recorder: client::Recorder,
-    graph: Mutex<Graph>,
-    mapper: Mapper,
+    graph: Mutex<OwnerGraph>,
+    mapper: RestMapper,
     absent: Mutex<(HashSet<Uid>, VecDeque<Uid>)>,
     delete: WorkQueue<Uid>,
     orphan: WorkQueue<Uid>,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let collector = Arc::new(Collector {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let collector = Arc::new(GarbageCollector {
         client: context.client.clone(),
         recorder: context.recorder.clone(),
-        graph: Mutex::new(Graph::default()),
-        mapper: Mapper::default(),
+        graph: Mutex::new(OwnerGraph::default()),
+        mapper: RestMapper::default(),
         absent: Mutex::default(),
         delete: WorkQueue::new("garbage_collector_attempt_to_delete"),
         orphan: WorkQueue::new("garbage_collector_attempt_to_orphan"),
     });
-    let mut tasks = Tasks::new();
-    let mut served = Served::new(&context).await?;
-    let mut monitors = Monitors::new(context.clone(), collector.clone());
+    let mut tasks = ControllerTasks::new();
+    let mut served = ServedResources::new(&context).await?;
+    let mut monitors = ResourceMonitors::new(context.clone(), collector.clone());
     monitors.refresh(&served);
     pods.synced().await;
     tasks.feed_with(&pods, &collector, monitor::pod_changed);
@@ -86,8 +86,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Collector {
-    fn seen(&self, api_version: &str, kind: &str, seen: Seen) {
+impl GarbageCollector {
+    fn seen(&self, api_version: &str, kind: &str, seen: ObservedObject) {
         let work = self.graph.lock().upsert(api_version, kind, seen);
         self.enqueue(work);
     }
@@ -103,7 +103,7 @@ impl Collector {
     }
 
     /// A definition is deleted after all objects of its kind, so remaining ones are gone even if no event said so.
-    fn definition_went(&self, resource: &Resource) {
+    fn definition_went(&self, resource: &DiscoveredResource) {
         let known = self.graph.lock().of_kind(&resource.group, &resource.kind);
         known.iter().for_each(|uid| self.removed(uid));
     }
@@ -113,7 +113,7 @@ impl Collector {
         self.enqueue(work);
     }
 
-    fn enqueue(&self, work: Work) {
+    fn enqueue(&self, work: GcWork) {
         for uid in work.absent {
             self.note_absent(uid);
         }

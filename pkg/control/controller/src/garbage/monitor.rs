@@ -3,27 +3,27 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::reflector::Sink;
-use client::{Change, Source};
+use client::reflector::ReflectorSink;
+use client::{ListWatchSource, ObjectChange};
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::Collector;
-use super::graph::{FOREGROUND, ORPHAN, Seen, Uid, group_of};
-use crate::discovery::Resource;
-use crate::pod::{Owner, SlimPod, shared_owners};
+use super::GarbageCollector;
+use super::graph::{FOREGROUND, ORPHAN, ObservedObject, Uid, group_of};
+use crate::discovery::DiscoveredResource;
+use crate::pod::{PodOwner, SlimPod, shared_owners};
 
 /// The metadata that the graph needs.
 #[derive(Deserialize)]
-pub(super) struct Meta {
-    pub metadata: Fields,
+pub(super) struct GraphMeta {
+    pub metadata: GraphMetaFields,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Fields {
+pub(super) struct GraphMetaFields {
     #[serde(default)]
     namespace: CompactString,
     name: CompactString,
@@ -31,26 +31,26 @@ pub(super) struct Fields {
     #[serde(default)]
     pub resource_version: String,
     #[serde(default)]
-    owner_references: Option<Vec<Owner>>,
+    owner_references: Option<Vec<PodOwner>>,
     #[serde(default)]
     pub finalizers: Option<Vec<CompactString>>,
     #[serde(default)]
     pub deletion_timestamp: Option<CompactString>,
 }
 
-impl Fields {
+impl GraphMetaFields {
     pub(super) fn has_finalizer(&self, name: &str) -> bool {
         self.finalizers.iter().flatten().any(|finalizer| finalizer == name)
     }
 
-    pub(super) fn owners(&self) -> &[Owner] {
+    pub(super) fn owners(&self) -> &[PodOwner] {
         self.owner_references.as_deref().unwrap_or_default()
     }
 }
 
 /// The sink of one resource's reflector.
-pub(super) struct Monitor {
-    pub collector: Arc<Collector>,
+pub(super) struct ResourceMonitor {
+    pub collector: Arc<GarbageCollector>,
     pub api_version: String,
     pub kind: String,
     /// It was started after the graph was built.
@@ -58,12 +58,12 @@ pub(super) struct Monitor {
     pub synced: watch::Sender<bool>,
 }
 
-impl Sink<Meta> for Monitor {
-    fn revision(object: &Meta) -> &str {
+impl ReflectorSink<GraphMeta> for ResourceMonitor {
+    fn revision(object: &GraphMeta) -> &str {
         &object.metadata.resource_version
     }
 
-    fn replace(&mut self, objects: Vec<Meta>) {
+    fn replace(&mut self, objects: Vec<GraphMeta>) {
         // Objects may have been deleted during a gap; before the very first list there was no gap.
         if self.is_late || *self.synced.borrow() {
             let present: HashSet<&Uid> = objects.iter().map(|object| &object.metadata.uid).collect();
@@ -76,9 +76,9 @@ impl Sink<Meta> for Monitor {
         self.synced.send_replace(true);
     }
 
-    fn upsert(&mut self, object: Meta) {
+    fn upsert(&mut self, object: GraphMeta) {
         let meta = object.metadata;
-        let seen = Seen {
+        let seen = ObservedObject {
             deleting: meta.deletion_timestamp.is_some(),
             foreground: meta.has_finalizer(FOREGROUND),
             orphan: meta.has_finalizer(ORPHAN),
@@ -90,13 +90,13 @@ impl Sink<Meta> for Monitor {
         self.collector.seen(&self.api_version, &self.kind, seen);
     }
 
-    fn delete(&mut self, object: Meta) {
+    fn delete(&mut self, object: GraphMeta) {
         self.collector.removed(&object.metadata.uid);
     }
 }
 
 /// Pods come from the cache that all controllers share.
-pub(super) fn pod_changed(collector: &Collector, change: &Change<SlimPod>) {
+pub(super) fn pod_changed(collector: &GarbageCollector, change: &ObjectChange<SlimPod>) {
     let replaced = |old: &&Arc<SlimPod>| change.new.as_ref().is_none_or(|new| new.uid != old.uid);
     if let Some(old) = change.old.as_ref().filter(replaced) {
         collector.removed(&old.uid);
@@ -110,7 +110,7 @@ pub(super) fn pod_changed(collector: &Collector, change: &Change<SlimPod>) {
     }
     if let Some(pod) = &change.new {
         let has = |name: &str| pod.finalizers.iter().any(|finalizer| finalizer == name);
-        let seen = Seen {
+        let seen = ObservedObject {
             uid: pod.uid.clone(),
             namespace: pod.namespace.clone(),
             name: pod.name.clone(),
@@ -124,23 +124,23 @@ pub(super) fn pod_changed(collector: &Collector, change: &Change<SlimPod>) {
 }
 
 /// Whether objects of this resource are collected. Events are not: there are many, and they expire by themselves.
-pub(super) fn is_monitored(resource: &Resource) -> bool {
+pub(super) fn is_monitored(resource: &DiscoveredResource) -> bool {
     let events = resource.plural == "events" && (resource.group.is_empty() || resource.group == "events.k8s.io");
     !events && ["delete", "list", "watch"].iter().all(|verb| resource.can(verb))
 }
 
-pub(super) fn source(resource: &Resource) -> Source {
-    Source::at(&resource.group, &resource.version, &resource.plural, None).metadata_only()
+pub(super) fn source(resource: &DiscoveredResource) -> ListWatchSource {
+    ListWatchSource::at(&resource.group, &resource.version, &resource.plural, None).metadata_only()
 }
 
 /// Finds the resource of a kind by group and kind, because references may name any version.
 #[derive(Default)]
-pub(super) struct Mapper {
-    resources: Mutex<HashMap<(String, String), Resource>>,
+pub(super) struct RestMapper {
+    resources: Mutex<HashMap<(String, String), DiscoveredResource>>,
 }
 
-impl Mapper {
-    pub(super) fn learn(&self, resources: &[Resource]) {
+impl RestMapper {
+    pub(super) fn learn(&self, resources: &[DiscoveredResource]) {
         let mut map = self.resources.lock();
         map.clear();
         for resource in resources {
@@ -148,7 +148,7 @@ impl Mapper {
         }
     }
 
-    pub(super) fn resource(&self, api_version: &str, kind: &str) -> Option<Resource> {
+    pub(super) fn resource(&self, api_version: &str, kind: &str) -> Option<DiscoveredResource> {
         self.resources.lock().get(&(group_of(api_version).to_owned(), kind.to_owned())).cloned()
     }
 }

@@ -7,45 +7,46 @@ use client::reflector;
 use component_base::Shutdown;
 use tokio::sync::watch;
 
-use super::Collector;
-use super::monitor::{self, Meta, Monitor};
-use crate::discovery::{Resource, Served};
-use crate::skeleton::Context;
+use super::GarbageCollector;
+use super::monitor::{self, GraphMeta, ResourceMonitor};
+use crate::discovery::{DiscoveredResource, ServedResources};
+use crate::skeleton::ControllerContext;
 
 /// The reflectors that feed the graph.
-pub(super) struct Monitors {
-    context: Context,
-    collector: Arc<Collector>,
-    running: HashMap<Resource, Running>,
+pub(super) struct ResourceMonitors {
+    context: ControllerContext,
+    collector: Arc<GarbageCollector>,
+    running: HashMap<DiscoveredResource, RunningMonitor>,
 }
 
-struct Running {
+struct RunningMonitor {
     stop: Shutdown,
     synced: watch::Receiver<bool>,
     /// It belongs to a custom resource.
     is_defined: bool,
 }
 
-impl Drop for Running {
+impl Drop for RunningMonitor {
     fn drop(&mut self) {
         self.stop.trigger();
     }
 }
 
-impl Monitors {
-    pub(super) fn new(context: Context, collector: Arc<Collector>) -> Self {
+impl ResourceMonitors {
+    pub(super) fn new(context: ControllerContext, collector: Arc<GarbageCollector>) -> Self {
         Self { context, collector, running: HashMap::new() }
     }
 
     /// Starts monitors for newly served resources and stops those of resources no longer served.
-    pub(super) fn refresh(&mut self, served: &Served) {
+    pub(super) fn refresh(&mut self, served: &ServedResources) {
         let resources = &served.now().resources;
         self.collector.mapper.learn(resources);
-        let is_wanted = |resource: &&Resource| {
+        let is_wanted = |resource: &&DiscoveredResource| {
             monitor::is_monitored(resource) && !(resource.group.is_empty() && resource.plural == "pods")
         };
-        let wanted: HashSet<&Resource> = resources.iter().filter(is_wanted).collect();
-        let gone: Vec<Resource> = self.running.keys().filter(|known| !wanted.contains(known)).cloned().collect();
+        let wanted: HashSet<&DiscoveredResource> = resources.iter().filter(is_wanted).collect();
+        let gone: Vec<DiscoveredResource> =
+            self.running.keys().filter(|known| !wanted.contains(known)).cloned().collect();
         let is_first = self.running.is_empty();
         for resource in gone {
             let was_defined = self.running.remove(&resource).is_some_and(|running| running.is_defined);
@@ -68,18 +69,23 @@ impl Monitors {
     }
 
     /// `is_late` if objects of the kind may already be known from another version.
-    fn start(&self, resource: &Resource, is_defined: bool, is_late: bool) -> Running {
+    fn start(&self, resource: &DiscoveredResource, is_defined: bool, is_late: bool) -> RunningMonitor {
         let (sender, synced) = watch::channel(false);
         let api_version = match resource.group.as_str() {
             "" => resource.version.clone(),
             group => format!("{group}/{}", resource.version),
         };
         let collector = self.collector.clone();
-        let monitor = Monitor { collector, api_version, kind: resource.kind.clone(), is_late, synced: sender };
+        let monitor = ResourceMonitor { collector, api_version, kind: resource.kind.clone(), is_late, synced: sender };
         let stop = self.context.shutdown.child();
         let client = self.context.informers.client().clone();
-        self.context.shutdown.spawn(reflector::run::<Meta>(client, monitor::source(resource), monitor, stop.clone()));
-        Running { stop, synced, is_defined }
+        self.context.shutdown.spawn(reflector::run::<GraphMeta>(
+            client,
+            monitor::source(resource),
+            monitor,
+            stop.clone(),
+        ));
+        RunningMonitor { stop, synced, is_defined }
     }
 
     /// Waits until each monitor has listed its objects.

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use client::reflector::Sink as _;
+use client::reflector::ReflectorSink as _;
 use component_base::Shutdown;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::monitor::{Meta, Monitor};
+use super::monitor::{GraphMeta, ResourceMonitor};
 use super::*;
-use crate::discovery::Resource;
+use crate::discovery::DiscoveredResource;
 
 #[derive(Clone, Default)]
 struct Server {
@@ -66,7 +66,7 @@ fn path(name: &str) -> String {
 
 struct World {
     server: Server,
-    collector: Arc<Collector>,
+    collector: Arc<GarbageCollector>,
 }
 
 impl World {
@@ -88,16 +88,16 @@ impl World {
             }
         });
         let client = client::in_process(service, "default");
-        let collector = Collector {
+        let collector = GarbageCollector {
             recorder: client::Recorder::new(client.clone(), "test", "", &Shutdown::new()),
             client,
-            graph: Mutex::new(Graph::default()),
-            mapper: Mapper::default(),
+            graph: Mutex::new(OwnerGraph::default()),
+            mapper: RestMapper::default(),
             absent: Mutex::default(),
             delete: WorkQueue::new("test"),
             orphan: WorkQueue::new("test"),
         };
-        let resource = |group: &str, plural: &str, kind: &str| Resource {
+        let resource = |group: &str, plural: &str, kind: &str| DiscoveredResource {
             group: group.into(),
             version: "v1".into(),
             plural: plural.into(),
@@ -118,17 +118,17 @@ impl World {
             object["metadata"][field] = value.clone();
         }
         if seen {
-            let meta: Meta = serde_json::from_value(object.clone()).unwrap();
+            let meta: GraphMeta = serde_json::from_value(object.clone()).unwrap();
             let (api, kind) = if name.starts_with("rs") { ("apps/v1", "ReplicaSet") } else { ("v1", "Pod") };
             self.monitor(api, kind).upsert(meta);
         }
         self.server.objects.lock().insert(path(name), object);
     }
 
-    fn monitor(&self, api: &str, kind: &str) -> Monitor {
+    fn monitor(&self, api: &str, kind: &str) -> ResourceMonitor {
         let collector = self.collector.clone();
         let synced = watch::channel(false).0;
-        Monitor { collector, api_version: api.into(), kind: kind.into(), is_late: false, synced }
+        ResourceMonitor { collector, api_version: api.into(), kind: kind.into(), is_late: false, synced }
     }
 
     async fn delete(&self, uid: &str) -> Vec<String> {
@@ -153,7 +153,7 @@ async fn what_went_while_nobody_watched_is_seen_to_be_gone_by_the_next_list() {
     let world = World::new();
     world.put("rs", "rs", &[], nothing(), true);
     let mut pods = world.monitor("v1", "Pod");
-    let pod = |name: &str| -> Meta {
+    let pod = |name: &str| -> GraphMeta {
         serde_json::from_value(json!({ "metadata": { "name": name, "uid": name, "namespace": "ns" } })).unwrap()
     };
     pods.replace(vec![pod("a"), pod("b")]);

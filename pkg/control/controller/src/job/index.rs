@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 /// Indexes in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Indexes(BTreeSet<i32>);
+pub(super) struct CompletionIndexes(BTreeSet<i32>);
 
-impl Indexes {
+impl CompletionIndexes {
     /// Parses the notation in a status or success policy; ignores parts that are not numbers or not below `end`.
     pub(super) fn parse(text: &str, end: i32) -> Self {
         let mut set = BTreeSet::new();
@@ -65,9 +65,9 @@ mod tests {
     #[test]
     fn there_and_back() {
         for text in ["", "0", "0,1", "1,3-5,7", "0-99"] {
-            assert_eq!(Indexes::parse(text, 100).text(), text);
+            assert_eq!(CompletionIndexes::parse(text, 100).text(), text);
         }
-        assert_eq!(Indexes::parse("1,3-500,x", 5).text(), "1,3,4");
-        assert_eq!(Indexes::parse("0-9", 100).len(), 10);
+        assert_eq!(CompletionIndexes::parse("1,3-500,x", 5).text(), "1,3,4");
+        assert_eq!(CompletionIndexes::parse("0-9", 100).len(), 10);
     }
 }

@@ -9,7 +9,7 @@ mod track;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
 use kube::Api;
@@ -17,12 +17,14 @@ use kube::api::{Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use self::state::{Backoff, FINALIZER, IGNORED_FAILURES, INDEX, INDEX_FAILURES, New, Plan, is_finished, is_tracked};
+use self::state::{
+    FINALIZER, IGNORED_FAILURES, INDEX, INDEX_FAILURES, JobBackoff, JobPlan, NewPod, is_finished, is_tracked,
+};
 use crate::expectations::Expectations;
 use crate::owner;
 use crate::pod::SlimPod;
 use crate::replicaset::slow_start;
-use crate::skeleton::{self, Context, Error, SyncResult, Tasks, each, is_invalid, is_not_found};
+use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult, each, is_invalid, is_not_found};
 use crate::status::write_status;
 use crate::template;
 
@@ -32,13 +34,13 @@ const WORKERS: usize = 5;
 /// Maximum number of pods created or deleted in one sync.
 const BURST: usize = 500;
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let jobs = context.informers.get::<Job>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let jobs = context.informers.get::<Job>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     jobs.synced().await;
     pods.synced().await;
     let queue = WorkQueue::new(NAME);
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(JobController {
         queue: queue.clone(),
         orphans: WorkQueue::new(ORPHANS),
         expectations: Expectations::new(&queue),
@@ -50,7 +52,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         pods: pods.store(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&jobs, &controller, |c, change| c.on_job(change));
     tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
@@ -58,22 +60,22 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-struct Controller {
+struct JobController {
     queue: WorkQueue<ObjectKey>,
     orphans: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
     /// Consecutive failures, with the UID of their job.
-    backoffs: Mutex<HashMap<ObjectKey, (String, Backoff)>>,
+    backoffs: Mutex<HashMap<ObjectKey, (String, JobBackoff)>>,
     pods_by_owner: Index<SlimPod>,
     free_pods: Index<SlimPod>,
     by_uid: Index<Job>,
     jobs: Store<Job>,
     pods: Store<SlimPod>,
-    context: Context,
+    context: ControllerContext,
 }
 
-impl Controller {
-    fn on_job(&self, change: &Change<Job>) {
+impl JobController {
+    fn on_job(&self, change: &ObjectChange<Job>) {
         self.queue.add(change.key.clone());
         // Pods of a deleted job are held by the finalizer until someone removes it.
         if let Some(old) = &change.old
@@ -86,7 +88,7 @@ impl Controller {
         }
     }
 
-    fn on_pod(&self, change: &Change<SlimPod>) {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         for owner in owner::settle(&self.expectations, change) {
             self.queue.add(owner);
         }
@@ -167,10 +169,10 @@ impl Controller {
     }
 
     /// Performs the creations and deletions of a plan.
-    async fn manage(&self, key: &ObjectKey, job: &Arc<Job>, plan: &mut Plan) -> Result<(), Error> {
+    async fn manage(&self, key: &ObjectKey, job: &Arc<Job>, plan: &mut JobPlan) -> Result<(), Error> {
         each(plan.retire.iter().take(BURST).map(|pod| self.retire(key, job, pod)).collect()).await?;
         each(plan.stop.iter().take(BURST).map(|pod| self.delete(key, job, pod)).collect()).await?;
-        let next = Mutex::new(plan.create.iter().copied().take(BURST).collect::<Vec<New>>().into_iter());
+        let next = Mutex::new(plan.create.iter().copied().take(BURST).collect::<Vec<NewPod>>().into_iter());
         let created = std::sync::atomic::AtomicI32::new(0);
         let outcome = slow_start(plan.create.len().min(BURST), || {
             let new = next.lock().next();
@@ -189,7 +191,7 @@ impl Controller {
         outcome
     }
 
-    async fn create(&self, key: &ObjectKey, job: &Job, new: New) -> Result<(), Error> {
+    async fn create(&self, key: &ObjectKey, job: &Job, new: NewPod) -> Result<(), Error> {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let pod = pod(job, new);
         let name = ObjectKey::new(&key.namespace, pod.metadata.name.as_deref().unwrap_or(""));
@@ -243,7 +245,7 @@ impl Controller {
         }
     }
 
-    async fn write_status(&self, job: &Job, plan: &Plan) -> Result<(), Error> {
+    async fn write_status(&self, job: &Job, plan: &JobPlan) -> Result<(), Error> {
         if !write_status(&self.context.client, job, plan.status.clone()).await? {
             return Ok(());
         }
@@ -270,7 +272,7 @@ fn selector(job: &Job) -> Result<apimachinery::labels::LabelSelector, Error> {
 }
 
 /// A pod of the job.
-fn pod(job: &Job, new: New) -> Pod {
+fn pod(job: &Job, new: NewPod) -> Pod {
     let empty = k8s_openapi::api::core::v1::PodTemplateSpec::default();
     let pod_template = job.spec.as_ref().map_or(&empty, |spec| &spec.template);
     let mut pod = template::pod(pod_template, job.namespace(), template::controller_ref(job));
@@ -278,7 +280,7 @@ fn pod(job: &Job, new: New) -> Pod {
     if !finalizers.iter().any(|finalizer| finalizer == FINALIZER) {
         finalizers.push(FINALIZER.into());
     }
-    if let New::Index(index, failures) = new {
+    if let NewPod::Index(index, failures) = new {
         let text = index.to_string();
         let per_index = job.spec.as_ref().is_some_and(|spec| spec.backoff_limit_per_index.is_some());
         let annotations = pod.metadata.annotations.get_or_insert_default();

@@ -13,15 +13,15 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::index::Indexes;
-use super::state::{Backoff, New, Plan, condition, index_of, is_tracked, is_true};
-use super::track::{Counted, View, track};
+use super::index::CompletionIndexes;
+use super::state::{JobBackoff, JobPlan, NewPod, condition, index_of, is_tracked, is_true};
+use super::track::{CountedPods, JobView, track};
 use crate::pod::SlimPod;
 use crate::status::{count, nonzero};
 
 /// How a job ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct End {
+struct JobEnd {
     success: bool,
     reason: String,
     message: String,
@@ -48,12 +48,12 @@ fn set_condition(status: &mut JobStatus, kind: &str, value: &str, reason: &str, 
 }
 
 /// The plan for a job that is not finished.
-pub(super) fn plan(job: &Job, pods: &[Arc<SlimPod>], backoff: Backoff, now: Timestamp) -> Plan {
-    let Some(spec) = &job.spec else { return Plan::default() };
+pub(super) fn plan(job: &Job, pods: &[Arc<SlimPod>], backoff: JobBackoff, now: Timestamp) -> JobPlan {
+    let Some(spec) = &job.spec else { return JobPlan::default() };
     let active: Vec<_> = pods.iter().filter(|pod| pod.is_active()).cloned().collect();
     let terminating = count(pods.iter().filter(|pod| pod.is_deleting() && !pod.is_finished()).count());
-    let view = View { spec, pods, active, terminating, now };
-    let mut plan = Plan { status: job.status.clone().unwrap_or_default(), backoff, ..Plan::default() };
+    let view = JobView { spec, pods, active, terminating, now };
+    let mut plan = JobPlan { status: job.status.clone().unwrap_or_default(), backoff, ..JobPlan::default() };
     let counted = track(&view, &mut plan);
     let deleting = job.metadata.deletion_timestamp.is_some();
     if deleting {
@@ -78,7 +78,7 @@ pub(super) fn plan(job: &Job, pods: &[Arc<SlimPod>], backoff: Backoff, now: Time
 }
 
 /// Handles the suspension of an unfinished job. Its active deadline starts again when it is resumed.
-fn suspend(view: &View<'_>, plan: &mut Plan) {
+fn suspend(view: &JobView<'_>, plan: &mut JobPlan) {
     let status = &mut plan.status;
     if view.is_suspended() && !is_true(status, "Suspended") {
         set_condition(status, "Suspended", "True", "JobSuspended", "Job suspended", view.now);
@@ -88,7 +88,7 @@ fn suspend(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// Handles the start of the job, and its resumption.
-fn start(view: &View<'_>, plan: &mut Plan) {
+fn start(view: &JobView<'_>, plan: &mut JobPlan) {
     let status = &mut plan.status;
     match (view.is_suspended(), is_true(status, "Suspended")) {
         (false, true) => {
@@ -107,16 +107,16 @@ fn start(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// Whether and how the job ends; decided once and then kept.
-fn end(view: &View<'_>, counted: &Counted, status: &JobStatus) -> Option<End> {
+fn end(view: &JobView<'_>, counted: &CountedPods, status: &JobStatus) -> Option<JobEnd> {
     let kept = |kind: &str, success: bool| {
-        condition(status, kind).filter(|c| c.status == "True").map(|c| End {
+        condition(status, kind).filter(|c| c.status == "True").map(|c| JobEnd {
             success,
             reason: c.reason.clone().unwrap_or_default(),
             message: c.message.clone().unwrap_or_default(),
         })
     };
     let fail =
-        |reason: &str, message: &str| Some(End { success: false, reason: reason.into(), message: message.into() });
+        |reason: &str, message: &str| Some(JobEnd { success: false, reason: reason.into(), message: message.into() });
     if let Some(end) = kept("FailureTarget", false).or_else(|| kept("SuccessCriteriaMet", true)) {
         return Some(end);
     }
@@ -147,12 +147,12 @@ fn end(view: &View<'_>, counted: &Counted, status: &JobStatus) -> Option<End> {
     success(view, counted)
 }
 
-fn success(view: &View<'_>, counted: &Counted) -> Option<End> {
-    let met = |reason: &str, message: String| Some(End { success: true, reason: reason.into(), message });
+fn success(view: &JobView<'_>, counted: &CountedPods) -> Option<JobEnd> {
+    let met = |reason: &str, message: String| Some(JobEnd { success: true, reason: reason.into(), message });
     if let Some(policy) = view.spec.success_policy.as_ref().filter(|_| view.is_indexed()) {
         let end = view.spec.completions.unwrap_or(0);
         for (i, rule) in policy.rules.iter().enumerate() {
-            let wanted = rule.succeeded_indexes.as_deref().map(|text| Indexes::parse(text, end));
+            let wanted = rule.succeeded_indexes.as_deref().map(|text| CompletionIndexes::parse(text, end));
             let among =
                 wanted.as_ref().map_or(counted.succeeded_indexes.len(), |w| counted.succeeded_indexes.common(w));
             let matched = match (&wanted, rule.succeeded_count) {
@@ -175,7 +175,7 @@ fn success(view: &View<'_>, counted: &Counted) -> Option<End> {
 }
 
 /// With restartPolicy OnFailure pods restart by themselves, and their restarts count as failures.
-fn restarts_exceed(view: &View<'_>, limit: i32) -> bool {
+fn restarts_exceed(view: &JobView<'_>, limit: i32) -> bool {
     let policy = view.spec.template.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
     if policy != Some("OnFailure") {
         return false;
@@ -186,7 +186,7 @@ fn restarts_exceed(view: &View<'_>, limit: i32) -> bool {
 }
 
 /// Decides which pods to create or to retire.
-fn manage(view: &View<'_>, counted: &Counted, plan: &mut Plan) {
+fn manage(view: &JobView<'_>, counted: &CountedPods, plan: &mut JobPlan) {
     if view.is_suspended() {
         plan.retire.clone_from(&view.active);
         return;
@@ -220,11 +220,11 @@ fn manage(view: &View<'_>, counted: &Counted, plan: &mut Plan) {
     }
     let lacking = usize::try_from(lacking).unwrap_or(0);
     plan.create =
-        if view.is_indexed() { pending_indexes(view, counted, lacking, plan) } else { vec![New::Plain; lacking] };
+        if view.is_indexed() { pending_indexes(view, counted, lacking, plan) } else { vec![NewPod::Plain; lacking] };
 }
 
 /// The pods with the least progress: unready ones first, then the youngest; for indexed jobs the highest indexes.
-fn surplus(view: &View<'_>, number: usize) -> Vec<Arc<SlimPod>> {
+fn surplus(view: &JobView<'_>, number: usize) -> Vec<Arc<SlimPod>> {
     let mut pods = view.active.clone();
     pods.sort_by_key(|pod| {
         let index = index_of(pod).filter(|_| view.is_indexed()).unwrap_or(0);
@@ -236,7 +236,7 @@ fn surplus(view: &View<'_>, number: usize) -> Vec<Arc<SlimPod>> {
 }
 
 /// Indexes to start now. The backoff of a failed index delays only that index.
-fn pending_indexes(view: &View<'_>, counted: &Counted, number: usize, plan: &mut Plan) -> Vec<New> {
+fn pending_indexes(view: &JobView<'_>, counted: &CountedPods, number: usize, plan: &mut JobPlan) -> Vec<NewPod> {
     let mut held: BTreeSet<i32> = view.active.iter().filter_map(|pod| index_of(pod)).collect();
     if view.only_replaces_failed() {
         let terminating = view.pods.iter().filter(|pod| pod.is_deleting() && !pod.is_finished());
@@ -254,12 +254,12 @@ fn pending_indexes(view: &View<'_>, counted: &Counted, number: usize, plan: &mut
     };
     let indexes = (0..view.spec.completions.unwrap_or(0)).filter(free).filter(is_due).take(number);
     let failures = |index| counted.replaced.get(&index).map(|failed| view.failures_with(failed)).unwrap_or_default();
-    indexes.map(|index| New::Index(index, failures(index))).collect()
+    indexes.map(|index| NewPod::Index(index, failures(index))).collect()
 }
 
 /// Sets the conditions at the end: first that the result is decided, and when all pods are gone and counted, the result
 /// itself.
-fn finish(view: &View<'_>, counted: &Counted, end: Option<End>, plan: &mut Plan) {
+fn finish(view: &JobView<'_>, counted: &CountedPods, end: Option<JobEnd>, plan: &mut JobPlan) {
     let Some(end) = end else { return };
     let (target, done) = if end.success { ("SuccessCriteriaMet", "Complete") } else { ("FailureTarget", "Failed") };
     let status = &mut plan.status;
@@ -281,7 +281,7 @@ fn finish(view: &View<'_>, counted: &Counted, end: Option<End>, plan: &mut Plan)
 }
 
 /// Numbers of running pods, without those that this plan removes.
-fn counts(view: &View<'_>, plan: &mut Plan) {
+fn counts(view: &JobView<'_>, plan: &mut JobPlan) {
     let leaving = |pod: &Arc<SlimPod>| plan.retire.iter().chain(&plan.stop).any(|other| other.uid == pod.uid);
     let staying: Vec<_> = view.active.iter().filter(|pod| !leaving(pod)).collect();
     let ready = count(staying.iter().filter(|pod| pod.is_ready()).count());

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::job::state::{FINALIZER, Failures, INDEX, INDEX_FAILURES};
+use crate::job::state::{FINALIZER, INDEX, INDEX_FAILURES, IndexFailures};
 
 fn job(spec: Value, status: Value) -> Job {
     let mut full = json!({ "template": { "spec": { "restartPolicy": "Never", "containers": [] } }, "parallelism": 2, "completions": 3 });
@@ -24,17 +24,17 @@ fn at(seconds: i64) -> Timestamp {
     Timestamp::from_second(1_800_000_000 + seconds).unwrap()
 }
 
-fn run(job: &Job, pods: &[Arc<SlimPod>]) -> Plan {
-    plan(job, pods, Backoff::default(), at(0))
+fn run(job: &Job, pods: &[Arc<SlimPod>]) -> JobPlan {
+    plan(job, pods, JobBackoff::default(), at(0))
 }
 
 /// The first pod of an index.
-fn first_of(index: i32) -> New {
-    New::Index(index, Failures::default())
+fn first_of(index: i32) -> NewPod {
+    NewPod::Index(index, IndexFailures::default())
 }
 
 /// The job with the plan's status, and the released pods without their finalizer.
-fn apply(job: &Job, pods: &[Arc<SlimPod>], plan: &Plan) -> (Job, Vec<Arc<SlimPod>>) {
+fn apply(job: &Job, pods: &[Arc<SlimPod>], plan: &JobPlan) -> (Job, Vec<Arc<SlimPod>>) {
     let released = |pod: &Arc<SlimPod>| plan.release.iter().any(|other| other.uid == pod.uid);
     let pods = pods.iter().map(|pod| {
         if released(pod) { Arc::new(SlimPod { finalizers: Box::new([]), ..(**pod).clone() }) } else { pod.clone() }
@@ -44,9 +44,9 @@ fn apply(job: &Job, pods: &[Arc<SlimPod>], plan: &Plan) -> (Job, Vec<Arc<SlimPod
 
 #[test]
 fn creates_up_to_parallelism_and_what_is_left() {
-    assert_eq!(run(&job(json!({}), Value::Null), &[]).create, [New::Plain; 2]);
+    assert_eq!(run(&job(json!({}), Value::Null), &[]).create, [NewPod::Plain; 2]);
     let status = json!({ "startTime": "2026-01-01T00:00:00Z", "succeeded": 2 });
-    assert_eq!(run(&job(json!({}), status), &[]).create, [New::Plain]);
+    assert_eq!(run(&job(json!({}), status), &[]).create, [NewPod::Plain]);
     let running = [pod("a", "Running", true, None), pod("b", "Pending", true, None)];
     let full = run(&job(json!({}), Value::Null), &running);
     assert!(full.create.is_empty() && full.retire.is_empty());
@@ -99,7 +99,7 @@ fn failures_wait_and_then_end_the_job() {
 
 #[test]
 fn backoff_doubles_and_is_bounded() {
-    let left = |failures| Backoff { failures, last: Some(at(0)) }.left(at(4)).as_secs();
+    let left = |failures| JobBackoff { failures, last: Some(at(0)) }.left(at(4)).as_secs();
     assert_eq!([left(0), left(1), left(2), left(3), left(30)], [0, 6, 16, 36, 596]);
 }
 
@@ -110,15 +110,15 @@ fn deadline_and_suspension() {
     let job = |suspend: bool| job(json!({ "activeDeadlineSeconds": 30, "suspend": suspend }), started.clone());
     let running = [pod("a", "Running", true, None)];
     assert_eq!(run(&job(false), &running).again, Some(Duration::from_secs(30)));
-    let late = plan(&job(false), &running, Backoff::default(), at(30));
+    let late = plan(&job(false), &running, JobBackoff::default(), at(30));
     assert_eq!(condition(&late.status, "FailureTarget").unwrap().reason.as_deref(), Some("DeadlineExceeded"));
-    let suspended = plan(&job(true), &running, Backoff::default(), at(99));
+    let suspended = plan(&job(true), &running, JobBackoff::default(), at(99));
     assert!(is_true(&suspended.status, "Suspended"));
     assert_eq!((suspended.retire.len(), suspended.stop.len()), (1, 0));
     assert!(suspended.status.start_time.is_none(), "its template may change as if it had never run");
     let mut resumed = job(false);
     resumed.status = Some(suspended.status);
-    let resumed = plan(&resumed, &[], Backoff::default(), at(200));
+    let resumed = plan(&resumed, &[], JobBackoff::default(), at(200));
     assert_eq!(resumed.status.start_time.unwrap().0, at(200), "the deadline restarts");
     assert_eq!(resumed.create.len(), 2);
 }
@@ -184,10 +184,10 @@ fn an_index_that_failed_delays_no_other() {
     let at_once = run(&indexed, &pods);
     assert_eq!((at_once.create, at_once.again), (vec![first_of(2)], Some(Duration::from_secs(20))));
     assert!(at_once.release.is_empty(), "it keeps the failure count for its replacement");
-    let later = plan(&indexed, &pods, Backoff::default(), at(20));
-    assert_eq!(later.create, [New::Index(0, Failures { counted: 2, ignored: 0 })]);
+    let later = plan(&indexed, &pods, JobBackoff::default(), at(20));
+    assert_eq!(later.create, [NewPod::Index(0, IndexFailures { counted: 2, ignored: 0 })]);
     pods.push(pod("c", "Pending", true, Some(0)));
-    let replaced = plan(&indexed, &pods, Backoff::default(), at(21));
+    let replaced = plan(&indexed, &pods, JobBackoff::default(), at(21));
     assert_eq!(replaced.release.iter().map(|pod| pod.uid.as_str()).collect::<Vec<_>>(), ["a"]);
     assert_eq!(replaced.status.uncounted_terminated_pods.unwrap().failed, Some(vec!["a".to_owned()]));
 }
@@ -199,12 +199,12 @@ fn failures_that_are_ignored_delay_but_do_not_count() {
         "podFailurePolicy": { "rules": [{ "action": "Ignore", "onExitCodes": { "operator": "In", "values": [7] } }] },
     });
     let mut pod = (*failed("a", 0, "0", 0)).clone();
-    pod.containers = Box::new([crate::pod::Container { terminated: Some((7, None)), ..Default::default() }]);
+    pod.containers = Box::new([crate::pod::ContainerSummary { terminated: Some((7, None)), ..Default::default() }]);
     let pods = [Arc::new(pod)];
     let indexed = job(spec, Value::Null);
     assert_eq!((run(&indexed, &pods).create, run(&indexed, &pods).again), (vec![], Some(Duration::from_secs(10))));
-    let later = plan(&indexed, &pods, Backoff::default(), at(10));
-    assert_eq!(later.create, [New::Index(0, Failures { counted: 0, ignored: 1 })]);
+    let later = plan(&indexed, &pods, JobBackoff::default(), at(10));
+    assert_eq!(later.create, [NewPod::Index(0, IndexFailures { counted: 0, ignored: 1 })]);
 }
 
 #[test]
@@ -213,13 +213,13 @@ fn a_job_that_ends_lets_go_of_pods_that_wait() {
         json!({ "completionMode": "Indexed", "completions": 2, "backoffLimitPerIndex": 5, "activeDeadlineSeconds": 5 });
     let indexed = job(spec, json!({ "startTime": "2027-01-15T08:00:00Z" }));
     let pods = [failed("a", 0, "0", 0)];
-    let late = plan(&indexed, &pods, Backoff::default(), at(5));
+    let late = plan(&indexed, &pods, JobBackoff::default(), at(5));
     assert!(is_true(&late.status, "FailureTarget") && !is_true(&late.status, "Failed"));
     let (counting, pods) = apply(&indexed, &pods, &late);
-    let letting_go = plan(&counting, &pods, Backoff::default(), at(6));
+    let letting_go = plan(&counting, &pods, JobBackoff::default(), at(6));
     assert_eq!(letting_go.release.len(), 1);
     let (counting, pods) = apply(&counting, &pods, &letting_go);
-    let done = plan(&counting, &pods, Backoff::default(), at(7));
+    let done = plan(&counting, &pods, JobBackoff::default(), at(7));
     assert!(is_true(&done.status, "Failed"));
     assert_eq!(done.status.failed, Some(1));
 }

@@ -5,7 +5,7 @@ use k8s_openapi::api::batch::v1::{PodFailurePolicy, PodFailurePolicyOnExitCodesR
 use crate::pod::SlimPod;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum PodFailureAction {
     /// Counts against the backoff limit, as without a policy.
     Count,
     /// Does not count; the pod is replaced.
@@ -16,19 +16,19 @@ pub(super) enum Action {
 }
 
 /// The action of the first matching rule.
-pub(super) fn action(policy: Option<&PodFailurePolicy>, pod: &SlimPod) -> Action {
+pub(super) fn action(policy: Option<&PodFailurePolicy>, pod: &SlimPod) -> PodFailureAction {
     let rules = policy.map(|policy| policy.rules.as_slice()).unwrap_or_default();
     for (i, rule) in rules.iter().enumerate() {
         if let Some(because) = matches(rule, pod) {
             return match rule.action.as_str() {
-                "Ignore" => Action::Ignore,
-                "FailIndex" => Action::FailIndex,
-                "FailJob" => Action::FailJob(format!("{because} matching FailJob rule at index {i}")),
-                _ => Action::Count,
+                "Ignore" => PodFailureAction::Ignore,
+                "FailIndex" => PodFailureAction::FailIndex,
+                "FailJob" => PodFailureAction::FailJob(format!("{because} matching FailJob rule at index {i}")),
+                _ => PodFailureAction::Count,
             };
         }
     }
-    Action::Count
+    PodFailureAction::Count
 }
 
 fn matches(rule: &PodFailurePolicyRule, pod: &SlimPod) -> Option<String> {
@@ -79,14 +79,14 @@ mod tests {
         };
         let text = "Container main for pod n/p failed with exit code 42 matching FailJob rule at index 1".to_owned();
         for (pod, wanted) in [
-            (pod("main", 42, true), Action::Ignore),
-            (pod("main", 42, false), Action::FailJob(text)),
-            (pod("other", 42, false), Action::FailIndex),
-            (pod("main", 1, false), Action::Count),
-            (pod("main", 0, false), Action::Count),
+            (pod("main", 42, true), PodFailureAction::Ignore),
+            (pod("main", 42, false), PodFailureAction::FailJob(text)),
+            (pod("other", 42, false), PodFailureAction::FailIndex),
+            (pod("main", 1, false), PodFailureAction::Count),
+            (pod("main", 0, false), PodFailureAction::Count),
         ] {
             assert_eq!(action(Some(&policy), &pod), wanted);
         }
-        assert_eq!(action(None, &pod("main", 42, true)), Action::Count);
+        assert_eq!(action(None, &pod("main", 42, true)), PodFailureAction::Count);
     }
 }

@@ -18,12 +18,12 @@ const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// Failures since the last success, and the time of the latest one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Backoff {
+pub(super) struct JobBackoff {
     pub failures: u32,
     pub last: Option<Timestamp>,
 }
 
-impl Backoff {
+impl JobBackoff {
     /// Time until a pod may be replaced.
     pub(super) fn left(&self, now: Timestamp) -> Duration {
         let Some(last) = self.last.filter(|_| self.failures > 0) else { return Duration::ZERO };
@@ -40,12 +40,12 @@ pub(super) const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored
 
 /// Previous failures of an index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Failures {
+pub(super) struct IndexFailures {
     pub counted: u32,
     pub ignored: u32,
 }
 
-impl Failures {
+impl IndexFailures {
     /// The failures before this pod.
     pub(super) fn before(pod: &SlimPod) -> Self {
         let number = |key: &str| pod.annotation(key).and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -59,30 +59,30 @@ impl Failures {
 
 /// A pod to create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum New {
+pub(super) enum NewPod {
     Plain,
     /// For this index, whose pods failed this often.
-    Index(i32, Failures),
+    Index(i32, IndexFailures),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct JobPlan {
     pub status: JobStatus,
-    pub create: Vec<New>,
+    pub create: Vec<NewPod>,
     /// Excess pods, which do not count as failures.
     pub retire: Vec<Arc<SlimPod>>,
     /// Pods of a job that is ending; their results are counted.
     pub stop: Vec<Arc<SlimPod>>,
     /// Pods whose finalizer is removed once the status is written.
     pub release: Vec<Arc<SlimPod>>,
-    pub backoff: Backoff,
+    pub backoff: JobBackoff,
     /// When to sync again.
     pub again: Option<Duration>,
     /// Events about changes: whether it is a warning, reason and message.
     pub events: Vec<(bool, String, String)>,
 }
 
-impl Plan {
+impl JobPlan {
     pub(super) fn look_again(&mut self, wait: Duration) {
         self.again = Some(self.again.map_or(wait, |again| again.min(wait)));
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{JobSpec, UncountedTerminatedPods};
 
-use super::index::Indexes;
-use super::policy::{self, Action};
-use super::state::{Backoff, Failures, Plan, index_of, is_ending, is_tracked};
+use super::index::CompletionIndexes;
+use super::policy::{self, PodFailureAction};
+use super::state::{IndexFailures, JobBackoff, JobPlan, index_of, is_ending, is_tracked};
 use crate::pod::SlimPod;
 use crate::status::{count, nonzero};
 
@@ -17,7 +17,7 @@ use crate::status::{count, nonzero};
 const UNCOUNTED_MAX: usize = 500;
 
 /// The job and its pods as seen by this sync.
-pub(super) struct View<'a> {
+pub(super) struct JobView<'a> {
     pub spec: &'a JobSpec,
     pub pods: &'a [Arc<SlimPod>],
     pub active: Vec<Arc<SlimPod>>,
@@ -27,11 +27,11 @@ pub(super) struct View<'a> {
 
 /// Counts so far, including new results.
 #[derive(Default)]
-pub(super) struct Counted {
+pub(super) struct CountedPods {
     pub succeeded: i32,
     pub failed: i32,
-    pub succeeded_indexes: Indexes,
-    pub failed_indexes: Indexes,
+    pub succeeded_indexes: CompletionIndexes,
+    pub failed_indexes: CompletionIndexes,
     /// The last failed pod of each index that waits for a replacement, which inherits the failure count.
     pub replaced: HashMap<i32, Arc<SlimPod>>,
     /// Some finished pods are not fully counted yet.
@@ -39,7 +39,7 @@ pub(super) struct Counted {
     pub fail_job: Option<String>,
 }
 
-impl View<'_> {
+impl JobView<'_> {
     pub(super) fn is_indexed(&self) -> bool {
         self.spec.completion_mode.as_deref() == Some("Indexed")
     }
@@ -62,14 +62,14 @@ impl View<'_> {
         index_of(pod).filter(|index| (0..self.spec.completions.unwrap_or(i32::MAX)).contains(index))
     }
 
-    fn action(&self, pod: &SlimPod) -> Action {
+    fn action(&self, pod: &SlimPod) -> PodFailureAction {
         policy::action(self.spec.pod_failure_policy.as_ref(), pod)
     }
 
     /// Failures of a pod's index, including its own.
-    pub(super) fn failures_with(&self, pod: &SlimPod) -> Failures {
-        let mut failures = Failures::before(pod);
-        let ignored = self.action(pod) == Action::Ignore;
+    pub(super) fn failures_with(&self, pod: &SlimPod) -> IndexFailures {
+        let mut failures = IndexFailures::before(pod);
+        let ignored = self.action(pod) == PodFailureAction::Ignore;
         let own = if ignored { &mut failures.ignored } else { &mut failures.counted };
         *own = own.saturating_add(1);
         failures
@@ -77,8 +77,8 @@ impl View<'_> {
 
     /// The delay for an index after its last pod failed.
     pub(super) fn index_wait(&self, failed: &SlimPod) -> Duration {
-        let failures = Failures::before(failed).total().saturating_add(1);
-        Backoff { failures, last: finished_at(failed) }.left(self.now)
+        let failures = IndexFailures::before(failed).total().saturating_add(1);
+        JobBackoff { failures, last: finished_at(failed) }.left(self.now)
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -91,13 +91,13 @@ impl View<'_> {
 }
 
 /// Moves finished pods through the steps of counting.
-pub(super) fn track(view: &View<'_>, plan: &mut Plan) -> Counted {
+pub(super) fn track(view: &JobView<'_>, plan: &mut JobPlan) -> CountedPods {
     let end = view.spec.completions.unwrap_or(i32::MAX);
     let status = &mut plan.status;
-    let mut counted = Counted {
-        succeeded_indexes: Indexes::parse(status.completed_indexes.as_deref().unwrap_or(""), end),
-        failed_indexes: Indexes::parse(status.failed_indexes.as_deref().unwrap_or(""), end),
-        ..Counted::default()
+    let mut counted = CountedPods {
+        succeeded_indexes: CompletionIndexes::parse(status.completed_indexes.as_deref().unwrap_or(""), end),
+        failed_indexes: CompletionIndexes::parse(status.failed_indexes.as_deref().unwrap_or(""), end),
+        ..CountedPods::default()
     };
     let tracked: HashMap<&str, &Arc<SlimPod>> =
         view.pods.iter().filter(|pod| is_tracked(pod)).map(|pod| (pod.uid.as_str(), pod)).collect();
@@ -123,11 +123,11 @@ pub(super) fn track(view: &View<'_>, plan: &mut Plan) -> Counted {
     if view.per_index() && !ending {
         counted.replaced = replaced(view, &fresh, &counted);
     }
-    let mut uncounted = Uncounted { succeeded, failed, later: (0, 0) };
+    let mut uncounted = UncountedPods { succeeded, failed, later: (0, 0) };
     for pod in fresh {
         uncounted.add(view, pod, plan, &mut counted);
     }
-    let Uncounted { succeeded, failed, later } = uncounted;
+    let UncountedPods { succeeded, failed, later } = uncounted;
     counted.open = !succeeded.is_empty() || !failed.is_empty() || !plan.release.is_empty();
     counted.open |= later != (0, 0) || !counted.replaced.is_empty();
     let status = &mut plan.status;
@@ -147,18 +147,18 @@ pub(super) fn track(view: &View<'_>, plan: &mut Plan) -> Counted {
 }
 
 /// UIDs of finished pods that are not yet part of the numbers.
-struct Uncounted {
+struct UncountedPods {
     succeeded: Vec<String>,
     failed: Vec<String>,
     /// Successes and failures recorded later, when there is room or when a replacement pod exists.
     later: (i32, i32),
 }
 
-impl Uncounted {
-    fn add(&mut self, view: &View<'_>, pod: &Arc<SlimPod>, plan: &mut Plan, counted: &mut Counted) {
+impl UncountedPods {
+    fn add(&mut self, view: &JobView<'_>, pod: &Arc<SlimPod>, plan: &mut JobPlan, counted: &mut CountedPods) {
         let has_room = self.succeeded.len() + self.failed.len() < UNCOUNTED_MAX;
         if pod.phase == "Succeeded" {
-            plan.backoff = Backoff::default();
+            plan.backoff = JobBackoff::default();
             if !view.is_indexed() {
                 if !has_room {
                     self.later.0 += 1;
@@ -184,7 +184,7 @@ impl Uncounted {
 }
 
 /// Records indexes that have succeeded, or failed for good.
-fn note_indexes(view: &View<'_>, fresh: &[&Arc<SlimPod>], counted: &mut Counted) {
+fn note_indexes(view: &JobView<'_>, fresh: &[&Arc<SlimPod>], counted: &mut CountedPods) {
     for pod in fresh {
         let Some(index) = view.valid_index(pod).filter(|_| view.is_indexed()) else { continue };
         if pod.phase == "Succeeded" {
@@ -192,24 +192,24 @@ fn note_indexes(view: &View<'_>, fresh: &[&Arc<SlimPod>], counted: &mut Counted)
         } else if let Some(limit) = view.spec.backoff_limit_per_index.filter(|_| view.is_failed(pod)) {
             let over = i64::from(view.failures_with(pod).counted) > i64::from(limit);
             match view.action(pod) {
-                Action::FailIndex => counted.failed_indexes.insert(index),
-                Action::Ignore => {}
-                Action::Count | Action::FailJob(_) if over => counted.failed_indexes.insert(index),
-                Action::Count | Action::FailJob(_) => {}
+                PodFailureAction::FailIndex => counted.failed_indexes.insert(index),
+                PodFailureAction::Ignore => {}
+                PodFailureAction::Count | PodFailureAction::FailJob(_) if over => counted.failed_indexes.insert(index),
+                PodFailureAction::Count | PodFailureAction::FailJob(_) => {}
             }
         }
     }
 }
 
 /// The last failed pod of each index that will be retried and has no new pod yet.
-fn replaced(view: &View<'_>, fresh: &[&Arc<SlimPod>], counted: &Counted) -> HashMap<i32, Arc<SlimPod>> {
+fn replaced(view: &JobView<'_>, fresh: &[&Arc<SlimPod>], counted: &CountedPods) -> HashMap<i32, Arc<SlimPod>> {
     let active: HashSet<i32> = view.active.iter().filter_map(|pod| index_of(pod)).collect();
     let mut last: HashMap<i32, Arc<SlimPod>> = HashMap::new();
     // They are ordered by end time.
     for pod in fresh.iter().filter(|pod| view.is_failed(pod)) {
         let Some(index) = view.valid_index(pod) else { continue };
         let decided = counted.succeeded_indexes.contains(index) || counted.failed_indexes.contains(index);
-        let failures = |pod: &SlimPod| Failures::before(pod).total();
+        let failures = |pod: &SlimPod| IndexFailures::before(pod).total();
         if !decided && !active.contains(&index) && last.get(&index).is_none_or(|l| failures(l) <= failures(pod)) {
             last.insert(index, (*pod).clone());
         }
@@ -219,7 +219,7 @@ fn replaced(view: &View<'_>, fresh: &[&Arc<SlimPod>], counted: &Counted) -> Hash
 
 /// Whether the failure counts against the job's limit. It always delays the next pod; with a limit per index, only that
 /// index's.
-fn note_failure(view: &View<'_>, pod: &SlimPod, counted: &mut Counted, backoff: &mut Backoff) -> bool {
+fn note_failure(view: &JobView<'_>, pod: &SlimPod, counted: &mut CountedPods, backoff: &mut JobBackoff) -> bool {
     if !view.per_index() {
         backoff.failures += 1;
         backoff.last = backoff.last.max(Some(finished_at(pod).unwrap_or(view.now)));
@@ -228,9 +228,9 @@ fn note_failure(view: &View<'_>, pod: &SlimPod, counted: &mut Counted, backoff: 
         return false;
     }
     match view.action(pod) {
-        Action::Ignore => return false,
-        Action::FailJob(message) => counted.fail_job = Some(message),
-        Action::Count | Action::FailIndex => {}
+        PodFailureAction::Ignore => return false,
+        PodFailureAction::FailJob(message) => counted.fail_job = Some(message),
+        PodFailureAction::Count | PodFailureAction::FailIndex => {}
     }
     true
 }

@@ -8,11 +8,11 @@ use component_helpers::gateways::Gateway;
 use families::Family;
 use serde_json::{Value, json};
 
-use super::pool::{Claim, Pool};
+use super::pool::{AddressClaim, AddressPool};
 
 /// The addresses of one Gateway.
 #[derive(Debug)]
-pub struct Reach {
+pub struct GatewayAddresses {
     pub gateway: Arc<Gateway>,
     pub addresses: Vec<IpAddr>,
     /// Why an address is missing.
@@ -20,8 +20,8 @@ pub struct Reach {
 }
 
 /// What the Gateway wants from the pool. Addresses of `servers` are not part of it.
-pub fn claim(gateway: &Gateway, servers: &BTreeSet<IpAddr>) -> Claim {
-    Claim {
+pub fn claim(gateway: &Gateway, servers: &BTreeSet<IpAddr>) -> AddressClaim {
+    AddressClaim {
         owner: format!("Gateway {}", gateway.metadata.key()),
         has: gateway.assigned_addresses().flatten().collect(),
         chosen: gateway.chosen_addresses().filter(|text| shared(text, servers).is_none()).map(str::to_owned).collect(),
@@ -36,9 +36,9 @@ fn is_supported(gateway: &Gateway) -> bool {
 }
 
 /// Distributes the rest of the pool. `servers` are the addresses of the nodes with a gateway.
-pub fn assign(gateway: Arc<Gateway>, pool: &mut Pool<'_>, servers: &BTreeSet<IpAddr>) -> Reach {
+pub fn assign(gateway: Arc<Gateway>, pool: &mut AddressPool<'_>, servers: &BTreeSet<IpAddr>) -> GatewayAddresses {
     if !is_supported(&gateway) {
-        return Reach { gateway, addresses: Vec::new(), obstacle: None };
+        return GatewayAddresses { gateway, addresses: Vec::new(), obstacle: None };
     }
     let mut addresses: Vec<_> = gateway.chosen_addresses().filter_map(|text| shared(text, servers)).collect();
     let claim = claim(&gateway, servers);
@@ -48,14 +48,14 @@ pub fn assign(gateway: Arc<Gateway>, pool: &mut Pool<'_>, servers: &BTreeSet<IpA
         addresses.extend(own);
         obstacle = missing;
     }
-    Reach { gateway, addresses, obstacle }
+    GatewayAddresses { gateway, addresses, obstacle }
 }
 
 fn shared(text: &str, servers: &BTreeSet<IpAddr>) -> Option<IpAddr> {
     text.parse().ok().filter(|address| servers.contains(address))
 }
 
-impl Reach {
+impl GatewayAddresses {
     /// Whether the addresses differ from those in the status.
     pub fn is_new(&self) -> bool {
         !self.gateway.assigned_addresses().eq(self.addresses.iter().copied().map(Some))

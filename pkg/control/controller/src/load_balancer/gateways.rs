@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached, Handler, Informer, Informers, Scope, WorkQueue};
+use client::{Cached, Handler, Informer, Informers, WatchScope, WorkQueue};
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::gateways::{CONTROLLER, GROUP, Gateway, GatewayClass};
 use futures::future::join_all;
@@ -16,13 +16,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 const LOADING_MAX: Duration = Duration::from_secs(10);
 
 /// A list whose changes lead to a new plan.
-struct Followed<T> {
+struct FollowedInformer<T> {
     informer: Informer<T>,
     _handler: Handler<T>,
 }
 
-impl<T: Cached> Followed<T> {
-    fn new(informers: &Informers, scope: Scope, queue: &WorkQueue<()>) -> Self {
+impl<T: Cached> FollowedInformer<T> {
+    fn new(informers: &Informers, scope: WatchScope, queue: &WorkQueue<()>) -> Self {
         let informer = informers.get::<T>(scope);
         let queue = queue.clone();
         let handler = informer.handle(move |_| queue.add_after((), PAUSE));
@@ -30,23 +30,24 @@ impl<T: Cached> Followed<T> {
     }
 }
 
-struct Objects {
-    gateways: Followed<Gateway>,
-    classes: Followed<GatewayClass>,
+struct GatewayObjects {
+    gateways: FollowedInformer<Gateway>,
+    classes: FollowedInformer<GatewayClass>,
 }
 
-pub struct Gateways {
+pub struct GatewayWatches {
     informers: Informers,
     queue: WorkQueue<()>,
-    definitions: [Followed<CustomResourceDefinition>; 2],
+    definitions: [FollowedInformer<CustomResourceDefinition>; 2],
     /// Only while both kinds are defined.
-    objects: Mutex<Option<Arc<Objects>>>,
+    objects: Mutex<Option<Arc<GatewayObjects>>>,
 }
 
-impl Gateways {
+impl GatewayWatches {
     pub fn new(informers: &Informers, queue: &WorkQueue<()>) -> Self {
-        let definitions = [Gateway::PLURAL, GatewayClass::PLURAL]
-            .map(|plural| Followed::new(informers, Scope::object("", &format!("{plural}.{GROUP}")), queue));
+        let definitions = [Gateway::PLURAL, GatewayClass::PLURAL].map(|plural| {
+            FollowedInformer::new(informers, WatchScope::object("", &format!("{plural}.{GROUP}")), queue)
+        });
         Self { informers: informers.clone(), queue: queue.clone(), definitions, objects: Mutex::default() }
     }
 
@@ -58,7 +59,7 @@ impl Gateways {
             return Vec::new();
         }
         let objects = self.objects.lock().get_or_insert_with(|| Arc::new(self.follow())).clone();
-        let Objects { gateways, classes } = &*objects;
+        let GatewayObjects { gateways, classes } = &*objects;
         let loading = async { tokio::join!(gateways.informer.synced(), classes.informer.synced()) };
         if timeout(LOADING_MAX, loading).await.is_err() {
             return Vec::new();
@@ -71,10 +72,10 @@ impl Gateways {
         gateways.informer.store().list().into_iter().filter(is_own).collect()
     }
 
-    fn follow(&self) -> Objects {
-        Objects {
-            gateways: Followed::new(&self.informers, Scope::all(), &self.queue),
-            classes: Followed::new(&self.informers, Scope::all(), &self.queue),
+    fn follow(&self) -> GatewayObjects {
+        GatewayObjects {
+            gateways: FollowedInformer::new(&self.informers, WatchScope::all(), &self.queue),
+            classes: FollowedInformer::new(&self.informers, WatchScope::all(), &self.queue),
         }
     }
 }

@@ -38,7 +38,7 @@ impl fmt::Display for HostPort {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Host {
+pub struct LoadBalancerHost {
     pub name: String,
     pub is_ready: bool,
     /// Whether the machine also runs a server, and so the gateway.
@@ -50,7 +50,7 @@ pub struct Host {
     labels: BTreeMap<String, String>,
 }
 
-impl Host {
+impl LoadBalancerHost {
     pub fn new(node: &Node) -> Self {
         let status = node.status.as_ref();
         let addresses = |kind: &str| {

@@ -3,8 +3,8 @@
 use component_helpers::meta::DetailedMeta;
 use serde::Deserialize;
 
-use super::host::{Host, HostPort};
-use super::service::Status;
+use super::host::{HostPort, LoadBalancerHost};
+use super::service::ServiceStatus;
 
 const PORTS: [u16; 2] = [80, 443];
 
@@ -13,14 +13,14 @@ const PORTS: [u16; 2] = [80, 443];
 #[serde(default)]
 pub struct Ingress {
     pub metadata: DetailedMeta,
-    pub spec: Spec,
+    pub spec: IngressSpec,
     /// The addresses of the nodes that serve it.
-    pub status: Status,
+    pub status: ServiceStatus,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Spec {
+pub struct IngressSpec {
     pub ingress_class_name: String,
 }
 
@@ -32,7 +32,7 @@ impl Ingress {
         self.spec.ingress_class_name == class && !self.status.load_balancer.ingress.is_empty()
     }
 
-    pub fn is_served_by(&self, host: &Host) -> bool {
+    pub fn is_served_by(&self, host: &LoadBalancerHost) -> bool {
         let mut addresses = host.external.iter().chain(&host.internal);
         addresses.any(|address| self.status.load_balancer.addresses().any(|served| served == Some(*address)))
     }

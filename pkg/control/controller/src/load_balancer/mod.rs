@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, EventType, Index, Scope, Store, WorkQueue};
+use client::{EventType, Index, ObjectChange, Store, WatchScope, WorkQueue};
 use component_helpers::gateways::GROUP;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -27,16 +27,16 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
-use self::gateway::Reach;
-use self::gateways::Gateways;
-use self::host::Host;
+use self::gateway::GatewayAddresses;
+use self::gateways::GatewayWatches;
 pub use self::host::HostPort;
+use self::host::LoadBalancerHost;
 use self::ingress::Ingress;
-use self::plan::{Assignment, Plan};
+use self::plan::{AddressAssignment, LoadBalancerPlan};
 use self::pool::AddressRange;
 use self::service::Service;
 use crate::endpoint::{SERVICE_NAME, slices};
-use crate::skeleton::{Context, Error, SyncResult, Tasks, each, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found};
 
 pub const NAME: &str = "service-lb-controller";
 /// The field manager by which a status of this controller is recognized.
@@ -55,34 +55,34 @@ pub struct LoadBalancerSettings {
     pub pool: Vec<AddressRange>,
 }
 
-struct Controller {
+struct LoadBalancerController {
     /// All Services are planned together, so there is one key.
     queue: WorkQueue<()>,
     services: Store<Service>,
     ingresses: Store<Ingress>,
     nodes: Store<Node>,
     /// With a pool, unless another gateway serves them.
-    gateways: Option<Gateways>,
+    gateways: Option<GatewayWatches>,
     slices: Index<EndpointSlice>,
     settings: LoadBalancerSettings,
     /// When each Event is due again, by the UID of its object and its message.
     reported: Mutex<HashMap<(String, String), Instant>>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context, settings: LoadBalancerSettings) -> Result<(), Error> {
-    let services = context.informers.get::<Service>(Scope::all());
-    let ingresses = context.informers.get::<Ingress>(Scope::all());
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let slices = context.informers.get::<EndpointSlice>(Scope::all());
+pub async fn run(context: ControllerContext, settings: LoadBalancerSettings) -> Result<(), Error> {
+    let services = context.informers.get::<Service>(WatchScope::all());
+    let ingresses = context.informers.get::<Ingress>(WatchScope::all());
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let slices = context.informers.get::<EndpointSlice>(WatchScope::all());
     services.synced().await;
     ingresses.synced().await;
     nodes.synced().await;
     slices.synced().await;
     let queue = WorkQueue::new(NAME);
     let is_pooled = !settings.pool.is_empty() && settings.ingress_class.is_some();
-    let controller = Arc::new(Controller {
-        gateways: is_pooled.then(|| Gateways::new(&context.informers, &queue)),
+    let controller = Arc::new(LoadBalancerController {
+        gateways: is_pooled.then(|| GatewayWatches::new(&context.informers, &queue)),
         queue,
         services: services.store(),
         ingresses: ingresses.store(),
@@ -92,7 +92,7 @@ pub async fn run(context: Context, settings: LoadBalancerSettings) -> Result<(),
         reported: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&services, &controller, |c, change| {
         if change.old.iter().chain(&change.new).any(|service| service.matters()) {
             c.queue.add(());
@@ -100,7 +100,7 @@ pub async fn run(context: Context, settings: LoadBalancerSettings) -> Result<(),
     });
     tasks.feed_with(&ingresses, &controller, |c, _| c.queue.add(()));
     tasks.feed_with(&nodes, &controller, |c, change| {
-        if change.old.as_deref().map(Host::new) != change.new.as_deref().map(Host::new) {
+        if change.old.as_deref().map(LoadBalancerHost::new) != change.new.as_deref().map(LoadBalancerHost::new) {
             c.queue.add(());
         }
     });
@@ -109,9 +109,9 @@ pub async fn run(context: Context, settings: LoadBalancerSettings) -> Result<(),
     tasks.run(&context).await
 }
 
-impl Controller {
+impl LoadBalancerController {
     /// The place of endpoints matters only with the traffic policy `Local`.
-    fn on_slice(&self, change: &Change<EndpointSlice>) {
+    fn on_slice(&self, change: &ObjectChange<EndpointSlice>) {
         let slices = change.old.iter().chain(&change.new);
         let names = slices.filter_map(|slice| slice.metadata.labels.as_ref()?.get(SERVICE_NAME));
         let mut services = names.filter_map(|name| self.services.get(&change.key.namespace, name));
@@ -125,7 +125,7 @@ impl Controller {
             Some(gateways) => gateways.list().await,
             None => Vec::new(),
         };
-        let hosts: Vec<Host> = self.nodes.list().iter().map(|node| Host::new(node)).collect();
+        let hosts: Vec<LoadBalancerHost> = self.nodes.list().iter().map(|node| LoadBalancerHost::new(node)).collect();
         let ingress = self.oldest_ingress();
         let places = |service: &Service| self.places(service);
         let plan = plan::plan(self.services.list(), gateways, ingress.as_deref(), &hosts, &self.settings, places);
@@ -152,7 +152,7 @@ impl Controller {
     }
 
     /// Records an Event for each obstacle and ignored setting that is new or due again.
-    fn report(&self, plan: &Plan, ingress: Option<&Ingress>) {
+    fn report(&self, plan: &LoadBalancerPlan, ingress: Option<&Ingress>) {
         let of_ingress = ingress.map(|ingress| ingress.metadata.reference("networking.k8s.io/v1", "Ingress"));
         let of_ingress = of_ingress.zip(plan.ingress_obstacle.as_ref());
         let of_services = plan.assignments.iter().filter_map(|assignment| {
@@ -183,8 +183,8 @@ impl Controller {
     }
 
     /// Sets the addresses, if the Service still has the version that was planned for.
-    async fn write(&self, assignment: &Assignment) -> Result<(), Error> {
-        let Assignment { service, addresses, .. } = assignment;
+    async fn write(&self, assignment: &AddressAssignment) -> Result<(), Error> {
+        let AddressAssignment { service, addresses, .. } = assignment;
         let metadata = &service.metadata;
         let ingress: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip, "ipMode": "VIP" })).collect();
         let mut patch = json!({
@@ -202,7 +202,7 @@ impl Controller {
         Ok(())
     }
 
-    async fn write_gateway(&self, reach: &Reach) -> Result<(), Error> {
+    async fn write_gateway(&self, reach: &GatewayAddresses) -> Result<(), Error> {
         let metadata = &reach.gateway.metadata;
         let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1", "Gateway"));
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };

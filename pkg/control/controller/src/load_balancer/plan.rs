@@ -9,15 +9,15 @@ use component_helpers::gateways::Gateway;
 use families::HasFamily as _;
 
 use super::LoadBalancerSettings;
-use super::gateway::{self, Reach};
-use super::host::{Host, HostPort};
+use super::gateway::{self, GatewayAddresses};
+use super::host::{HostPort, LoadBalancerHost};
 use super::ingress::Ingress;
-use super::pool::Pool;
+use super::pool::AddressPool;
 use super::service::Service;
 
 /// The addresses of one Service.
 #[derive(Debug)]
-pub struct Assignment {
+pub struct AddressAssignment {
     pub service: Arc<Service>,
     pub addresses: Vec<IpAddr>,
     /// Why the Service does not get all nodes.
@@ -26,7 +26,7 @@ pub struct Assignment {
     pub is_pooled: bool,
 }
 
-impl Assignment {
+impl AddressAssignment {
     /// Whether the addresses differ from those in the status.
     pub fn is_new(&self) -> bool {
         !self.service.status.load_balancer.addresses().eq(self.addresses.iter().copied().map(Some))
@@ -41,11 +41,11 @@ impl Assignment {
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct LoadBalancerPlan {
     /// For each Service that this controller is responsible for, and those whose addresses it has to remove.
-    pub assignments: Vec<Assignment>,
+    pub assignments: Vec<AddressAssignment>,
     /// The Gateways' addresses, with a pool.
-    pub reaches: Vec<Reach>,
+    pub reaches: Vec<GatewayAddresses>,
     /// Why a node cannot serve the Ingress.
     pub ingress_obstacle: Option<String>,
 }
@@ -55,20 +55,20 @@ pub fn plan(
     mut services: Vec<Arc<Service>>,
     mut gateways: Vec<Arc<Gateway>>,
     mut ingress: Option<&Ingress>,
-    hosts: &[Host],
+    hosts: &[LoadBalancerHost],
     settings: &LoadBalancerSettings,
     places: impl Fn(&Service) -> BTreeSet<String>,
-) -> Plan {
+) -> LoadBalancerPlan {
     let foreign = services.iter().filter(|service| service.is_foreign()).map(|service| service.claim());
-    let mut pool = Pool::new(&settings.pool, hosts, foreign);
+    let mut pool = AddressPool::new(&settings.pool, hosts, foreign);
     services.retain(|service| service.matters() && !service.is_foreign());
     services.sort_by(|a, b| a.status.age(&a.metadata).cmp(&b.status.age(&b.metadata)));
     services.iter().filter(|service| is_pooled(service, settings)).for_each(|service| pool.keep(&service.claim()));
-    let servers = hosts.iter().filter(|host| host.is_server).flat_map(Host::public).copied().collect();
+    let servers = hosts.iter().filter(|host| host.is_server).flat_map(LoadBalancerHost::public).copied().collect();
     gateways.iter().for_each(|gateway| pool.keep(&gateway::claim(gateway, &servers)));
-    let mut ports = Ports { reserved: &settings.reserved, owners: HashMap::new() };
-    let is_restricted = hosts.iter().any(Host::is_enabled);
-    let balancers: Vec<&Host> = hosts.iter().filter(|host| host.is_enabled() || !is_restricted).collect();
+    let mut ports = HostPortOwners { reserved: &settings.reserved, owners: HashMap::new() };
+    let is_restricted = hosts.iter().any(LoadBalancerHost::is_enabled);
+    let balancers: Vec<&LoadBalancerHost> = hosts.iter().filter(|host| host.is_enabled() || !is_restricted).collect();
     let mut assignments = Vec::new();
     let mut ingress_obstacle = None;
     for service in services {
@@ -79,14 +79,14 @@ pub fn plan(
         }
         if is_pooled(&service, settings) {
             let (addresses, obstacle) = pool.take(&service.claim());
-            assignments.push(Assignment { service, addresses, obstacle, is_pooled: true });
+            assignments.push(AddressAssignment { service, addresses, obstacle, is_pooled: true });
         } else if service.is_balanced() {
             let (free, obstacle) = ports.take(&service, &balancers);
             let addresses = addresses(&service, &free, &places);
             let obstacle = obstacle.or_else(|| find_unmet_choice(&service, &free, settings));
-            assignments.push(Assignment { service, addresses, obstacle, is_pooled: false });
+            assignments.push(AddressAssignment { service, addresses, obstacle, is_pooled: false });
         } else if service.spec.kind != "LoadBalancer" {
-            assignments.push(Assignment { service, addresses: Vec::new(), obstacle: None, is_pooled: false });
+            assignments.push(AddressAssignment { service, addresses: Vec::new(), obstacle: None, is_pooled: false });
         }
     }
     if let Some(youngest) = ingress {
@@ -94,7 +94,7 @@ pub fn plan(
     }
     gateways.sort_by(|a, b| a.metadata.creation_order().cmp(&b.metadata.creation_order()));
     let reaches = gateways.into_iter().map(|gateway| gateway::assign(gateway, &mut pool, &servers)).collect();
-    Plan { assignments, reaches, ingress_obstacle }
+    LoadBalancerPlan { assignments, reaches, ingress_obstacle }
 }
 
 /// Whether the Service gets addresses of its own. One with local traffic must choose them, since its pods may run on
@@ -108,7 +108,11 @@ fn is_pooled(service: &Service, settings: &LoadBalancerSettings) -> bool {
 }
 
 /// Says why a Service on the ports of `hosts` does not get an address that it has chosen.
-fn find_unmet_choice(service: &Service, hosts: &[&Host], settings: &LoadBalancerSettings) -> Option<String> {
+fn find_unmet_choice(
+    service: &Service,
+    hosts: &[&LoadBalancerHost],
+    settings: &LoadBalancerSettings,
+) -> Option<String> {
     let is_of_node = |text: &str| text.parse().is_ok_and(|ip| hosts.iter().any(|host| host.public().contains(&ip)));
     let chosen = service.chosen().into_iter().find(|text| !is_of_node(text))?;
     let reason = match settings.pool.is_empty() {
@@ -119,16 +123,20 @@ fn find_unmet_choice(service: &Service, hosts: &[&Host], settings: &LoadBalancer
 }
 
 /// The ports of all nodes.
-struct Ports<'a> {
+struct HostPortOwners<'a> {
     reserved: &'a BTreeSet<HostPort>,
     /// By node and port; such as `Service default/web`.
     owners: HashMap<(&'a str, HostPort), String>,
 }
 
-impl<'a> Ports<'a> {
+impl<'a> HostPortOwners<'a> {
     /// Takes a Service's ports on the nodes where all of them are free. Returns these nodes and an obstacle on another.
     /// A node is taken even if it is not ready or has no endpoint, so that the Service keeps its ports during a restart.
-    fn take(&mut self, service: &Arc<Service>, hosts: &[&'a Host]) -> (Vec<&'a Host>, Option<String>) {
+    fn take(
+        &mut self,
+        service: &Arc<Service>,
+        hosts: &[&'a LoadBalancerHost],
+    ) -> (Vec<&'a LoadBalancerHost>, Option<String>) {
         let mut free = Vec::new();
         let mut obstacle = None;
         for host in hosts.iter().filter(|host| host.may_serve(&service.metadata)) {
@@ -145,7 +153,7 @@ impl<'a> Ports<'a> {
     }
 
     /// Takes the ports on the nodes that serve the Ingress. Returns the first obstacle.
-    fn take_for_ingress(&mut self, ingress: &Ingress, hosts: &'a [Host]) -> Option<String> {
+    fn take_for_ingress(&mut self, ingress: &Ingress, hosts: &'a [LoadBalancerHost]) -> Option<String> {
         let mut obstacle = None;
         let owner = format!("Ingress {}", ingress.metadata.key());
         for host in hosts.iter().filter(|host| ingress.is_served_by(host)) {
@@ -159,7 +167,7 @@ impl<'a> Ports<'a> {
         obstacle
     }
 
-    fn obstacle(&self, host: &'a Host, port: &HostPort) -> Option<String> {
+    fn obstacle(&self, host: &'a LoadBalancerHost, port: &HostPort) -> Option<String> {
         if self.reserved.contains(port) || host.kubelet.as_ref() == Some(port) {
             return Some(format!("port {port} of the nodes is used by the cluster itself"));
         }
@@ -169,10 +177,15 @@ impl<'a> Ports<'a> {
 }
 
 /// The external addresses of the nodes that can serve now or, if none has one, the internal addresses.
-fn addresses(service: &Service, hosts: &[&Host], places: impl Fn(&Service) -> BTreeSet<String>) -> Vec<IpAddr> {
+fn addresses(
+    service: &Service,
+    hosts: &[&LoadBalancerHost],
+    places: impl Fn(&Service) -> BTreeSet<String>,
+) -> Vec<IpAddr> {
     let places = service.is_local().then(|| places(service));
-    let is_able = |host: &&&Host| host.is_ready && places.as_ref().is_none_or(|places| places.contains(&host.name));
-    let all = |of: fn(&Host) -> &Vec<IpAddr>| {
+    let is_able =
+        |host: &&&LoadBalancerHost| host.is_ready && places.as_ref().is_none_or(|places| places.contains(&host.name));
+    let all = |of: fn(&LoadBalancerHost) -> &Vec<IpAddr>| {
         let addresses = hosts.iter().filter(is_able).flat_map(|host| of(host));
         addresses.filter(|address| service.has_family(address.family())).copied().collect::<BTreeSet<_>>()
     };

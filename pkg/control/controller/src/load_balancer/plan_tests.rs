@@ -39,8 +39,8 @@ fn not_ready(number: u8) -> Value {
     node
 }
 
-fn hosts(nodes: Vec<Value>) -> Vec<Host> {
-    nodes.into_iter().map(|node| Host::new(&serde_json::from_value(node).unwrap())).collect()
+fn hosts(nodes: Vec<Value>) -> Vec<LoadBalancerHost> {
+    nodes.into_iter().map(|node| LoadBalancerHost::new(&serde_json::from_value(node).unwrap())).collect()
 }
 
 /// A Service that was created in this second.
@@ -66,17 +66,17 @@ fn having(mut service: Value, manager: &str, addresses: &[&str]) -> Value {
 }
 
 /// Plans for these Services, whose endpoints are on `n1`. Each line: name, addresses and obstacle.
-fn planned(services: Vec<Value>, hosts: &[Host]) -> Vec<String> {
+fn planned(services: Vec<Value>, hosts: &[LoadBalancerHost]) -> Vec<String> {
     planned_with(services, None, hosts)
 }
 
 /// The same with an Ingress, whose obstacle comes last.
-fn planned_with(services: Vec<Value>, ingress: Option<&Ingress>, hosts: &[Host]) -> Vec<String> {
+fn planned_with(services: Vec<Value>, ingress: Option<&Ingress>, hosts: &[LoadBalancerHost]) -> Vec<String> {
     let services = services.into_iter().map(|service| Arc::new(serde_json::from_value(service).unwrap())).collect();
     let reserved = BTreeSet::from([HostPort::new(6443, "TCP"), HostPort::new(8472, "UDP")]);
     let settings = LoadBalancerSettings { reserved, ..LoadBalancerSettings::default() };
     let plan = plan(services, Vec::new(), ingress, hosts, &settings, |_| BTreeSet::from(["n1".to_owned()]));
-    let line = |assignment: &Assignment| {
+    let line = |assignment: &AddressAssignment| {
         let addresses: Vec<_> = assignment.addresses.iter().map(ToString::to_string).collect();
         let text = format!("{} {}", assignment.service.metadata.name, addresses.join(","));
         assignment.obstacle.iter().fold(text, |text, obstacle| format!("{text} ({obstacle})"))
@@ -285,8 +285,12 @@ fn only_other_addresses_are_written() {
     {
         let service = having(service("s", 0, &json!({})), "servicelb", current);
         let service = Arc::new(serde_json::from_value(service).unwrap());
-        let assignment =
-            Assignment { service, addresses: vec!["10.0.0.1".parse().unwrap()], obstacle: None, is_pooled: false };
+        let assignment = AddressAssignment {
+            service,
+            addresses: vec!["10.0.0.1".parse().unwrap()],
+            obstacle: None,
+            is_pooled: false,
+        };
         assert_eq!(assignment.is_new(), is_new, "{current:?}");
     }
 }
@@ -330,7 +334,7 @@ fn gateways_share_the_pool_with_services() {
         let service = having(service("s", 0, &json!({})), "servicelb", &["192.0.2.5"]);
         let services = vec![Arc::new(serde_json::from_value(service).unwrap())];
         let plan = plan(services, gateways, None, &hosts(nodes.clone()), &settings, |_| BTreeSet::new());
-        let line = |reach: &Reach| {
+        let line = |reach: &GatewayAddresses| {
             let addresses: Vec<_> = reach.addresses.iter().map(ToString::to_string).collect();
             let text = format!("{} {}", reach.gateway.metadata.name, addresses.join(","));
             reach.obstacle.iter().fold(text, |text, obstacle| format!("{text} ({obstacle})"))

@@ -6,14 +6,14 @@ use std::ops::RangeInclusive;
 
 use families::{Family, HasFamily as _};
 
-use super::host::{Host, HostPort};
+use super::host::{HostPort, LoadBalancerHost};
 
 /// A range of addresses of one family.
 pub type AddressRange = RangeInclusive<IpAddr>;
 
 /// What somebody wants from the pool.
 #[derive(Debug)]
-pub struct Claim {
+pub struct AddressClaim {
     /// Such as `Service default/web`.
     pub owner: String,
     /// The addresses in the status.
@@ -21,12 +21,12 @@ pub struct Claim {
     /// The addresses that the user chose; empty for any.
     pub chosen: Vec<String>,
     pub families: Vec<Family>,
-    pub sharing: Option<Sharing>,
+    pub sharing: Option<AddressSharing>,
 }
 
 /// Services with the same key may have one address if their ports differ.
 #[derive(Clone, Debug)]
-pub struct Sharing {
+pub struct AddressSharing {
     pub key: String,
     pub ports: Vec<HostPort>,
     /// With the traffic policy `Local`, the namespace and the selector. As in MetalLB, they must be equal, because one
@@ -34,14 +34,14 @@ pub struct Sharing {
     pub local_pods: Option<(String, BTreeMap<String, String>)>,
 }
 
-struct Owner {
+struct AddressOwner {
     name: String,
-    sharing: Option<Sharing>,
+    sharing: Option<AddressSharing>,
 }
 
-impl Claim {
-    fn as_owner(&self) -> Owner {
-        Owner { name: self.owner.clone(), sharing: self.sharing.clone() }
+impl AddressClaim {
+    fn as_owner(&self) -> AddressOwner {
+        AddressOwner { name: self.owner.clone(), sharing: self.sharing.clone() }
     }
 
     fn includes_family_of(&self, address: &IpAddr) -> bool {
@@ -50,33 +50,37 @@ impl Claim {
 }
 
 /// The addresses of the pool and their owners.
-pub struct Pool<'a> {
+pub struct AddressPool<'a> {
     ranges: &'a [AddressRange],
     /// Machines and Services of other controllers may be within the ranges as well.
-    owners: HashMap<IpAddr, Vec<Owner>>,
+    owners: HashMap<IpAddr, Vec<AddressOwner>>,
 }
 
-impl<'a> Pool<'a> {
+impl<'a> AddressPool<'a> {
     /// `foreign` are the claims of the Services that other controllers serve.
-    pub fn new(ranges: &'a [AddressRange], hosts: &[Host], foreign: impl Iterator<Item = Claim>) -> Self {
+    pub fn new(
+        ranges: &'a [AddressRange],
+        hosts: &[LoadBalancerHost],
+        foreign: impl Iterator<Item = AddressClaim>,
+    ) -> Self {
         let mut pool = Self { ranges, owners: HashMap::new() };
         if ranges.is_empty() {
             return pool;
         }
         for host in hosts {
             let addresses = host.external.iter().chain(&host.internal);
-            let owner = || vec![Owner { name: format!("node {}", host.name), sharing: None }];
+            let owner = || vec![AddressOwner { name: format!("node {}", host.name), sharing: None }];
             pool.owners.extend(addresses.map(|address| (*address, owner())));
         }
         for claim in foreign {
-            let owner = || vec![Owner { sharing: None, ..claim.as_owner() }];
+            let owner = || vec![AddressOwner { sharing: None, ..claim.as_owner() }];
             pool.owners.extend(claim.has.iter().map(|address| (*address, owner())));
         }
         pool
     }
 
     /// Reserves the addresses that somebody has and may keep. Do this for all before one gets a new address.
-    pub fn keep(&mut self, claim: &Claim) {
+    pub fn keep(&mut self, claim: &AddressClaim) {
         for address in &claim.has {
             let is_wanted = claim.chosen.is_empty() || claim.chosen.iter().any(|text| text.parse() == Ok(*address));
             if is_wanted
@@ -90,7 +94,7 @@ impl<'a> Pool<'a> {
     }
 
     /// Returns one address for each family, or those that the user chose. The obstacle says why one is missing.
-    pub fn take(&mut self, claim: &Claim) -> (Vec<IpAddr>, Option<String>) {
+    pub fn take(&mut self, claim: &AddressClaim) -> (Vec<IpAddr>, Option<String>) {
         let found: Vec<Result<IpAddr, String>> = match claim.chosen.is_empty() {
             true => self.families(claim).into_iter().map(|family| self.find(claim, family)).collect(),
             false => claim.chosen.iter().map(|text| self.check(claim, text)).collect(),
@@ -106,18 +110,18 @@ impl<'a> Pool<'a> {
         (addresses, obstacle)
     }
 
-    fn give(&mut self, claim: &Claim, address: IpAddr) {
+    fn give(&mut self, claim: &AddressClaim, address: IpAddr) {
         if !self.belongs_to(claim, &address) {
             self.owners.entry(address).or_default().push(claim.as_owner());
         }
     }
 
-    fn belongs_to(&self, claim: &Claim, address: &IpAddr) -> bool {
+    fn belongs_to(&self, claim: &AddressClaim, address: &IpAddr) -> bool {
         self.owners.get(address).into_iter().flatten().any(|owner| owner.name == claim.owner)
     }
 
     /// Says who keeps this claim from an address.
-    fn rival(&self, claim: &Claim, address: &IpAddr) -> Option<String> {
+    fn rival(&self, claim: &AddressClaim, address: &IpAddr) -> Option<String> {
         let mut others = self.owners.get(address)?.iter().filter(|owner| owner.name != claim.owner);
         others.find_map(|other| match (&claim.sharing, &other.sharing) {
             (Some(own), Some(theirs)) if own.key == theirs.key => {
@@ -132,13 +136,13 @@ impl<'a> Pool<'a> {
     }
 
     /// The wanted families of which the pool has addresses.
-    fn families(&self, claim: &Claim) -> Vec<Family> {
+    fn families(&self, claim: &AddressClaim) -> Vec<Family> {
         let is_served = |family: &&Family| self.ranges.iter().any(|range| family.includes(*range.start()));
         claim.families.iter().filter(is_served).copied().collect()
     }
 
     /// The own address, one to share, or the first free one.
-    fn find(&self, claim: &Claim, family: Family) -> Result<IpAddr, String> {
+    fn find(&self, claim: &AddressClaim, family: Family) -> Result<IpAddr, String> {
         let own = claim
             .has
             .iter()
@@ -153,7 +157,7 @@ impl<'a> Pool<'a> {
     }
 
     /// Checks an address that the user chose.
-    fn check(&self, claim: &Claim, text: &str) -> Result<IpAddr, String> {
+    fn check(&self, claim: &AddressClaim, text: &str) -> Result<IpAddr, String> {
         let address: IpAddr = text.parse().map_err(|_| format!("the chosen address {text:?} is no IP address"))?;
         if !self.has(&address) {
             return Err(format!("the chosen address {address} is not in the pool of load balancer addresses"));

@@ -32,7 +32,7 @@ fn taken(ranges: &[AddressRange], services: Vec<Value>) -> Vec<String> {
         "status": { "addresses": [{ "type": "InternalIP", "address": "192.0.2.1" }] },
     });
     let foreign = services.iter().filter(|service| service.is_foreign()).map(|service| service.claim());
-    let mut pool = Pool::new(ranges, &[Host::new(&serde_json::from_value(node).unwrap())], foreign);
+    let mut pool = AddressPool::new(ranges, &[LoadBalancerHost::new(&serde_json::from_value(node).unwrap())], foreign);
     let own = || services.iter().filter(|service| !service.is_foreign());
     own().for_each(|service| pool.keep(&service.claim()));
     own()

@@ -12,20 +12,20 @@ use serde_json::{Value, json};
 
 use super::MANAGER;
 use super::host::HostPort;
-use super::pool::{Claim, Sharing};
+use super::pool::{AddressClaim, AddressSharing};
 
 /// A second view of Services, with the selector and the detailed metadata, which the caches of nodes leave out.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Service {
     pub metadata: DetailedMeta,
-    pub spec: Spec,
-    pub status: Status,
+    pub spec: ServiceSpec,
+    pub status: ServiceStatus,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Spec {
+pub struct ServiceSpec {
     #[serde(rename = "type")]
     pub kind: String,
     pub load_balancer_class: Option<String>,
@@ -33,20 +33,20 @@ pub struct Spec {
     pub load_balancer_ip: String,
     pub external_traffic_policy: String,
     pub ip_families: Vec<String>,
-    pub ports: Vec<Port>,
+    pub ports: Vec<ServicePort>,
     pub selector: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Port {
+pub struct ServicePort {
     pub protocol: String,
     pub port: u16,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Status {
+pub struct ServiceStatus {
     pub load_balancer: LoadBalancer,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub conditions: Vec<Value>,
@@ -74,7 +74,7 @@ const RECORDS: [&str; 4] = ["/ip-allocated-from-pool", "/vipHost", "/allocated-b
 
 client::cached!(Service, "", "v1", "services", at metadata);
 
-impl Status {
+impl ServiceStatus {
     /// The addresses that nodes with a pod answer for, separated by commas.
     pub fn announced_locally(&self) -> Option<&str> {
         self.conditions.iter().find(|condition| condition["type"] == ANNOUNCED_LOCALLY)?["message"].as_str()
@@ -128,15 +128,15 @@ impl Service {
     }
 
     /// What the Service wants from the pool.
-    pub fn claim(&self) -> Claim {
+    pub fn claim(&self) -> AddressClaim {
         let families = Family::BOTH.into_iter().filter(|family| self.has_family(*family));
         let key = SHARING.iter().find_map(|name| self.metadata.annotations.get(*name)).filter(|key| !key.is_empty());
-        Claim {
+        AddressClaim {
             owner: format!("Service {}", self.metadata.key()),
             has: self.status.load_balancer.addresses().flatten().collect(),
             chosen: self.chosen().into_iter().map(str::to_owned).collect(),
             families: families.collect(),
-            sharing: key.map(|key| Sharing {
+            sharing: key.map(|key| AddressSharing {
                 key: key.clone(),
                 ports: self.ports().collect(),
                 local_pods: self.is_local().then(|| (self.metadata.namespace.clone(), self.spec.selector.clone())),

@@ -12,16 +12,16 @@ mod objects;
 use std::sync::Arc;
 
 use apimachinery::GroupResource;
-use client::{Cached as _, Scope, WorkQueue};
+use client::{Cached as _, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::Api;
 use kube::api::{ListParams, PostParams};
 
-use self::objects::{Ended, Pace};
-use crate::discovery::{Resource, discover};
-use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found};
+use self::objects::{MigrationPace, MigrationStop};
+use crate::discovery::{DiscoveredResource, discover};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found};
 
 const NAME: &str = "storage_version_migrator";
 /// Field manager of a migration's changes.
@@ -37,17 +37,17 @@ const RUNNING: &str = "Running";
 const SUCCEEDED: &str = "Succeeded";
 const FAILED: &str = "Failed";
 
-struct Controller {
-    context: Context,
+struct MigrationController {
+    context: ControllerContext,
     migrations: Api<StorageVersionMigration>,
-    pace: Pace,
+    pace: MigrationPace,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let migrations = context.informers.get::<StorageVersionMigration>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let migrations = context.informers.get::<StorageVersionMigration>(WatchScope::all());
     migrations.synced().await;
     let queue: WorkQueue<GroupResource> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&migrations, {
         let queue = queue.clone();
         move |change| {
@@ -56,10 +56,10 @@ pub async fn run(context: Context) -> Result<(), Error> {
             }
         }
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(MigrationController {
         context: context.clone(),
         migrations: Api::all(context.client.clone()),
-        pace: Pace::default(),
+        pace: MigrationPace::default(),
     });
     tasks.work_with(
         NAME,
@@ -124,7 +124,7 @@ fn end(migration: &mut StorageVersionMigration, outcome: &Result<(), String>) {
     }
 }
 
-impl Controller {
+impl MigrationController {
     async fn sync(&self, resource: &GroupResource) -> SyncResult {
         // Read live: a cache may not know yet that another one has ended.
         let all = self.migrations.list(&ListParams::default()).await?.items;
@@ -163,7 +163,7 @@ impl Controller {
         &self,
         migration: &StorageVersionMigration,
         resource: &GroupResource,
-    ) -> Result<Result<Resource, String>, Error> {
+    ) -> Result<Result<DiscoveredResource, String>, Error> {
         let served = discover(&self.context.client).await?;
         let Some(found) = served.find(&resource.group, &resource.resource) else {
             let created = migration.metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0);
@@ -184,7 +184,7 @@ impl Controller {
     async fn rewrite(
         &self,
         mut migration: StorageVersionMigration,
-        resource: &Resource,
+        resource: &DiscoveredResource,
     ) -> Result<(StorageVersionMigration, Result<(), String>), Error> {
         let known = migration.status.as_ref().and_then(|status| status.resource_version.clone());
         let from = match known.filter(|version| !version.is_empty()) {
@@ -198,8 +198,8 @@ impl Controller {
         };
         let outcome = match objects::rewrite(&self.context.client, resource, &from, &self.pace).await {
             Ok(()) => Ok(()),
-            Err(Ended::Refused(why)) => Err(why),
-            Err(Ended::Interrupted(error)) => return Err(error),
+            Err(MigrationStop::Refused(why)) => Err(why),
+            Err(MigrationStop::Interrupted(error)) => return Err(error),
         };
         Ok((migration, outcome))
     }

@@ -13,7 +13,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use volume_binding::is_older;
 
 use super::MANAGER;
-use crate::discovery::Resource;
+use crate::discovery::DiscoveredResource;
 use crate::skeleton::{Error, is_conflict, is_not_found, message};
 
 const PAGE: u32 = 500;
@@ -21,9 +21,9 @@ const PAGE: u32 = 500;
 const GAP: Duration = Duration::from_micros(2500);
 
 /// Spreads the patches of all migrations over time.
-pub struct Pace(Mutex<Interval>);
+pub struct MigrationPace(Mutex<Interval>);
 
-impl Default for Pace {
+impl Default for MigrationPace {
     fn default() -> Self {
         let mut ticks = interval(GAP);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -33,34 +33,39 @@ impl Default for Pace {
 
 /// Why a migration stopped early.
 #[derive(Debug)]
-pub enum Ended {
+pub enum MigrationStop {
     /// A retry may get further.
     Interrupted(Error),
     /// An object cannot be written, with the text for the migration's status.
     Refused(String),
 }
 
-fn kind_of(resource: &Resource) -> ApiResource {
+fn kind_of(resource: &DiscoveredResource) -> ApiResource {
     let kind = GroupVersionKind::gvk(&resource.group, &resource.version, &resource.kind);
     ApiResource::from_gvk_with_plural(&kind, &resource.plural)
 }
 
 /// The current resourceVersion of the resource.
-pub async fn newest(client: &Client, resource: &Resource) -> Result<String, Error> {
+pub async fn newest(client: &Client, resource: &DiscoveredResource) -> Result<String, Error> {
     let api: Api<DynamicObject> = Api::all_with(client.clone(), &kind_of(resource));
     let list = api.list_metadata(&ListParams::default().limit(1)).await?;
     Ok(list.metadata.resource_version.unwrap_or_default())
 }
 
 /// Patches every object that is not newer than `from`.
-pub async fn rewrite(client: &Client, resource: &Resource, from: &str, pace: &Pace) -> Result<(), Ended> {
+pub async fn rewrite(
+    client: &Client,
+    resource: &DiscoveredResource,
+    from: &str,
+    pace: &MigrationPace,
+) -> Result<(), MigrationStop> {
     let kind = kind_of(resource);
     let all: Api<DynamicObject> = Api::all_with(client.clone(), &kind);
     let mut params = ListParams::default().limit(PAGE);
     let mut done = 0;
     loop {
         // If a page expired, the next attempt starts over and skips everything already written.
-        let page = all.list_metadata(&params).await.map_err(|error| Ended::Interrupted(error.into()))?;
+        let page = all.list_metadata(&params).await.map_err(|error| MigrationStop::Interrupted(error.into()))?;
         let after = usize::try_from(page.metadata.remaining_item_count.unwrap_or(0)).unwrap_or(0);
         let total = done + page.items.len() + after;
         for object in &page.items {
@@ -101,12 +106,12 @@ async fn patch(
 }
 
 /// Distinguishes a busy or unreachable server from one that refuses the object.
-fn ended(error: kube::Error, left: usize, total: usize) -> Ended {
+fn ended(error: kube::Error, left: usize, total: usize) -> MigrationStop {
     match &error {
-        kube::Error::Api(status) if !matches!(status.code, 429 | 500 | 503 | 504) => Ended::Refused(format!(
+        kube::Error::Api(status) if !matches!(status.code, 429 | 500 | 503 | 504) => MigrationStop::Refused(format!(
             "{left}/{total} not yet migrated. migration encountered unhandled error: {}",
             message(&error)
         )),
-        _ => Ended::Interrupted(error.into()),
+        _ => MigrationStop::Interrupted(error.into()),
     }
 }

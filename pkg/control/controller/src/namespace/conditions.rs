@@ -8,7 +8,7 @@ use super::Counts;
 
 /// What remains of a namespace's contents, and errors.
 #[derive(Debug, Default)]
-pub(super) struct Remains {
+pub(super) struct RemainingContent {
     /// Group versions whose discovery failed, with the reasons.
     pub undiscovered: Vec<(String, String)>,
     pub errors: Vec<String>,
@@ -18,19 +18,19 @@ pub(super) struct Remains {
     pub finalizers: Counts,
 }
 
-impl Remains {
+impl RemainingContent {
     pub(super) fn is_empty(&self) -> bool {
         self.undiscovered.is_empty() && self.errors.is_empty() && self.instances.is_empty()
     }
 }
 
-struct Said {
+struct ConditionTexts {
     kind: &'static str,
     problem: Option<(&'static str, String)>,
     fine: (&'static str, &'static str),
 }
 
-fn said(remains: &Remains) -> [Said; 5] {
+fn said(remains: &RemainingContent) -> [ConditionTexts; 5] {
     let some = |list: &Counts, text: String| (!list.is_empty()).then_some(text);
     let joined = |list: &Counts, what: &str| {
         list.iter()
@@ -41,7 +41,7 @@ fn said(remains: &Remains) -> [Said; 5] {
     let undiscovered = &remains.undiscovered;
     let failing = undiscovered.iter().map(|(group, error)| format!("{group}: {error}")).collect::<Vec<_>>().join(", ");
     [
-        Said {
+        ConditionTexts {
             kind: "NamespaceDeletionDiscoveryFailure",
             problem: (!undiscovered.is_empty()).then(|| {
                 let what = "unable to retrieve the complete list of server APIs";
@@ -51,12 +51,12 @@ fn said(remains: &Remains) -> [Said; 5] {
             }),
             fine: ("ResourcesDiscovered", "All resources successfully discovered"),
         },
-        Said {
+        ConditionTexts {
             kind: "NamespaceDeletionGroupVersionParsingFailure",
             problem: None,
             fine: ("ParsedGroupVersions", "All legacy kube types successfully parsed"),
         },
-        Said {
+        ConditionTexts {
             kind: "NamespaceDeletionContentFailure",
             problem: (!remains.errors.is_empty()).then(|| {
                 let count = remains.errors.len();
@@ -65,7 +65,7 @@ fn said(remains: &Remains) -> [Said; 5] {
             }),
             fine: ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
         },
-        Said {
+        ConditionTexts {
             kind: "NamespaceContentRemaining",
             problem: some(
                 &remains.instances,
@@ -74,7 +74,7 @@ fn said(remains: &Remains) -> [Said; 5] {
             .map(|text| ("SomeResourcesRemain", text)),
             fine: ("ContentRemoved", "All content successfully removed"),
         },
-        Said {
+        ConditionTexts {
             kind: "NamespaceFinalizersRemaining",
             problem: some(
                 &remains.finalizers,
@@ -90,7 +90,7 @@ fn said(remains: &Remains) -> [Said; 5] {
 }
 
 /// Sets the five conditions; the time changes only with the status.
-pub(super) fn set(status: &mut NamespaceStatus, remains: &Remains, now: Timestamp) {
+pub(super) fn set(status: &mut NamespaceStatus, remains: &RemainingContent, now: Timestamp) {
     let conditions = status.conditions.get_or_insert_default();
     for said in said(remains) {
         let (value, reason, message) = match said.problem {
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn upstreams_words() {
-        let mut remains = Remains::default();
+        let mut remains = RemainingContent::default();
         remains.instances.insert("pods.".into(), 3);
         remains.instances.insert("deployments.apps".into(), 1);
         remains.finalizers.insert("example.com/hold".into(), 2);
@@ -144,7 +144,7 @@ mod tests {
             ]
         );
         let later = Timestamp::from_second(100).unwrap();
-        set(&mut status, &Remains { errors: vec!["boom".into()], ..Remains::default() }, later);
+        set(&mut status, &RemainingContent { errors: vec!["boom".into()], ..RemainingContent::default() }, later);
         let times: Vec<_> = status
             .conditions
             .iter()

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::permit;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
@@ -16,22 +16,22 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::lifecycle::pods_by_node;
-use super::plan::{self, Stay};
+use super::plan::{self, TolerationTime};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, delete_uid, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, ignore_not_found};
 
 const NAME: &str = "noexec_taint_pod";
 const WORKERS: usize = 8;
 /// After an outage of the servers or a restore, a healthy node may have an old taint. It gets this long to report.
 const TIME_TO_REPORT: Duration = Duration::from_secs(15);
 
-struct Controller {
+struct TaintEvictionController {
     nodes: Store<Node>,
     pods: Store<SlimPod>,
     /// Pods that are about to be deleted, and since when: most taints have no time of their own.
     marked: Mutex<HashMap<ObjectKey, Timestamp>>,
     started: Instant,
-    context: Context,
+    context: ControllerContext,
 }
 
 fn no_execute(node: &Node) -> Vec<Taint> {
@@ -39,17 +39,17 @@ fn no_execute(node: &Node) -> Vec<Taint> {
     taints.filter(|taint| taint.effect == plan::NO_EXECUTE).cloned().collect()
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     nodes.synced().await;
     pods.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let by_node: Index<SlimPod> = pods_by_node(&pods.store());
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&nodes, {
         let queue = queue.clone();
-        move |change: &Change<Node>| {
+        move |change: &ObjectChange<Node>| {
             let taints = |node: &Option<Arc<Node>>| node.as_deref().map(no_execute).unwrap_or_default();
             let fenced = |node: &Option<Arc<Node>>| node.as_deref().map(permit::to_be_fenced).unwrap_or_default();
             if taints(&change.old) != taints(&change.new) || fenced(&change.old) != fenced(&change.new) {
@@ -62,14 +62,14 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed(&pods, {
         let queue = queue.clone();
         let nodes = nodes.store();
-        move |change: &Change<SlimPod>| {
+        move |change: &ObjectChange<SlimPod>| {
             let Some(pod) = &change.new else { return };
             if nodes.get("", &pod.node_name).is_some_and(|node| !no_execute(&node).is_empty()) {
                 queue.add(change.key.clone());
             }
         }
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(TaintEvictionController {
         nodes: nodes.store(),
         pods: pods.store(),
         marked: Mutex::default(),
@@ -80,7 +80,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
+impl TaintEvictionController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let pod = self.pods.get_key(&key).filter(|pod| !pod.is_deleting() && !pod.is_finished());
         let node = pod.as_ref().and_then(|pod| self.nodes.get("", &pod.node_name));
@@ -91,13 +91,13 @@ impl Controller {
         let now = self.context.now();
         let since = self.marked.lock().get(&key).copied().unwrap_or(now);
         let until = match plan::stay(&pod.tolerations, &no_execute(&node), since) {
-            Stay::Forever => {
+            TolerationTime::Forever => {
                 if self.marked.lock().remove(&key).is_some() {
                     self.event(&pod, &format!("Cancelling deletion of Pod {key}"));
                 }
                 return Ok(None);
             }
-            Stay::Until(until) => until,
+            TolerationTime::Until(until) => until,
         };
         if until > now {
             self.marked.lock().insert(key, since);
@@ -126,7 +126,7 @@ impl Controller {
 }
 
 /// Deletes a pod, whose condition says why.
-pub async fn evict(context: &Context, pod: &SlimPod, reason: &str, message: &str) -> Result<(), Error> {
+pub async fn evict(context: &ControllerContext, pod: &SlimPod, reason: &str, message: &str) -> Result<(), Error> {
     let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
     if !pod.is_condition_true("DisruptionTarget") {
         let condition = json!({

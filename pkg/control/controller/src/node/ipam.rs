@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use client::{Cached as _, Change, EventType, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -13,7 +13,7 @@ use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found};
 
 const NAME: &str = "node_ipam";
 /// Prefix length of a node's range, by family.
@@ -22,14 +22,14 @@ const NODE_MASK_V6: u8 = 64;
 
 /// The assigned ranges of one address family.
 #[derive(Debug)]
-struct Ranges {
+struct PodCidrRanges {
     cluster: IpNet,
     mask: u8,
     /// Range → owner. Normally that is one node; if two have the same range, it is free when both are gone.
     taken: HashMap<IpNet, BTreeSet<String>>,
 }
 
-impl Ranges {
+impl PodCidrRanges {
     fn new(cluster: &IpNet) -> Self {
         let mask = match cluster.family() {
             Family::V4 => NODE_MASK_V4,
@@ -53,16 +53,16 @@ impl Ranges {
 /// The assigned ranges. Kept in memory besides the cache, so that two nodes never get the same one while the cache
 /// lags.
 #[derive(Debug)]
-struct Assigned {
+struct AssignedPodCidrs {
     /// For each address family of the cluster, the primary one first.
-    families: Vec<Ranges>,
+    families: Vec<PodCidrRanges>,
     /// Nodes for which no range was left.
     waiting: BTreeSet<String>,
 }
 
-impl Assigned {
+impl AssignedPodCidrs {
     fn new(cluster: &PerFamily<IpNet>) -> Self {
-        Self { families: cluster.iter().map(Ranges::new).collect(), waiting: BTreeSet::new() }
+        Self { families: cluster.iter().map(PodCidrRanges::new).collect(), waiting: BTreeSet::new() }
     }
 
     fn take(&mut self, range: IpNet, node: &str) {
@@ -95,20 +95,20 @@ impl Assigned {
     }
 }
 
-pub async fn run(context: Context, cluster_cidr: PerFamily<IpNet>) -> Result<(), Error> {
-    let nodes = context.informers.get::<Node>(Scope::all());
+pub async fn run(context: ControllerContext, cluster_cidr: PerFamily<IpNet>) -> Result<(), Error> {
+    let nodes = context.informers.get::<Node>(WatchScope::all());
     nodes.synced().await;
-    let ranges = Arc::new(Mutex::new(Assigned::new(&cluster_cidr)));
+    let ranges = Arc::new(Mutex::new(AssignedPodCidrs::new(&cluster_cidr)));
     for node in nodes.store().list() {
         occupy(&mut ranges.lock(), &node);
         tell_missing(&node, &cluster_cidr);
     }
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&nodes, {
         let queue = queue.clone();
         let ranges = ranges.clone();
-        move |change: &Change<Node>| {
+        move |change: &ObjectChange<Node>| {
             match &change.new {
                 None => release(&ranges, &queue, &change.key.name),
                 Some(node) => occupy(&mut ranges.lock(), node),
@@ -124,7 +124,7 @@ pub async fn run(context: Context, cluster_cidr: PerFamily<IpNet>) -> Result<(),
     tasks.run(&context).await
 }
 
-fn occupy(ranges: &mut Assigned, node: &Node) {
+fn occupy(ranges: &mut AssignedPodCidrs, node: &Node) {
     let spec = node.spec.as_ref();
     let listed = spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default();
     for range in listed.iter().chain(spec.and_then(|spec| spec.pod_cidr.as_ref())) {
@@ -148,15 +148,15 @@ fn tell_missing(node: &Node, cluster_cidr: &PerFamily<IpNet>) {
 }
 
 /// Frees a node's ranges and enqueues the nodes that wait for one.
-fn release(ranges: &Mutex<Assigned>, queue: &WorkQueue<ObjectKey>, node: &str) {
+fn release(ranges: &Mutex<AssignedPodCidrs>, queue: &WorkQueue<ObjectKey>, node: &str) {
     let waiting = ranges.lock().free(node);
     waiting.iter().for_each(|waiting| queue.add(ObjectKey::new("", waiting)));
 }
 
 async fn sync(
-    context: &Context,
+    context: &ControllerContext,
     nodes: &Store<Node>,
-    ranges: &Mutex<Assigned>,
+    ranges: &Mutex<AssignedPodCidrs>,
     queue: &WorkQueue<ObjectKey>,
     name: &str,
 ) -> SyncResult {
@@ -190,12 +190,12 @@ async fn sync(
 mod tests {
     use super::*;
 
-    fn assigned(cluster: &str) -> Assigned {
-        Assigned::new(&cluster.parse().unwrap())
+    fn assigned(cluster: &str) -> AssignedPodCidrs {
+        AssignedPodCidrs::new(&cluster.parse().unwrap())
     }
 
     /// The ranges that a node gets, as in `podCIDRs`.
-    fn allocate(assigned: &mut Assigned, node: &str) -> Option<String> {
+    fn allocate(assigned: &mut AssignedPodCidrs, node: &str) -> Option<String> {
         let ranges = assigned.allocate(node)?;
         Some(ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
     }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Change, Client, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, Client, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use component_base::clock::until_beat;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
@@ -18,26 +18,26 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::plan::{self, Eviction, Pace};
-use super::silence::Silence;
+use super::plan::{self, EvictionTaintAction, ZoneEvictionPace};
+use super::silence::HeartbeatTracker;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, each, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found};
 
 const NAME: &str = "node_lifecycle_controller";
 const WORKERS: usize = 8;
 pub(super) const LEASES: &str = "kube-node-lease";
 
-struct Controller {
+struct NodeLifecycleController {
     queue: WorkQueue<ObjectKey>,
     nodes: Store<Node>,
     pods_by_node: Index<SlimPod>,
     leases: Store<Lease>,
     /// How long a node may be silent.
     grace: Duration,
-    silence: Mutex<Silence>,
+    silence: Mutex<HeartbeatTracker>,
     /// When pods may be evicted from the next node of each zone.
     next_eviction: Mutex<HashMap<String, Instant>>,
-    context: Context,
+    context: ControllerContext,
 }
 
 /// Pods by node.
@@ -45,24 +45,24 @@ pub(crate) fn pods_by_node(pods: &Store<SlimPod>) -> Index<SlimPod> {
     pods.index("node", |pod| if pod.node_name.is_empty() { Vec::new() } else { vec![pod.node_name.clone()] })
 }
 
-pub async fn run(context: Context, grace: Duration) -> Result<(), Error> {
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let leases = context.informers.get::<Lease>(Scope::namespace(LEASES));
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn run(context: ControllerContext, grace: Duration) -> Result<(), Error> {
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let leases = context.informers.get::<Lease>(WatchScope::namespace(LEASES));
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     nodes.synced().await;
     leases.synced().await;
     pods.synced().await;
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(NodeLifecycleController {
         queue: WorkQueue::new(NAME),
         nodes: nodes.store(),
         pods_by_node: pods_by_node(&pods.store()),
         leases: leases.store(),
         grace,
-        silence: Mutex::new(Silence::new(grace)),
+        silence: Mutex::new(HeartbeatTracker::new(grace)),
         next_eviction: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.spawn(controller.clone().pulse());
     tasks.feed_with(&nodes, &controller, |c, change| {
         c.on_node(change);
@@ -79,7 +79,7 @@ pub async fn run(context: Context, grace: Duration) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-pub(super) fn is_renewal(change: &Change<Lease>) -> bool {
+pub(super) fn is_renewal(change: &ObjectChange<Lease>) -> bool {
     let renewed = |lease: &Arc<Lease>| lease.spec.as_ref().and_then(|spec| spec.renew_time.clone());
     change.new.is_some() && change.new.as_ref().and_then(renewed) != change.old.as_ref().and_then(renewed)
 }
@@ -108,7 +108,7 @@ fn log_readiness(old: &Node, new: &Node) {
     }
 }
 
-impl Controller {
+impl NodeLifecycleController {
     async fn pulse(self: Arc<Self>) {
         loop {
             let period = self.silence.lock().pulse();
@@ -116,7 +116,7 @@ impl Controller {
         }
     }
 
-    fn on_node(&self, change: &Change<Node>) {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         let name = change.key.name.as_str();
         let Some(new) = &change.new else {
             self.silence.lock().forget(name);
@@ -141,7 +141,7 @@ impl Controller {
     }
 
     /// When the last ready node is lost, the evictions from all others end.
-    fn on_loss(&self, change: &Change<Node>) {
+    fn on_loss(&self, change: &ObjectChange<Node>) {
         let is_ready = |node: &Option<Arc<Node>>| node.as_deref().is_some_and(plan::is_ready);
         if !is_ready(&change.old) || is_ready(&change.new) {
             return;
@@ -178,7 +178,7 @@ impl Controller {
         let (eviction, wait) = self.eviction(&node);
         if let Some(taints) = plan::taints(&node, eviction, self.context.now()) {
             let written = write_taints(&self.context.client, &node, &taints).await;
-            if eviction == Eviction::Start && written.is_err() {
+            if eviction == EvictionTaintAction::Start && written.is_err() {
                 // Nobody is evicted, so the next attempt need not wait.
                 self.next_eviction.lock().remove(&plan::zone(&node));
             }
@@ -216,31 +216,31 @@ impl Controller {
     }
 
     /// Whether the node's pods may be evicted now, and when to check again.
-    fn eviction(&self, node: &Node) -> (Eviction, Option<Duration>) {
+    fn eviction(&self, node: &Node) -> (EvictionTaintAction, Option<Duration>) {
         if plan::is_ready(node) {
-            return (Eviction::Stop, None);
+            return (EvictionTaintAction::Stop, None);
         }
         let zone = plan::zone(node);
         let interval = match plan::pace_of(&zone, &self.nodes.list()) {
-            None => return (Eviction::Stop, Some(plan::EVICTION_INTERVAL)),
-            Some(Pace::Halt) => return (Eviction::Keep, Some(plan::EVICTION_INTERVAL)),
-            Some(Pace::One(interval)) => interval,
+            None => return (EvictionTaintAction::Stop, Some(plan::EVICTION_INTERVAL)),
+            Some(ZoneEvictionPace::Halt) => return (EvictionTaintAction::Keep, Some(plan::EVICTION_INTERVAL)),
+            Some(ZoneEvictionPace::One(interval)) => interval,
         };
         let started = node.spec.as_ref().and_then(|spec| spec.taints.as_ref()).into_iter().flatten();
         if started
             .into_iter()
             .any(|t| t.effect == plan::NO_EXECUTE && (t.key == plan::NOT_READY || t.key == plan::UNREACHABLE))
         {
-            return (Eviction::Keep, None);
+            return (EvictionTaintAction::Keep, None);
         }
         let mut next = self.next_eviction.lock();
         let now = Instant::now();
         let turn = next.entry(zone).or_insert(now);
         if *turn > now {
-            return (Eviction::Keep, Some(*turn - now));
+            return (EvictionTaintAction::Keep, Some(*turn - now));
         }
         *turn = now + interval;
-        (Eviction::Start, None)
+        (EvictionTaintAction::Start, None)
     }
 
     /// Nobody knows whether a pod on a silent node still works, so it is removed from its services.

@@ -1,13 +1,13 @@
 //! Tells each pod that waits on a lost node why it waits, and what would help.
 //!
-//! The reasons need the scheduler's rules too, so they are passed in as a [`Forecast`]. That asks this module for the
+//! The reasons need the scheduler's rules too, so they are passed in as a [`LostNodeForecast`]. That asks this module for the
 //! rules of eviction. While no node is lost, the controller only looks at changes of nodes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, Client, EventType, ObjectReference, Scope, Store, WorkQueue};
+use client::{Client, EventType, ObjectChange, ObjectReference, Store, WatchScope, WorkQueue};
 use failover::suspicion::is_lost;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
@@ -15,9 +15,9 @@ use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::plan::{self, Pace, Stay};
+use super::plan::{self, TolerationTime, ZoneEvictionPace};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 pub(crate) const NAME: &str = "lost-node-controller";
 const REASON: &str = "WaitingOnLostNode";
@@ -31,7 +31,7 @@ pub struct WaitingPod {
     pub message: String,
 }
 
-pub trait Forecast: Send + Sync {
+pub trait LostNodeForecast: Send + Sync {
     /// The pods that will not leave these lost nodes within seconds.
     fn waiting_pods(
         &self,
@@ -44,21 +44,21 @@ pub trait Forecast: Send + Sync {
 pub fn tolerated(tolerations: &[Toleration]) -> Option<Duration> {
     let taint = Taint { key: plan::UNREACHABLE.into(), effect: plan::NO_EXECUTE.into(), ..Taint::default() };
     match plan::stay(tolerations, &[taint], Timestamp::UNIX_EPOCH) {
-        Stay::Forever => None,
-        Stay::Until(until) => until.as_duration().try_into().ok(),
+        TolerationTime::Forever => None,
+        TolerationTime::Until(until) => until.as_duration().try_into().ok(),
     }
 }
 
 /// Whether the pods of a silent node are evicted while the cluster has these nodes.
 pub fn evicts(silent: &Node, nodes: &[Arc<Node>]) -> bool {
-    matches!(plan::pace_of(&plan::zone(silent), nodes), Some(Pace::One(_)))
+    matches!(plan::pace_of(&plan::zone(silent), nodes), Some(ZoneEvictionPace::One(_)))
 }
 
 /// The last Event of each waiting pod, by its UID.
 #[derive(Default)]
-struct Said(HashMap<Option<String>, (String, Instant)>);
+struct LastPodEvents(HashMap<Option<String>, (String, Instant)>);
 
-impl Said {
+impl LastPodEvents {
     /// Returns the pods that are due for an Event, and forgets those that no longer wait.
     fn due(&mut self, mut waiting: Vec<WaitingPod>, now: Instant) -> Vec<WaitingPod> {
         let mut before = std::mem::take(&mut self.0);
@@ -72,24 +72,24 @@ impl Said {
     }
 }
 
-struct Controller {
+struct LostNodeController {
     nodes: Store<Node>,
-    forecast: Arc<dyn Forecast>,
-    said: Mutex<Said>,
-    context: Context,
+    forecast: Arc<dyn LostNodeForecast>,
+    said: Mutex<LastPodEvents>,
+    context: ControllerContext,
 }
 
-pub(crate) async fn run(context: Context, forecast: Arc<dyn Forecast>) -> Result<(), Error> {
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub(crate) async fn run(context: ControllerContext, forecast: Arc<dyn LostNodeForecast>) -> Result<(), Error> {
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     nodes.synced().await;
     pods.synced().await;
     // One forecast covers all lost nodes.
     let queue: WorkQueue<()> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&nodes, {
         let queue = queue.clone();
-        move |change: &Change<Node>| {
+        move |change: &ObjectChange<Node>| {
             let state = |node: &Option<Arc<Node>>| node.as_deref().filter(|node| is_lost(node)).map(plan::is_ready);
             if state(&change.old) != state(&change.new) {
                 queue.add_after((), COLLECT);
@@ -99,7 +99,7 @@ pub(crate) async fn run(context: Context, forecast: Arc<dyn Forecast>) -> Result
     tasks.feed(&pods, {
         let queue = queue.clone();
         let nodes = nodes.store();
-        move |change: &Change<SlimPod>| {
+        move |change: &ObjectChange<SlimPod>| {
             let Some(pod) = &change.new else { return };
             let has_arrived = change.old.as_ref().is_none_or(|old| old.node_name != pod.node_name);
             if has_arrived && nodes.get("", &pod.node_name).is_some_and(|node| is_lost(&node)) {
@@ -107,13 +107,17 @@ pub(crate) async fn run(context: Context, forecast: Arc<dyn Forecast>) -> Result
             }
         }
     });
-    let controller =
-        Arc::new(Controller { nodes: nodes.store(), forecast, said: Mutex::default(), context: context.clone() });
+    let controller = Arc::new(LostNodeController {
+        nodes: nodes.store(),
+        forecast,
+        said: Mutex::default(),
+        context: context.clone(),
+    });
     tasks.work_with(NAME, &queue, 1, &controller, |c, ()| async move { c.sync().await });
     tasks.run(&context).await
 }
 
-impl Controller {
+impl LostNodeController {
     async fn sync(&self) -> SyncResult {
         let nodes = self.nodes.list();
         let lost: BTreeSet<String> =
@@ -136,7 +140,7 @@ mod tests {
 
     #[test]
     fn an_event_is_repeated_only_when_it_has_changed_or_is_old() {
-        let mut said = Said::default();
+        let mut said = LastPodEvents::default();
         let start = Instant::now();
         let mut due = |messages: &[&str], later: Duration| {
             let pod = ObjectReference { uid: Some("1".into()), ..ObjectReference::default() };

@@ -138,7 +138,7 @@ fn same(a: &Taint, b: &Taint) -> bool {
 
 /// What to do with the eviction taint of an unready node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Eviction {
+pub(super) enum EvictionTaintAction {
     /// Adds it.
     Start,
     /// Leaves it unchanged, because it is not this node's turn yet.
@@ -148,13 +148,13 @@ pub(super) enum Eviction {
 }
 
 /// The node's updated taints; `None` if nothing changes.
-pub(super) fn taints(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Vec<Taint>> {
+pub(super) fn taints(node: &Node, eviction: EvictionTaintAction, now: Timestamp) -> Option<Vec<Taint>> {
     let current = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
     let has_eviction = current.iter().any(|taint| is_ours(taint) && taint.effect == NO_EXECUTE);
     let evict = match eviction {
-        Eviction::Start => true,
-        Eviction::Keep => has_eviction,
-        Eviction::Stop => false,
+        EvictionTaintAction::Start => true,
+        EvictionTaintAction::Keep => has_eviction,
+        EvictionTaintAction::Stop => false,
     };
     let wanted = wanted_taints(node, evict);
     let mut next: Vec<Taint> =
@@ -169,14 +169,14 @@ pub(super) fn taints(node: &Node, eviction: Eviction, now: Timestamp) -> Option<
 
 /// How fast pods of a zone may be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum ZoneEvictionPace {
     One(Duration),
     Halt,
 }
 
 /// The pace for a zone, given all nodes. `None` if no node is ready, because then this server is more likely to be cut
 /// off.
-pub(super) fn pace_of(zone: &str, nodes: &[Arc<Node>]) -> Option<Pace> {
+pub(super) fn pace_of(zone: &str, nodes: &[Arc<Node>]) -> Option<ZoneEvictionPace> {
     let counted: Vec<_> = nodes.iter().filter(|node| label(node, EXCLUDED).is_none()).collect();
     if !counted.iter().any(|node| is_ready(node)) {
         return None;
@@ -187,30 +187,30 @@ pub(super) fn pace_of(zone: &str, nodes: &[Arc<Node>]) -> Option<Pace> {
 }
 
 /// The pace for a zone with these numbers of ready and other nodes.
-fn pace(ready: usize, not_ready: usize) -> Pace {
+fn pace(ready: usize, not_ready: usize) -> ZoneEvictionPace {
     let all = ready + not_ready;
     match () {
-        () if ready == 0 && not_ready > 0 => Pace::One(EVICTION_INTERVAL),
+        () if ready == 0 && not_ready > 0 => ZoneEvictionPace::One(EVICTION_INTERVAL),
         () if not_ready > 2 && not_ready * 100 >= all * UNHEALTHY_PERCENT => {
             if all > LARGE_ZONE {
-                Pace::One(EVICTION_INTERVAL_SLOW)
+                ZoneEvictionPace::One(EVICTION_INTERVAL_SLOW)
             } else {
-                Pace::Halt
+                ZoneEvictionPace::Halt
             }
         }
-        () => Pace::One(EVICTION_INTERVAL),
+        () => ZoneEvictionPace::One(EVICTION_INTERVAL),
     }
 }
 
 /// How long a pod's tolerations let it stay despite taints that would evict it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stay {
+pub(super) enum TolerationTime {
     Forever,
     Until(Timestamp),
 }
 
 /// How long a pod may stay on a node with these taints. They exist since `since`, unless they have a time themselves.
-pub(super) fn stay(tolerations: &[Toleration], taints: &[Taint], since: Timestamp) -> Stay {
+pub(super) fn stay(tolerations: &[Toleration], taints: &[Taint], since: Timestamp) -> TolerationTime {
     let mut until: Option<Timestamp> = None;
     for taint in taints.iter().filter(|taint| taint.effect == NO_EXECUTE) {
         // The first matching toleration counts.
@@ -224,7 +224,7 @@ pub(super) fn stay(tolerations: &[Toleration], taints: &[Taint], since: Timestam
         };
         until = Some(until.map_or(deadline, |until| until.min(deadline)));
     }
-    until.map_or(Stay::Forever, Stay::Until)
+    until.map_or(TolerationTime::Forever, TolerationTime::Until)
 }
 
 #[cfg(test)]
@@ -250,10 +250,10 @@ mod tests {
     #[test]
     fn taints_follow_conditions() {
         let now = Timestamp::UNIX_EPOCH;
-        let keep = Eviction::Keep;
+        let keep = EvictionTaintAction::Keep;
         assert_eq!(taints(&node(Some("True"), json!({})), keep, now), None);
         let both = ["not-ready:NoSchedule".to_owned(), "not-ready:NoExecute".to_owned()];
-        assert_eq!(shown(taints(&node(Some("False"), json!({})), Eviction::Start, now)).unwrap(), both);
+        assert_eq!(shown(taints(&node(Some("False"), json!({})), EvictionTaintAction::Start, now)).unwrap(), both);
         assert_eq!(shown(taints(&node(Some("False"), json!({})), keep, now)).unwrap(), both[..1]);
         let cordoned =
             node(Some("True"), json!({ "unschedulable": true, "taints": [{ "key": "own", "effect": "NoExecute" }] }));
@@ -265,11 +265,14 @@ mod tests {
         assert_eq!(moved, ["own:NoSchedule", "unreachable:NoSchedule", "unreachable:NoExecute"]);
         assert_eq!(shown(taints(&node(Some("True"), old.clone()), keep, now)).unwrap(), ["own:NoSchedule"]);
         assert_eq!(
-            shown(taints(&node(Some("False"), old), Eviction::Stop, now)).unwrap(),
+            shown(taints(&node(Some("False"), old), EvictionTaintAction::Stop, now)).unwrap(),
             ["not-ready:NoSchedule", "own:NoSchedule"]
         );
         // The taint of a new node keeps pods away but evicts none.
-        assert_eq!(shown(taints(&node(None, json!({})), Eviction::Start, now)).unwrap(), ["not-ready:NoSchedule"]);
+        assert_eq!(
+            shown(taints(&node(None, json!({})), EvictionTaintAction::Start, now)).unwrap(),
+            ["not-ready:NoSchedule"]
+        );
     }
 
     #[test]
@@ -287,10 +290,10 @@ mod tests {
 
     #[test]
     fn a_zone_that_is_mostly_away_loses_few() {
-        assert_eq!(pace(10, 1), Pace::One(EVICTION_INTERVAL));
-        assert_eq!(pace(1, 2), Pace::One(EVICTION_INTERVAL), "a few nodes are not an outage");
-        assert_eq!(pace(4, 6), Pace::Halt);
-        assert_eq!(pace(40, 60), Pace::One(EVICTION_INTERVAL_SLOW));
+        assert_eq!(pace(10, 1), ZoneEvictionPace::One(EVICTION_INTERVAL));
+        assert_eq!(pace(1, 2), ZoneEvictionPace::One(EVICTION_INTERVAL), "a few nodes are not an outage");
+        assert_eq!(pace(4, 6), ZoneEvictionPace::Halt);
+        assert_eq!(pace(40, 60), ZoneEvictionPace::One(EVICTION_INTERVAL_SLOW));
     }
 
     #[test]
@@ -304,8 +307,8 @@ mod tests {
             };
             (0..8).map(one).collect()
         };
-        assert_eq!(pace_of("/", &nodes("Unknown", false)), Some(Pace::Halt));
-        assert_eq!(pace_of("/", &nodes("Unknown", true)), Some(Pace::One(EVICTION_INTERVAL)));
+        assert_eq!(pace_of("/", &nodes("Unknown", false)), Some(ZoneEvictionPace::Halt));
+        assert_eq!(pace_of("/", &nodes("Unknown", true)), Some(ZoneEvictionPace::One(EVICTION_INTERVAL)));
         let spare = nodes("True", true).split_off(3);
         assert_eq!(pace_of("/", &spare), None, "excluded nodes do not prove a connection either");
     }
@@ -322,13 +325,13 @@ mod tests {
         );
         let forever = tolerate(json!([{ "operator": "Exists" }]));
         for (tolerations, taints, wanted) in [
-            (&five_minutes, vec![], Stay::Forever),
-            (&five_minutes, vec![taint(NOT_READY)], Stay::Until(at(400))),
-            (&five_minutes, vec![taint(UNREACHABLE)], Stay::Until(at(150))),
-            (&forever, vec![taint(UNREACHABLE), taint("x")], Stay::Forever),
-            (&[forever.clone(), five_minutes.clone()].concat(), vec![taint(NOT_READY)], Stay::Forever),
-            (&Vec::new(), vec![taint("x")], Stay::Until(at(150))),
-            (&five_minutes, vec![Taint { time_added: None, ..taint(NOT_READY) }], Stay::Until(at(450))),
+            (&five_minutes, vec![], TolerationTime::Forever),
+            (&five_minutes, vec![taint(NOT_READY)], TolerationTime::Until(at(400))),
+            (&five_minutes, vec![taint(UNREACHABLE)], TolerationTime::Until(at(150))),
+            (&forever, vec![taint(UNREACHABLE), taint("x")], TolerationTime::Forever),
+            (&[forever.clone(), five_minutes.clone()].concat(), vec![taint(NOT_READY)], TolerationTime::Forever),
+            (&Vec::new(), vec![taint("x")], TolerationTime::Until(at(150))),
+            (&five_minutes, vec![Taint { time_added: None, ..taint(NOT_READY) }], TolerationTime::Until(at(450))),
         ] {
             assert_eq!(stay(tolerations, &taints, at(150)), wanted);
         }

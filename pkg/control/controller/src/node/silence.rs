@@ -13,7 +13,7 @@ pub const NODE_GRACE: Duration = Duration::from_secs(50);
 /// With a shorter grace period, one late heartbeat would make a node NotReady.
 pub const NODE_GRACE_MIN: Duration = Duration::from_secs(15);
 
-pub(super) struct Silence {
+pub(super) struct HeartbeatTracker {
     /// Time of the last sign of life from each node.
     heard: HashMap<String, Instant>,
     /// When this process was last seen to run.
@@ -22,7 +22,7 @@ pub(super) struct Silence {
     slack: Duration,
 }
 
-impl Silence {
+impl HeartbeatTracker {
     pub fn new(grace: Duration) -> Self {
         Self { heard: HashMap::new(), awake: Instant::now(), slack: grace.max(NODE_GRACE_MIN) - HEARTBEAT }
     }
@@ -62,7 +62,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_freeze_of_this_process_is_not_the_silence_of_a_node() {
-        let mut silence = Silence::new(NODE_GRACE);
+        let mut silence = HeartbeatTracker::new(NODE_GRACE);
         silence.heard_of("n");
         for _ in 0..5 {
             tokio::time::advance(silence.pulse()).await;

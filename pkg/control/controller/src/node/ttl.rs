@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use client::{Change, ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
 
 const NAME: &str = "ttlcontroller";
 const WORKERS: usize = 5;
@@ -20,17 +20,17 @@ const ANNOTATION: &str = "node.alpha.kubernetes.io/ttl";
 const STEPS: [(usize, usize, u32); 5] =
     [(0, 100, 0), (90, 500, 15), (450, 1000, 30), (900, 2000, 60), (1800, usize::MAX, 300)];
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let nodes = context.informers.get::<Node>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let nodes = context.informers.get::<Node>(WatchScope::all());
     nodes.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let step = Arc::new(Mutex::new(next_step(0, nodes.store().len())));
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&nodes, {
         let queue = queue.clone();
         let nodes = nodes.store();
         let step = step.clone();
-        move |change: &Change<Node>| {
+        move |change: &ObjectChange<Node>| {
             let mut step = step.lock();
             let next = next_step(*step, nodes.len());
             if std::mem::replace(&mut *step, next) != next {
@@ -64,7 +64,7 @@ fn has(node: &Node, step: usize) -> bool {
     value.is_some_and(|value| value.parse() == Ok(STEPS[step].2))
 }
 
-async fn sync(context: &Context, nodes: &Store<Node>, step: usize, name: &str) -> SyncResult {
+async fn sync(context: &ControllerContext, nodes: &Store<Node>, step: usize, name: &str) -> SyncResult {
     if nodes.get("", name).is_none_or(|node| has(&node, step)) {
         return Ok(None);
     }

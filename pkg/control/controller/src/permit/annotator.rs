@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached, Change, EventType, Informer, ObjectKey, Scope, Store, WorkQueue};
-use failover::choice::{ANNOTATION, Choice};
-use failover::permit::{INHERITED_FROM, Record, Refusal};
+use client::{Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use failover::choice::{ANNOTATION, FailoverMode};
+use failover::permit::{INHERITED_FROM, PermitRecord, PermitRefusal};
 use failover::suspicion::is_lost;
 use k8s_openapi::Metadata;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::owner::controller_of;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, ignore_not_found};
 
 pub const NAME: &str = "permit-annotator";
 const WORKERS: usize = 2;
@@ -27,20 +27,20 @@ const WORKERS: usize = 2;
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum PermitKey {
     Annotation(ObjectKey),
     Answer(ObjectKey),
 }
 
 /// The annotation of a workload or a namespace.
-struct Wish {
+struct FailoverAnnotation {
     /// `Kind/name`.
     of: String,
     value: String,
 }
 
-struct Annotator {
-    queue: WorkQueue<Key>,
+struct PermitAnnotator {
+    queue: WorkQueue<PermitKey>,
     pods: Store<SlimPod>,
     nodes: Store<Node>,
     namespaces: Store<Namespace>,
@@ -49,13 +49,13 @@ struct Annotator {
     stateful_sets: Store<StatefulSet>,
     jobs: Store<Job>,
     cron_jobs: Store<CronJob>,
-    context: Context,
+    context: ControllerContext,
 }
 
-fn wish_of<T: Metadata<Ty = ObjectMeta>>(object: Option<Arc<T>>) -> Option<Wish> {
+fn wish_of<T: Metadata<Ty = ObjectMeta>>(object: Option<Arc<T>>) -> Option<FailoverAnnotation> {
     let metadata = object.as_deref()?.metadata();
     let value = metadata.annotations.as_ref()?.get(ANNOTATION)?.clone();
-    Some(Wish { of: format!("{}/{}", T::KIND, metadata.name.as_deref()?), value })
+    Some(FailoverAnnotation { of: format!("{}/{}", T::KIND, metadata.name.as_deref()?), value })
 }
 
 /// The name of the object's controller, if that is of the kind `O`.
@@ -63,18 +63,18 @@ fn owner<O: k8s_openapi::Resource>(object: &ObjectMeta) -> Option<&str> {
     controller_of(object).filter(|owner| owner.kind == O::KIND).map(|owner| owner.name.as_str())
 }
 
-async fn synced<T: Cached>(context: &Context) -> Informer<T> {
-    let informer = context.informers.get::<T>(Scope::all());
+async fn synced<T: Cached>(context: &ControllerContext) -> Informer<T> {
+    let informer = context.informers.get::<T>(WatchScope::all());
     informer.synced().await;
     informer
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let pods = synced::<SlimPod>(&context).await;
     let queue = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
-    let mut workloads = Workloads { context: &context, tasks: &mut tasks, queue: &queue, pods: pods.store() };
-    let annotator = Arc::new(Annotator {
+    let mut tasks = ControllerTasks::new();
+    let mut workloads = WorkloadWatches { context: &context, tasks: &mut tasks, queue: &queue, pods: pods.store() };
+    let annotator = Arc::new(PermitAnnotator {
         queue: queue.clone(),
         pods: pods.store(),
         nodes: synced(&context).await.store(),
@@ -89,55 +89,55 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed_with(&pods, &annotator, |annotator, change| annotator.on_pod(change));
     tasks.work_with(NAME, &queue, WORKERS, &annotator, |annotator, key| async move {
         match key {
-            Key::Annotation(key) => annotator.sync_annotation(&key).await,
-            Key::Answer(key) => annotator.check_answer(&key),
+            PermitKey::Annotation(key) => annotator.sync_annotation(&key).await,
+            PermitKey::Answer(key) => annotator.check_answer(&key),
         }
     });
     tasks.run(&context).await
 }
 
-struct Workloads<'a> {
-    context: &'a Context,
-    tasks: &'a mut Tasks,
-    queue: &'a WorkQueue<Key>,
+struct WorkloadWatches<'a> {
+    context: &'a ControllerContext,
+    tasks: &'a mut ControllerTasks,
+    queue: &'a WorkQueue<PermitKey>,
     pods: Store<SlimPod>,
 }
 
-impl Workloads<'_> {
+impl WorkloadWatches<'_> {
     /// Looks at the pods of a namespace whenever the annotation of an object of this kind changes there.
     async fn follow<T: Cached + Metadata<Ty = ObjectMeta>>(&mut self) -> Store<T> {
         let informer = synced::<T>(self.context).await;
         let queue = self.queue.clone();
         let pods = self.pods.clone();
-        self.tasks.feed(&informer, move |change: &Change<T>| {
+        self.tasks.feed(&informer, move |change: &ObjectChange<T>| {
             let value = |object: &Option<Arc<T>>| wish_of(object.clone()).map(|wish| wish.value);
             if value(&change.old) != value(&change.new) {
                 let ObjectKey { namespace, name } = &change.key;
                 let there = pods.list_namespace(if namespace.is_empty() { name } else { namespace });
-                there.iter().for_each(|pod| queue.add(Key::Annotation(ObjectKey::of(&**pod))));
+                there.iter().for_each(|pod| queue.add(PermitKey::Annotation(ObjectKey::of(&**pod))));
             }
         });
         informer.store()
     }
 }
 
-impl Annotator {
-    fn on_pod(&self, change: &Change<SlimPod>) {
+impl PermitAnnotator {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let Some(pod) = change.new.as_deref() else { return };
         let old = change.old.as_deref().filter(|old| old.uid == pod.uid);
         let is_involved =
             || pod.annotation(ANNOTATION).or(pod.annotation(INHERITED_FROM)).is_some() || self.wish(pod).is_some();
         if old.is_none_or(|old| old.annotations != pod.annotations || old.owners != pod.owners) && is_involved() {
-            self.queue.add(Key::Annotation(change.key.clone()));
+            self.queue.add(PermitKey::Annotation(change.key.clone()));
         }
         let expects_answer = |pod: &SlimPod| pod.asks_for_permit() && pod.phase == "Running";
         if expects_answer(pod) && !old.is_some_and(expects_answer) {
-            self.queue.add_after(Key::Answer(change.key.clone()), ANSWER_LIMIT);
+            self.queue.add_after(PermitKey::Answer(change.key.clone()), ANSWER_LIMIT);
         }
     }
 
     /// The nearest annotation above the pod. Pods that nobody would start elsewhere inherit none.
-    fn wish(&self, pod: &SlimPod) -> Option<Wish> {
+    fn wish(&self, pod: &SlimPod) -> Option<FailoverAnnotation> {
         let controller = pod.controller()?;
         let namespace = &pod.namespace;
         let of_workload = match &*controller.kind {
@@ -167,7 +167,7 @@ impl Annotator {
         let inherited = pod.annotation(INHERITED_FROM).filter(|_| pod.asks_for_permit());
         let own = pod.annotation(ANNOTATION).filter(|_| inherited.is_none());
         let wish = self.wish(&pod).filter(|_| own.is_none());
-        let choice = Choice::of(own.or(wish.as_ref().map(|wish| wish.value.as_str())));
+        let choice = FailoverMode::of(own.or(wish.as_ref().map(|wish| wish.value.as_str())));
         if let Err(unknown) = &choice {
             self.context.recorder.event(
                 &pod.reference(),
@@ -176,7 +176,7 @@ impl Annotator {
                 &format!("The pod gets neither a spare nor a permit: {unknown}"),
             );
         }
-        let source = wish.map(|wish| wish.of).filter(|_| choice == Ok(Choice::Permit));
+        let source = wish.map(|wish| wish.of).filter(|_| choice == Ok(FailoverMode::Permit));
         if source.as_deref() == inherited {
             return Ok(None);
         }
@@ -192,10 +192,10 @@ impl Annotator {
             return Ok(None);
         };
         let Some(node) = self.nodes.get("", &pod.node_name).filter(|node| !is_lost(node)) else { return Ok(None) };
-        if Record::of_this_boot(&node).is_none_or(|record| record.entry(&pod.uid).is_none()) {
+        if PermitRecord::of_this_boot(&node).is_none_or(|record| record.entry(&pod.uid).is_none()) {
             let is_static = pod.controller().is_some_and(|owner| owner.kind == "Node");
-            let refusal = if is_static { Refusal::StaticPod } else { Refusal::NoAnswer };
-            self.context.recorder.event(&pod.reference(), EventType::Warning, Refusal::REASON, &refusal.event());
+            let refusal = if is_static { PermitRefusal::StaticPod } else { PermitRefusal::NoAnswer };
+            self.context.recorder.event(&pod.reference(), EventType::Warning, PermitRefusal::REASON, &refusal.event());
         }
         Ok(None)
     }

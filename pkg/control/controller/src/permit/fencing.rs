@@ -1,13 +1,13 @@
 //! Revokes the permits of a lost node, waits until they have surely ended, and deletes their pods.
-//! [`Countdown`] decides. Each write to the Node fails if the Node has changed, so a stale cache does no harm.
+//! [`FencingCountdown`] decides. Each write to the Node fails if the Node has changed, so a stale cache does no harm.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
-use failover::permit::protocol::{self, ControllerStep, Countdown};
-use failover::permit::{self, Record, State};
+use failover::permit::protocol::{self, ControllerStep, FencingCountdown};
+use failover::permit::{self, PermitRecord, PermitState};
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -19,40 +19,40 @@ use volume_binding::{Claim, Volume};
 use crate::node::lifecycle::pods_by_node;
 use crate::pod::SlimPod;
 use crate::pod_gc;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, each};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each};
 use crate::volume::attach::names_in_use;
 
 pub const NAME: &str = "permit-controller";
 const WORKERS: usize = 4;
 
-struct Controller {
+struct FencingController {
     nodes: Store<Node>,
     pods_by_node: Index<SlimPod>,
     claims: Store<Claim>,
     volumes: Store<Volume>,
-    countdowns: Mutex<HashMap<CompactString, Countdown>>,
+    countdowns: Mutex<HashMap<CompactString, FencingCountdown>>,
     started: Instant,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let informers = &context.informers;
-    let nodes = informers.get::<Node>(Scope::all());
-    let pods = informers.get::<SlimPod>(Scope::all());
-    let claims = informers.get::<Claim>(Scope::all());
-    let volumes = informers.get::<Volume>(Scope::all());
+    let nodes = informers.get::<Node>(WatchScope::all());
+    let pods = informers.get::<SlimPod>(WatchScope::all());
+    let claims = informers.get::<Claim>(WatchScope::all());
+    let volumes = informers.get::<Volume>(WatchScope::all());
     tokio::join!(nodes.synced(), pods.synced(), claims.synced(), volumes.synced());
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&nodes, {
         let queue = queue.clone();
-        move |change: &Change<Node>| {
-            if change.old.iter().chain(&change.new).any(|node| Record::of(&node.metadata).is_some()) {
+        move |change: &ObjectChange<Node>| {
+            if change.old.iter().chain(&change.new).any(|node| PermitRecord::of(&node.metadata).is_some()) {
                 queue.add(change.key.clone());
             }
         }
     });
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(FencingController {
         nodes: nodes.store(),
         pods_by_node: pods_by_node(&pods.store()),
         claims: claims.store(),
@@ -65,9 +65,9 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
+impl FencingController {
     async fn sync(&self, name: &str) -> SyncResult {
-        let found = self.nodes.get("", name).and_then(|node| Some((Record::of(&node.metadata)?, node)));
+        let found = self.nodes.get("", name).and_then(|node| Some((PermitRecord::of(&node.metadata)?, node)));
         let Some((record, node)) = found else {
             self.countdowns.lock().remove(name);
             return Ok(None);
@@ -76,36 +76,36 @@ impl Controller {
         let is_lost = permit::must_revoke(&node);
         let step =
             self.countdowns.lock().entry(name.into()).or_default().step(&record, is_lost, self.started.elapsed(), wait);
-        let with = |state| Some(Record { state, ..record.clone() });
+        let with = |state| Some(PermitRecord { state, ..record.clone() });
         match step {
             ControllerStep::Rest => {}
             ControllerStep::Wait(left) => return Ok(Some(left)),
             ControllerStep::Revoke => {
-                self.write(&node, with(State::Revoked(format!("{:016x}", rand::random::<u64>())))).await?;
+                self.write(&node, with(PermitState::Revoked(format!("{:016x}", rand::random::<u64>())))).await?;
                 tracing::warn!(node = name, "revoked the permits of a lost node");
                 let text =
                     format!("Node {name} is lost. The pod moves in {} s, unless the node returns", wait.as_secs());
                 self.tell(&self.listed(name, &record), EventType::Warning, "PermitRevoked", &text);
             }
             ControllerStep::Cancel => {
-                self.write(&node, with(State::Granted)).await?;
+                self.write(&node, with(PermitState::Granted)).await?;
                 tracing::info!(node = name, "granted the permits of a node again");
                 let text = format!("Node {name} has returned in time, so the pod stays there");
                 self.tell(&self.listed(name, &record), EventType::Normal, "PermitGranted", &text);
             }
-            ControllerStep::Fence => self.write(&node, with(State::Fenced)).await?,
+            ControllerStep::Fence => self.write(&node, with(PermitState::Fenced)).await?,
             ControllerStep::Delete => self.delete_pods(&node, &record).await?,
         }
         Ok(None)
     }
 
     /// A pod that no longer asks for a permit follows Kubernetes' rules.
-    fn listed(&self, node: &str, record: &Record) -> Vec<Arc<SlimPod>> {
+    fn listed(&self, node: &str, record: &PermitRecord) -> Vec<Arc<SlimPod>> {
         let has_permit = |pod: &Arc<SlimPod>| pod.asks_for_permit() && record.pods.contains_key(&*pod.uid);
         self.pods_by_node.get(node).into_iter().filter(has_permit).collect()
     }
 
-    async fn delete_pods(&self, node: &Node, record: &Record) -> Result<(), Error> {
+    async fn delete_pods(&self, node: &Node, record: &PermitRecord) -> Result<(), Error> {
         let mut pods = self.listed(node.name(), record);
         pods.retain(|pod| !pod.is_finished() || pod.is_deleting() || pod.is_condition_true("DisruptionTarget"));
         // First, because only the pods tell their volumes. The Node's change leads here again.
@@ -140,9 +140,9 @@ impl Controller {
         Ok(true)
     }
 
-    async fn write(&self, node: &Node, record: Option<Record>) -> Result<(), Error> {
+    async fn write(&self, node: &Node, record: Option<PermitRecord>) -> Result<(), Error> {
         let nodes: Api<Node> = Api::all(self.context.client.clone());
-        let patch = Patch::Merge(Record::patch(record.as_ref(), &node.metadata));
+        let patch = Patch::Merge(PermitRecord::patch(record.as_ref(), &node.metadata));
         Ok(nodes.patch(node.name(), &PatchParams::default(), &patch).await.map(drop)?)
     }
 

@@ -5,14 +5,14 @@ pub mod annotator;
 pub mod fencing;
 
 use client::Store;
-use failover::permit::Record;
+use failover::permit::PermitRecord;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::pod::SlimPod;
 
 /// Whether the pod is being deleted, but may still run with its permit. Its node or [`fencing`] will end it.
 pub fn is_ending(pod: &SlimPod, nodes: &Store<Node>) -> bool {
-    let record = || Record::of_this_boot(&*nodes.get("", &pod.node_name)?);
+    let record = || PermitRecord::of_this_boot(&*nodes.get("", &pod.node_name)?);
     pod.is_deleting()
         && !pod.is_finished()
         && pod.asks_for_permit()

@@ -9,33 +9,33 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::{
-    ANNOTATIONS, CONDITIONS, Condition, Container, DeviceClaim, LABELS, Owner, PodClaim, SlimPod, TOLERATIONS,
-    shared_owners,
+    ANNOTATIONS, CONDITIONS, ContainerSummary, DeviceClaim, LABELS, PodClaim, PodOwner, SlimPod, SlimPodCondition,
+    TOLERATIONS, shared_owners,
 };
 
 /// A Pod.
 #[derive(Deserialize)]
-pub struct Wire {
+pub struct WirePod {
     #[serde(default)]
-    metadata: Metadata,
+    metadata: WirePodMetadata,
     #[serde(default)]
-    spec: Spec,
+    spec: WirePodSpec,
     #[serde(default)]
-    status: Status,
+    status: WirePodStatus,
 }
 
 type Map = std::collections::BTreeMap<CompactString, CompactString>;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Metadata {
+struct WirePodMetadata {
     namespace: CompactString,
     name: CompactString,
     uid: CompactString,
     resource_version: CompactString,
     labels: Option<Map>,
     annotations: Option<Map>,
-    owner_references: Option<Vec<Owner>>,
+    owner_references: Option<Vec<PodOwner>>,
     finalizers: Option<Vec<CompactString>>,
     creation_timestamp: Option<Timestamp>,
     deletion_timestamp: Option<Timestamp>,
@@ -43,13 +43,13 @@ struct Metadata {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct WirePodSpec {
     node_name: CompactString,
     hostname: CompactString,
     subdomain: CompactString,
-    affinity: Option<Affinity>,
+    affinity: Option<WireAffinity>,
     tolerations: Option<Vec<Toleration>>,
-    volumes: Option<Vec<Volume>>,
+    volumes: Option<Vec<WireVolume>>,
     resource_claims: Option<Vec<ResourceClaim>>,
     containers: Option<Vec<SpecContainer>>,
     init_containers: Option<Vec<SpecContainer>>,
@@ -57,7 +57,7 @@ struct Spec {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Volume {
+struct WireVolume {
     #[serde(default)]
     name: CompactString,
     #[serde(default)]
@@ -85,7 +85,7 @@ struct ResourceClaim {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Affinity {
+struct WireAffinity {
     #[serde(default)]
     node_affinity: Option<NodeAffinity>,
 }
@@ -122,14 +122,14 @@ struct FieldRequirement {
 #[serde(rename_all = "camelCase")]
 struct SpecContainer {
     #[serde(default)]
-    ports: Option<Vec<Port>>,
+    ports: Option<Vec<WireContainerPort>>,
     #[serde(default)]
     restart_policy: Option<CompactString>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Port {
+struct WireContainerPort {
     #[serde(default)]
     name: CompactString,
     container_port: i32,
@@ -139,13 +139,13 @@ struct Port {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Status {
+struct WirePodStatus {
     phase: CompactString,
     conditions: Option<Vec<StatusCondition>>,
     #[serde(rename = "podIP")]
     pod_ip: CompactString,
     #[serde(rename = "podIPs")]
-    pod_ips: Option<Vec<Ip>>,
+    pod_ips: Option<Vec<WirePodIp>>,
     /// With the names of claims from templates.
     resource_claim_statuses: Option<Vec<ResourceClaim>>,
     extended_resource_claim_status: Option<ResourceClaim>,
@@ -167,7 +167,7 @@ struct StatusCondition {
 }
 
 #[derive(Deserialize)]
-struct Ip {
+struct WirePodIp {
     #[serde(default)]
     ip: CompactString,
 }
@@ -180,29 +180,29 @@ struct ContainerStatus {
     #[serde(default)]
     restart_count: i32,
     #[serde(default)]
-    state: Option<State>,
+    state: Option<WireContainerState>,
 }
 
 #[derive(Deserialize)]
-struct State {
+struct WireContainerState {
     #[serde(default)]
     running: Option<IgnoredAny>,
     #[serde(default)]
-    terminated: Option<Terminated>,
+    terminated: Option<WireTerminatedState>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Terminated {
+struct WireTerminatedState {
     #[serde(default)]
     exit_code: i32,
     #[serde(default)]
     finished_at: Option<Timestamp>,
 }
 
-impl From<Wire> for SlimPod {
-    fn from(wire: Wire) -> Self {
-        let Wire { metadata, spec, status } = wire;
+impl From<WirePod> for SlimPod {
+    fn from(wire: WirePod) -> Self {
+        let WirePod { metadata, spec, status } = wire;
         let annotations = metadata.annotations.unwrap_or_default();
         let disks = spec
             .volumes
@@ -222,8 +222,8 @@ impl From<Wire> for SlimPod {
         let changed = |kind: &str| conditions.iter().find(|one| one.kind == kind)?.last_transition_time;
         let ready_changed = changed("Ready");
         let disruption_changed = changed("DisruptionTarget");
-        let condition = |c: StatusCondition| Condition { kind: c.kind, status: c.status, reason: c.reason };
-        let conditions: Vec<Condition> = conditions.into_iter().map(condition).collect();
+        let condition = |c: StatusCondition| SlimPodCondition { kind: c.kind, status: c.status, reason: c.reason };
+        let conditions: Vec<SlimPodCondition> = conditions.into_iter().map(condition).collect();
         let labels: Vec<_> = metadata.labels.unwrap_or_default().into_iter().collect();
         let main = status.container_statuses.unwrap_or_default().into_iter().map(|s| container(s, false));
         let init = status.init_container_statuses.unwrap_or_default().into_iter().map(|s| container(s, true));
@@ -259,7 +259,7 @@ impl From<Wire> for SlimPod {
     }
 }
 
-fn claim_of(pod: &str, volume: Volume) -> Option<PodClaim> {
+fn claim_of(pod: &str, volume: WireVolume) -> Option<PodClaim> {
     match (volume.persistent_volume_claim, volume.ephemeral) {
         (Some(source), _) => Some(PodClaim { name: source.claim_name, ephemeral: CompactString::default() }),
         (None, Some(_)) => {
@@ -280,11 +280,11 @@ fn device_claim(claim: ResourceClaim, created: &[ResourceClaim]) -> DeviceClaim 
     }
 }
 
-fn container(status: ContainerStatus, init: bool) -> Container {
+fn container(status: ContainerStatus, init: bool) -> ContainerSummary {
     let state = status.state;
     let running = state.as_ref().is_some_and(|state| state.running.is_some());
     let terminated = state.and_then(|state| state.terminated).map(|t| (t.exit_code, t.finished_at));
-    Container { name: status.name, init, restarts: status.restart_count, terminated, running }
+    ContainerSummary { name: status.name, init, restarts: status.restart_count, terminated, running }
 }
 
 /// Ports of containers and of sidecars, which are init containers that always restart.
@@ -299,7 +299,7 @@ fn named_ports(
 }
 
 /// The node to which a required node affinity on `metadata.name` pins the pod.
-fn target_node(affinity: Affinity) -> Option<CompactString> {
+fn target_node(affinity: WireAffinity) -> Option<CompactString> {
     let terms = affinity.node_affinity?.required?.node_selector_terms?;
     let mut fields = terms.into_iter().flat_map(|term| term.match_fields.unwrap_or_default());
     fields.find_map(|field| field.values.into_iter().flatten().next().filter(|_| field.key == "metadata.name"))

@@ -3,26 +3,26 @@
 use apimachinery::GroupVersionKind;
 use cel::{Environment, Type, kubernetes};
 use k8s_openapi::api::admissionregistration::v1::{ExpressionWarning, ValidatingAdmissionPolicySpec};
-use structural::published::Published;
+use structural::published::PublishedSchema;
 
 /// A kind with its schema.
-pub struct Typed {
+pub struct TypedKind {
     pub kind: GroupVersionKind,
-    pub schema: Published,
+    pub schema: PublishedSchema,
 }
 
 /// Approximate limit for the text of all warnings of a policy, in bytes, because they are stored with it.
 const TEXT_MAX: usize = 512 * 1024;
 
 /// An expression and its type errors.
-struct Checked<'a> {
+struct CheckedExpression<'a> {
     field: String,
     expression: &'a str,
     /// One paragraph for each kind that it does not fit.
     paragraphs: Vec<String>,
 }
 
-impl<'a> Checked<'a> {
+impl<'a> CheckedExpression<'a> {
     fn new(field: String, expression: &'a str) -> Self {
         Self { field, expression, paragraphs: Vec::new() }
     }
@@ -31,12 +31,12 @@ impl<'a> Checked<'a> {
 /// Type errors in the validations of a policy. As upstream, other expressions are not checked.
 pub fn warnings(
     spec: &ValidatingAdmissionPolicySpec,
-    objects: &[Typed],
-    params: Option<&Published>,
+    objects: &[TypedKind],
+    params: Option<&PublishedSchema>,
 ) -> Vec<ExpressionWarning> {
     let mut all = expressions(spec);
     let mut left = TEXT_MAX;
-    for Typed { kind, schema } in objects {
+    for TypedKind { kind, schema } in objects {
         let environment = environment(spec, kind, schema, params);
         for checked in &mut all {
             if left == 0 {
@@ -55,12 +55,12 @@ pub fn warnings(
         .collect()
 }
 
-fn expressions(spec: &ValidatingAdmissionPolicySpec) -> Vec<Checked<'_>> {
+fn expressions(spec: &ValidatingAdmissionPolicySpec) -> Vec<CheckedExpression<'_>> {
     let mut all = Vec::new();
     for (i, validation) in spec.validations.iter().flatten().enumerate() {
-        all.push(Checked::new(format!("spec.validations[{i}].expression"), &validation.expression));
+        all.push(CheckedExpression::new(format!("spec.validations[{i}].expression"), &validation.expression));
         if let Some(message) = validation.message_expression.as_deref().filter(|message| !message.is_empty()) {
-            all.push(Checked::new(format!("spec.validations[{i}].messageExpression"), message));
+            all.push(CheckedExpression::new(format!("spec.validations[{i}].messageExpression"), message));
         }
     }
     all
@@ -71,8 +71,8 @@ fn expressions(spec: &ValidatingAdmissionPolicySpec) -> Vec<Checked<'_>> {
 fn environment(
     spec: &ValidatingAdmissionPolicySpec,
     kind: &GroupVersionKind,
-    schema: &Published,
-    params: Option<&Published>,
+    schema: &PublishedSchema,
+    params: Option<&PublishedSchema>,
 ) -> Environment {
     let mut environment = kubernetes::policy_types();
     let object = schema.declare(&mut environment, &format!("{}1", kind.kind));

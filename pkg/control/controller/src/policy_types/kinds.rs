@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use apimachinery::GroupVersionKind;
 use k8s_openapi::api::admissionregistration::v1::NamedRuleWithOperations;
 
-use crate::discovery::Known;
+use crate::discovery::KnownKind;
 
 /// Limit of checked kinds per rule; beyond it, later rules are not checked either.
 const KINDS_MAX: usize = 10;
 
 /// A rule that names resources, with sorted lists.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Exact<'a> {
+pub struct ExactResourceRule<'a> {
     groups: Vec<&'a str>,
     versions: Vec<&'a str>,
     resources: Vec<&'a str>,
@@ -20,10 +20,10 @@ pub struct Exact<'a> {
 
 /// The rules without wildcards in groups and versions, reduced to resources that are neither wildcards nor
 /// subresources.
-pub fn exact(rules: &[NamedRuleWithOperations]) -> Vec<Exact<'_>> {
+pub fn exact(rules: &[NamedRuleWithOperations]) -> Vec<ExactResourceRule<'_>> {
     let has_wildcard = |names: &Option<Vec<String>>| names.iter().flatten().any(|name| name.contains('*'));
     let rules = rules.iter().filter(|rule| !has_wildcard(&rule.api_groups) && !has_wildcard(&rule.api_versions));
-    let exact = rules.map(|rule| Exact {
+    let exact = rules.map(|rule| ExactResourceRule {
         groups: sorted(rule.api_groups.as_deref(), |_| true),
         versions: sorted(rule.api_versions.as_deref(), |_| true),
         resources: sorted(rule.resources.as_deref(), |name| !name.contains(['*', '/'])),
@@ -39,7 +39,7 @@ fn sorted(names: Option<&[String]>, is_meant: impl Fn(&str) -> bool) -> Vec<&str
 }
 
 /// The kinds that rules name, in the order of the warnings.
-pub fn named(rules: &[Exact<'_>], served: &[Known]) -> Vec<GroupVersionKind> {
+pub fn named(rules: &[ExactResourceRule<'_>], served: &[KnownKind]) -> Vec<GroupVersionKind> {
     let mut found = BTreeSet::new();
     for rule in rules {
         let names = rule.groups.iter().flat_map(|group| {

@@ -11,7 +11,7 @@ mod kinds;
 use std::sync::Arc;
 
 use apimachinery::{GroupVersion, GroupVersionKind};
-use client::{Client, ObjectKey, Scope, Store, WorkQueue};
+use client::{Client, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::admissionregistration::v1::{
     ExpressionWarning, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
 };
@@ -19,25 +19,25 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use structural::published::Published;
+use structural::published::PublishedSchema;
 
-use self::check::{Typed, warnings};
+use self::check::{TypedKind, warnings};
 use crate::discovery;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue, ignore_not_found};
 
 const NAME: &str = "validatingadmissionpolicy-status";
 
 /// What is needed to decide whether a policy has to be checked.
 #[derive(Deserialize)]
-struct Policy {
-    metadata: Meta,
+struct AdmissionPolicy {
+    metadata: PolicyMeta,
     #[serde(default)]
-    status: Status,
+    status: PolicyStatus,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Meta {
+struct PolicyMeta {
     #[serde(default)]
     namespace: String,
     name: String,
@@ -49,18 +49,18 @@ struct Meta {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Status {
+struct PolicyStatus {
     #[serde(default)]
     observed_generation: i64,
 }
 
-client::cached!(Policy, "admissionregistration.k8s.io", "v1", "validatingadmissionpolicies", at metadata);
+client::cached!(AdmissionPolicy, "admissionregistration.k8s.io", "v1", "validatingadmissionpolicies", at metadata);
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let policies = context.informers.get::<Policy>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let policies = context.informers.get::<AdmissionPolicy>(WatchScope::all());
     policies.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&policies, enqueue(&queue));
     let shared = Arc::new((context.clone(), policies.store()));
     tasks.work_with(NAME, &queue, 1, &shared, |shared, key: ObjectKey| async move {
@@ -69,8 +69,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-async fn sync(client: &Client, policies: &Store<Policy>, name: &str) -> SyncResult {
-    let is_new = |policy: Arc<Policy>| policy.metadata.generation > policy.status.observed_generation;
+async fn sync(client: &Client, policies: &Store<AdmissionPolicy>, name: &str) -> SyncResult {
+    let is_new = |policy: Arc<AdmissionPolicy>| policy.metadata.generation > policy.status.observed_generation;
     if !policies.get("", name).is_some_and(is_new) {
         return Ok(None);
     }
@@ -109,13 +109,13 @@ async fn check(client: &Client, spec: ValidatingAdmissionPolicySpec) -> Result<V
 
 /// The part of an OpenAPI document that contains schemas.
 #[derive(Default, Deserialize)]
-struct Document {
+struct OpenApiDocument {
     #[serde(default)]
-    components: Components,
+    components: OpenApiComponents,
 }
 
 #[derive(Default, Deserialize)]
-struct Components {
+struct OpenApiComponents {
     #[serde(default)]
     schemas: Value,
 }
@@ -125,7 +125,7 @@ async fn schemas(
     client: &Client,
     objects: Vec<GroupVersionKind>,
     params: Option<GroupVersionKind>,
-) -> Result<(Vec<Typed>, Option<Published>), Error> {
+) -> Result<(Vec<TypedKind>, Option<PublishedSchema>), Error> {
     let mut typed = Vec::new();
     let mut own = None;
     let mut wanted: Vec<(GroupVersionKind, bool)> = objects.into_iter().map(|kind| (kind, false)).collect();
@@ -135,10 +135,10 @@ async fn schemas(
         let Some((first, _)) = same.first() else { continue };
         let Some(document) = document(client, first).await? else { continue };
         for (kind, is_params) in same {
-            match (Published::find(&document, kind), is_params) {
+            match (PublishedSchema::find(&document, kind), is_params) {
                 (None, _) => {}
                 (schema, true) => own = schema,
-                (Some(schema), false) => typed.push(Typed { kind: kind.clone(), schema }),
+                (Some(schema), false) => typed.push(TypedKind { kind: kind.clone(), schema }),
             }
         }
     }
@@ -148,7 +148,7 @@ async fn schemas(
 /// The OpenAPI document with the kind's version; `None` if its server has none.
 async fn document(client: &Client, kind: &GroupVersionKind) -> Result<Option<Value>, Error> {
     let path = discovery::version_path(&kind.group, &kind.version);
-    match discovery::get::<Document>(client, &format!("/openapi/v3{path}")).await {
+    match discovery::get::<OpenApiDocument>(client, &format!("/openapi/v3{path}")).await {
         Ok(document) => Ok(Some(document.components.schemas)),
         // As upstream: if one server does not respond, the kinds of others are still checked.
         Err(Error::Client(kube::Error::Api(status))) => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{Change, ObjectKey, Scope, Store, WorkQueue};
+use client::{ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use http::Request;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 use kube::Api;
@@ -10,29 +10,29 @@ use kube::api::PostParams;
 use serde::Deserialize;
 use volume_binding::{Claim, Volume};
 
-use super::Hold;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, ignore_not_found};
+use super::FinalizerAction;
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue, ignore_not_found};
 
 const FINALIZER: &str = "kubernetes.io/vac-protection";
 const NAME: &str = "vacprotection";
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let classes = context.informers.get::<VolumeAttributesClass>(Scope::all());
-    let claims = context.informers.get::<Claim>(Scope::all());
-    let volumes = context.informers.get::<Volume>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let classes = context.informers.get::<VolumeAttributesClass>(WatchScope::all());
+    let claims = context.informers.get::<Claim>(WatchScope::all());
+    let volumes = context.informers.get::<Volume>(WatchScope::all());
     classes.synced().await;
     claims.synced().await;
     volumes.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&classes, enqueue(&queue));
     tasks.feed(&claims, {
         let queue = queue.clone();
-        move |change: &Change<Claim>| released(&queue, change, named_by_claim)
+        move |change: &ObjectChange<Claim>| released(&queue, change, named_by_claim)
     });
     tasks.feed(&volumes, {
         let queue = queue.clone();
-        move |change: &Change<Volume>| released(&queue, change, named_by_volume)
+        move |change: &ObjectChange<Volume>| released(&queue, change, named_by_volume)
     });
     let shared = Arc::new((context.clone(), classes.store()));
     tasks.work_with(NAME, &queue, 1, &shared, |shared, key: ObjectKey| async move {
@@ -42,7 +42,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
 }
 
 /// Enqueues each class that an object no longer refers to.
-fn released<K>(queue: &WorkQueue<ObjectKey>, change: &Change<K>, named: fn(&K) -> Vec<&str>) {
+fn released<K>(queue: &WorkQueue<ObjectKey>, change: &ObjectChange<K>, named: fn(&K) -> Vec<&str>) {
     let now = change.new.as_deref().map(named).unwrap_or_default();
     for class in change.old.as_deref().map(named).unwrap_or_default() {
         if !now.contains(&class) {
@@ -51,16 +51,16 @@ fn released<K>(queue: &WorkQueue<ObjectKey>, change: &Change<K>, named: fn(&K) -
     }
 }
 
-async fn sync(context: &Context, classes: &Store<VolumeAttributesClass>, name: &str) -> SyncResult {
+async fn sync(context: &ControllerContext, classes: &Store<VolumeAttributesClass>, name: &str) -> SyncResult {
     let Some(class) = classes.get("", name) else { return Ok(None) };
     match super::hold(
         class.metadata.deletion_timestamp.is_some(),
         class.metadata.finalizers.as_deref().unwrap_or_default(),
         FINALIZER,
     ) {
-        Hold::Nothing => return Ok(None),
-        Hold::Release if is_used(context, name).await? => return Ok(None),
-        Hold::Add | Hold::Release => {}
+        FinalizerAction::Nothing => return Ok(None),
+        FinalizerAction::Release if is_used(context, name).await? => return Ok(None),
+        FinalizerAction::Add | FinalizerAction::Release => {}
     }
     let mut wanted = (*class).clone();
     super::turn(&mut wanted.metadata, FINALIZER);
@@ -71,16 +71,16 @@ async fn sync(context: &Context, classes: &Store<VolumeAttributesClass>, name: &
 
 /// A list response.
 #[derive(Deserialize)]
-struct List<K> {
+struct ListResponse<K> {
     items: Vec<K>,
 }
 
 /// Read live, because the cache may not know the newest objects.
-async fn is_used(context: &Context, name: &str) -> Result<bool, Error> {
+async fn is_used(context: &ControllerContext, name: &str) -> Result<bool, Error> {
     let list =
         |plural: &str| Request::get(format!("/api/v1/{plural}")).body(Vec::new()).map_err(kube::Error::HttpError);
-    let claims: List<Claim> = context.client.request(list("persistentvolumeclaims")?).await?;
-    let volumes: List<Volume> = context.client.request(list("persistentvolumes")?).await?;
+    let claims: ListResponse<Claim> = context.client.request(list("persistentvolumeclaims")?).await?;
+    let volumes: ListResponse<Volume> = context.client.request(list("persistentvolumes")?).await?;
     Ok(claims.items.iter().any(|claim| named_by_claim(claim).contains(&name))
         || volumes.items.iter().any(|volume| named_by_volume(volume).contains(&name)))
 }
@@ -134,7 +134,7 @@ mod tests {
         ] {
             let queue: WorkQueue<ObjectKey> = WorkQueue::new("test");
             let key = ObjectKey { namespace: "default".into(), name: "data".into() };
-            let change = Change { key, old: old.map(claim), new: new.map(claim) };
+            let change = ObjectChange { key, old: old.map(claim), new: new.map(claim) };
             released(&queue, &change, named_by_claim);
             assert_eq!(!queue.is_empty(), looked_at, "{old:?} to {new:?}");
         }

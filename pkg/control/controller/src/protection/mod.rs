@@ -5,7 +5,7 @@ pub mod classes;
 
 use std::sync::Arc;
 
-use client::{Cached, Change, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::Api;
 use kube::api::{ListParams, ObjectMeta, PostParams};
@@ -13,7 +13,9 @@ use serde::Serialize;
 use volume_binding::{Claim, Volume, VolumePhase};
 
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, enqueue, ignore_not_found, is_not_found, live};
+use crate::skeleton::{
+    ControllerContext, ControllerTasks, Error, SyncResult, enqueue, ignore_not_found, is_not_found, live,
+};
 
 const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 const VOLUME_FINALIZER: &str = "kubernetes.io/pv-protection";
@@ -22,7 +24,7 @@ const VOLUMES: &str = "pvprotection";
 
 /// What to do with our finalizer on an object.
 #[derive(Debug, PartialEq, Eq)]
-enum Hold {
+enum FinalizerAction {
     Nothing,
     /// It is missing.
     Add,
@@ -30,11 +32,11 @@ enum Hold {
     Release,
 }
 
-fn hold(is_deleting: bool, finalizers: &[impl AsRef<str>], finalizer: &str) -> Hold {
+fn hold(is_deleting: bool, finalizers: &[impl AsRef<str>], finalizer: &str) -> FinalizerAction {
     match (is_deleting, finalizers.iter().any(|one| one.as_ref() == finalizer)) {
-        (false, false) => Hold::Add,
-        (true, true) => Hold::Release,
-        _ => Hold::Nothing,
+        (false, false) => FinalizerAction::Add,
+        (true, true) => FinalizerAction::Release,
+        _ => FinalizerAction::Nothing,
     }
 }
 
@@ -61,18 +63,18 @@ where
     Ok(None)
 }
 
-pub async fn claims(context: Context) -> Result<(), Error> {
-    let claims = context.informers.get::<Claim>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
+pub async fn claims(context: ControllerContext) -> Result<(), Error> {
+    let claims = context.informers.get::<Claim>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
     claims.synced().await;
     pods.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(CLAIMS);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&claims, enqueue(&queue));
     tasks.feed(&pods, {
         let queue = queue.clone();
         let claims = claims.store();
-        move |change: &Change<SlimPod>| {
+        move |change: &ObjectChange<SlimPod>| {
             let is_replaced = |pod: &SlimPod| change.old.as_ref().is_some_and(|old| old.uid != pod.uid);
             if change.new.as_ref().is_none_or(|pod| pod.is_deleting() || is_replaced(pod)) {
                 let waiting = claims.list_namespace(&change.key.namespace);
@@ -93,13 +95,13 @@ pub async fn claims(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-async fn sync_claim(context: &Context, claims: &Store<Claim>, key: ObjectKey) -> SyncResult {
+async fn sync_claim(context: &ControllerContext, claims: &Store<Claim>, key: ObjectKey) -> SyncResult {
     let Some(claim) = claims.get_key(&key) else { return Ok(None) };
     let hold = hold(claim.is_deleting, &claim.finalizers, CLAIM_FINALIZER);
-    if hold == Hold::Nothing {
+    if hold == FinalizerAction::Nothing {
         return Ok(None);
     }
-    if hold == Hold::Release {
+    if hold == FinalizerAction::Release {
         // Read live: a pod that the cache does not know yet must not lose its data.
         let pods: Api<Pod> = Api::namespaced(context.client.clone(), &key.namespace);
         if pods.list(&ListParams::default()).await?.items.iter().any(|pod| uses(pod, &key.name)) {
@@ -127,11 +129,11 @@ fn uses(pod: &Pod, claim: &str) -> bool {
         })
 }
 
-pub async fn volumes(context: Context) -> Result<(), Error> {
-    let volumes = context.informers.get::<Volume>(Scope::all());
+pub async fn volumes(context: ControllerContext) -> Result<(), Error> {
+    let volumes = context.informers.get::<Volume>(WatchScope::all());
     volumes.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(VOLUMES);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&volumes, enqueue(&queue));
     let shared = Arc::new((context.clone(), volumes.store()));
     tasks.work_with(VOLUMES, &queue, 1, &shared, |shared, key: ObjectKey| async move {
@@ -140,13 +142,13 @@ pub async fn volumes(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-async fn sync_volume(context: &Context, volumes: &Store<Volume>, name: &str) -> SyncResult {
+async fn sync_volume(context: &ControllerContext, volumes: &Store<Volume>, name: &str) -> SyncResult {
     let Some(volume) = volumes.get("", name) else { return Ok(None) };
     let is_bound = volume.phase == VolumePhase::Bound;
     match hold(volume.is_deleting, &volume.finalizers, VOLUME_FINALIZER) {
-        Hold::Nothing => return Ok(None),
-        Hold::Release if is_bound => return Ok(None),
-        Hold::Add | Hold::Release => {}
+        FinalizerAction::Nothing => return Ok(None),
+        FinalizerAction::Release if is_bound => return Ok(None),
+        FinalizerAction::Add | FinalizerAction::Release => {}
     }
     let api: Api<PersistentVolume> = Api::all(context.client.clone());
     turn_live(&api, name, &volume.resource_version, VOLUME_FINALIZER).await
@@ -165,10 +167,10 @@ mod tests {
         };
         let now = Some("2026-01-01T00:00:00Z");
         for (deleted, before, wanted, after) in [
-            (None, ["a"].as_slice(), Hold::Add, ["a", "f"].as_slice()),
-            (None, &["f"], Hold::Nothing, &[]),
-            (now, &["f", "a"], Hold::Release, &["a"]),
-            (now, &["a"], Hold::Nothing, &["a", "f"]),
+            (None, ["a"].as_slice(), FinalizerAction::Add, ["a", "f"].as_slice()),
+            (None, &["f"], FinalizerAction::Nothing, &[]),
+            (now, &["f", "a"], FinalizerAction::Release, &["a"]),
+            (now, &["a"], FinalizerAction::Nothing, &["a", "f"]),
         ] {
             let mut metadata = metadata(before);
             assert_eq!(hold(deleted.is_some(), before, "f"), wanted, "{before:?}");

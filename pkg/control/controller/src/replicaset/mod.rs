@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{Change, EventType, Index, ObjectKey, Store, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WorkQueue};
 use compact_str::CompactString;
 use failover::spare::SPARE_FOR;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -22,13 +22,13 @@ pub use kind::{ReplicaKind, ReplicaStatus};
 pub(crate) use slow_start::slow_start;
 pub use spare::SparePods;
 
-use self::spare::Spares;
-use self::spare::plan::{Plan, Stranded};
+use self::spare::SparePodPolicy;
+use self::spare::plan::{SparePodPlan, StrandedPods};
 use crate::expectations::Expectations;
 use crate::owner;
 use crate::permit;
 use crate::pod::SlimPod;
-use crate::skeleton::{self, Context, Error, SyncResult, Tasks};
+use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult};
 use crate::template;
 
 const WORKERS: usize = 5;
@@ -37,20 +37,20 @@ const BURST: usize = 500;
 /// After a refused spare. The queue's backoff would grow until the eviction, and then delay the pod's replacement by minutes.
 const SPARE_RETRY: Duration = Duration::from_secs(10);
 
-pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>) -> Result<(), Error> {
-    let sets = context.informers.get::<K>(client::Scope::all());
-    let pods = context.informers.get::<SlimPod>(client::Scope::all());
-    let nodes = context.informers.get::<Node>(client::Scope::all());
+pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<SparePods>) -> Result<(), Error> {
+    let sets = context.informers.get::<K>(client::WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(client::WatchScope::all());
+    let nodes = context.informers.get::<Node>(client::WatchScope::all());
     nodes.synced().await;
     sets.synced().await;
     pods.synced().await;
     let queue = WorkQueue::new(K::QUEUE);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     let spares = match spare_pods {
-        Some(settings) => Some(Spares::follow(settings, &context, &queue, &mut tasks).await),
+        Some(settings) => Some(SparePodPolicy::follow(settings, &context, &queue, &mut tasks).await),
         None => None,
     };
-    let controller = Arc::new(Controller::<K> {
+    let controller = Arc::new(ReplicaSetController::<K> {
         queue: queue.clone(),
         expectations: Expectations::new(&queue),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
@@ -67,7 +67,7 @@ pub async fn run<K: ReplicaKind>(context: Context, spare_pods: Option<SparePods>
     tasks.run(&context).await
 }
 
-struct Controller<K: ReplicaKind> {
+struct ReplicaSetController<K: ReplicaKind> {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
     pods_by_owner: Index<SlimPod>,
@@ -75,12 +75,12 @@ struct Controller<K: ReplicaKind> {
     by_uid: Index<K>,
     sets: Store<K>,
     nodes: Store<Node>,
-    spares: Option<Arc<Spares>>,
-    context: Context,
+    spares: Option<Arc<SparePodPolicy>>,
+    context: ControllerContext,
 }
 
-impl<K: ReplicaKind> Controller<K> {
-    fn on_set(&self, change: &Change<K>) {
+impl<K: ReplicaKind> ReplicaSetController<K> {
+    fn on_set(&self, change: &ObjectChange<K>) {
         if let (Some(old), Some(new)) = (&change.old, &change.new)
             && old.metadata().uid != new.metadata().uid
         {
@@ -89,7 +89,7 @@ impl<K: ReplicaKind> Controller<K> {
         self.queue.add(change.key.clone());
     }
 
-    fn on_pod(&self, change: &Change<SlimPod>) {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let affected = owner::affected(change, K::KIND, &self.by_uid, &self.sets, |set, pod| {
             !pod.is_deleting()
                 && !set.pod_selector_is_empty()
@@ -108,7 +108,7 @@ impl<K: ReplicaKind> Controller<K> {
         let pods = self.claim(&set).await?;
         let now = self.context.now();
         let stranded = self.spares.as_ref().map(|spares| spares.stranded(&*set, &pods)).unwrap_or_default();
-        let plan = Plan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
+        let plan = SparePodPlan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
         let lacks = plan::lacks(&*set, &plan.replicas);
         let may_act = settled && set.metadata().deletion_timestamp.is_none();
         let ending = pods.iter().filter(|pod| permit::is_ending(pod, &self.nodes)).count();
@@ -144,8 +144,8 @@ impl<K: ReplicaKind> Controller<K> {
         &self,
         key: &ObjectKey,
         set: &Arc<K>,
-        plan: &Plan,
-        stranded: &Stranded,
+        plan: &SparePodPlan,
+        stranded: &StrandedPods,
         ending: usize,
     ) -> Result<(), Error> {
         let lacks = plan::lacks(&**set, &plan.replicas);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::kind::{ReplicaCondition, ReplicaKind, ReplicaStatus};
-use super::spare::plan::Stranded;
+use super::spare::plan::StrandedPods;
 use crate::pod::SlimPod;
 
 /// Number of pods to create (positive) or to delete (negative).
@@ -19,7 +19,7 @@ pub(super) fn lacks<K: ReplicaKind>(set: &K, pods: &[Arc<SlimPod>]) -> i64 {
 pub(super) fn status<K: ReplicaKind>(
     set: &K,
     pods: &[Arc<SlimPod>],
-    stranded: &Stranded,
+    stranded: &StrandedPods,
     failure: Option<(&str, i64)>,
     now: Timestamp,
 ) -> ReplicaStatus {
@@ -71,7 +71,7 @@ fn to_i32(count: usize) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use crate::owner::{Claim, filter_claimed};
+    use crate::owner::{PodAdopter, filter_claimed};
     use k8s_openapi::api::apps::v1::ReplicaSet;
     use serde_json::{Value, json};
 
@@ -125,7 +125,8 @@ mod tests {
         ];
         let matches = |pod: &SlimPod| pod.label("a") == Some("b");
         let claim = |deleting| {
-            let claimed = filter_claimed(&Claim { uid: "r", deleting }, pods.iter().map(|(_, p)| p.clone()), matches);
+            let claimed =
+                filter_claimed(&PodAdopter { uid: "r", deleting }, pods.iter().map(|(_, p)| p.clone()), matches);
             (claimed.owned.len(), claimed.adopt.len(), claimed.release.len())
         };
         assert_eq!(claim(false), (1, 1, 1));
@@ -141,7 +142,7 @@ mod tests {
             pod(Some("r"), json!({ "/metadata/labels": { "a": "b" } })),
         ];
         assert_eq!(lacks(&set(3, Value::Null), &pods), 1);
-        let status = status(&set(3, Value::Null), &pods, &Stranded::default(), None, at(5));
+        let status = status(&set(3, Value::Null), &pods, &StrandedPods::default(), None, at(5));
         assert_eq!((status.replicas, status.fully_labeled, status.ready, status.available), (2, 1, 2, 0));
         assert_eq!(status.observed_generation, Some(3));
         assert_eq!(next_available(&set(3, Value::Null), &pods, at(4)), Some(Duration::from_secs(6)));
@@ -151,18 +152,18 @@ mod tests {
     #[test]
     fn a_stranded_pod_is_not_available() {
         let pods = [pod(Some("r"), json!({})), pod(Some("r"), json!({ "/metadata/name": "lost" }))];
-        let status = status(&set(2, Value::Null), &pods, &Stranded::of(&pods[1..]), None, at(60));
+        let status = status(&set(2, Value::Null), &pods, &StrandedPods::of(&pods[1..]), None, at(60));
         assert_eq!((status.replicas, status.ready, status.available), (2, 2, 1));
     }
 
     #[test]
     fn a_refusal_is_a_condition_until_it_is_over() {
         let none = set(2, Value::Null);
-        let failed = status(&none, &[], &Stranded::default(), Some(("exceeded quota", 2)), at(0));
+        let failed = status(&none, &[], &StrandedPods::default(), Some(("exceeded quota", 2)), at(0));
         assert_eq!(failed.conditions[0].reason.as_deref(), Some("FailedCreate"));
         let mut next = none.clone();
         next.set_status(&failed);
-        assert_eq!(status(&next, &[], &Stranded::default(), Some(("other text", 2)), at(9)), failed);
-        assert!(status(&next, &[], &Stranded::default(), None, at(9)).conditions.is_empty());
+        assert_eq!(status(&next, &[], &StrandedPods::default(), Some(("other text", 2)), at(9)), failed);
+        assert!(status(&next, &[], &StrandedPods::default(), None, at(9)).conditions.is_empty());
     }
 }

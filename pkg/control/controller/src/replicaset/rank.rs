@@ -8,7 +8,7 @@ use std::sync::Arc;
 use compact_str::CompactString;
 use jiff::Timestamp;
 
-use super::spare::plan::Stranded;
+use super::spare::plan::StrandedPods;
 use crate::pod::SlimPod;
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -16,7 +16,7 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The `count` least valuable pods, beginning with the stranded ones. `related` is the number of related pods on each node.
 pub(super) fn to_delete(
     mut pods: Vec<Arc<SlimPod>>,
-    stranded: &Stranded,
+    stranded: &StrandedPods,
     related: &HashMap<CompactString, usize>,
     count: usize,
     now: Timestamp,
@@ -95,11 +95,11 @@ mod tests {
         ];
         let related = HashMap::from([("n1".into(), 1), ("n2".into(), 4)]);
         let order =
-            to_delete(pods.clone(), &Stranded::default(), &related, 6, Timestamp::from_second(100_000).unwrap());
+            to_delete(pods.clone(), &StrandedPods::default(), &related, 6, Timestamp::from_second(100_000).unwrap());
         let names: Vec<_> = order.iter().map(|pod| pod.name.as_str()).collect();
         let wanted = ["unassigned", "not-ready", "on-the-full-node", "young-and-ready", "restarted", "old-and-ready"];
         assert_eq!(names, wanted);
-        let first = to_delete(pods.clone(), &Stranded::of(&pods[..1]), &related, 1, Timestamp::UNIX_EPOCH);
+        let first = to_delete(pods.clone(), &StrandedPods::of(&pods[..1]), &related, 1, Timestamp::UNIX_EPOCH);
         assert_eq!(first[0].name, "old-and-ready");
     }
 }

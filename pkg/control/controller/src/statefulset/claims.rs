@@ -14,14 +14,14 @@ use crate::template;
 
 /// The ordinal of a claim's pod, and the pod if it exists.
 #[derive(Clone, Copy)]
-pub(super) struct Seat<'a> {
+pub(super) struct ClaimOrdinal<'a> {
     pub ordinal: i32,
     pub pod: Option<&'a SlimPod>,
 }
 
 /// New owners for a claim.
 #[derive(Debug, PartialEq)]
-pub(super) struct Repair {
+pub(super) struct ClaimOwnerRepair {
     pub owners: Vec<OwnerReference>,
     /// Somebody else controls the claim, so the policy does not apply to it.
     pub contested: bool,
@@ -83,14 +83,14 @@ fn pod_ref(pod: &SlimPod) -> OwnerReference {
 }
 
 /// Recognizes references to the set or to the pod of the claim's ordinal, including earlier objects of those names.
-struct Own<'a> {
+struct ClaimOwnerMatcher<'a> {
     set: &'a StatefulSet,
     pod_name: String,
     pod_uid: &'a str,
 }
 
-impl<'a> Own<'a> {
-    fn new(set: &'a StatefulSet, seat: Seat<'a>) -> Self {
+impl<'a> ClaimOwnerMatcher<'a> {
+    fn new(set: &'a StatefulSet, seat: ClaimOrdinal<'a>) -> Self {
         let pod_name = format!("{}-{}", set.metadata.name.as_deref().unwrap_or(""), seat.ordinal);
         Self { set, pod_name, pod_uid: seat.pod.map_or("", |pod| &pod.uid) }
     }
@@ -113,13 +113,13 @@ impl<'a> Own<'a> {
 
 /// Whether the claim will be deleted with an earlier pod of the ordinal, so that a new pod has to wait.
 pub(super) fn is_leaving(claim: &Claim, set: &StatefulSet, ordinal: i32) -> bool {
-    let own = Own::new(set, Seat { ordinal, pod: None });
+    let own = ClaimOwnerMatcher::new(set, ClaimOrdinal { ordinal, pod: None });
     claim.is_deleting || policy(set).1 && claim.owners.iter().any(|owner| own.is_pod(owner))
 }
 
 /// The owners that a claim needs according to the policy; `None` if they are right, or not ours to change.
-pub(super) fn repair(claim: &Claim, set: &StatefulSet, seat: Seat<'_>) -> Option<Repair> {
-    let own = Own::new(set, seat);
+pub(super) fn repair(claim: &Claim, set: &StatefulSet, seat: ClaimOrdinal<'_>) -> Option<ClaimOwnerRepair> {
+    let own = ClaimOwnerMatcher::new(set, seat);
     let owners = &claim.owners;
     if owners.iter().any(|owner| own.is_stale(owner)) {
         return None;
@@ -141,7 +141,7 @@ pub(super) fn repair(claim: &Claim, set: &StatefulSet, seat: Seat<'_>) -> Option
     if ours.len() == wanted.iter().len() && ours.iter().all(same) {
         return None;
     }
-    Some(Repair { owners: others.into_iter().chain(wanted).collect(), contested })
+    Some(ClaimOwnerRepair { owners: others.into_iter().chain(wanted).collect(), contested })
 }
 
 /// Sets a claim's owners, unless it has changed since it was examined.
@@ -186,7 +186,7 @@ mod tests {
     /// The UIDs of a claim's owners after the repair, if one is needed.
     fn repaired(set: &StatefulSet, ordinal: i32, has_pod: bool, owners: &[Value]) -> Option<String> {
         let pod = SlimPod { name: format!("db-{ordinal}").into(), uid: "p".into(), ..SlimPod::default() };
-        let repair = repair(&claim(owners), set, Seat { ordinal, pod: has_pod.then_some(&pod) })?;
+        let repair = repair(&claim(owners), set, ClaimOrdinal { ordinal, pod: has_pod.then_some(&pod) })?;
         assert!(repair.owners.iter().all(|owner| owner.controller == Some(true)));
         Some(repair.owners.iter().map(|owner| owner.uid.as_str()).collect::<Vec<_>>().join(","))
     }

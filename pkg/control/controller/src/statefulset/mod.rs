@@ -8,7 +8,7 @@ mod pod;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 use kube::Api;
@@ -16,14 +16,15 @@ use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use volume_binding::Claim;
 
-use self::claims::Seat;
-use self::plan::{Revisions, Step};
+use self::claims::ClaimOrdinal;
+use self::plan::{StatefulSetRevisions, StatefulSetStep};
 use crate::expectations::Expectations;
-use crate::history::{self, HASH_LABEL, History};
+use crate::history::{self, HASH_LABEL, RevisionHistory};
 use crate::owner;
 use crate::pod::SlimPod;
 use crate::skeleton::{
-    self, Context, Error, SyncResult, Tasks, each, ignore_not_found, is_already_exists, is_not_found,
+    self, ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found, is_already_exists,
+    is_not_found,
 };
 use crate::status::write_status;
 use crate::template;
@@ -31,7 +32,7 @@ use crate::template;
 const NAME: &str = "statefulset";
 const WORKERS: usize = 5;
 
-struct Controller {
+struct StatefulSetController {
     queue: WorkQueue<ObjectKey>,
     expectations: Expectations<ObjectKey>,
     sets: Store<StatefulSet>,
@@ -41,20 +42,20 @@ struct Controller {
     claims: Store<Claim>,
     claims_by_owner: Index<Claim>,
     revisions: Index<ControllerRevision>,
-    context: Context,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let sets = context.informers.get::<StatefulSet>(Scope::all());
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let claims = context.informers.get::<Claim>(Scope::all());
-    let revisions = context.informers.get::<ControllerRevision>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let sets = context.informers.get::<StatefulSet>(WatchScope::all());
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let claims = context.informers.get::<Claim>(WatchScope::all());
+    let revisions = context.informers.get::<ControllerRevision>(WatchScope::all());
     sets.synced().await;
     pods.synced().await;
     claims.synced().await;
     revisions.synced().await;
     let queue = WorkQueue::new(NAME);
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(StatefulSetController {
         queue: queue.clone(),
         expectations: Expectations::new(&queue),
         by_uid: owner::by_uid(&sets.store()),
@@ -68,7 +69,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         revisions: owner::by_owner(&revisions.store()),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&sets, skeleton::enqueue(&controller.queue));
     tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
     tasks.feed_with(&claims, &controller, |c, change| c.on_claim(change));
@@ -76,8 +77,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
-    fn on_pod(&self, change: &Change<SlimPod>) {
+impl StatefulSetController {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let affected = owner::affected(change, "StatefulSet", &self.by_uid, &self.sets, |set, pod| {
             template::selector(Some(&set.spec.selector)).is_ok_and(|selector| pod.matches(&selector))
         });
@@ -85,7 +86,7 @@ impl Controller {
     }
 
     /// A pod may be waiting for the deletion of an earlier claim of the same name.
-    fn on_claim(&self, change: &Change<Claim>) {
+    fn on_claim(&self, change: &ObjectChange<Claim>) {
         if change.new.is_none() {
             let sets = self.sets.list_namespace(&change.key.namespace);
             let concerned = sets.iter().filter(|set| claims::ordinal(set, &change.key.name).is_some());
@@ -115,7 +116,7 @@ impl Controller {
         each(pods.iter().map(|pod| self.repair_identity(&set, pod)).collect()).await?;
         self.repair_claims(&set, &pods).await?;
         let collisions = set.status.as_ref().and_then(|status| status.collision_count);
-        let history = History {
+        let history = RevisionHistory {
             client: &self.context.client,
             namespace: &key.namespace,
             name: &key.name,
@@ -143,12 +144,16 @@ impl Controller {
     }
 
     /// The names of the revisions, and the template from before the rollout if there is one.
-    fn revisions(&self, set: &StatefulSet, found: &history::Revisions) -> (Revisions, Option<PodTemplateSpec>) {
+    fn revisions(
+        &self,
+        set: &StatefulSet,
+        found: &history::SortedRevisions,
+    ) -> (StatefulSetRevisions, Option<PodTemplateSpec>) {
         let update = found.current.name().to_owned();
         let noted = set.status.as_ref().and_then(|status| status.current_revision.clone());
         let before = found.old.iter().find(|revision| revision.metadata.name == noted);
         let current = before.map_or_else(|| update.clone(), |revision| revision.name().to_owned());
-        (Revisions { current, update }, before.and_then(|revision| history::template_of(revision)))
+        (StatefulSetRevisions { current, update }, before.and_then(|revision| history::template_of(revision)))
     }
 
     async fn apply(
@@ -157,13 +162,13 @@ impl Controller {
         set: &Arc<StatefulSet>,
         old: Option<&PodTemplateSpec>,
         pods: &[Arc<SlimPod>],
-        steps: Vec<Step>,
+        steps: Vec<StatefulSetStep>,
     ) -> Result<(), Error> {
         let update = |name: &str| set.status.as_ref().and_then(|s| s.current_revision.as_deref()) != Some(name);
         let mut waiting = Ok(());
         for step in steps {
             match step {
-                Step::Create(ordinal, revision) => {
+                StatefulSetStep::Create(ordinal, revision) => {
                     let template = old.filter(|_| !update(&revision)).unwrap_or(&set.spec.template);
                     match self.seat(key, set, pod::pod(set, template, ordinal, &revision), ordinal).await {
                         // The other steps need not wait as well.
@@ -171,9 +176,9 @@ impl Controller {
                         outcome => outcome?,
                     }
                 }
-                Step::Claims(ordinal) => self.create_claims(set, ordinal).await?,
-                Step::Delete(name) => self.delete(key, set, pods, &name).await?,
-                Step::Replace(name) => {
+                StatefulSetStep::Claims(ordinal) => self.create_claims(set, ordinal).await?,
+                StatefulSetStep::Delete(name) => self.delete(key, set, pods, &name).await?,
+                StatefulSetStep::Replace(name) => {
                     let ended = pods.iter().find(|pod| pod.name == name);
                     let failed = ended.is_some_and(|pod| pod.phase == "Failed");
                     let (reason, state) = if failed {
@@ -232,7 +237,7 @@ impl Controller {
         let mut outcome = Ok(());
         for (name, claim) in all {
             let Some(ordinal) = claims::ordinal(set, &name) else { continue };
-            let seat = Seat { ordinal, pod: seats.get(&ordinal).copied() };
+            let seat = ClaimOrdinal { ordinal, pod: seats.get(&ordinal).copied() };
             let Some(repair) = claims::repair(&claim, set, seat) else { continue };
             if repair.contested {
                 let text = format!(

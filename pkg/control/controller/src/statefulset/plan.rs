@@ -14,14 +14,14 @@ use crate::scaled::scaled;
 
 /// Revisions by name.
 #[derive(Clone, Debug)]
-pub(super) struct Revisions {
+pub(super) struct StatefulSetRevisions {
     /// The revision from before the rollout.
     pub current: String,
     pub update: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum StatefulSetStep {
     /// Creates the pod with this ordinal and revision.
     Create(i32, String),
     /// Creates the claims of an existing pod that waits for them.
@@ -71,9 +71,9 @@ fn revision(pod: &SlimPod) -> &str {
     pod.label(HASH_LABEL).unwrap_or("")
 }
 
-struct View<'a> {
+struct StatefulSetView<'a> {
     set: &'a StatefulSet,
-    revisions: &'a Revisions,
+    revisions: &'a StatefulSetRevisions,
     now: Timestamp,
     /// The pods for the desired ordinals.
     pods: BTreeMap<i32, Option<Arc<SlimPod>>>,
@@ -81,8 +81,8 @@ struct View<'a> {
     condemned: Vec<Arc<SlimPod>>,
 }
 
-impl<'a> View<'a> {
-    fn new(set: &'a StatefulSet, pods: &[Arc<SlimPod>], revisions: &'a Revisions, now: Timestamp) -> Self {
+impl<'a> StatefulSetView<'a> {
+    fn new(set: &'a StatefulSet, pods: &[Arc<SlimPod>], revisions: &'a StatefulSetRevisions, now: Timestamp) -> Self {
         let range = start(set)..start(set) + replicas(set);
         let mut wanted: BTreeMap<i32, Option<Arc<SlimPod>>> = range.map(|i| (i, None)).collect();
         let mut condemned = BTreeMap::new();
@@ -106,22 +106,22 @@ impl<'a> View<'a> {
         if old { self.revisions.current.clone() } else { self.revisions.update.clone() }
     }
 
-    fn fill(&self, steps: &mut Vec<Step>) -> bool {
+    fn fill(&self, steps: &mut Vec<StatefulSetStep>) -> bool {
         let ordered = !is_parallel(self.set);
         for (ordinal, pod) in &self.pods {
             let waits = match pod {
                 None => {
-                    steps.push(Step::Create(*ordinal, self.revision_for(*ordinal)));
+                    steps.push(StatefulSetStep::Create(*ordinal, self.revision_for(*ordinal)));
                     true
                 }
                 Some(pod) if pod.is_deleting() => true,
                 Some(pod) if pod.is_finished() => {
-                    steps.push(Step::Replace(pod.name.to_string()));
+                    steps.push(StatefulSetStep::Replace(pod.name.to_string()));
                     true
                 }
                 Some(pod) => {
                     if pod.phase == "Pending" {
-                        steps.push(Step::Claims(*ordinal));
+                        steps.push(StatefulSetStep::Claims(*ordinal));
                     }
                     !self.is_available(pod)
                 }
@@ -133,7 +133,7 @@ impl<'a> View<'a> {
         true
     }
 
-    fn shrink(&self, steps: &mut Vec<Step>) -> bool {
+    fn shrink(&self, steps: &mut Vec<StatefulSetStep>) -> bool {
         let ordered = !is_parallel(self.set);
         let unhealthy = |pod: &&Arc<SlimPod>| pod.is_deleting() || !is_running_and_ready(pod);
         let wanted = self.pods.values().flatten().find(unhealthy);
@@ -149,7 +149,7 @@ impl<'a> View<'a> {
             if ordered && !is_running_and_ready(pod) && first_unhealthy.as_ref() != Some(&pod.uid) {
                 return false;
             }
-            steps.push(Step::Delete(pod.name.to_string()));
+            steps.push(StatefulSetStep::Delete(pod.name.to_string()));
             if ordered {
                 return false;
             }
@@ -160,7 +160,7 @@ impl<'a> View<'a> {
     /// Deletes old pods, highest ordinal first, while at most `maxUnavailable` are unavailable. With parallel
     /// management, old pods that are unavailable are always deleted, because waiting for them would block the rollout
     /// forever.
-    fn update(&self, steps: &mut Vec<Step>) {
+    fn update(&self, steps: &mut Vec<StatefulSetStep>) {
         let Some(partition) = partition(self.set) else { return };
         let is_away = |pod: &SlimPod| pod.is_deleting() || !self.is_available(pod);
         let away = self.pods.values().filter(|pod| pod.as_ref().is_none_or(|pod| is_away(pod))).count();
@@ -168,9 +168,9 @@ impl<'a> View<'a> {
         let updated = self.pods.range(start(self.set) + partition..).rev().filter_map(|(_, pod)| pod.as_ref());
         for pod in updated.filter(|pod| revision(pod) != self.revisions.update && !pod.is_deleting()) {
             if is_parallel(self.set) && is_away(pod) {
-                steps.push(Step::Delete(pod.name.to_string()));
+                steps.push(StatefulSetStep::Delete(pod.name.to_string()));
             } else if left > 0 {
-                steps.push(Step::Delete(pod.name.to_string()));
+                steps.push(StatefulSetStep::Delete(pod.name.to_string()));
                 left -= 1;
             }
         }
@@ -182,10 +182,18 @@ fn is_running_and_ready(pod: &SlimPod) -> bool {
 }
 
 /// The steps possible now; more may follow when their effect is visible.
-pub(super) fn steps(set: &StatefulSet, pods: &[Arc<SlimPod>], revisions: &Revisions, now: Timestamp) -> Vec<Step> {
-    let view = View::new(set, pods, revisions, now);
+pub(super) fn steps(
+    set: &StatefulSet,
+    pods: &[Arc<SlimPod>],
+    revisions: &StatefulSetRevisions,
+    now: Timestamp,
+) -> Vec<StatefulSetStep> {
+    let view = StatefulSetView::new(set, pods, revisions, now);
     let mut steps = Vec::new();
-    if view.fill(&mut steps) && view.shrink(&mut steps) && !steps.iter().any(|step| !matches!(step, Step::Claims(_))) {
+    if view.fill(&mut steps)
+        && view.shrink(&mut steps)
+        && !steps.iter().any(|step| !matches!(step, StatefulSetStep::Claims(_)))
+    {
         view.update(&mut steps);
     }
     steps
@@ -200,11 +208,11 @@ pub(super) fn next_available(set: &StatefulSet, pods: &[Arc<SlimPod>], now: Time
 pub(super) fn status(
     set: &StatefulSet,
     pods: &[Arc<SlimPod>],
-    revisions: &Revisions,
+    revisions: &StatefulSetRevisions,
     collisions: Option<i32>,
     now: Timestamp,
 ) -> StatefulSetStatus {
-    let view = View::new(set, pods, revisions, now);
+    let view = StatefulSetView::new(set, pods, revisions, now);
     let all: Vec<&Arc<SlimPod>> = view.pods.values().flatten().chain(&view.condemned).collect();
     let count = |filter: &dyn Fn(&SlimPod) -> bool| {
         i32::try_from(all.iter().filter(|pod| filter(pod)).count()).unwrap_or(i32::MAX)
@@ -263,17 +271,17 @@ mod tests {
         Arc::new(serde_json::from_value(pod).unwrap())
     }
 
-    fn run(set: &StatefulSet, pods: &[Arc<SlimPod>]) -> Vec<Step> {
-        let revisions = Revisions { current: "old".into(), update: "new".into() };
+    fn run(set: &StatefulSet, pods: &[Arc<SlimPod>]) -> Vec<StatefulSetStep> {
+        let revisions = StatefulSetRevisions { current: "old".into(), update: "new".into() };
         steps(set, pods, &revisions, Timestamp::now())
     }
 
-    fn create(ordinal: i32) -> Step {
-        Step::Create(ordinal, "new".into())
+    fn create(ordinal: i32) -> StatefulSetStep {
+        StatefulSetStep::Create(ordinal, "new".into())
     }
 
-    fn delete(ordinal: i32) -> Step {
-        Step::Delete(format!("web-{ordinal}"))
+    fn delete(ordinal: i32) -> StatefulSetStep {
+        StatefulSetStep::Delete(format!("web-{ordinal}"))
     }
 
     #[test]
@@ -283,7 +291,10 @@ mod tests {
         assert_eq!(run(&three, &[pod(0, "new", "unready")]), []);
         assert_eq!(run(&three, &[pod(0, "new", "ready")]), [create(1)]);
         assert_eq!(run(&three, &[pod(0, "new", "ready"), pod(2, "new", "ready")]), [create(1)]);
-        assert_eq!(run(&three, &[pod(0, "new", "Failed"), pod(1, "new", "ready")]), [Step::Replace("web-0".into())]);
+        assert_eq!(
+            run(&three, &[pod(0, "new", "Failed"), pod(1, "new", "ready")]),
+            [StatefulSetStep::Replace("web-0".into())]
+        );
         assert_eq!(run(&three, &[pod(0, "new", "deleting")]), []);
         assert_eq!(run(&set(2, json!({ "ordinals": { "start": 5 } })), &[pod(5, "new", "ready")]), [create(6)]);
         let parallel = set(3, json!({ "podManagementPolicy": "Parallel" }));
@@ -316,7 +327,10 @@ mod tests {
         assert_eq!(run(&roll(0), &[old[0].clone(), old[1].clone(), pod(2, "new", "unready")]), []);
         assert_eq!(run(&roll(0), &[old[0].clone(), old[1].clone(), pod(2, "new", "ready")]), [delete(1)]);
         assert_eq!(run(&roll(2), &[old[0].clone(), old[1].clone(), pod(2, "new", "ready")]), []);
-        assert_eq!(run(&roll(2), &[old[0].clone(), pod(2, "new", "ready")]), [Step::Create(1, "old".into())]);
+        assert_eq!(
+            run(&roll(2), &[old[0].clone(), pod(2, "new", "ready")]),
+            [StatefulSetStep::Create(1, "old".into())]
+        );
         assert_eq!(run(&set(3, json!({ "updateStrategy": { "type": "OnDelete" } })), &old), []);
     }
 
@@ -351,7 +365,7 @@ mod tests {
     #[test]
     fn a_rollout_ends_when_all_are_new_and_well() {
         let three = set(3, json!({}));
-        let revisions = Revisions { current: "old".into(), update: "new".into() };
+        let revisions = StatefulSetRevisions { current: "old".into(), update: "new".into() };
         let mut pods = vec![pod(0, "old", "ready"), pod(1, "new", "ready"), pod(2, "new", "ready")];
         let during = status(&three, &pods, &revisions, None, Timestamp::now());
         assert_eq!(

@@ -11,17 +11,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::recorder::reference;
-use client::{Change, Index, ObjectKey, ObjectReference, Scope, Store, WorkQueue};
+use client::{Index, ObjectChange, ObjectKey, ObjectReference, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use k8s_openapi::api::storage::v1::StorageClass;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use volume_binding::{Claim, Volume, VolumePhase};
 
-use super::view::View;
-use super::{Note, plan, pods_by_claim, reclaim};
+use super::view::VolumeCache;
+use super::{EventNote, plan, pods_by_claim, reclaim};
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found};
 
 const NAME: &str = "persistentvolume";
 const WORKERS: usize = 8;
@@ -30,37 +30,37 @@ const REPEAT: Duration = Duration::from_secs(30 * 60);
 
 /// What to sync.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum BinderKey {
     Claim(ObjectKey),
     Volume(CompactString),
     /// All claims that wait for a volume of this class, or for a class.
     Class(CompactString),
 }
 
-pub struct Binder {
-    pub context: Context,
-    pub view: Mutex<View>,
+pub struct VolumeBinder {
+    pub context: ControllerContext,
+    pub view: Mutex<VolumeCache>,
     pub claims: Store<Claim>,
     pub pods: Store<SlimPod>,
     volumes: Store<Volume>,
     classes: Store<StorageClass>,
     users: Index<SlimPod>,
-    queue: WorkQueue<Key>,
+    queue: WorkQueue<BinderKey>,
     /// The last Event about an object, by its UID.
     said: Mutex<HashMap<CompactString, (String, Instant)>>,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let informers = &context.informers;
-    let claims = informers.get::<Claim>(Scope::all());
-    let volumes = informers.get::<Volume>(Scope::all());
-    let classes = informers.get::<StorageClass>(Scope::all());
-    let pods = informers.get::<SlimPod>(Scope::all());
+    let claims = informers.get::<Claim>(WatchScope::all());
+    let volumes = informers.get::<Volume>(WatchScope::all());
+    let classes = informers.get::<StorageClass>(WatchScope::all());
+    let pods = informers.get::<SlimPod>(WatchScope::all());
     claims.synced().await;
     volumes.synced().await;
     classes.synced().await;
     pods.synced().await;
-    let binder = Arc::new(Binder {
+    let binder = Arc::new(VolumeBinder {
         view: Mutex::default(),
         claims: claims.store(),
         pods: pods.store(),
@@ -73,35 +73,35 @@ pub async fn run(context: Context) -> Result<(), Error> {
     });
     // If a claim were synced before its volume is known, it would be reported as lost.
     binder.view.lock().know(volumes.store().list());
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&volumes, &binder, |b, change| b.on_volume(change));
     tasks.feed_with(&claims, &binder, |b, change| b.on_claim(change));
-    tasks.feed_with(&classes, &binder, |b, change| b.queue.add(Key::Class(change.key.name.clone())));
+    tasks.feed_with(&classes, &binder, |b, change| b.queue.add(BinderKey::Class(change.key.name.clone())));
     tasks.feed_with(&pods, &binder, |b, change| b.on_pod(change));
     tasks.work_with(NAME, &binder.queue, WORKERS, &binder, |b, key| async move { b.sync(key).await });
     tasks.run(&context).await
 }
 
-impl Binder {
-    fn on_volume(&self, change: &Change<Volume>) {
+impl VolumeBinder {
+    fn on_volume(&self, change: &ObjectChange<Volume>) {
         self.view.lock().see_volume(change);
-        self.queue.add(Key::Volume(change.key.name.clone()));
+        self.queue.add(BinderKey::Volume(change.key.name.clone()));
         let Some(volume) = change.latest() else { return };
         if let Some(owner) = &volume.claim {
-            self.queue.add(Key::Claim(owner.key()));
+            self.queue.add(BinderKey::Claim(owner.key()));
         }
         if change.new.as_deref().is_some_and(Volume::is_free) && !change.old.as_deref().is_some_and(Volume::is_free) {
-            self.queue.add(Key::Class(volume.class.clone()));
+            self.queue.add(BinderKey::Class(volume.class.clone()));
         }
         if change.new.is_none() {
             self.said.lock().remove(&volume.uid);
         }
     }
 
-    fn on_claim(&self, change: &Change<Claim>) {
+    fn on_claim(&self, change: &ObjectChange<Claim>) {
         let mut view = self.view.lock();
         view.see_claim(change);
-        self.queue.add(Key::Claim(change.key.clone()));
+        self.queue.add(BinderKey::Claim(change.key.clone()));
         let side = |claim: &Option<Arc<Claim>>| claim.as_ref().map(|claim| (claim.uid.clone(), claim.volume.clone()));
         let old = side(&change.old);
         let new = side(&change.new);
@@ -110,19 +110,19 @@ impl Binder {
         }
         // The volumes that refer to the claim, and the one that it referred to.
         for volume in view.volumes.of_claim(&change.key) {
-            self.queue.add(Key::Volume(volume.name.clone()));
+            self.queue.add(BinderKey::Volume(volume.name.clone()));
         }
         if let Some((uid, volume)) = old {
             self.said.lock().remove(&uid);
-            self.queue.add(Key::Volume(volume));
+            self.queue.add(BinderKey::Volume(volume));
         }
     }
 
     /// Events on claims name the pods they wait for.
-    fn on_pod(&self, change: &Change<SlimPod>) {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let Some(pod) = change.latest() else { return };
         if let Some(volume) = recycle::recycled_by(pod) {
-            self.queue.add(Key::Volume(volume.into()));
+            self.queue.add(BinderKey::Volume(volume.into()));
         }
         if pod.claims.is_empty() || !pod.node_name.is_empty() {
             return;
@@ -131,20 +131,20 @@ impl Binder {
         let keys =
             pod.claims.iter().map(|claim| ObjectKey { namespace: pod.namespace.clone(), name: claim.name.clone() });
         for key in keys.filter(|key| view.pending.contains(key)) {
-            self.queue.add(Key::Claim(key));
+            self.queue.add(BinderKey::Claim(key));
         }
     }
 
-    async fn sync(&self, key: Key) -> SyncResult {
+    async fn sync(&self, key: BinderKey) -> SyncResult {
         match key {
-            Key::Claim(key) => self.sync_claim(&key).await,
-            Key::Volume(name) => self.sync_volume(&name).await,
-            Key::Class(name) => {
+            BinderKey::Claim(key) => self.sync_claim(&key).await,
+            BinderKey::Volume(name) => self.sync_volume(&name).await,
+            BinderKey::Class(name) => {
                 let view = self.view.lock();
                 let waits = |claim: &Claim| claim.class.as_ref().is_none_or(|class| *class == name);
                 for key in &view.pending {
                     if view.claim(&self.claims, key).is_some_and(|claim| waits(&claim)) {
-                        self.queue.add(Key::Claim(key.clone()));
+                        self.queue.add(BinderKey::Claim(key.clone()));
                     }
                 }
                 Ok(None)
@@ -169,23 +169,23 @@ impl Binder {
                 pods.map(|pod| pod.name.to_string()).collect()
             };
             let plan = plan::claim(&claim, &view.volumes, &self.classes.list(), waiting);
-            if let plan::Step::Bind(volume) = &plan.step {
+            if let plan::ClaimStep::Bind(volume) = &plan.step {
                 view.promise(volume, &claim);
             }
             (claim, plan)
         };
         match &plan.step {
-            plan::Step::Nothing => {}
-            plan::Step::Bind(volume) => {
+            plan::ClaimStep::Nothing => {}
+            plan::ClaimStep::Bind(volume) => {
                 let outcome = self.bind(volume, &claim).await;
                 if outcome.is_err() {
                     self.view.lock().take_back(&self.volumes, volume);
                 }
                 outcome?;
             }
-            plan::Step::SetClass(class) => self.set_class(&claim, class).await?,
-            plan::Step::Provision(provisioner) => self.ask(&claim, provisioner).await?,
-            plan::Step::Phase(phase) => self.put_claim_phase(&claim, *phase).await?,
+            plan::ClaimStep::SetClass(class) => self.set_class(&claim, class).await?,
+            plan::ClaimStep::Provision(provisioner) => self.ask(&claim, provisioner).await?,
+            plan::ClaimStep::Phase(phase) => self.put_claim_phase(&claim, *phase).await?,
         }
         let Some(note) = plan.note else { return Ok(None) };
         self.say(&claim.uid, &claim.reference(), &note);
@@ -193,7 +193,7 @@ impl Binder {
     }
 
     /// Sends an Event unless the same was just sent.
-    fn say(&self, uid: &CompactString, regarding: &ObjectReference, note: &Note) {
+    fn say(&self, uid: &CompactString, regarding: &ObjectReference, note: &EventNote) {
         let now = Instant::now();
         let mut said = self.said.lock();
         let is_old = said.get(uid).is_some_and(|(text, at)| *text == note.text && now < *at + REPEAT);
@@ -217,19 +217,19 @@ impl Binder {
             return Ok(None);
         }
         match (reclaim::volume(&volume, claim.as_deref()), claim) {
-            (reclaim::Step::Phase(phase), _) if volume.phase == phase => {}
-            (reclaim::Step::Phase(phase), _) => {
+            (reclaim::VolumeStep::Phase(phase), _) if volume.phase == phase => {}
+            (reclaim::VolumeStep::Phase(phase), _) => {
                 self.put_phase(self.live_volume(&volume).await?, phase, "").await?;
             }
-            (reclaim::Step::BindClaim, Some(claim)) => self.queue.add(Key::Claim(claim.key())),
-            (reclaim::Step::Mismatch, Some(claim)) => {
+            (reclaim::VolumeStep::BindClaim, Some(claim)) => self.queue.add(BinderKey::Claim(claim.key())),
+            (reclaim::VolumeStep::Mismatch, Some(claim)) => {
                 let [to_volume, to_claim] = reclaim::mismatch(&volume.name, &claim.name);
                 self.say(&volume.uid, &volume.reference(), &to_volume);
                 self.context.recorder.event(&claim.reference(), to_claim.kind, to_claim.reason, &to_claim.text);
             }
-            (reclaim::Step::Unbind, _) => self.unbind(&volume).await?,
-            (reclaim::Step::Release, _) => return self.release(&volume).await,
-            (reclaim::Step::BindClaim | reclaim::Step::Mismatch, None) => {}
+            (reclaim::VolumeStep::Unbind, _) => self.unbind(&volume).await?,
+            (reclaim::VolumeStep::Release, _) => return self.release(&volume).await,
+            (reclaim::VolumeStep::BindClaim | reclaim::VolumeStep::Mismatch, None) => {}
         }
         Ok(None)
     }
@@ -245,15 +245,15 @@ impl Binder {
             live = self.put_phase(live, VolumePhase::Released, "").await?;
         }
         match reclaim::fate(volume, &live) {
-            reclaim::Fate::Left => Ok(None),
-            reclaim::Fate::Recycled => {
+            reclaim::ReclaimAction::Left => Ok(None),
+            reclaim::ReclaimAction::Recycled => {
                 let volume = self.view.lock().volumes.get(&volume.name).cloned();
                 match volume {
                     Some(volume) => self.recycle(&volume, live).await,
                     None => Ok(None),
                 }
             }
-            reclaim::Fate::Failed(note) => {
+            reclaim::ReclaimAction::Failed(note) => {
                 if volume.phase != VolumePhase::Failed {
                     let failed = self.put_phase(live, VolumePhase::Failed, &note.text).await?;
                     self.context.recorder.event(&reference(&failed), note.kind, note.reason, &note.text);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use client::{Change, EventType, ObjectKey, Scope, Store, WorkQueue};
+use client::{EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Api;
@@ -12,23 +12,23 @@ use volume_binding::{Claim, ephemeral_claim};
 
 use super::pods_by_claim;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Error, SyncResult, Tasks, is_not_found, message};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_not_found, message};
 
 const NAME: &str = "ephemeral_volume";
 const WORKERS: usize = 5;
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let pods = context.informers.get::<SlimPod>(Scope::all());
-    let claims = context.informers.get::<Claim>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let pods = context.informers.get::<SlimPod>(WatchScope::all());
+    let claims = context.informers.get::<Claim>(WatchScope::all());
     pods.synced().await;
     claims.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let users = pods_by_claim(&pods.store());
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&pods, {
         let queue = queue.clone();
         // A pod's volumes never change.
-        move |change: &Change<SlimPod>| {
+        move |change: &ObjectChange<SlimPod>| {
             let is_known = |pod: &SlimPod| change.old.as_ref().is_some_and(|old| old.uid == pod.uid);
             if change.new.as_deref().is_some_and(|pod| wants_claims(pod) && !is_known(pod)) {
                 queue.add(change.key.clone());
@@ -38,7 +38,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed(&claims, {
         let queue = queue.clone();
         // A deleted claim is created again, and a conflicting one may be gone.
-        move |change: &Change<Claim>| {
+        move |change: &ObjectChange<Claim>| {
             if change.new.is_none() {
                 for pod in users.get(&change.key.to_string()).iter().filter(|pod| wants_claims(pod)) {
                     queue.add(ObjectKey::of(&**pod));
@@ -57,7 +57,7 @@ fn wants_claims(pod: &SlimPod) -> bool {
     !pod.is_deleting() && pod.claims.iter().any(|claim| !claim.ephemeral.is_empty())
 }
 
-async fn sync(context: &Context, pods: &Store<SlimPod>, claims: &Store<Claim>, key: ObjectKey) -> SyncResult {
+async fn sync(context: &ControllerContext, pods: &Store<SlimPod>, claims: &Store<Claim>, key: ObjectKey) -> SyncResult {
     let Some(pod) = pods.get_key(&key).filter(|pod| wants_claims(pod)) else { return Ok(None) };
     for wanted in pod.claims.iter().filter(|claim| !claim.ephemeral.is_empty()) {
         let outcome = match claims.get(&pod.namespace, &wanted.name) {
@@ -84,7 +84,7 @@ fn is_for(claim: &Claim, pod: &SlimPod) -> Result<(), String> {
 }
 
 /// Creates a volume's claim from the template in the pod, which is not cached.
-async fn create(context: &Context, pod: &SlimPod, volume: &str) -> Result<(), String> {
+async fn create(context: &ControllerContext, pod: &SlimPod, volume: &str) -> Result<(), String> {
     let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
     let whole = match api.get(&pod.name).await {
         Err(error) if is_not_found(&error) => return Ok(()),

@@ -3,21 +3,21 @@
 
 use std::sync::Arc;
 
-use client::{Change, EventType, Scope, WorkQueue};
+use client::{EventType, ObjectChange, WatchScope, WorkQueue};
 use volume_binding::{Claim, ClaimPhase};
 
-use crate::skeleton::{Context, Error, SyncResult, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 const NAME: &str = "volume_expand";
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let claims = context.informers.get::<Claim>(Scope::all());
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let claims = context.informers.get::<Claim>(WatchScope::all());
     claims.synced().await;
     let queue = WorkQueue::new(NAME);
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed(&claims, {
         let queue = queue.clone();
-        move |change: &Change<Claim>| {
+        move |change: &ObjectChange<Claim>| {
             if grows(change.old.as_deref(), change.new.as_deref()) {
                 queue.add(change.key.clone());
             }

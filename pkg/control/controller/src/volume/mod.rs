@@ -21,13 +21,13 @@ use crate::pod::SlimPod;
 
 /// The content of an Event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Note {
+struct EventNote {
     kind: EventType,
     reason: &'static str,
     text: String,
 }
 
-impl Note {
+impl EventNote {
     fn normal(reason: &'static str, text: impl Into<String>) -> Self {
         Self { kind: EventType::Normal, reason, text: text.into() }
     }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use volume_binding::{Claim, ClaimPhase, Volume, Volumes, default_class, find, satisfies, waits_for_consumer};
+use volume_binding::{Claim, ClaimPhase, Volume, VolumeIndex, default_class, find, satisfies, waits_for_consumer};
 
-use super::{Note, migration};
+use super::{EventNote, migration};
 
 #[derive(Clone, Debug, Default)]
-pub enum Step {
+pub enum ClaimStep {
     #[default]
     Nothing,
     Bind(Arc<Volume>),
@@ -21,33 +21,33 @@ pub enum Step {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
-    pub step: Step,
-    pub note: Option<Note>,
+pub struct ClaimPlan {
+    pub step: ClaimStep,
+    pub note: Option<EventNote>,
 }
 
-impl Plan {
-    fn pending(note: Option<Note>) -> Self {
-        Self { step: Step::Phase(ClaimPhase::Pending), note }
+impl ClaimPlan {
+    fn pending(note: Option<EventNote>) -> Self {
+        Self { step: ClaimStep::Phase(ClaimPhase::Pending), note }
     }
 
     fn lost(claim: &Claim, reason: &'static str, text: &str) -> Self {
         let is_news = claim.phase != ClaimPhase::Lost;
-        Self { step: Step::Phase(ClaimPhase::Lost), note: is_news.then(|| Note::warning(reason, text)) }
+        Self { step: ClaimStep::Phase(ClaimPhase::Lost), note: is_news.then(|| EventNote::warning(reason, text)) }
     }
 }
 
 /// `waiting` names the unscheduled pods that use the claim.
 pub fn claim(
     claim: &Claim,
-    volumes: &Volumes,
+    volumes: &VolumeIndex,
     classes: &[Arc<StorageClass>],
     waiting: impl FnOnce() -> Vec<String>,
-) -> Plan {
+) -> ClaimPlan {
     match (claim.is_bind_completed, claim.volume.is_empty()) {
         (true, true) => {
             let text = "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!";
-            Plan::lost(claim, "ClaimLost", text)
+            ClaimPlan::lost(claim, "ClaimLost", text)
         }
         (true, false) => bound(claim, volumes.get(&claim.volume)),
         (false, true) => unbound(claim, volumes, classes, waiting),
@@ -56,9 +56,9 @@ pub fn claim(
 }
 
 /// A claim that was bound before.
-fn bound(claim: &Claim, volume: Option<&Arc<Volume>>) -> Plan {
+fn bound(claim: &Claim, volume: Option<&Arc<Volume>>) -> ClaimPlan {
     let Some(volume) = volume else {
-        return Plan::lost(
+        return ClaimPlan::lost(
             claim,
             "ClaimLost",
             "Bound claim has lost its PersistentVolume. Data on the volume is lost!",
@@ -67,81 +67,81 @@ fn bound(claim: &Claim, volume: Option<&Arc<Volume>>) -> Plan {
     // Either the volume became unbound, or its part of the binding was not visible yet. In both cases it is bound
     // again.
     if volume.claim.as_ref().is_none_or(|owner| owner.uid == claim.uid) {
-        return Plan { step: Step::Bind(volume.clone()), note: None };
+        return ClaimPlan { step: ClaimStep::Bind(volume.clone()), note: None };
     }
     let text = "Two claims are bound to the same volume, this one is bound incorrectly";
-    Plan::lost(claim, "ClaimMisbound", text)
+    ClaimPlan::lost(claim, "ClaimMisbound", text)
 }
 
 /// A claim that requests a specific volume.
-fn requested(claim: &Claim, volume: Option<&Arc<Volume>>) -> Plan {
-    let Some(volume) = volume else { return Plan::pending(None) };
+fn requested(claim: &Claim, volume: Option<&Arc<Volume>>) -> ClaimPlan {
+    let Some(volume) = volume else { return ClaimPlan::pending(None) };
     let fault = match &volume.claim {
         None => satisfies(volume, claim).err().map(|fault| {
             let text = format!("Cannot bind to requested volume {:?}: {fault}", volume.name);
-            Note::warning("VolumeMismatch", text)
+            EventNote::warning("VolumeMismatch", text)
         }),
         Some(_) if volume.is_bound_to(claim) => None,
         Some(_) => {
             let text = format!("volume {:?} already bound to a different claim.", volume.name);
-            Some(Note::warning("FailedBinding", text))
+            Some(EventNote::warning("FailedBinding", text))
         }
     };
     match fault {
-        None => Plan { step: Step::Bind(volume.clone()), note: None },
-        fault => Plan::pending(fault),
+        None => ClaimPlan { step: ClaimStep::Bind(volume.clone()), note: None },
+        fault => ClaimPlan::pending(fault),
     }
 }
 
 /// A claim that accepts any suitable volume.
 fn unbound(
     claim: &Claim,
-    volumes: &Volumes,
+    volumes: &VolumeIndex,
     classes: &[Arc<StorageClass>],
     waiting: impl FnOnce() -> Vec<String>,
-) -> Plan {
+) -> ClaimPlan {
     let named = |class: &&Arc<StorageClass>| class.metadata.name.as_deref() == Some(claim.class_name());
     let class = classes.iter().find(named);
     let is_delayed = class.is_some_and(|class| waits_for_consumer(class));
     if let Some(volume) = find(claim, volumes.for_claim(claim), is_delayed) {
-        return Plan { step: Step::Bind(volume.clone()), note: None };
+        return ClaimPlan { step: ClaimStep::Bind(volume.clone()), note: None };
     }
     if claim.class.is_none()
         && let Some(name) = default_class(classes).and_then(|class| class.metadata.name.clone())
     {
-        return Plan { step: Step::SetClass(name), note: None };
+        return ClaimPlan { step: ClaimStep::SetClass(name), note: None };
     }
     if is_delayed && claim.selected_node.is_none() {
-        return Plan::pending(Some(awaits(&waiting())));
+        return ClaimPlan::pending(Some(awaits(&waiting())));
     }
     if claim.class_name().is_empty() {
         let text = "no persistent volumes available for this claim and no storage class is set";
-        return Plan::pending(Some(Note::normal("FailedBinding", text)));
+        return ClaimPlan::pending(Some(EventNote::normal("FailedBinding", text)));
     }
     match provisioner(claim.class_name(), class) {
-        Err(text) => Plan::pending(Some(Note::warning("ProvisioningFailed", text))),
+        Err(text) => ClaimPlan::pending(Some(EventNote::warning("ProvisioningFailed", text))),
         Ok(name) => {
             let text = format!(
                 "Waiting for a volume to be created either by the external provisioner '{name}' or manually by the system \
                  administrator. If volume creation is delayed, please verify that the provisioner is running and correctly \
                  registered."
             );
-            Plan { step: Step::Provision(name), note: Some(Note::normal("ExternalProvisioning", text)) }
+            ClaimPlan { step: ClaimStep::Provision(name), note: Some(EventNote::normal("ExternalProvisioning", text)) }
         }
     }
 }
 
 /// Names the pods that a claim waits for, before the scheduler has chosen a node.
-fn awaits(pods: &[String]) -> Note {
+fn awaits(pods: &[String]) -> EventNote {
     let text = match pods {
         [] => {
             let text = "waiting for first consumer to be created before binding";
-            return Note::normal("WaitForFirstConsumer", text);
+            return EventNote::normal("WaitForFirstConsumer", text);
         }
         [pod] => format!("waiting for pod {pod} to be scheduled"),
         pods => format!("waiting for pods {} to be scheduled", pods.join(",")),
     };
-    Note::normal("WaitForPodScheduled", text)
+    EventNote::normal("WaitForPodScheduled", text)
 }
 
 /// The provisioner of the class, or why there is none.

@@ -25,8 +25,8 @@ fn classes() -> Vec<Arc<StorageClass>> {
     ]
 }
 
-fn volumes() -> Volumes {
-    let mut volumes = Volumes::default();
+fn volumes() -> VolumeIndex {
+    let mut volumes = VolumeIndex::default();
     let spec = |size: &str, more: Value| {
         let mut spec = json!({ "capacity": { "storage": size }, "accessModes": ["ReadWriteOnce"] });
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -69,11 +69,11 @@ fn decide(
     }
     let plan = claim(&asked, &known, classes, || pods.iter().map(ToString::to_string).collect());
     let step = match plan.step {
-        Step::Bind(volume) => format!("bind {}", volume.name),
-        Step::SetClass(class) => format!("class {class}"),
-        Step::Provision(name) => format!("ask {name}"),
-        Step::Phase(phase) => phase.as_str().to_owned(),
-        Step::Nothing => String::new(),
+        ClaimStep::Bind(volume) => format!("bind {}", volume.name),
+        ClaimStep::SetClass(class) => format!("class {class}"),
+        ClaimStep::Provision(name) => format!("ask {name}"),
+        ClaimStep::Phase(phase) => phase.as_str().to_owned(),
+        ClaimStep::Nothing => String::new(),
     };
     let note = plan.note.map(|note| {
         let kind = if note.kind == EventType::Normal { "Normal" } else { "Warning" };

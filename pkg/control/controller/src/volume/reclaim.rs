@@ -2,9 +2,9 @@
 //! upstream's.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use volume_binding::{Claim, Reclaim, Source, Volume, VolumePhase};
+use volume_binding::{Claim, ReclaimPolicy, SourceKind, Volume, VolumePhase};
 
-use super::{Note, migration};
+use super::{EventNote, migration};
 
 /// Finalizer that keeps a volume of a built-in provisioner until its data are removed.
 const BUILT_IN_FINALIZER: &str = "kubernetes.io/pv-controller";
@@ -12,7 +12,7 @@ const BUILT_IN_FINALIZER: &str = "kubernetes.io/pv-controller";
 const OUTSIDE_FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum VolumeStep {
     Phase(VolumePhase),
     /// The claim's side of the binding is missing.
     BindClaim,
@@ -25,54 +25,58 @@ pub enum Step {
 }
 
 /// `claim` is the existing claim with the name that the volume refers to.
-pub fn volume(volume: &Volume, claim: Option<&Claim>) -> Step {
+pub fn volume(volume: &Volume, claim: Option<&Claim>) -> VolumeStep {
     let Some(owner) = volume.claim.as_ref().filter(|owner| !owner.uid.is_empty()) else {
-        return Step::Phase(VolumePhase::Available);
+        return VolumeStep::Phase(VolumePhase::Available);
     };
-    let Some(claim) = claim.filter(|claim| claim.uid == owner.uid) else { return Step::Release };
+    let Some(claim) = claim.filter(|claim| claim.uid == owner.uid) else { return VolumeStep::Release };
     if claim.volume == volume.name {
-        return Step::Phase(VolumePhase::Bound);
+        return VolumeStep::Phase(VolumePhase::Bound);
     }
     if claim.volume.is_empty() {
-        return if claim.is_block == volume.is_block { Step::BindClaim } else { Step::Mismatch };
+        return if claim.is_block == volume.is_block { VolumeStep::BindClaim } else { VolumeStep::Mismatch };
     }
     // Created for this claim, which got another volume: nobody else will want it.
-    match !volume.provisioner.is_empty() && volume.reclaim == Reclaim::Delete {
-        true => Step::Release,
-        false => Step::Unbind,
+    match !volume.provisioner.is_empty() && volume.reclaim == ReclaimPolicy::Delete {
+        true => VolumeStep::Release,
+        false => VolumeStep::Unbind,
     }
 }
 
-/// The Events of [`Step::Mismatch`]: for the volume, and for the claim.
-pub fn mismatch(volume: &str, claim: &str) -> [Note; 2] {
+/// The Events of [`VolumeStep::Mismatch`]: for the volume, and for the claim.
+pub fn mismatch(volume: &str, claim: &str) -> [EventNote; 2] {
     let to_volume = format!(
         "Cannot bind PersistentVolume to requested PersistentVolumeClaim {claim:?} due to incompatible volumeMode."
     );
     let to_claim = format!(
         "Cannot bind PersistentVolume {volume:?} to requested PersistentVolumeClaim due to incompatible volumeMode."
     );
-    [to_volume, to_claim].map(|text| Note::warning("VolumeMismatch", text))
+    [to_volume, to_claim].map(|text| EventNote::warning("VolumeMismatch", text))
 }
 
 /// The effect of the policy on a released volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum ReclaimAction {
     /// It stays, or its provisioner deletes it.
     Left,
     Recycled,
     /// Nobody here can do it.
-    Failed(Note),
+    Failed(EventNote),
 }
 
-pub fn fate(volume: &Volume, live: &PersistentVolume) -> Fate {
-    let failed = |reason, text: String| Fate::Failed(Note::warning(reason, text));
+pub fn fate(volume: &Volume, live: &PersistentVolume) -> ReclaimAction {
+    let failed = |reason, text: String| ReclaimAction::Failed(EventNote::warning(reason, text));
     match volume.reclaim {
-        _ if volume.is_migrated => Fate::Left,
-        Reclaim::Retain => Fate::Left,
-        Reclaim::Recycle if matches!(volume.source, Source::HostPath | Source::Nfs) => Fate::Recycled,
-        Reclaim::Recycle => failed("VolumeFailedRecycle", "No recycler plugin found for the volume!".into()),
-        Reclaim::Delete => undeletable(volume, live).map_or(Fate::Left, |text| failed("VolumeFailedDelete", text)),
-        Reclaim::Unknown => {
+        _ if volume.is_migrated => ReclaimAction::Left,
+        ReclaimPolicy::Retain => ReclaimAction::Left,
+        ReclaimPolicy::Recycle if matches!(volume.source, SourceKind::HostPath | SourceKind::Nfs) => {
+            ReclaimAction::Recycled
+        }
+        ReclaimPolicy::Recycle => failed("VolumeFailedRecycle", "No recycler plugin found for the volume!".into()),
+        ReclaimPolicy::Delete => {
+            undeletable(volume, live).map_or(ReclaimAction::Left, |text| failed("VolumeFailedDelete", text))
+        }
+        ReclaimPolicy::Unknown => {
             failed("VolumeUnknownReclaimPolicy", "Volume has unrecognized PersistentVolumeReclaimPolicy".into())
         }
     }
@@ -87,13 +91,13 @@ fn undeletable(volume: &Volume, live: &PersistentVolume) -> Option<String> {
     }
     let path = live.spec.as_ref().and_then(|spec| spec.host_path.as_ref()).map_or("", |source| source.path.as_str());
     let why = match volume.source {
-        Source::Csi => return None,
-        Source::HostPath if !path.starts_with("/tmp/") => {
+        SourceKind::Csi => return None,
+        SourceKind::HostPath if !path.starts_with("/tmp/") => {
             return Some(format!("host_path deleter only supports /tmp/.+ but received provided {path}"));
         }
         // Upstream removes directories below /tmp on the controllers' machine, which is not where the pods' data are.
-        Source::HostPath | Source::Nfs => "no deletable volume plugin matched",
-        Source::Other => "no volume plugin matched",
+        SourceKind::HostPath | SourceKind::Nfs => "no deletable volume plugin matched",
+        SourceKind::Other => "no volume plugin matched",
     };
     Some(format!("error getting deleter volume plugin for volume {:?}: {why}", volume.name))
 }
@@ -104,7 +108,7 @@ pub fn finalizers(volume: &Volume) -> Option<Vec<String>> {
         return None;
     }
     let is_migrated = migration::driver_of(&volume.provisioner).is_some();
-    let held = !is_migrated && volume.reclaim == Reclaim::Delete;
+    let held = !is_migrated && volume.reclaim == ReclaimPolicy::Delete;
     let keeps = |one: &str| match one {
         BUILT_IN_FINALIZER => held,
         OUTSIDE_FINALIZER => is_migrated,

@@ -29,16 +29,28 @@ fn a_volume_follows_its_claim() {
     };
     let plain = || json!({});
     for (case, metadata, spec, claim, expected) in [
-        ("nobody's", plain(), json!({}), None, Step::Phase(VolumePhase::Available)),
-        ("kept for a claim", plain(), owner(""), claim("1", json!({})), Step::Phase(VolumePhase::Available)),
-        ("bound", plain(), owner("1"), claim("1", json!({ "volumeName": "v" })), Step::Phase(VolumePhase::Bound)),
-        ("half bound", plain(), owner("1"), claim("1", json!({})), Step::BindClaim),
-        ("of another mode", plain(), owner("1"), claim("1", json!({ "volumeMode": "Block" })), Step::Mismatch),
-        ("the claim is gone", plain(), owner("1"), None, Step::Release),
-        ("another claim has its name", plain(), owner("1"), claim("2", json!({})), Step::Release),
-        ("the claim has another", plain(), owner("1"), claim("1", json!({ "volumeName": "w" })), Step::Unbind),
-        ("not deleted by its maker", made_by("p"), owner("1"), claim("1", json!({ "volumeName": "w" })), Step::Unbind),
-        ("made in vain", made_by("p"), deleted(owner("1")), claim("1", json!({ "volumeName": "w" })), Step::Release),
+        ("nobody's", plain(), json!({}), None, VolumeStep::Phase(VolumePhase::Available)),
+        ("kept for a claim", plain(), owner(""), claim("1", json!({})), VolumeStep::Phase(VolumePhase::Available)),
+        ("bound", plain(), owner("1"), claim("1", json!({ "volumeName": "v" })), VolumeStep::Phase(VolumePhase::Bound)),
+        ("half bound", plain(), owner("1"), claim("1", json!({})), VolumeStep::BindClaim),
+        ("of another mode", plain(), owner("1"), claim("1", json!({ "volumeMode": "Block" })), VolumeStep::Mismatch),
+        ("the claim is gone", plain(), owner("1"), None, VolumeStep::Release),
+        ("another claim has its name", plain(), owner("1"), claim("2", json!({})), VolumeStep::Release),
+        ("the claim has another", plain(), owner("1"), claim("1", json!({ "volumeName": "w" })), VolumeStep::Unbind),
+        (
+            "not deleted by its maker",
+            made_by("p"),
+            owner("1"),
+            claim("1", json!({ "volumeName": "w" })),
+            VolumeStep::Unbind,
+        ),
+        (
+            "made in vain",
+            made_by("p"),
+            deleted(owner("1")),
+            claim("1", json!({ "volumeName": "w" })),
+            VolumeStep::Release,
+        ),
     ] {
         assert_eq!(volume(&given(metadata, spec).0, claim.as_ref()), expected, "{case}");
     }
@@ -80,14 +92,14 @@ fn policies() {
     ] {
         let (volume, live) = given(metadata, spec.clone());
         let text = match fate(&volume, &live) {
-            Fate::Left => None,
-            Fate::Failed(note) => Some(note.text),
-            Fate::Recycled => Some("recycled".into()),
+            ReclaimAction::Left => None,
+            ReclaimAction::Failed(note) => Some(note.text),
+            ReclaimAction::Recycled => Some("recycled".into()),
         };
         assert_eq!(text.as_deref(), expected, "{spec}");
     }
     let (volume, live) = given(plain(), spec("Recycle", "nfs", nfs()));
-    assert_eq!(fate(&volume, &live), Fate::Recycled);
+    assert_eq!(fate(&volume, &live), ReclaimAction::Recycled);
 }
 
 #[test]

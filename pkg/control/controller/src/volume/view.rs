@@ -5,19 +5,19 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Change, ObjectKey, Store};
-use volume_binding::{Claim, Volume, Volumes, is_older};
+use client::{ObjectChange, ObjectKey, Store};
+use volume_binding::{Claim, Volume, VolumeIndex, is_older};
 
 #[derive(Default)]
-pub struct View {
-    pub volumes: Volumes,
+pub struct VolumeCache {
+    pub volumes: VolumeIndex,
     /// Claims that were written but have not come back through the cache.
     written: HashMap<ObjectKey, Arc<Claim>>,
     /// Claims that wait for a volume.
     pub pending: HashSet<ObjectKey>,
 }
 
-impl View {
+impl VolumeCache {
     /// Sets the initial volumes.
     pub fn know(&mut self, volumes: Vec<Arc<Volume>>) {
         volumes.into_iter().for_each(|volume| self.volumes.set(volume));
@@ -27,7 +27,7 @@ impl View {
         self.written.get(key).cloned().or_else(|| store.get_key(key))
     }
 
-    pub fn see_claim(&mut self, change: &Change<Claim>) {
+    pub fn see_claim(&mut self, change: &ObjectChange<Claim>) {
         let written = self.written.get(&change.key);
         let is_behind =
             |new: &Claim| written.is_some_and(|written| is_older(&new.resource_version, &written.resource_version));
@@ -54,7 +54,7 @@ impl View {
     }
 
     /// Returns false if the known version is as new; the volume may have been reserved for a claim since.
-    pub fn see_volume(&mut self, change: &Change<Volume>) -> bool {
+    pub fn see_volume(&mut self, change: &ObjectChange<Volume>) -> bool {
         let Some(new) = &change.new else { return self.volumes.remove(&change.key.name).is_some() };
         let known = self.volumes.get(&new.name).filter(|known| known.uid == new.uid);
         let is_news = known.is_none_or(|known| is_older(&known.resource_version, &new.resource_version));

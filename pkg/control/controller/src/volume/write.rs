@@ -11,7 +11,7 @@ use volume_binding::{
     BIND_COMPLETED, BOUND_BY_CONTROLLER, Claim, ClaimPhase, PROVISIONER, PROVISIONER_BETA, Volume, VolumePhase,
 };
 
-use super::binder::Binder;
+use super::binder::VolumeBinder;
 use crate::skeleton::{Error, live};
 
 /// The claim's capacity while its file system is still smaller than its volume.
@@ -21,7 +21,7 @@ fn slim<S: DeserializeOwned>(object: &impl Serialize) -> Result<S, Error> {
     Ok(serde_json::from_str(&serde_json::to_string(object)?)?)
 }
 
-impl Binder {
+impl VolumeBinder {
     pub fn volumes_api(&self) -> Api<PersistentVolume> {
         Api::all(self.context.client.clone())
     }

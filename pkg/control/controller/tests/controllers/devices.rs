@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use apimachinery::UserInfo;
-use client::election::Timings;
+use client::election::ElectionTimings;
 use component_base::Shutdown;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ async fn cluster() -> (Api, Shutdown) {
     let scheduler = scheduler::Config {
         client: client_of(&api, UserInfo::new("system:kube-scheduler", []), &Nodes::default(), &Faults::default()),
         identity: "test".to_owned(),
-        timings: Timings::default(),
+        timings: ElectionTimings::default(),
         configuration: Arc::default(),
     };
     shutdown.spawn(scheduler::run(scheduler, shutdown.clone()));

@@ -1,7 +1,7 @@
 //! Permits, with a real API server. The tests write what kubelets would.
 
 use failover::choice::ANNOTATION;
-use failover::permit::{INHERITED_FROM, Means, RECORD, Record, State};
+use failover::permit::{FencingMethod, INHERITED_FROM, PermitRecord, PermitState, RECORD};
 use serde_json::{Value, json};
 
 use crate::running::support::Api;
@@ -58,14 +58,14 @@ async fn pods_follow_the_nearest_annotation() {
 }
 
 /// A Ready node with these pods, of which the record lists the first. Each has a disk of its own name.
-async fn node_with(api: &Api, pods: &[&str]) -> Record {
+async fn node_with(api: &Api, pods: &[&str]) -> PermitRecord {
     api.post("/api/v1/nodes", &json!({ "metadata": { "name": "a" } })).await.expect(201);
     let in_use: Vec<String> = pods.iter().map(|name| disk(name)).collect();
     let status = json!({ "nodeInfo": { "bootID": "boot" }, "volumesInUse": in_use });
     api.merge(&format!("{NODE}/status"), &json!({ "status": status })).await.expect(200);
     set_ready(api, "True").await;
     until(api, &format!("{NAMESPACE}/serviceaccounts/default"), |code, _| (code == 200).then_some(())).await;
-    let mut record = Record::new("id".into(), "boot".into(), 15);
+    let mut record = PermitRecord::new("id".into(), "boot".into(), 15);
     for name in pods {
         let volume = json!({ "name": "data", "awsElasticBlockStore": { "volumeID": name } });
         let containers =
@@ -74,7 +74,7 @@ async fn node_with(api: &Api, pods: &[&str]) -> Record {
         let metadata = json!({ "name": name, "annotations": { ANNOTATION: "permit" } });
         let pod = api.post(PODS, &json!({ "metadata": metadata, "spec": spec })).await.expect(201);
         if record.is_empty() {
-            record.pods.insert(pod["metadata"]["uid"].as_str().unwrap().to_owned(), Means::Watchdog);
+            record.pods.insert(pod["metadata"]["uid"].as_str().unwrap().to_owned(), FencingMethod::Watchdog);
         }
     }
     set_record(api, &record).await;
@@ -90,13 +90,13 @@ async fn set_ready(api: &Api, status: &str) {
     api.merge(&format!("{NODE}/status"), &patch).await.expect(200);
 }
 
-async fn set_record(api: &Api, record: &Record) {
+async fn set_record(api: &Api, record: &PermitRecord) {
     api.merge(NODE, &json!({ "metadata": { "annotations": { RECORD: json!(record).to_string() } } })).await.expect(200);
 }
 
-async fn until_state(api: &Api, is_it: impl Fn(Option<State>) -> bool) -> Value {
+async fn until_state(api: &Api, is_it: impl Fn(Option<PermitState>) -> bool) -> Value {
     until(api, NODE, |_, node| {
-        let record = Record::of(&serde_json::from_value(node["metadata"].clone()).unwrap());
+        let record = PermitRecord::of(&serde_json::from_value(node["metadata"].clone()).unwrap());
         is_it(record.map(|record| record.state)).then(|| node.clone())
     })
     .await
@@ -107,9 +107,9 @@ async fn a_node_that_returns_in_time_keeps_its_pods() {
     let (api, shutdown) = start().await;
     node_with(&api, &["vol-1"]).await;
     set_ready(&api, "False").await;
-    until_state(&api, |state| matches!(state, Some(State::Revoked(_)))).await;
+    until_state(&api, |state| matches!(state, Some(PermitState::Revoked(_)))).await;
     set_ready(&api, "True").await;
-    until_state(&api, |state| state == Some(State::Granted)).await;
+    until_state(&api, |state| state == Some(PermitState::Granted)).await;
     assert!(api.get(&format!("{PODS}/vol-1")).await.expect(200)["metadata"]["deletionTimestamp"].is_null());
     shutdown.trigger();
 }
@@ -125,10 +125,10 @@ async fn a_deployment_replaces_a_pod_with_a_permit_only_when_it_has_ended() {
     let pod = format!("{PODS}/{}", metadata["name"].as_str().unwrap());
     let binding = json!({ "metadata": { "name": metadata["name"] }, "target": { "name": "a" } });
     api.post(&format!("{pod}/binding"), &binding).await.expect(201);
-    record.pods.insert(metadata["uid"].as_str().unwrap().to_owned(), Means::Network);
+    record.pods.insert(metadata["uid"].as_str().unwrap().to_owned(), FencingMethod::Network);
     // The controllers have seen the record when they change it.
-    set_record(&api, &Record { state: State::Revoked("earlier".into()), ..record }).await;
-    until_state(&api, |state| state == Some(State::Granted)).await;
+    set_record(&api, &PermitRecord { state: PermitState::Revoked("earlier".into()), ..record }).await;
+    until_state(&api, |state| state == Some(PermitState::Granted)).await;
 
     api.delete(&pod).await.expect(200);
     until(&api, &web, |_, deployment| (deployment["status"]["terminatingReplicas"] == 1).then_some(())).await;
@@ -144,7 +144,7 @@ async fn only_listed_pods_are_deleted_and_lose_their_volumes() {
     let record = node_with(&api, &["vol-1", "vol-2"]).await;
     // The controllers know the pods when they have attached their disks.
     until(&api, "/apis/storage.k8s.io/v1/volumeattachments", |_, list| list["items"].get(1).map(drop)).await;
-    set_record(&api, &Record { state: State::Fenced, ..record }).await;
+    set_record(&api, &PermitRecord { state: PermitState::Fenced, ..record }).await;
     let node = until_state(&api, |state| state.is_none()).await;
     assert_eq!(node["status"]["volumesInUse"], json!([disk("vol-2")]));
     assert_eq!(api.get(&format!("{PODS}/vol-1")).await.code, 404);

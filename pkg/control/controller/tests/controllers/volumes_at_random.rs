@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use apimachinery::UserInfo;
 use apimachinery::quantity::Quantity;
-use client::election::Timings;
+use client::election::ElectionTimings;
 use controller::LocalStorage;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -322,7 +322,7 @@ async fn nobody_loses_data_and_no_two_share_them() {
     let scheduler = scheduler::Config {
         client: client_of(&api, UserInfo::new("system:kube-scheduler", []), &nodes, &Faults::default()),
         identity: "test".to_owned(),
-        timings: Timings::default(),
+        timings: ElectionTimings::default(),
         configuration: Arc::default(),
     };
     shutdown.spawn(scheduler::run(scheduler, shutdown.clone()));

@@ -19,10 +19,10 @@ fn read<T: serde::de::DeserializeOwned>(value: Value) -> Arc<T> {
 /// Slices, claims and classes, and what is in use.
 #[derive(Default)]
 struct World {
-    inventory: Inventory,
-    usage: Usage,
+    inventory: DeviceInventory,
+    usage: DeviceUsage,
     classes: HashMap<String, Arc<DeviceClass>>,
-    expressions: Expressions,
+    expressions: SelectorCache,
 }
 
 impl World {
@@ -61,11 +61,12 @@ impl World {
 
     fn allocate_on(&self, node: &str, claims: &[Value]) -> Result<Vec<AllocationResult>, String> {
         let class = |name: &str| self.classes.get(name).cloned();
-        let plan = Plan::new(claims.iter().map(claim).collect(), class, &self.expressions)
+        let plan = AllocationPlan::new(claims.iter().map(claim).collect(), class, &self.expressions)
             .map_err(|error| error.to_string())?;
         let labels = BTreeMap::from([("zone".to_owned(), format!("zone-of-{node}"))]);
         let node = Node { name: node, labels: &labels };
-        plan.allocate(&self.inventory, &self.usage, node, &mut Steps(10_000)).map_err(|failure| failure.to_string())
+        plan.allocate(&self.inventory, &self.usage, node, &mut SearchBudget(10_000))
+            .map_err(|failure| failure.to_string())
     }
 
     /// The chosen devices as `request=pool/device`, with a `|` between claims.

@@ -5,12 +5,12 @@ use k8s_openapi::api::core::v1::{
     NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PreferredSchedulingTerm,
 };
 
-use super::fields::{Fields, label_name};
+use super::fields::{ConfigFields, label_name};
 
 const OPERATORS: [&str; 6] = ["In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt"];
 
 /// Reads the node affinity in the field `name`.
-pub fn read(fields: &mut Fields<'_>, name: &'static str) -> Option<NodeAffinity> {
+pub fn read(fields: &mut ConfigFields<'_>, name: &'static str) -> Option<NodeAffinity> {
     let mut affinity = fields.object(name)?;
     let required = affinity.object("requiredDuringSchedulingIgnoredDuringExecution").map(|mut selector| {
         let node_selector_terms: Vec<_> = selector.objects("nodeSelectorTerms").iter_mut().map(read_term).collect();
@@ -36,7 +36,7 @@ pub fn read(fields: &mut Fields<'_>, name: &'static str) -> Option<NodeAffinity>
     })
 }
 
-fn read_term(term: &mut Fields<'_>) -> NodeSelectorTerm {
+fn read_term(term: &mut ConfigFields<'_>) -> NodeSelectorTerm {
     let expressions =
         term.objects("matchExpressions").into_iter().map(|mut one| read_requirement(&mut one, &OPERATORS));
     let match_expressions = Some(expressions.collect());
@@ -50,7 +50,7 @@ fn read_term(term: &mut Fields<'_>) -> NodeSelectorTerm {
     NodeSelectorTerm { match_expressions, match_fields: Some(fields.collect()) }
 }
 
-fn read_requirement(fields: &mut Fields<'_>, operators: &[&str]) -> NodeSelectorRequirement {
+fn read_requirement(fields: &mut ConfigFields<'_>, operators: &[&str]) -> NodeSelectorRequirement {
     let key = fields.required("key");
     let operator = fields.required("operator");
     label_name(fields, &fields.path("key"), key);

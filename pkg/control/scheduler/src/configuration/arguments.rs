@@ -6,7 +6,7 @@ use apimachinery::field::Error;
 use apimachinery::validation::is_qualified_name;
 use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 
-use super::fields::{Fields, label_name};
+use super::fields::{ConfigFields, label_name};
 use super::plugins::{PLUGINS, unknown};
 use super::{API_VERSION, affinity};
 
@@ -19,31 +19,31 @@ const FILTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The arguments of all plugins of a profile. The defaults are upstream's.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Arguments {
-    pub fit: Fit,
-    pub balance: Balance,
-    pub spread: Spread,
+pub struct PluginArguments {
+    pub fit: NodeResourcesFitArgs,
+    pub balance: BalancedAllocationArgs,
+    pub spread: TopologySpreadArgs,
     pub inter_pod: InterPod,
     /// Applies to all pods, in addition to their own.
     pub added_affinity: Option<NodeAffinity>,
     pub volumes: VolumeBinding,
     pub devices: DynamicResources,
-    pub preemption: Preemption,
+    pub preemption: PreemptionArgs,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Fit {
+pub struct NodeResourcesFitArgs {
     /// Resources that are not checked: by name, and by the part of the name before the slash.
     pub ignored_resources: Vec<String>,
     pub ignored_groups: Vec<String>,
-    pub strategy: Strategy,
+    pub strategy: ScoringStrategy,
     /// Resources, with their weights.
-    pub resources: Resources,
+    pub resources: WeightedResources,
 }
 
 /// Which nodes are preferred.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Strategy {
+pub enum ScoringStrategy {
     #[default]
     LeastAllocated,
     MostAllocated,
@@ -53,22 +53,22 @@ pub enum Strategy {
 
 /// Names of resources, with their weights.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Resources(pub Vec<(String, i64)>);
+pub struct WeightedResources(pub Vec<(String, i64)>);
 
-impl Default for Resources {
+impl Default for WeightedResources {
     fn default() -> Self {
         Self(vec![("cpu".to_owned(), 1), ("memory".to_owned(), 1)])
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Balance {
-    pub resources: Resources,
+pub struct BalancedAllocationArgs {
+    pub resources: WeightedResources,
 }
 
 /// The constraints of pods without their own.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Spread {
+pub enum TopologySpreadArgs {
     /// Prefers to spread the pods of a controller over hosts and zones.
     #[default]
     System,
@@ -115,20 +115,20 @@ impl Default for DynamicResources {
 
 /// How many nodes are compared before one is chosen for preemption.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Preemption {
+pub struct PreemptionArgs {
     pub candidates_percentage: usize,
     pub candidates_absolute: usize,
 }
 
-impl Default for Preemption {
+impl Default for PreemptionArgs {
     fn default() -> Self {
         Self { candidates_percentage: 10, candidates_absolute: 100 }
     }
 }
 
-impl Arguments {
+impl PluginArguments {
     /// Reads the field `pluginConfig` of a profile.
-    pub fn read(profile: &mut Fields<'_>) -> Self {
+    pub fn read(profile: &mut ConfigFields<'_>) -> Self {
         let mut arguments = Self::default();
         let mut seen = Vec::new();
         for mut plugin in profile.objects("pluginConfig") {
@@ -154,23 +154,23 @@ impl Arguments {
         arguments
     }
 
-    fn read_one(&mut self, name: &str, fields: &mut Fields<'_>) {
+    fn read_one(&mut self, name: &str, fields: &mut ConfigFields<'_>) {
         match name {
-            "NodeResourcesFit" => self.fit = Fit::read(fields),
-            "NodeResourcesBalancedAllocation" => self.balance = Balance::read(fields),
-            "PodTopologySpread" => self.spread = Spread::read(fields),
+            "NodeResourcesFit" => self.fit = NodeResourcesFitArgs::read(fields),
+            "NodeResourcesBalancedAllocation" => self.balance = BalancedAllocationArgs::read(fields),
+            "PodTopologySpread" => self.spread = TopologySpreadArgs::read(fields),
             "InterPodAffinity" => self.inter_pod = InterPod::read(fields),
             "NodeAffinity" => self.added_affinity = affinity::read(fields, "addedAffinity"),
             "VolumeBinding" => self.volumes = VolumeBinding::read(fields),
             "DynamicResources" => self.devices = DynamicResources::read(fields),
-            "DefaultPreemption" => self.preemption = Preemption::read(fields),
+            "DefaultPreemption" => self.preemption = PreemptionArgs::read(fields),
             _ => {}
         }
     }
 }
 
-impl Fit {
-    fn read(fields: &mut Fields<'_>) -> Self {
+impl NodeResourcesFitArgs {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let mut names = |field| -> Vec<String> {
             let texts = fields.texts(field);
             texts
@@ -194,10 +194,10 @@ impl Fit {
         let shape = scoring.object("requestedToCapacityRatio").map(|mut ratio| read_shape(&mut ratio));
         let ratio = scoring.path("requestedToCapacityRatio");
         let strategy = match (kind, shape) {
-            (Some("RequestedToCapacityRatio"), Some(shape)) => Strategy::RequestedToCapacityRatio(shape),
+            (Some("RequestedToCapacityRatio"), Some(shape)) => ScoringStrategy::RequestedToCapacityRatio(shape),
             (Some("RequestedToCapacityRatio"), None) => {
                 scoring.fault(Error::required(&ratio, "must be specified when type is RequestedToCapacityRatio"));
-                Strategy::default()
+                ScoringStrategy::default()
             }
             (kind, shape) => {
                 if shape.is_some() {
@@ -206,15 +206,19 @@ impl Fit {
                 if kind.is_none() && scoring.value("type").is_none() {
                     scoring.fault(Error::required(&scoring.path("type"), ""));
                 }
-                if kind == Some("MostAllocated") { Strategy::MostAllocated } else { Strategy::LeastAllocated }
+                if kind == Some("MostAllocated") {
+                    ScoringStrategy::MostAllocated
+                } else {
+                    ScoringStrategy::LeastAllocated
+                }
             }
         };
-        Self { strategy, resources: Resources::read(&mut scoring, 100), ..defaults }
+        Self { strategy, resources: WeightedResources::read(&mut scoring, 100), ..defaults }
     }
 }
 
 /// Reads points of a line: the score of each utilization.
-fn read_shape(fields: &mut Fields<'_>) -> Vec<(i64, i64)> {
+fn read_shape(fields: &mut ConfigFields<'_>) -> Vec<(i64, i64)> {
     let mut shape: Vec<(i64, i64)> = Vec::new();
     for mut point in fields.objects("shape") {
         let utilization = point.integer("utilization", 0..=UTILIZATION_MAX).unwrap_or(0);
@@ -231,8 +235,8 @@ fn read_shape(fields: &mut Fields<'_>) -> Vec<(i64, i64)> {
     shape
 }
 
-impl Resources {
-    fn read(fields: &mut Fields<'_>, weight_max: i64) -> Self {
+impl WeightedResources {
+    fn read(fields: &mut ConfigFields<'_>, weight_max: i64) -> Self {
         let mut resources: Vec<(String, i64)> = Vec::new();
         for mut resource in fields.objects("resources") {
             let name = resource.required("name");
@@ -247,14 +251,14 @@ impl Resources {
     }
 }
 
-impl Balance {
-    fn read(fields: &mut Fields<'_>) -> Self {
-        Self { resources: Resources::read(fields, 1) }
+impl BalancedAllocationArgs {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
+        Self { resources: WeightedResources::read(fields, 1) }
     }
 }
 
-impl Spread {
-    fn read(fields: &mut Fields<'_>) -> Self {
+impl TopologySpreadArgs {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let kind = fields.choice("defaultingType", &["System", "List"]).unwrap_or("System");
         let constraints: Vec<_> = fields.objects("defaultConstraints").iter_mut().map(read_constraint).collect();
         for (index, one) in constraints.iter().enumerate() {
@@ -277,7 +281,7 @@ impl Spread {
     }
 }
 
-fn read_constraint(fields: &mut Fields<'_>) -> TopologySpreadConstraint {
+fn read_constraint(fields: &mut ConfigFields<'_>) -> TopologySpreadConstraint {
     let int32 = |number: i64| i32::try_from(number).unwrap_or(i32::MAX);
     let selector = fields.path("labelSelector");
     for field in ["labelSelector", "matchLabelKeys"] {
@@ -312,7 +316,7 @@ fn read_constraint(fields: &mut Fields<'_>) -> TopologySpreadConstraint {
 }
 
 impl InterPod {
-    fn read(fields: &mut Fields<'_>) -> Self {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let defaults = Self::default();
         Self {
             hard_weight: fields.integer("hardPodAffinityWeight", 0..=100).unwrap_or(defaults.hard_weight),
@@ -322,7 +326,7 @@ impl InterPod {
 }
 
 impl VolumeBinding {
-    fn read(fields: &mut Fields<'_>) -> Self {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let seconds = fields.integer("bindTimeoutSeconds", 0..=u32::MAX.into());
         let timeout = seconds.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
         Self { timeout: timeout.unwrap_or(Self::default().timeout) }
@@ -330,7 +334,7 @@ impl VolumeBinding {
 }
 
 impl DynamicResources {
-    fn read(fields: &mut Fields<'_>) -> Self {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         // Our search for devices has a limit of steps instead.
         if fields.duration("filterTimeout").is_some_and(|timeout| timeout != FILTER_TIMEOUT) {
             fields.fault(Error::forbidden(&fields.path("filterTimeout"), "has no effect in Coracle; remove it"));
@@ -339,8 +343,8 @@ impl DynamicResources {
     }
 }
 
-impl Preemption {
-    fn read(fields: &mut Fields<'_>) -> Self {
+impl PreemptionArgs {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let defaults = Self::default();
         let number = |value: i64| usize::try_from(value).unwrap_or(0);
         let percentage = fields.integer("minCandidateNodesPercentage", 0..=100).map(number);

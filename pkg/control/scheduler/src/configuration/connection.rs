@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use apimachinery::field::Error;
-use client::election::Timings;
+use client::election::ElectionTimings;
 
-use super::fields::Fields;
+use super::fields::ConfigFields;
 
 /// The Lease of the process that schedules.
 #[derive(Clone, Debug)]
@@ -14,7 +14,7 @@ pub struct LeaderElection {
     /// Without an election, this process schedules at once.
     pub elects: bool,
     /// `None` if the file has no timings of its own.
-    pub timings: Option<Timings>,
+    pub timings: Option<ElectionTimings>,
     pub namespace: String,
     pub name: String,
 }
@@ -26,7 +26,7 @@ impl Default for LeaderElection {
 }
 
 impl LeaderElection {
-    pub fn read(configuration: &mut Fields<'_>) -> Self {
+    pub fn read(configuration: &mut ConfigFields<'_>) -> Self {
         let defaults = Self::default();
         let Some(mut fields) = configuration.object("leaderElection") else { return defaults };
         fields.choice("resourceLock", &["leases"]);
@@ -41,15 +41,15 @@ impl LeaderElection {
     }
 }
 
-fn read_timings(fields: &mut Fields<'_>) -> Option<Timings> {
-    let defaults = Timings::default();
+fn read_timings(fields: &mut ConfigFields<'_>) -> Option<ElectionTimings> {
+    let defaults = ElectionTimings::default();
     let given = [fields.duration("leaseDuration"), fields.duration("renewDeadline"), fields.duration("retryPeriod")];
     if given.iter().all(Option::is_none) {
         return None;
     }
     // 0 stands for the default.
     let [lease, renew, retry] = given.map(|duration| duration.filter(|duration| !duration.is_zero()));
-    let timings = Timings {
+    let timings = ElectionTimings {
         lease_duration: lease.unwrap_or(defaults.lease_duration),
         renew_deadline: renew.unwrap_or(defaults.renew_deadline),
         retry_period: retry.unwrap_or(defaults.retry_period),
@@ -87,7 +87,7 @@ const QPS: f64 = 50.0;
 const BURST: u32 = 100;
 
 impl ClientConnection {
-    pub fn read(configuration: &mut Fields<'_>) -> Self {
+    pub fn read(configuration: &mut ConfigFields<'_>) -> Self {
         let Some(mut fields) = configuration.object("clientConnection") else { return Self::default() };
         // Requests and answers are JSON, which is no visible difference to upstream's default.
         for name in ["contentType", "acceptContentTypes"] {

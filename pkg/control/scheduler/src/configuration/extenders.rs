@@ -6,14 +6,14 @@ use apimachinery::field::Error;
 use apimachinery::validation::is_qualified_name;
 use http::Uri;
 
-use super::fields::Fields;
-use super::tls::Tls;
+use super::fields::ConfigFields;
+use super::tls::ExtenderTls;
 
 /// Upstream's default.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
-pub struct Extender {
+pub struct ExtenderConfig {
     /// The start of every URL, without a slash at its end.
     pub url: String,
     /// What follows the URL for each question; empty if the extender does not answer it.
@@ -30,12 +30,12 @@ pub struct Extender {
     pub managed_resources: Vec<String>,
     /// Decisions go on without the extender if it fails.
     pub is_ignorable: bool,
-    pub tls: Tls,
+    pub tls: ExtenderTls,
 }
 
 /// The extenders, and the resources that only they check.
-pub fn read(configuration: &mut Fields<'_>) -> (Vec<Extender>, Vec<String>) {
-    let mut extenders = Vec::<Extender>::new();
+pub fn read(configuration: &mut ConfigFields<'_>) -> (Vec<ExtenderConfig>, Vec<String>) {
+    let mut extenders = Vec::<ExtenderConfig>::new();
     let mut unchecked = Vec::new();
     for mut fields in configuration.objects("extenders") {
         let Some(extender) = read_one(&mut fields, &mut unchecked) else { continue };
@@ -51,7 +51,7 @@ pub fn read(configuration: &mut Fields<'_>) -> (Vec<Extender>, Vec<String>) {
     (extenders, unchecked)
 }
 
-fn read_one(fields: &mut Fields<'_>, unchecked: &mut Vec<String>) -> Option<Extender> {
+fn read_one(fields: &mut ConfigFields<'_>, unchecked: &mut Vec<String>) -> Option<ExtenderConfig> {
     let url = fields.required("urlPrefix").trim_end_matches('/');
     let is_https = check_url(fields, url);
     let mut verb = |name| fields.text(name).unwrap_or_default().trim_start_matches('/').to_owned();
@@ -76,7 +76,7 @@ fn read_one(fields: &mut Fields<'_>, unchecked: &mut Vec<String>) -> Option<Exte
         }
         managed_resources.push(name.to_owned());
     }
-    Some(Extender {
+    Some(ExtenderConfig {
         url: url.to_owned(),
         filter_verb,
         prioritize_verb,
@@ -87,12 +87,12 @@ fn read_one(fields: &mut Fields<'_>, unchecked: &mut Vec<String>) -> Option<Exte
         is_node_cache_capable: fields.flag("nodeCacheCapable").unwrap_or(false),
         managed_resources,
         is_ignorable: fields.flag("ignorable").unwrap_or(false),
-        tls: Tls::read(fields, is_https)?,
+        tls: ExtenderTls::read(fields, is_https)?,
     })
 }
 
 /// Whether the URL uses HTTPS. `enableHTTPS` must agree.
-fn check_url(fields: &mut Fields<'_>, url: &str) -> bool {
+fn check_url(fields: &mut ConfigFields<'_>, url: &str) -> bool {
     let parsed: Option<Uri> = url.parse().ok();
     let scheme = parsed.as_ref().filter(|uri| uri.host().is_some()).and_then(Uri::scheme_str);
     if !url.is_empty() && !matches!(scheme, Some("http" | "https")) {

@@ -12,9 +12,9 @@ use serde_json::{Map, Value};
 
 /// The faults found so far.
 #[derive(Default)]
-pub struct Faults(RefCell<ErrorList>);
+pub struct ConfigFaults(RefCell<ErrorList>);
 
-impl Faults {
+impl ConfigFaults {
     pub fn add(&self, error: Error) {
         self.0.borrow_mut().push(error);
     }
@@ -25,14 +25,14 @@ impl Faults {
 }
 
 /// A map of the file. Fields that nobody has asked for when it is dropped are unknown, and thus faults.
-pub struct Fields<'a> {
+pub struct ConfigFields<'a> {
     map: Option<&'a Map<String, Value>>,
     path: Path,
     asked: Vec<&'static str>,
-    faults: &'a Faults,
+    faults: &'a ConfigFaults,
 }
 
-impl Drop for Fields<'_> {
+impl Drop for ConfigFields<'_> {
     fn drop(&mut self) {
         for name in self.map.into_iter().flat_map(Map::keys).filter(|name| !self.asked.contains(&name.as_str())) {
             self.faults.add(Error::forbidden(&self.path.child(name), "unknown field"));
@@ -40,9 +40,9 @@ impl Drop for Fields<'_> {
     }
 }
 
-impl<'a> Fields<'a> {
+impl<'a> ConfigFields<'a> {
     /// A value other than a map is a fault, and has no fields.
-    pub fn new(value: &'a Value, path: Path, faults: &'a Faults) -> Self {
+    pub fn new(value: &'a Value, path: Path, faults: &'a ConfigFaults) -> Self {
         let fields = Self { map: value.as_object(), path, asked: Vec::new(), faults };
         if fields.map.is_none() && !value.is_null() {
             fields.wrong_type(&fields.path, value, "a map");
@@ -129,9 +129,9 @@ impl<'a> Fields<'a> {
         nanos.map(Duration::from_nanos)
     }
 
-    pub fn object(&mut self, name: &'static str) -> Option<Fields<'a>> {
+    pub fn object(&mut self, name: &'static str) -> Option<ConfigFields<'a>> {
         let value = self.value(name)?;
-        Some(Fields::new(value, self.path(name), self.faults))
+        Some(ConfigFields::new(value, self.path(name), self.faults))
     }
 
     /// The elements of a list, with their paths.
@@ -142,8 +142,8 @@ impl<'a> Fields<'a> {
     }
 
     /// The maps of a list.
-    pub fn objects(&mut self, name: &'static str) -> Vec<Fields<'a>> {
-        self.items(name).into_iter().map(|(value, path)| Fields::new(value, path, self.faults)).collect()
+    pub fn objects(&mut self, name: &'static str) -> Vec<ConfigFields<'a>> {
+        self.items(name).into_iter().map(|(value, path)| ConfigFields::new(value, path, self.faults)).collect()
     }
 
     /// The strings of a list, with their paths.
@@ -173,7 +173,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Reports a name that cannot be a label's.
-pub fn label_name(fields: &Fields<'_>, path: &Path, name: &str) {
+pub fn label_name(fields: &ConfigFields<'_>, path: &Path, name: &str) {
     let faults = if name.is_empty() { Vec::new() } else { is_qualified_name(name) };
     faults.into_iter().for_each(|fault| fields.fault(Error::invalid(path, name, fault)));
 }

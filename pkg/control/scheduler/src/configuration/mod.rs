@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use apimachinery::decode::decode_yaml_file;
 use apimachinery::field::{Error, Path};
-pub use arguments::Arguments;
+pub use arguments::PluginArguments;
 pub use connection::{ClientConnection, LeaderElection, RateLimit};
-pub use extenders::Extender;
-use fields::{Faults, Fields};
+pub use extenders::ExtenderConfig;
+use fields::{ConfigFaults, ConfigFields};
 
-pub use tls::Tls;
+pub use tls::ExtenderTls;
 
 use crate::types::DEFAULT_SCHEDULER;
 
@@ -36,19 +36,19 @@ const PARALLELISM: i64 = 16;
 pub struct Configuration {
     pub leader_election: LeaderElection,
     pub client_connection: ClientConnection,
-    pub backoff: Backoff,
+    pub backoff: PodBackoff,
     pub profiles: Vec<ProfileSettings>,
-    pub extenders: Vec<Extender>,
+    pub extenders: Vec<ExtenderConfig>,
 }
 
 /// The wait before a pod is tried again: it doubles with each failure, from the first to the last value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backoff {
+pub struct PodBackoff {
     pub initial: Duration,
     pub max: Duration,
 }
 
-impl Default for Backoff {
+impl Default for PodBackoff {
     fn default() -> Self {
         Self { initial: Duration::from_secs(1), max: Duration::from_secs(10) }
     }
@@ -60,8 +60,8 @@ pub struct ProfileSettings {
     pub scheduler_name: String,
     /// The share of nodes that is examined in a large cluster; `None` lets it shrink as the cluster grows.
     pub percentage_of_nodes_to_score: Option<usize>,
-    pub plugins: plugins::Enabled,
-    pub arguments: Arguments,
+    pub plugins: plugins::EnabledPlugins,
+    pub arguments: PluginArguments,
 }
 
 impl Default for ProfileSettings {
@@ -69,8 +69,8 @@ impl Default for ProfileSettings {
         Self {
             scheduler_name: DEFAULT_SCHEDULER.to_owned(),
             percentage_of_nodes_to_score: None,
-            plugins: plugins::Enabled::default(),
-            arguments: Arguments::default(),
+            plugins: plugins::EnabledPlugins::default(),
+            arguments: PluginArguments::default(),
         }
     }
 }
@@ -80,7 +80,7 @@ impl Default for Configuration {
         Self {
             leader_election: LeaderElection::default(),
             client_connection: ClientConnection::default(),
-            backoff: Backoff::default(),
+            backoff: PodBackoff::default(),
             profiles: vec![ProfileSettings::default()],
             extenders: Vec::new(),
         }
@@ -90,7 +90,7 @@ impl Default for Configuration {
 /// All faults of a file, one a line.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("\n"))]
-pub struct Invalid(Vec<String>);
+pub struct InvalidConfiguration(Vec<String>);
 
 impl Configuration {
     /// Reads a file, YAML or JSON.
@@ -98,25 +98,26 @@ impl Configuration {
     /// # Errors
     ///
     /// Reports every fault.
-    pub fn read(bytes: &[u8]) -> Result<Self, Invalid> {
-        let decoded = decode_yaml_file(bytes).map_err(|error| Invalid(vec![error.message().to_owned()]))?;
+    pub fn read(bytes: &[u8]) -> Result<Self, InvalidConfiguration> {
+        let decoded =
+            decode_yaml_file(bytes).map_err(|error| InvalidConfiguration(vec![error.message().to_owned()]))?;
         if !decoded.object.is_object() {
-            return Err(Invalid(vec![format!("not a {KIND}")]));
+            return Err(InvalidConfiguration(vec![format!("not a {KIND}")]));
         }
-        let faults = Faults::default();
+        let faults = ConfigFaults::default();
         for path in &decoded.duplicates {
             faults.add(Error::forbidden(&Path::new(path), "given more than once"));
         }
-        let configuration = Self::read_fields(&mut Fields::new(&decoded.object, Path::default(), &faults));
+        let configuration = Self::read_fields(&mut ConfigFields::new(&decoded.object, Path::default(), &faults));
         let faults = faults.into_list();
         if faults.is_empty() {
             Ok(configuration)
         } else {
-            Err(Invalid(faults.iter().map(ToString::to_string).collect()))
+            Err(InvalidConfiguration(faults.iter().map(ToString::to_string).collect()))
         }
     }
 
-    fn read_fields(fields: &mut Fields<'_>) -> Self {
+    fn read_fields(fields: &mut ConfigFields<'_>) -> Self {
         for (name, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
             if fields.required(name) != wanted && fields.value(name).is_some() {
                 fields.choice(name, &[wanted]);
@@ -136,7 +137,7 @@ impl Configuration {
         Self {
             leader_election: LeaderElection::read(fields),
             client_connection: ClientConnection::read(fields),
-            backoff: Backoff::read(fields),
+            backoff: PodBackoff::read(fields),
             profiles,
             extenders,
         }
@@ -144,14 +145,14 @@ impl Configuration {
 }
 
 /// Refuses every other value than upstream's default.
-fn only_default(fields: &mut Fields<'_>, name: &'static str, default: i64) {
+fn only_default(fields: &mut ConfigFields<'_>, name: &'static str, default: i64) {
     if fields.integer(name, 1..=i32::MAX.into()).is_some_and(|value| value != default) {
         fields.fault(Error::forbidden(&fields.path(name), "has no effect in Coracle; remove it"));
     }
 }
 
-impl Backoff {
-    fn read(fields: &mut Fields<'_>) -> Self {
+impl PodBackoff {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let defaults = Self::default();
         let mut seconds = |name| {
             let seconds = fields.integer(name, 1..=u32::MAX.into());
@@ -168,8 +169,8 @@ impl Backoff {
     }
 }
 
-fn read_profiles(fields: &mut Fields<'_>) -> Vec<ProfileSettings> {
-    let percentage = |fields: &mut Fields<'_>| {
+fn read_profiles(fields: &mut ConfigFields<'_>) -> Vec<ProfileSettings> {
+    let percentage = |fields: &mut ConfigFields<'_>| {
         let percentage = fields.integer("percentageOfNodesToScore", 0..=100);
         percentage.and_then(|percentage| usize::try_from(percentage).ok())
     };
@@ -188,8 +189,8 @@ fn read_profiles(fields: &mut Fields<'_>) -> Vec<ProfileSettings> {
             scheduler_name: name.to_owned(),
             // 0 stands for the default.
             percentage_of_nodes_to_score: percentage(&mut profile).or(general).filter(|percentage| *percentage > 0),
-            plugins: plugins::Enabled::read(&mut profile),
-            arguments: Arguments::read(&mut profile),
+            plugins: plugins::EnabledPlugins::read(&mut profile),
+            arguments: PluginArguments::read(&mut profile),
         });
     }
     if profiles.is_empty() {

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 
 use apimachinery::field::{Error, Path};
 
-use super::fields::Fields;
+use super::fields::ConfigFields;
 
 /// An extension point of upstream's framework at which one of our plugins works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Point {
+pub enum ExtensionPoint {
     PreEnqueue,
     QueueSort,
     PreFilter,
@@ -23,12 +23,12 @@ pub enum Point {
     PostBind,
 }
 
-use Point::{
+use ExtensionPoint::{
     Bind, Filter, Permit, PostBind, PostFilter, PreBind, PreEnqueue, PreFilter, PreScore, QueueSort, Reserve, Score,
 };
 
 /// The fields of `plugins`.
-const POINTS: [(Point, &str); 12] = [
+const POINTS: [(ExtensionPoint, &str); 12] = [
     (PreEnqueue, "preEnqueue"),
     (QueueSort, "queueSort"),
     (PreFilter, "preFilter"),
@@ -44,7 +44,7 @@ const POINTS: [(Point, &str); 12] = [
 ];
 
 /// The plugins in their default order, each with its extension points.
-pub const PLUGINS: &[(&str, &[Point])] = &[
+pub const PLUGINS: &[(&str, &[ExtensionPoint])] = &[
     ("SchedulingGates", &[PreEnqueue]),
     ("PrioritySort", &[QueueSort]),
     ("NodeUnschedulable", &[Filter]),
@@ -79,7 +79,7 @@ const ABSENT: [&str; 6] = [
 
 /// An enabled plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Choice {
+pub struct WeightedPlugin {
     pub name: &'static str,
     /// `None` for the plugin's own weight.
     pub weight: Option<i64>,
@@ -87,56 +87,57 @@ pub struct Choice {
 
 /// The enabled plugins of a profile, by extension point and in the order of their use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Enabled(HashMap<Point, Vec<Choice>>);
+pub struct EnabledPlugins(HashMap<ExtensionPoint, Vec<WeightedPlugin>>);
 
-impl Default for Enabled {
+impl Default for EnabledPlugins {
     fn default() -> Self {
-        let every: Vec<Choice> = PLUGINS.iter().map(|(name, _)| Choice { name, weight: None }).collect();
-        Self::arranged(&every, |_| Set::default())
+        let every: Vec<WeightedPlugin> =
+            PLUGINS.iter().map(|(name, _)| WeightedPlugin { name, weight: None }).collect();
+        Self::arranged(&every, |_| PluginSet::default())
     }
 }
 
 /// One `PluginSet` of the file.
 #[derive(Default)]
-struct Set {
-    enabled: Vec<Choice>,
+struct PluginSet {
+    enabled: Vec<WeightedPlugin>,
     disabled: Vec<String>,
 }
 
-impl Set {
+impl PluginSet {
     fn disables(&self, name: &str) -> bool {
         self.disabled.iter().any(|disabled| disabled == name || disabled == "*")
     }
 
-    fn find(&self, name: &str) -> Option<&Choice> {
+    fn find(&self, name: &str) -> Option<&WeightedPlugin> {
         self.enabled.iter().find(|choice| choice.name == name)
     }
 }
 
 /// Whether the plugin has this extension point.
-pub fn works_at(name: &str, point: Point) -> bool {
+pub fn works_at(name: &str, point: ExtensionPoint) -> bool {
     PLUGINS.iter().any(|(known, points)| *known == name && points.contains(&point))
 }
 
-impl Enabled {
+impl EnabledPlugins {
     /// The plugins of an extension point, in the order of their use.
-    pub fn at(&self, point: Point) -> &[Choice] {
+    pub fn at(&self, point: ExtensionPoint) -> &[WeightedPlugin] {
         self.0.get(&point).map_or(&[], Vec::as_slice)
     }
 
-    pub fn position(&self, point: Point, name: &str) -> Option<usize> {
+    pub fn position(&self, point: ExtensionPoint, name: &str) -> Option<usize> {
         self.at(point).iter().position(|choice| choice.name == name)
     }
 
-    pub fn has(&self, point: Point, name: &str) -> bool {
+    pub fn has(&self, point: ExtensionPoint, name: &str) -> bool {
         self.position(point, name).is_some()
     }
 
     /// Reads the field `plugins` of a profile.
-    pub fn read(profile: &mut Fields<'_>) -> Self {
+    pub fn read(profile: &mut ConfigFields<'_>) -> Self {
         let Some(mut fields) = profile.object("plugins") else { return Self::default() };
         let multi = read_set(&mut fields, "multiPoint", None);
-        let mut sets: HashMap<Point, Set> =
+        let mut sets: HashMap<ExtensionPoint, PluginSet> =
             POINTS.iter().map(|(point, field)| (*point, read_set(&mut fields, field, Some(*point)))).collect();
         let enabled = Self::arranged(&everywhere(&multi), |point| sets.remove(&point).unwrap_or_default());
         enabled.check(&fields);
@@ -145,12 +146,12 @@ impl Enabled {
 
     /// `everywhere` has the plugins that work at all of their points, unless a point's own set says otherwise. Plugins
     /// that a point names itself come first if they also work everywhere, and last if not.
-    fn arranged(everywhere: &[Choice], mut set_of: impl FnMut(Point) -> Set) -> Self {
-        let arrange = |(point, _): &(Point, &str)| {
+    fn arranged(everywhere: &[WeightedPlugin], mut set_of: impl FnMut(ExtensionPoint) -> PluginSet) -> Self {
+        let arrange = |(point, _): &(ExtensionPoint, &str)| {
             let set = set_of(*point);
-            let general: Vec<&Choice> =
+            let general: Vec<&WeightedPlugin> =
                 everywhere.iter().filter(|one| works_at(one.name, *point) && !set.disables(one.name)).collect();
-            let is_general = |choice: &&Choice| general.iter().any(|one| one.name == choice.name);
+            let is_general = |choice: &&WeightedPlugin| general.iter().any(|one| one.name == choice.name);
             let first = set.enabled.iter().filter(is_general);
             let others = general.iter().copied().filter(|one| set.find(one.name).is_none());
             let last = set.enabled.iter().filter(|choice| !is_general(choice));
@@ -160,7 +161,7 @@ impl Enabled {
     }
 
     /// Refuses combinations under which pods could not be scheduled, or that our plugins do not distinguish.
-    fn check(&self, fields: &Fields<'_>) {
+    fn check(&self, fields: &ConfigFields<'_>) {
         let refuse = |field: &str, detail: String| fields.fault(Error::forbidden(&fields.path(field), detail));
         for (point, field, name) in [
             (PreEnqueue, "preEnqueue", "SchedulingGates"),
@@ -187,19 +188,19 @@ impl Enabled {
 }
 
 /// The default plugins as changed by `multiPoint`.
-fn everywhere(set: &Set) -> Vec<Choice> {
+fn everywhere(set: &PluginSet) -> Vec<WeightedPlugin> {
     let defaults = PLUGINS.iter().filter(|(name, _)| !set.disables(name));
-    let defaults = defaults.map(|(name, _)| set.find(name).cloned().unwrap_or(Choice { name, weight: None }));
-    let mut all: Vec<Choice> = defaults.collect();
-    let more: Vec<Choice> =
+    let defaults = defaults.map(|(name, _)| set.find(name).cloned().unwrap_or(WeightedPlugin { name, weight: None }));
+    let mut all: Vec<WeightedPlugin> = defaults.collect();
+    let more: Vec<WeightedPlugin> =
         set.enabled.iter().filter(|choice| !all.iter().any(|one| one.name == choice.name)).cloned().collect();
     all.extend(more);
     all
 }
 
-fn read_set(fields: &mut Fields<'_>, name: &'static str, point: Option<Point>) -> Set {
-    let Some(mut set) = fields.object(name) else { return Set::default() };
-    let mut found = Set::default();
+fn read_set(fields: &mut ConfigFields<'_>, name: &'static str, point: Option<ExtensionPoint>) -> PluginSet {
+    let Some(mut set) = fields.object(name) else { return PluginSet::default() };
+    let mut found = PluginSet::default();
     for mut plugin in set.objects("disabled") {
         let name = plugin.required("name");
         plugin.integer("weight", 0..=i64::from(i32::MAX));
@@ -221,7 +222,7 @@ fn read_set(fields: &mut Fields<'_>, name: &'static str, point: Option<Point>) -
             Some((name, points)) if point.is_some_and(|point| !points.contains(&point)) => {
                 plugin.fault(Error::invalid(&path, *name, "the plugin does not work at this extension point"));
             }
-            Some((name, _)) => found.enabled.push(Choice { name, weight: Some(weight) }),
+            Some((name, _)) => found.enabled.push(WeightedPlugin { name, weight: Some(weight) }),
         }
     }
     found

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::arguments::{Spread, Strategy};
-use super::plugins::Point;
+use super::arguments::{ScoringStrategy, TopologySpreadArgs};
+use super::plugins::ExtensionPoint;
 use super::*;
 
 fn read(body: &str) -> Result<Configuration, String> {
@@ -16,7 +16,7 @@ fn profile(body: &str) -> ProfileSettings {
     read(&format!("profiles:\n- {body}")).expect("a good profile").profiles.remove(0)
 }
 
-fn names(profile: &ProfileSettings, point: Point) -> Vec<&'static str> {
+fn names(profile: &ProfileSettings, point: ExtensionPoint) -> Vec<&'static str> {
     profile.plugins.at(point).iter().map(|choice| choice.name).collect()
 }
 
@@ -25,7 +25,7 @@ fn a_file_without_settings_changes_nothing() {
     for body in ["", "profiles: []", "profiles:\n- schedulerName: default-scheduler", "parallelism: 16"] {
         let configuration = read(body).expect("a good file");
         assert_eq!(configuration.profiles, [ProfileSettings::default()], "{body}");
-        assert_eq!(configuration.backoff, Backoff::default());
+        assert_eq!(configuration.backoff, PodBackoff::default());
     }
 }
 
@@ -43,7 +43,7 @@ profiles:
 - { schedulerName: three, percentageOfNodesToScore: 70 }",
     )
     .expect("a good file");
-    assert_eq!(configuration.backoff, Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(60) });
+    assert_eq!(configuration.backoff, PodBackoff { initial: Duration::from_secs(2), max: Duration::from_secs(60) });
     let lease = configuration.leader_election;
     let timings = lease.timings.expect("timings");
     assert_eq!((lease.elects, lease.name.as_str(), lease.namespace.as_str()), (true, "mine", "kube-system"));
@@ -57,21 +57,21 @@ profiles:
 fn plugins_are_enabled_and_ordered_for_each_extension_point() {
     let off =
         profile("plugins: { score: { disabled: [{ name: '*' }], enabled: [{ name: ImageLocality, weight: 5 }] } }");
-    assert_eq!(names(&off, Point::Score), ["ImageLocality"]);
-    assert_eq!(off.plugins.at(Point::Score)[0].weight, Some(5));
-    assert_eq!(names(&off, Point::Filter), names(&ProfileSettings::default(), Point::Filter));
+    assert_eq!(names(&off, ExtensionPoint::Score), ["ImageLocality"]);
+    assert_eq!(off.plugins.at(ExtensionPoint::Score)[0].weight, Some(5));
+    assert_eq!(names(&off, ExtensionPoint::Filter), names(&ProfileSettings::default(), ExtensionPoint::Filter));
 
     let everywhere = profile(
         "plugins: { multiPoint: { disabled: [{ name: InterPodAffinity }, { name: EBSLimits }], enabled: [{ name: NodeAffinity }] } }",
     );
-    assert!(!names(&everywhere, Point::Filter).contains(&"InterPodAffinity"));
-    let affinity = everywhere.plugins.at(Point::Score).iter().find(|choice| choice.name == "NodeAffinity");
+    assert!(!names(&everywhere, ExtensionPoint::Filter).contains(&"InterPodAffinity"));
+    let affinity = everywhere.plugins.at(ExtensionPoint::Score).iter().find(|choice| choice.name == "NodeAffinity");
     assert_eq!(affinity.expect("enabled").weight, Some(1), "an explicit plugin without a weight");
 
     let first = profile("plugins: { filter: { enabled: [{ name: NodeResourcesFit }] } }");
-    assert_eq!(names(&first, Point::Filter)[..2], ["NodeResourcesFit", "NodeUnschedulable"]);
+    assert_eq!(names(&first, ExtensionPoint::Filter)[..2], ["NodeResourcesFit", "NodeUnschedulable"]);
     let no_preemption = profile("plugins: { postFilter: { disabled: [{ name: DefaultPreemption }] } }");
-    assert_eq!(names(&no_preemption, Point::PostFilter), ["DynamicResources"]);
+    assert_eq!(names(&no_preemption, ExtensionPoint::PostFilter), ["DynamicResources"]);
 }
 
 #[test]
@@ -103,10 +103,12 @@ fn arguments_of_plugins() {
   - { name: ImageLocality }",
     );
     let arguments = profile.arguments;
-    assert_eq!(arguments.fit.strategy, Strategy::RequestedToCapacityRatio(vec![(0, 0), (100, 10)]));
+    assert_eq!(arguments.fit.strategy, ScoringStrategy::RequestedToCapacityRatio(vec![(0, 0), (100, 10)]));
     assert_eq!(arguments.fit.resources.0, [("memory".to_owned(), 3)]);
     assert_eq!(arguments.fit.ignored_resources, ["example.com/gpu"]);
-    assert!(matches!(arguments.spread, Spread::List(list) if list[0].topology_key == "rack" && list[0].max_skew == 2));
+    assert!(
+        matches!(arguments.spread, TopologySpreadArgs::List(list) if list[0].topology_key == "rack" && list[0].max_skew == 2)
+    );
     assert_eq!(arguments.inter_pod.hard_weight, 7);
     assert!(arguments.added_affinity.is_some());
     assert_eq!(arguments.volumes.timeout, Duration::from_secs(9));

@@ -11,10 +11,10 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 
-use super::fields::Fields;
+use super::fields::ConfigFields;
 
 #[derive(Clone, Debug)]
-pub struct Tls {
+pub struct ExtenderTls {
     pub config: ClientConfig,
     /// The name in the extender's certificate, if it is not that in its URL.
     pub server_name: Option<ServerName<'static>>,
@@ -22,11 +22,12 @@ pub struct Tls {
 
 type Builder = ConfigBuilder<ClientConfig, WantsClientCert>;
 
-impl Tls {
+impl ExtenderTls {
     /// Reads the field `tlsConfig` of an extender, with the files that it names. `None` after a fault.
-    pub fn read(extender: &mut Fields<'_>, is_https: bool) -> Option<Self> {
+    pub fn read(extender: &mut ConfigFields<'_>, is_https: bool) -> Option<Self> {
         let path = extender.path("tlsConfig");
-        let given = extender.object("tlsConfig").map(|mut fields| Given::read(&mut fields)).unwrap_or_default();
+        let given =
+            extender.object("tlsConfig").map(|mut fields| ExtenderTlsConfig::read(&mut fields)).unwrap_or_default();
         match given.config(is_https) {
             Ok(config) => Some(Self { config, server_name: given.server_name }),
             Err(fault) => {
@@ -39,7 +40,7 @@ impl Tls {
 
 /// The settings in the file. Certificates and keys are PEM texts.
 #[derive(Default)]
-struct Given {
+struct ExtenderTlsConfig {
     is_insecure: bool,
     authorities: Option<Vec<u8>>,
     chain: Option<Vec<u8>>,
@@ -47,8 +48,8 @@ struct Given {
     server_name: Option<ServerName<'static>>,
 }
 
-impl Given {
-    fn read(fields: &mut Fields<'_>) -> Self {
+impl ExtenderTlsConfig {
+    fn read(fields: &mut ConfigFields<'_>) -> Self {
         let name = fields.text("serverName").filter(|name| !name.is_empty());
         let server_name = name.and_then(|name| ServerName::try_from(name.to_owned()).ok());
         if let Some(name) = name.filter(|_| server_name.is_none()) {
@@ -86,7 +87,7 @@ impl Given {
 }
 
 /// Returns the PEM text in a field, or in the file that another field names.
-fn read_pem(fields: &mut Fields<'_>, data: &'static str, file: &'static str) -> Option<Vec<u8>> {
+fn read_pem(fields: &mut ConfigFields<'_>, data: &'static str, file: &'static str) -> Option<Vec<u8>> {
     let path = fields.text(file).filter(|path| !path.is_empty());
     if let Some(text) = fields.text(data).filter(|text| !text.is_empty()) {
         let decoded = STANDARD.decode(text);

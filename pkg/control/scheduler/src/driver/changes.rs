@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use client::{Change, Informers, ObjectKey, Scope, Subscription};
+use client::{Informers, ObjectChange, ObjectKey, Subscription, WatchScope};
 use k8s_openapi::api::core::v1::Namespace;
 
-use super::{Driver, devices, volumes};
-use crate::events::{Events, Subject};
+use super::{SchedulingLoop, devices, volumes};
+use crate::events::{ClusterEventKinds, EventSubject};
 use crate::groups::PodGroup;
 use crate::types::{Node, Pod};
 
@@ -14,43 +14,43 @@ use crate::types::{Node, Pod};
 const CHANGES: usize = 4096;
 
 /// Pods that use or need resources. Finished pods, of which there may be many, are not even read.
-fn pods() -> Scope {
-    Scope::all().fields("status.phase!=Succeeded,status.phase!=Failed")
+fn pods() -> WatchScope {
+    WatchScope::all().fields("status.phase!=Succeeded,status.phase!=Failed")
 }
 
 /// The scheduler's watches.
-pub(super) struct Sources {
+pub(super) struct ClusterWatches {
     pods: Subscription<Pod>,
     nodes: Subscription<Node>,
     groups: Subscription<PodGroup>,
     namespaces: Subscription<Namespace>,
-    storage: volumes::Sources,
-    devices: devices::Sources,
+    storage: volumes::VolumeWatches,
+    devices: devices::DeviceWatches,
 }
 
-impl Sources {
+impl ClusterWatches {
     pub fn new(informers: &Informers) -> Self {
         Self {
             pods: informers.get::<Pod>(pods()).subscribe(),
-            nodes: informers.get::<Node>(Scope::all()).subscribe(),
-            groups: informers.get::<PodGroup>(Scope::all()).subscribe(),
-            namespaces: informers.get::<Namespace>(Scope::all()).subscribe(),
-            storage: volumes::Sources::new(informers),
-            devices: devices::Sources::new(informers),
+            nodes: informers.get::<Node>(WatchScope::all()).subscribe(),
+            groups: informers.get::<PodGroup>(WatchScope::all()).subscribe(),
+            namespaces: informers.get::<Namespace>(WatchScope::all()).subscribe(),
+            storage: volumes::VolumeWatches::new(informers),
+            devices: devices::DeviceWatches::new(informers),
         }
     }
 
     pub async fn synced(&self, informers: &Informers) {
-        informers.get::<Node>(Scope::all()).synced().await;
-        informers.get::<PodGroup>(Scope::all()).synced_if_served().await;
+        informers.get::<Node>(WatchScope::all()).synced().await;
+        informers.get::<PodGroup>(WatchScope::all()).synced_if_served().await;
         informers.get::<Pod>(pods()).synced().await;
-        informers.get::<Namespace>(Scope::all()).synced().await;
-        volumes::Sources::synced(informers).await;
-        devices::Sources::synced(informers).await;
+        informers.get::<Namespace>(WatchScope::all()).synced().await;
+        volumes::VolumeWatches::synced(informers).await;
+        devices::DeviceWatches::synced(informers).await;
     }
 
     /// Applies all changes that have already arrived.
-    pub fn drain(&mut self, driver: &mut Driver) {
+    pub fn drain(&mut self, driver: &mut SchedulingLoop) {
         while let Some(change) = self.namespaces.try_next() {
             driver.namespace_changed(change);
         }
@@ -71,7 +71,7 @@ impl Sources {
     }
 
     /// Waits for one change and applies it.
-    pub async fn next(&mut self, driver: &mut Driver) {
+    pub async fn next(&mut self, driver: &mut SchedulingLoop) {
         tokio::select! {
             Some(change) = self.pods.next() => driver.pod_changed(change),
             Some(change) = self.nodes.next() => driver.node_changed(change),
@@ -83,8 +83,8 @@ impl Sources {
     }
 }
 
-impl Driver {
-    fn pod_changed(&mut self, change: Change<Pod>) {
+impl SchedulingLoop {
+    fn pod_changed(&mut self, change: ObjectChange<Pod>) {
         let key = change.key;
         // If the pod was replaced by another one of the same name, remove the old one first.
         if let Some(old) = &change.old
@@ -104,12 +104,12 @@ impl Driver {
                 // A pod that was never seen is not waiting.
                 self.stop_waiting(&key);
                 if !old.node_name.is_empty() && old.gives_way_to_others(&pod) {
-                    self.note_about(Events::POD_GONE, Subject::Pod(old));
+                    self.note_about(ClusterEventKinds::POD_GONE, EventSubject::Pod(old));
                 }
             }
             let node = pod.node_name.clone();
             self.cluster.place(pod.clone(), &node);
-            self.note_about(Events::POD_PLACED, Subject::Pod(pod));
+            self.note_about(ClusterEventKinds::POD_PLACED, EventSubject::Pod(pod));
         } else if self.schedulers.contains_key(&pod.spec.scheduler_name) && !pod.is_deleting() {
             if !self.assumed.contains_key(&key) {
                 self.nominate(&key, change.old.as_deref(), &pod);
@@ -157,35 +157,38 @@ impl Driver {
         self.stop_waiting(key);
         self.state.devices.forget(pod);
         if self.cluster.remove(&pod.metadata.uid) {
-            self.note_about(Events::POD_GONE, Subject::Pod(pod.clone()));
+            self.note_about(ClusterEventKinds::POD_GONE, EventSubject::Pod(pod.clone()));
         }
     }
 
-    fn node_changed(&mut self, change: Change<Node>) {
+    fn node_changed(&mut self, change: ObjectChange<Node>) {
         match (change.old, change.new) {
             (_, None) => {
                 self.cluster.remove_node(&change.key.name);
-                self.note(Events::NODE_REMOVED);
+                self.note(ClusterEventKinds::NODE_REMOVED);
             }
             (None, Some(node)) => {
-                self.note_about(Events::NODE_ADDED, Subject::Node(node.clone()));
+                self.note_about(ClusterEventKinds::NODE_ADDED, EventSubject::Node(node.clone()));
                 self.cluster.set_node(node);
             }
             (Some(old), Some(node)) => {
-                let differs = |differs: bool, events| if differs { events } else { Events::NONE };
+                let differs = |differs: bool, events| if differs { events } else { ClusterEventKinds::NONE };
                 let taints = old.spec.taints != node.spec.taints || old.spec.unschedulable != node.spec.unschedulable;
-                let labels = differs(old.metadata.labels != node.metadata.labels, Events::NODE_LABELS);
-                let room = differs(old.status.allocatable != node.status.allocatable, Events::NODE_ALLOCATABLE);
-                let features =
-                    differs(old.status.declared_features != node.status.declared_features, Events::NODE_FEATURES);
-                let kinds = labels.and(room).and(features).and(differs(taints, Events::NODE_TAINTS));
-                self.note_about(kinds, Subject::Node(node.clone()));
+                let labels = differs(old.metadata.labels != node.metadata.labels, ClusterEventKinds::NODE_LABELS);
+                let room =
+                    differs(old.status.allocatable != node.status.allocatable, ClusterEventKinds::NODE_ALLOCATABLE);
+                let features = differs(
+                    old.status.declared_features != node.status.declared_features,
+                    ClusterEventKinds::NODE_FEATURES,
+                );
+                let kinds = labels.and(room).and(features).and(differs(taints, ClusterEventKinds::NODE_TAINTS));
+                self.note_about(kinds, EventSubject::Node(node.clone()));
                 self.cluster.set_node(node);
             }
         }
     }
 
-    fn namespace_changed(&mut self, change: Change<Namespace>) {
+    fn namespace_changed(&mut self, change: ObjectChange<Namespace>) {
         let labels = change.new.map(|namespace| namespace.metadata.labels.clone().unwrap_or_default());
         self.cluster.set_namespace(&change.key.name, labels);
     }

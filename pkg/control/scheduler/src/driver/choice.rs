@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex};
+use crate::cluster::{ClusterState, NodeIndex};
 use crate::cycle::{FitError, Scheduler};
-use crate::events::{Events, Wakes};
+use crate::events::{ClusterEventKinds, RequeueTriggers};
 use crate::extenders::Extenders;
 use crate::types::Pod;
 
-pub(super) enum Failure {
+pub(super) enum SchedulingFailure {
     NoFit(FitError),
     /// An extender failed; the pod is tried again later.
     Error(String),
 }
 
-impl From<FitError> for Failure {
+impl From<FitError> for SchedulingFailure {
     fn from(error: FitError) -> Self {
         Self::NoFit(error)
     }
@@ -24,24 +24,28 @@ pub(super) async fn choose_node(
     scheduler: &mut Scheduler,
     extenders: &Extenders,
     pod: &Arc<Pod>,
-    cluster: &mut Cluster,
-) -> Result<NodeIndex, Failure> {
+    cluster: &mut ClusterState,
+) -> Result<NodeIndex, SchedulingFailure> {
     if !extenders.choose_for(pod) {
         return Ok(scheduler.schedule(pod, cluster)?);
     }
     let mut found = scheduler.search(pod, cluster, true)?;
-    let mut filtered =
-        extenders.filter(pod, &found.feasible, cluster).await.map_err(|error| Failure::Error(error.to_string()))?;
+    let mut filtered = extenders
+        .filter(pod, &found.feasible, cluster)
+        .await
+        .map_err(|error| SchedulingFailure::Error(error.to_string()))?;
     if filtered.feasible.is_empty() && found.is_nominated {
         found = scheduler.search(pod, cluster, false)?;
-        filtered =
-            extenders.filter(pod, &found.feasible, cluster).await.map_err(|error| Failure::Error(error.to_string()))?;
+        filtered = extenders
+            .filter(pod, &found.feasible, cluster)
+            .await
+            .map_err(|error| SchedulingFailure::Error(error.to_string()))?;
     }
     if filtered.feasible.is_empty() {
         let mut error = found.others;
         error.reasons.extend(filtered.refused);
         // What an extender waits for is unknown.
-        error.wakes = Wakes::any(Events::ALL);
+        error.requeue_triggers = RequeueTriggers::any(ClusterEventKinds::ALL);
         return Err(error.into());
     }
     let scores = match filtered.feasible.as_slice() {

@@ -6,26 +6,26 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use client::{Change, ObjectKey};
+use client::{ObjectChange, ObjectKey};
 
-use super::choice::{Failure, choose_node};
-use super::{Assumed, Driver, Report};
+use super::choice::{SchedulingFailure, choose_node};
+use super::{AssumedPod, SchedulingLoop, WriteOutcome};
 use crate::cluster::NodeIndex;
 use crate::cycle::FitError;
-use crate::events::{Events, Wakes};
+use crate::events::{ClusterEventKinds, RequeueTriggers};
 use crate::groups::PodGroup;
 use crate::metrics;
 use crate::preemption::Nomination;
 use crate::types::Pod;
-use crate::writer::Nominated;
+use crate::writer::NominationChange;
 
 const TOO_FEW: &str = "waiting for minCount pods from a gang to appear in scheduling queue";
 const PREEMPTING: &str = "pod group is waiting for preemption to complete";
 
 /// An attempt to give nodes to all pods of a group.
 #[derive(Default)]
-struct Attempt {
-    assumed: Vec<Assumed>,
+struct GangAttempt {
+    assumed: Vec<AssumedPod>,
     /// Pods that fit nowhere.
     left: Vec<(ObjectKey, Arc<Pod>, FitError)>,
     /// Pods that must leave first, for which pod of the group. They are only thought away.
@@ -36,8 +36,8 @@ struct Attempt {
     waits: bool,
 }
 
-impl Driver {
-    pub(super) fn pod_group_changed(&mut self, change: &Change<PodGroup>) {
+impl SchedulingLoop {
+    pub(super) fn pod_group_changed(&mut self, change: &ObjectChange<PodGroup>) {
         let needed = |group: &Option<Arc<PodGroup>>| group.as_ref().map(|group| group.min_count());
         if needed(&change.old) != needed(&change.new) {
             self.group_changed(&change.key);
@@ -58,7 +58,7 @@ impl Driver {
         };
         if count + self.cluster.members.of(key) >= needed {
             self.queue.open(key);
-            self.note(Events::GROUP);
+            self.note(ClusterEventKinds::GROUP);
         } else if let Some(group) = self.groups.store().get_key(key) {
             self.tell_group(&group, "False", "Unschedulable", TOO_FEW);
         }
@@ -69,7 +69,7 @@ impl Driver {
         let Some(group) = self.groups.store().get_key(group_key) else {
             let is_alone = !self.groups.is_synced();
             if !is_alone {
-                self.queue.failed(key, Wakes::any(Events::GROUP), Instant::now());
+                self.queue.failed(key, RequeueTriggers::any(ClusterEventKinds::GROUP), Instant::now());
             }
             return is_alone;
         };
@@ -99,8 +99,8 @@ impl Driver {
     }
 
     /// Gives nodes to the pods in turn. Later ones see those of earlier ones.
-    async fn attempt(&mut self, pods: &[(ObjectKey, Arc<Pod>)], key: &ObjectKey, group: &PodGroup) -> Attempt {
-        let mut attempt = Attempt::default();
+    async fn attempt(&mut self, pods: &[(ObjectKey, Arc<Pod>)], key: &ObjectKey, group: &PodGroup) -> GangAttempt {
+        let mut attempt = GangAttempt::default();
         for (index, (pod_key, pod)) in pods.iter().enumerate() {
             let rest = pods.len() - index;
             if self.cluster.members.of(key) + rest < group.min_count() {
@@ -111,8 +111,8 @@ impl Driver {
                     Some(assumed) => attempt.assumed.push(assumed),
                     None => attempt.error = Some("devices are no longer available".to_owned()),
                 },
-                Err(Failure::NoFit(error)) => attempt.left.push((pod_key.clone(), pod.clone(), error)),
-                Err(Failure::Error(error)) => attempt.error = Some(error),
+                Err(SchedulingFailure::NoFit(error)) => attempt.left.push((pod_key.clone(), pod.clone(), error)),
+                Err(SchedulingFailure::Error(error)) => attempt.error = Some(error),
             }
             if attempt.error.is_some() {
                 break;
@@ -122,11 +122,16 @@ impl Driver {
     }
 
     /// Finds a node, if need be without less important pods.
-    async fn node_in_group(&mut self, pod: &Arc<Pod>, attempt: &mut Attempt) -> Result<NodeIndex, Failure> {
-        let unknown = || Failure::Error(format!("profile not found for scheduler name {:?}", pod.spec.scheduler_name));
+    async fn node_in_group(
+        &mut self,
+        pod: &Arc<Pod>,
+        attempt: &mut GangAttempt,
+    ) -> Result<NodeIndex, SchedulingFailure> {
+        let unknown =
+            || SchedulingFailure::Error(format!("profile not found for scheduler name {:?}", pod.spec.scheduler_name));
         let scheduler = self.schedulers.get_mut(&pod.spec.scheduler_name).ok_or_else(unknown)?;
         let error = match choose_node(scheduler, &self.extenders, pod, &mut self.cluster).await {
-            Err(Failure::NoFit(error)) => error,
+            Err(SchedulingFailure::NoFit(error)) => error,
             other => return other,
         };
         match self.make_room(pod, &error).await {
@@ -136,17 +141,17 @@ impl Driver {
                 }
                 let node = self.cluster.node_named(&nomination.node).map(|(index, _)| index);
                 attempt.nominations.push((pod.clone(), nomination));
-                node.ok_or(Failure::NoFit(error))
+                node.ok_or(SchedulingFailure::NoFit(error))
             }
             Err(none) => {
                 attempt.waits |= !none.ends_nomination;
-                Err(Failure::NoFit(error))
+                Err(SchedulingFailure::NoFit(error))
             }
         }
     }
 
     /// Restores the state before the attempt.
-    fn undo(&mut self, assumed: Vec<Assumed>, nominations: &[(Arc<Pod>, Nomination)]) {
+    fn undo(&mut self, assumed: Vec<AssumedPod>, nominations: &[(Arc<Pod>, Nomination)]) {
         assumed.into_iter().rev().for_each(|assumed| self.withdraw(assumed));
         for (_, nomination) in nominations {
             for victim in &nomination.victims {
@@ -156,19 +161,19 @@ impl Driver {
     }
 
     /// The group fits once others have left. All of its pods keep their nodes in mind until then.
-    fn preempt_for_group(&mut self, attempt: Attempt, group: &Arc<PodGroup>) {
-        let Attempt { assumed, left, nominations, .. } = attempt;
+    fn preempt_for_group(&mut self, attempt: GangAttempt, group: &Arc<PodGroup>) {
+        let GangAttempt { assumed, left, nominations, .. } = attempt;
         let nodes: Vec<_> = assumed.iter().map(|one| (one.key.clone(), one.pod.clone(), one.node.clone())).collect();
         self.undo(assumed, &nominations);
         let mut waiting = Vec::new();
         for (key, pod, node) in nodes {
             self.cluster.nominated.insert(key.clone(), &node, pod.clone());
-            self.tell_pod(key.clone(), pod.clone(), PREEMPTING.to_owned(), Nominated::Node(node));
-            waiting.push((key, pod, Events::POD_GONE));
+            self.tell_pod(key.clone(), pod.clone(), PREEMPTING.to_owned(), NominationChange::Node(node));
+            waiting.push((key, pod, ClusterEventKinds::POD_GONE));
         }
         for (key, pod, error) in left {
-            self.tell_pod(key.clone(), pod.clone(), error.message(), Nominated::Unchanged);
-            waiting.push((key, pod, error.wakes.on.and(Events::POD_GONE)));
+            self.tell_pod(key.clone(), pod.clone(), error.message(), NominationChange::Unchanged);
+            waiting.push((key, pod, error.requeue_triggers.on.and(ClusterEventKinds::POD_GONE)));
         }
         let writer = self.writer.clone();
         let reports = self.reports.clone();
@@ -177,9 +182,16 @@ impl Driver {
             for (pod, nomination) in &nominations {
                 gone &= writer.evict(pod, nomination).await;
             }
-            for (key, pod, wakes) in waiting {
+            for (key, pod, requeue_triggers) in waiting {
                 // The receiver lives until shutdown, after which there is nothing left to do.
-                let _ = reports.send(Report::Evicted { key, pod, wakes: Wakes::any(wakes), gone }).await;
+                let _ = reports
+                    .send(WriteOutcome::Evicted {
+                        key,
+                        pod,
+                        requeue_triggers: RequeueTriggers::any(requeue_triggers),
+                        gone,
+                    })
+                    .await;
             }
         });
         self.tell_group(group, "False", "Unschedulable", PREEMPTING);
@@ -189,34 +201,35 @@ impl Driver {
     fn refuse_group(
         &mut self,
         pods: Vec<(ObjectKey, Arc<Pod>)>,
-        attempt: Attempt,
+        attempt: GangAttempt,
         count: usize,
         group: &Arc<PodGroup>,
     ) {
-        let (reason, why, wakes) = match (&attempt.error, attempt.left.first()) {
-            (Some(error), _) => ("SchedulerError", error.clone(), Events::NONE),
+        let (reason, why, requeue_triggers) = match (&attempt.error, attempt.left.first()) {
+            (Some(error), _) => ("SchedulerError", error.clone(), ClusterEventKinds::NONE),
             (None, Some((_, _, error))) => {
                 let why = format!("{count} of at least {} pods fit: {}", group.min_count(), error.message());
-                ("Unschedulable", why, Events::GROUP)
+                ("Unschedulable", why, ClusterEventKinds::GROUP)
             }
-            (None, None) => ("Unschedulable", TOO_FEW.to_owned(), Events::GROUP),
+            (None, None) => ("Unschedulable", TOO_FEW.to_owned(), ClusterEventKinds::GROUP),
         };
-        let wakes = attempt.left.iter().fold(wakes, |all, (_, _, error)| all.and(error.wakes.on));
+        let requeue_triggers =
+            attempt.left.iter().fold(requeue_triggers, |all, (_, _, error)| all.and(error.requeue_triggers.on));
         self.undo(attempt.assumed, &attempt.nominations);
         let message = format!("pod group is unschedulable: {why}");
         for (key, pod) in pods {
             let ends = !attempt.waits && self.cluster.nominated.remove(&key).is_some();
-            let nominated = if ends { Nominated::Nowhere } else { Nominated::Unchanged };
-            self.queue.failed(&key, Wakes::any(wakes), Instant::now());
+            let nominated = if ends { NominationChange::Nowhere } else { NominationChange::Unchanged };
+            self.queue.failed(&key, RequeueTriggers::any(requeue_triggers), Instant::now());
             self.tell_pod(key, pod, message.clone(), nominated);
         }
         self.tell_group(group, "False", reason, &message);
     }
 
     /// Reports why a pod waits, unless it was said before.
-    fn tell_pod(&mut self, key: ObjectKey, pod: Arc<Pod>, message: String, nominated: Nominated) {
+    fn tell_pod(&mut self, key: ObjectKey, pod: Arc<Pod>, message: String, nominated: NominationChange) {
         metrics::attempt("unschedulable", self.queue.begun(&key));
-        if nominated == Nominated::Unchanged && self.said.get(&key) == Some(&message) {
+        if nominated == NominationChange::Unchanged && self.said.get(&key) == Some(&message) {
             return;
         }
         self.said.insert(key, message.clone());

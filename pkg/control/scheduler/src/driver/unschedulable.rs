@@ -5,15 +5,15 @@ use std::time::Instant;
 
 use client::ObjectKey;
 
-use super::{Driver, Report};
+use super::{SchedulingLoop, WriteOutcome};
 use crate::cycle::FitError;
-use crate::events::Wakes;
+use crate::events::RequeueTriggers;
 use crate::metrics;
 use crate::preemption::{NoRoom, Nomination, candidates, nominate};
 use crate::types::Pod;
-use crate::writer::Nominated;
+use crate::writer::NominationChange;
 
-impl Driver {
+impl SchedulingLoop {
     /// Chooses pods that make room for `pod`.
     pub(super) async fn make_room(&mut self, pod: &Arc<Pod>, error: &FitError) -> Result<Nomination, NoRoom> {
         let scheduler = self.schedulers.get(&pod.spec.scheduler_name).filter(|_| error.nodes > 0);
@@ -38,38 +38,38 @@ impl Driver {
             Ok(found) => {
                 self.cluster.nominated.insert(key.clone(), &found.node, pod.clone());
                 let node = found.node.clone();
-                (Some(found), Nominated::Node(node))
+                (Some(found), NominationChange::Node(node))
             }
             Err(none) => {
                 if !none.text.is_empty() {
                     message = format!("{message} preemption: {}", none.text);
                 }
-                self.queue.failed(&key, error.wakes, Instant::now());
+                self.queue.failed(&key, error.requeue_triggers, Instant::now());
                 let ends = none.ends_nomination && self.cluster.nominated.remove(&key).is_some();
-                (None, if ends { Nominated::Nowhere } else { Nominated::Unchanged })
+                (None, if ends { NominationChange::Nowhere } else { NominationChange::Unchanged })
             }
         };
-        if nominated == Nominated::Unchanged && self.said.get(&key) == Some(&message) {
+        if nominated == NominationChange::Unchanged && self.said.get(&key) == Some(&message) {
             return;
         }
         self.said.insert(key.clone(), message.clone());
         let writer = self.writer.clone();
         let reports = self.reports.clone();
-        let wakes = error.wakes;
+        let requeue_triggers = error.requeue_triggers;
         self.shutdown.spawn(async move {
             if !writer.unschedulable(&pod, "Unschedulable", &message, nominated).await {
-                let _ = reports.send(Report::Unsaid { key: key.clone(), uid: pod.metadata.uid.clone() }).await;
+                let _ = reports.send(WriteOutcome::Unsaid { key: key.clone(), uid: pod.metadata.uid.clone() }).await;
             }
             let Some(nomination) = nomination else { return };
             let gone = writer.evict(&pod, &nomination).await;
             // The receiver lives until shutdown, after which there is nothing left to do.
-            let _ = reports.send(Report::Evicted { key, pod, wakes, gone }).await;
+            let _ = reports.send(WriteOutcome::Evicted { key, pod, requeue_triggers, gone }).await;
         });
     }
 
     /// The pod waits for its victims to end. If one stays, it must look for a node again.
-    pub(super) fn evicted(&mut self, key: &ObjectKey, pod: &Pod, wakes: Wakes, gone: bool) {
-        self.queue.failed(key, wakes, Instant::now());
+    pub(super) fn evicted(&mut self, key: &ObjectKey, pod: &Pod, requeue_triggers: RequeueTriggers, gone: bool) {
+        self.queue.failed(key, requeue_triggers, Instant::now());
         if !gone && self.queue.retry(key, &pod.metadata.uid, Instant::now()) {
             self.cluster.nominated.remove(key);
         }
@@ -81,7 +81,7 @@ impl Driver {
         self.said.insert(key, message.clone());
         let writer = self.writer.clone();
         self.shutdown.spawn(async move {
-            writer.unschedulable(&pod, "SchedulerError", &message, Nominated::Unchanged).await;
+            writer.unschedulable(&pod, "SchedulerError", &message, NominationChange::Unchanged).await;
         });
     }
 }

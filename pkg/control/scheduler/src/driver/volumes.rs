@@ -7,52 +7,54 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Change, Informers, ObjectKey, Scope, Subscription};
+use client::{Informers, ObjectChange, ObjectKey, Subscription, WatchScope};
 use k8s_openapi::api::storage::v1::StorageClass;
 use tokio::sync::OwnedSemaphorePermit;
 use volume_binding::{Claim, Volume};
 
-use super::{Driver, Report, slot};
-use crate::events::Events;
-use crate::plugins::{Attachment, CsiDriver, CsiNode, Progress, Reservation, Room, Written};
+use super::{SchedulingLoop, WriteOutcome, slot};
+use crate::events::ClusterEventKinds;
+use crate::plugins::{
+    Attachment, CsiDriver, CsiNode, CsiStorageCapacity, VolumeBindingProgress, VolumeReservation, WrittenVersions,
+};
 use crate::types::Pod;
 
 /// The watches of storage objects.
-pub(super) struct Sources {
+pub(super) struct VolumeWatches {
     claims: Subscription<Claim>,
     volumes: Subscription<Volume>,
     classes: Subscription<StorageClass>,
     nodes: Subscription<CsiNode>,
     drivers: Subscription<CsiDriver>,
-    rooms: Subscription<Room>,
+    storage_capacities: Subscription<CsiStorageCapacity>,
     attachments: Subscription<Attachment>,
 }
 
-impl Sources {
+impl VolumeWatches {
     pub fn new(informers: &Informers) -> Self {
         Self {
-            claims: informers.get(Scope::all()).subscribe(),
-            volumes: informers.get(Scope::all()).subscribe(),
-            classes: informers.get(Scope::all()).subscribe(),
-            nodes: informers.get(Scope::all()).subscribe(),
-            drivers: informers.get(Scope::all()).subscribe(),
-            rooms: informers.get(Scope::all()).subscribe(),
-            attachments: informers.get(Scope::all()).subscribe(),
+            claims: informers.get(WatchScope::all()).subscribe(),
+            volumes: informers.get(WatchScope::all()).subscribe(),
+            classes: informers.get(WatchScope::all()).subscribe(),
+            nodes: informers.get(WatchScope::all()).subscribe(),
+            drivers: informers.get(WatchScope::all()).subscribe(),
+            storage_capacities: informers.get(WatchScope::all()).subscribe(),
+            attachments: informers.get(WatchScope::all()).subscribe(),
         }
     }
 
     pub async fn synced(informers: &Informers) {
-        informers.get::<Claim>(Scope::all()).synced().await;
-        informers.get::<Volume>(Scope::all()).synced().await;
-        informers.get::<StorageClass>(Scope::all()).synced().await;
-        informers.get::<CsiNode>(Scope::all()).synced().await;
-        informers.get::<CsiDriver>(Scope::all()).synced().await;
-        informers.get::<Room>(Scope::all()).synced().await;
-        informers.get::<Attachment>(Scope::all()).synced().await;
+        informers.get::<Claim>(WatchScope::all()).synced().await;
+        informers.get::<Volume>(WatchScope::all()).synced().await;
+        informers.get::<StorageClass>(WatchScope::all()).synced().await;
+        informers.get::<CsiNode>(WatchScope::all()).synced().await;
+        informers.get::<CsiDriver>(WatchScope::all()).synced().await;
+        informers.get::<CsiStorageCapacity>(WatchScope::all()).synced().await;
+        informers.get::<Attachment>(WatchScope::all()).synced().await;
     }
 
     /// Applies all changes that have already arrived.
-    pub fn drain(&mut self, driver: &mut Driver) {
+    pub fn drain(&mut self, driver: &mut SchedulingLoop) {
         while let Some(change) = self.classes.try_next() {
             driver.class_changed(change);
         }
@@ -62,7 +64,7 @@ impl Sources {
         while let Some(change) = self.drivers.try_next() {
             driver.csi_driver_changed(change);
         }
-        while let Some(change) = self.rooms.try_next() {
+        while let Some(change) = self.storage_capacities.try_next() {
             driver.room_changed(change);
         }
         while let Some(change) = self.attachments.try_next() {
@@ -77,37 +79,37 @@ impl Sources {
     }
 
     /// Waits for one change and applies it.
-    pub async fn next(&mut self, driver: &mut Driver) {
+    pub async fn next(&mut self, driver: &mut SchedulingLoop) {
         tokio::select! {
             Some(change) = self.claims.next() => driver.claim_changed(change),
             Some(change) = self.volumes.next() => driver.volume_changed(change),
             Some(change) = self.classes.next() => driver.class_changed(change),
             Some(change) = self.nodes.next() => driver.csi_node_changed(change),
             Some(change) = self.drivers.next() => driver.csi_driver_changed(change),
-            Some(change) = self.rooms.next() => driver.room_changed(change),
+            Some(change) = self.storage_capacities.next() => driver.room_changed(change),
             Some(change) = self.attachments.next() => driver.attachment_changed(change),
         }
     }
 }
 
 /// A pod that has a node and waits for its volumes.
-pub(super) struct Waiter {
+pub(super) struct VolumeWaiter {
     pod: Arc<Pod>,
-    reservation: Reservation,
+    reservation: VolumeReservation,
     /// Set once all requests for volumes are written.
-    written: Option<Written>,
+    written: Option<WrittenVersions>,
 }
 
 #[derive(Default)]
-pub(super) struct Waiting {
-    pods: HashMap<ObjectKey, Waiter>,
+pub(super) struct VolumeWaiters {
+    pods: HashMap<ObjectKey, VolumeWaiter>,
     by_claim: HashMap<ObjectKey, Vec<ObjectKey>>,
     /// The deadline of each pod, with its UID.
     until: BTreeSet<(Instant, ObjectKey, String)>,
 }
 
-impl Waiting {
-    fn add(&mut self, key: ObjectKey, waiter: Waiter, until: Instant) {
+impl VolumeWaiters {
+    fn add(&mut self, key: ObjectKey, waiter: VolumeWaiter, until: Instant) {
         for claim in waiter.reservation.claims() {
             self.by_claim.entry(claim.key()).or_default().push(key.clone());
         }
@@ -115,7 +117,7 @@ impl Waiting {
         self.pods.insert(key, waiter);
     }
 
-    fn remove(&mut self, key: &ObjectKey) -> Option<Waiter> {
+    fn remove(&mut self, key: &ObjectKey) -> Option<VolumeWaiter> {
         let waiter = self.pods.remove(key)?;
         for claim in waiter.reservation.claims() {
             let claim = claim.key();
@@ -134,19 +136,19 @@ impl Waiting {
     }
 }
 
-impl Driver {
-    fn claim_changed(&mut self, change: Change<Claim>) {
+impl SchedulingLoop {
+    fn claim_changed(&mut self, change: ObjectChange<Claim>) {
         let key = change.key;
         self.state.volumes.set_claim(key.clone(), change.new);
         self.queue.claim_changed(&key, Instant::now());
         self.look_at_users(&key);
     }
 
-    fn volume_changed(&mut self, change: Change<Volume>) {
+    fn volume_changed(&mut self, change: ObjectChange<Volume>) {
         let owner = change.latest().and_then(|volume| volume.claim.as_ref()).map(|owner| owner.key());
         let helps = |new: &Volume, old: &Volume| new.labels != old.labels || new.is_free() && !old.is_free();
         if change.new.as_ref().is_some_and(|new| change.old.as_ref().is_none_or(|old| helps(new, old))) {
-            self.note(Events::VOLUMES);
+            self.note(ClusterEventKinds::VOLUMES);
         }
         self.state.volumes.set_volume(&change.key.name, change.new);
         if let Some(owner) = owner {
@@ -154,32 +156,32 @@ impl Driver {
         }
     }
 
-    fn class_changed(&mut self, change: Change<StorageClass>) {
+    fn class_changed(&mut self, change: ObjectChange<StorageClass>) {
         self.state.volumes.set_class(&change.key.name, change.new);
-        self.note(Events::VOLUMES);
+        self.note(ClusterEventKinds::VOLUMES);
     }
 
-    fn csi_node_changed(&mut self, change: Change<CsiNode>) {
+    fn csi_node_changed(&mut self, change: ObjectChange<CsiNode>) {
         self.state.volumes.set_node(&change.key.name, change.new);
-        self.note(Events::VOLUME_LIMITS);
+        self.note(ClusterEventKinds::VOLUME_LIMITS);
     }
 
-    fn csi_driver_changed(&mut self, change: Change<CsiDriver>) {
+    fn csi_driver_changed(&mut self, change: ObjectChange<CsiDriver>) {
         self.state.volumes.set_driver(&change.key.name, change.new);
-        self.note(Events::VOLUMES);
+        self.note(ClusterEventKinds::VOLUMES);
     }
 
-    fn attachment_changed(&mut self, change: Change<Attachment>) {
+    fn attachment_changed(&mut self, change: ObjectChange<Attachment>) {
         if change.new.is_none() {
-            self.note(Events::VOLUME_LIMITS);
+            self.note(ClusterEventKinds::VOLUME_LIMITS);
         }
         self.state.volumes.set_attachment(&change.key.name, change.new);
     }
 
-    fn room_changed(&mut self, change: Change<Room>) {
-        let bytes = |room: &Option<Arc<Room>>| room.as_ref().and_then(|room| room.bytes);
+    fn room_changed(&mut self, change: ObjectChange<CsiStorageCapacity>) {
+        let bytes = |room: &Option<Arc<CsiStorageCapacity>>| room.as_ref().and_then(|room| room.bytes);
         if bytes(&change.new) > bytes(&change.old) {
-            self.note(Events::VOLUMES);
+            self.note(ClusterEventKinds::VOLUMES);
         }
         self.state.volumes.set_room(change.key, change.new);
     }
@@ -189,7 +191,7 @@ impl Driver {
         &mut self,
         key: ObjectKey,
         pod: Arc<Pod>,
-        reservation: Reservation,
+        reservation: VolumeReservation,
         timeout: Duration,
         permit: Option<OwnedSemaphorePermit>,
     ) {
@@ -198,17 +200,22 @@ impl Driver {
         let reports = self.reports.clone();
         let uid = pod.metadata.uid.clone();
         let requests = writer.requests(&reservation);
-        self.waiting.add(key.clone(), Waiter { pod, reservation, written: None }, Instant::now() + timeout);
+        self.waiting.add(key.clone(), VolumeWaiter { pod, reservation, written: None }, Instant::now() + timeout);
         self.shutdown.spawn(async move {
             let permit = slot(permit, places).await;
             let outcome = writer.ask_for_volumes(requests).await;
             drop(permit);
             // The receiver lives until shutdown, after which there is nothing left to do.
-            let _ = reports.send(Report::Volumes { key, uid, outcome }).await;
+            let _ = reports.send(WriteOutcome::Volumes { key, uid, outcome }).await;
         });
     }
 
-    pub(super) fn volumes_asked_for(&mut self, key: &ObjectKey, uid: &str, outcome: Result<Written, kube::Error>) {
+    pub(super) fn volumes_asked_for(
+        &mut self,
+        key: &ObjectKey,
+        uid: &str,
+        outcome: Result<WrittenVersions, kube::Error>,
+    ) {
         let Some(waiter) = self.waiting.pods.get_mut(key).filter(|waiter| waiter.pod.metadata.uid == uid) else {
             return;
         };
@@ -232,9 +239,9 @@ impl Driver {
         let Some(waiter) = self.waiting.pods.get(key) else { return };
         let Some(written) = &waiter.written else { return };
         match self.state.volumes.progress(&waiter.reservation, written) {
-            Progress::Waiting => {}
-            Progress::Failed(why) => self.give_up(key, &format!("binding volumes: {why}")),
-            Progress::Bound => {
+            VolumeBindingProgress::Waiting => {}
+            VolumeBindingProgress::Failed(why) => self.give_up(key, &format!("binding volumes: {why}")),
+            VolumeBindingProgress::Bound => {
                 if let Some(waiter) = self.waiting.remove(key) {
                     self.bind(key.clone(), waiter.pod, waiter.reservation.node.metadata.name.clone(), None);
                 }
@@ -250,10 +257,10 @@ impl Driver {
     }
 
     /// Stops waiting for the pod's volumes and releases them for others.
-    pub(super) fn cancel(&mut self, key: &ObjectKey) -> Option<Waiter> {
+    pub(super) fn cancel(&mut self, key: &ObjectKey) -> Option<VolumeWaiter> {
         let waiter = self.waiting.remove(key)?;
         self.state.volumes.unreserve(&waiter.reservation);
-        self.note(Events::VOLUMES);
+        self.note(ClusterEventKinds::VOLUMES);
         Some(waiter)
     }
 

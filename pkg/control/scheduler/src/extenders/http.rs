@@ -6,24 +6,24 @@ use http::header::CONTENT_TYPE;
 use http::{Method, Request};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Serialize;
 use serde_json::Value;
 use tower::BoxError;
 
 use super::error::ExtenderError;
-use crate::configuration::{Extender, Tls};
+use crate::configuration::{ExtenderConfig, ExtenderTls};
 
 /// An answer may repeat the question, which lists the nodes, and have this much more.
 const ANSWER_EXTRA: usize = 1 << 20;
 
 /// The connections to an extender.
-pub struct Connection(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub struct ExtenderConnection(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
-impl Connection {
-    pub fn new(tls: &Tls) -> Self {
+impl ExtenderConnection {
+    pub fn new(tls: &ExtenderTls) -> Self {
         let mut http = HttpConnector::new();
         http.enforce_http(false);
         http.set_nodelay(true);
@@ -39,7 +39,7 @@ impl Connection {
     /// Posts `question` to a verb of the extender, and returns its answer.
     pub async fn ask(
         &self,
-        extender: &Extender,
+        extender: &ExtenderConfig,
         verb: &str,
         question: &impl Serialize,
     ) -> Result<Value, ExtenderError> {

@@ -12,52 +12,54 @@ use std::sync::Arc;
 
 use error::ExtenderError;
 use futures::future::join_all;
-use http::Connection;
-pub use objects::Objects;
+use http::ExtenderConnection;
+pub use objects::ExtenderObjects;
 use serde_json::{Value, json};
 use wire::{field, items, texts};
 
-use crate::cluster::{Cluster, NodeIndex};
-use crate::configuration::Extender;
-use crate::framework::{Reason, SCORE_MAX};
-use crate::preemption::Candidate;
+use crate::cluster::{ClusterState, NodeIndex};
+use crate::configuration::ExtenderConfig;
+use crate::framework::{SCORE_MAX, UnschedulableReason};
+use crate::preemption::PreemptionCandidate;
 use crate::types::Pod;
 
 /// The highest score that an extender gives.
 const EXTENDER_SCORE_MAX: i64 = 10;
 
-struct Connected {
-    settings: Extender,
-    connection: Connection,
+struct ExtenderClient {
+    settings: ExtenderConfig,
+    connection: ExtenderConnection,
 }
 
 /// All extenders, in the order of the configuration. Cheap to clone.
 #[derive(Clone)]
 pub struct Extenders {
-    all: Arc<Vec<Connected>>,
-    objects: Objects,
+    all: Arc<Vec<ExtenderClient>>,
+    objects: ExtenderObjects,
 }
 
 /// The outcome of filtering.
-pub struct Filtered {
+pub struct ExtenderFilterResult {
     pub feasible: Vec<NodeIndex>,
     /// The reasons against the other nodes.
-    pub refused: Vec<(NodeIndex, Reason)>,
+    pub refused: Vec<(NodeIndex, UnschedulableReason)>,
 }
 
-fn name_of(cluster: &Cluster, index: NodeIndex) -> &str {
+fn name_of(cluster: &ClusterState, index: NodeIndex) -> &str {
     cluster.node(index).map_or("", |info| &info.name)
 }
 
 impl Extenders {
-    pub fn new(settings: &[Extender], objects: Objects) -> Self {
-        let connect =
-            |settings: &Extender| Connected { connection: Connection::new(&settings.tls), settings: settings.clone() };
+    pub fn new(settings: &[ExtenderConfig], objects: ExtenderObjects) -> Self {
+        let connect = |settings: &ExtenderConfig| ExtenderClient {
+            connection: ExtenderConnection::new(&settings.tls),
+            settings: settings.clone(),
+        };
         Self { all: Arc::new(settings.iter().map(connect).collect()), objects }
     }
 
     /// The extenders that answer a question about this pod.
-    fn asked(&self, pod: &Pod, verb: impl Fn(&Extender) -> &str) -> impl Iterator<Item = &Connected> {
+    fn asked(&self, pod: &Pod, verb: impl Fn(&ExtenderConfig) -> &str) -> impl Iterator<Item = &ExtenderClient> {
         self.all.iter().filter(move |one| !verb(&one.settings).is_empty() && one.settings.is_concerned_with(pod))
     }
 
@@ -71,9 +73,9 @@ impl Extenders {
         &self,
         pod: &Pod,
         feasible: &[NodeIndex],
-        cluster: &Cluster,
-    ) -> Result<Filtered, ExtenderError> {
-        let mut filtered = Filtered { feasible: feasible.to_vec(), refused: Vec::new() };
+        cluster: &ClusterState,
+    ) -> Result<ExtenderFilterResult, ExtenderError> {
+        let mut filtered = ExtenderFilterResult { feasible: feasible.to_vec(), refused: Vec::new() };
         for one in self.asked(pod, |one| &one.filter_verb) {
             if filtered.feasible.is_empty() {
                 break;
@@ -92,7 +94,7 @@ impl Extenders {
     }
 
     /// Asks all extenders for their scores, and returns the weighted sum for each node. Failures do not matter.
-    pub async fn prioritize(&self, pod: &Pod, feasible: &[NodeIndex], cluster: &Cluster) -> Vec<i64> {
+    pub async fn prioritize(&self, pod: &Pod, feasible: &[NodeIndex], cluster: &ClusterState) -> Vec<i64> {
         let mut questions = Vec::new();
         for one in self.asked(pod, |one| &one.prioritize_verb) {
             questions.push(async move {
@@ -123,9 +125,9 @@ impl Extenders {
     pub async fn preempt(
         &self,
         pod: &Pod,
-        mut candidates: Vec<Candidate>,
-        cluster: &Cluster,
-    ) -> Result<Vec<Candidate>, ExtenderError> {
+        mut candidates: Vec<PreemptionCandidate>,
+        cluster: &ClusterState,
+    ) -> Result<Vec<PreemptionCandidate>, ExtenderError> {
         for one in self.asked(pod, |one| &one.preempt_verb) {
             if candidates.is_empty() {
                 break;
@@ -153,7 +155,7 @@ impl Extenders {
     }
 }
 
-impl Extender {
+impl ExtenderConfig {
     /// Whether the pod requests a resource of the extender, or that does not matter.
     fn is_concerned_with(&self, pod: &Pod) -> bool {
         let containers = || pod.spec.containers.iter().chain(&pod.spec.init_containers);
@@ -162,7 +164,7 @@ impl Extender {
     }
 }
 
-impl Connected {
+impl ExtenderClient {
     /// Fails unless the extender can be ignored.
     fn pass_over(&self, error: ExtenderError) -> Result<(), ExtenderError> {
         if !self.settings.is_ignorable {
@@ -177,8 +179,8 @@ impl Connected {
         verb: &str,
         pod: &Pod,
         nodes: &[NodeIndex],
-        cluster: &Cluster,
-        objects: &Objects,
+        cluster: &ClusterState,
+        objects: &ExtenderObjects,
     ) -> Result<Value, ExtenderError> {
         let pod = objects.pod(pod).await?;
         let names: Vec<&str> = nodes.iter().map(|index| name_of(cluster, *index)).collect();
@@ -189,7 +191,12 @@ impl Connected {
         self.connection.ask(&self.settings, verb, &question).await
     }
 
-    fn read_filtered(&self, answer: &Value, asked: &[NodeIndex], cluster: &Cluster) -> Result<Filtered, ExtenderError> {
+    fn read_filtered(
+        &self,
+        answer: &Value,
+        asked: &[NodeIndex],
+        cluster: &ClusterState,
+    ) -> Result<ExtenderFilterResult, ExtenderError> {
         wire::failure(answer)?;
         let names: Vec<&str> = match field(answer, "NodeNames") {
             Value::Array(_) if self.settings.is_node_cache_capable => texts(field(answer, "NodeNames")),
@@ -204,23 +211,23 @@ impl Connected {
             find(name).ok_or_else(|| ExtenderError::UnaskedNode { url: url.clone(), node: (*name).to_owned() })
         };
         let feasible = names.iter().map(known).collect::<Result<Vec<_>, _>>()?;
-        let mut refused: Vec<(NodeIndex, Reason)> = Vec::new();
+        let mut refused: Vec<(NodeIndex, UnschedulableReason)> = Vec::new();
         for (name, text) in wire::map(field(answer, "FailedAndUnresolvableNodes")) {
-            refused.extend(find(name).map(|index| (index, Reason::unresolvable(text.to_owned()))));
+            refused.extend(find(name).map(|index| (index, UnschedulableReason::unresolvable(text.to_owned()))));
         }
         for (name, text) in wire::map(field(answer, "FailedNodes")) {
             let index = find(name).filter(|index| !refused.iter().any(|(known, _)| known == index));
-            refused.extend(index.map(|index| (index, Reason::new(text.to_owned()))));
+            refused.extend(index.map(|index| (index, UnschedulableReason::new(text.to_owned()))));
         }
-        Ok(Filtered { feasible, refused })
+        Ok(ExtenderFilterResult { feasible, refused })
     }
 
     async fn ask_about_victims(
         &self,
         pod: &Pod,
-        candidates: &[Candidate],
-        cluster: &Cluster,
-        objects: &Objects,
+        candidates: &[PreemptionCandidate],
+        cluster: &ClusterState,
+        objects: &ExtenderObjects,
     ) -> Result<Value, ExtenderError> {
         let pod = objects.pod(pod).await?;
         let mut victims = serde_json::Map::new();
@@ -239,7 +246,7 @@ impl Connected {
         self.connection.ask(&self.settings, &self.settings.preempt_verb, &question).await
     }
 
-    fn read_victims(&self, answer: &Value, cluster: &Cluster) -> Result<Vec<Candidate>, ExtenderError> {
+    fn read_victims(&self, answer: &Value, cluster: &ClusterState) -> Result<Vec<PreemptionCandidate>, ExtenderError> {
         let mut candidates = Vec::new();
         for (name, victims) in field(answer, "NodeNameToMetaVictims").as_object().into_iter().flatten() {
             let (node, info) = cluster.node_named(name).ok_or_else(|| ExtenderError::UnknownNode(name.clone()))?;
@@ -254,7 +261,7 @@ impl Connected {
                 continue;
             }
             let violations = field(victims, "NumPDBViolations").as_u64().and_then(|count| usize::try_from(count).ok());
-            candidates.push(Candidate::new(node, pods, violations.unwrap_or(0)));
+            candidates.push(PreemptionCandidate::new(node, pods, violations.unwrap_or(0)));
         }
         Ok(candidates)
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{Client, Informers, Scope, Store, raw};
+use client::{Client, Informers, Store, WatchScope, raw};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
@@ -10,25 +10,25 @@ use serde_json::value::RawValue;
 
 use super::error::ExtenderError;
 use super::wire::NodeList;
-use crate::configuration::Extender;
+use crate::configuration::ExtenderConfig;
 use crate::types::Pod;
 
 /// The number of victims that are read at a time.
 const READS: usize = 16;
 
 #[derive(Clone)]
-pub struct Objects {
+pub struct ExtenderObjects {
     client: Client,
     /// `None` if all extenders know the nodes.
     nodes: Option<Store<Node>>,
 }
 
-impl Objects {
+impl ExtenderObjects {
     /// Waits for the list of nodes, if an extender needs it.
-    pub async fn new(client: Client, informers: &Informers, extenders: &[Extender]) -> Self {
+    pub async fn new(client: Client, informers: &Informers, extenders: &[ExtenderConfig]) -> Self {
         let mut nodes = None;
         if extenders.iter().any(|extender| !extender.is_node_cache_capable) {
-            let informer = informers.get::<Node>(Scope::all());
+            let informer = informers.get::<Node>(WatchScope::all());
             informer.synced().await;
             nodes = Some(informer.store());
         }

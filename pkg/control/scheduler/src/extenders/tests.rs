@@ -96,7 +96,7 @@ async fn extenders(settings: &[String]) -> Extenders {
     );
     let configuration = Configuration::read(text.as_bytes()).expect("a good file");
     let informers = Informers::new(api(), Shutdown::new());
-    let objects = Objects::new(api(), &informers, &configuration.extenders).await;
+    let objects = ExtenderObjects::new(api(), &informers, &configuration.extenders).await;
     Extenders::new(&configuration.extenders, objects)
 }
 
@@ -111,8 +111,8 @@ fn pod(name: &str, gpus: u8) -> Arc<Pod> {
 }
 
 /// Nodes a, b and c; a has the pod `old`.
-fn cluster() -> Cluster {
-    let mut cluster = Cluster::default();
+fn cluster() -> ClusterState {
+    let mut cluster = ClusterState::default();
     for name in ["a", "b", "c"] {
         let node = json!({ "metadata": { "name": name } });
         cluster.set_node(Arc::new(serde_json::from_value(node).expect("a node")));
@@ -226,7 +226,7 @@ async fn victims_are_accepted_or_replaced() {
             let server = Server::start(answer, None);
             let url = format!("urlPrefix: 'http://127.0.0.1:{}'", server.port);
             let extenders = extenders(&[format!("{url}, preemptVerb: preempt, nodeCacheCapable: {cached}")]).await;
-            let candidates = vec![Candidate::new(0, vec![pod("old", 0)], 0)];
+            let candidates = vec![PreemptionCandidate::new(0, vec![pod("old", 0)], 0)];
             let outcome =
                 extenders.preempt(&pod("new", 0), candidates, &cluster()).await.map_err(|error| error.to_string());
             assert_eq!(outcome.map(|accepted| accepted.len()), expected.map_err(str::to_owned), "{answer}");
@@ -263,9 +263,9 @@ async fn an_extender_binds_its_pods() {
 
 #[tokio::test]
 async fn certificates_are_checked() {
-    let authority = pki::Authority::generate("extenders").expect("a CA");
+    let authority = pki::CertificateAuthority::generate("extenders").expect("a CA");
     let sans = pki::Sans { hostnames: vec!["scheduler.test".to_owned()], ips: Vec::new() };
-    let identity = pki::Identity::new(&authority.issue_server("extender", &[], &sans).expect("a certificate"));
+    let identity = pki::TlsIdentity::new(&authority.issue_server("extender", &[], &sans).expect("a certificate"));
     let roots = pki::tls::roots([authority.cert()]).expect("roots");
     let mut tls = pki::tls::server_config(&identity.expect("an identity"), roots).expect("a configuration");
     // The server above speaks only HTTP/1.1.

@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use crate::cluster::{NodeIndex, NodeInfo};
 use crate::configuration::arguments;
-use crate::configuration::arguments::Strategy;
+use crate::configuration::arguments::ScoringStrategy;
 use crate::framework::{SCORE_MAX, Score};
 use crate::resources::Resources;
 
 /// A resource that counts for scores.
 #[derive(Clone, Debug)]
-enum Kind {
+enum ScoredResource {
     Cpu,
     Memory,
     EphemeralStorage,
     Other(Arc<str>),
 }
 
-impl Kind {
+impl ScoredResource {
     fn named(name: &str) -> Self {
         match name {
             "cpu" => Self::Cpu,
@@ -47,35 +47,35 @@ impl Kind {
 }
 
 /// A resource, its weight, and the pod's request.
-struct Asked {
-    kind: Kind,
+struct WeightedRequest {
+    kind: ScoredResource,
     weight: i64,
     amount: i64,
 }
 
 /// Reads the requests for the resources that count. An extended resource counts only for pods that request it.
-fn asked(resources: &arguments::Resources, amount: impl Fn(&Kind) -> i64) -> Vec<Asked> {
+fn asked(resources: &arguments::WeightedResources, amount: impl Fn(&ScoredResource) -> i64) -> Vec<WeightedRequest> {
     let asked = resources.0.iter().map(|(name, weight)| {
-        let kind = Kind::named(name);
-        Asked { amount: amount(&kind), weight: *weight, kind }
+        let kind = ScoredResource::named(name);
+        WeightedRequest { amount: amount(&kind), weight: *weight, kind }
     });
-    asked.filter(|asked| asked.amount > 0 || !matches!(asked.kind, Kind::Other(_))).collect()
+    asked.filter(|asked| asked.amount > 0 || !matches!(asked.kind, ScoredResource::Other(_))).collect()
 }
 
 /// Prefers nodes by the resources that are free or used there.
-pub struct Allocated {
-    strategy: Strategy,
-    asked: Vec<Asked>,
+pub struct AllocationScore {
+    strategy: ScoringStrategy,
+    asked: Vec<WeightedRequest>,
 }
 
-impl Allocated {
-    pub fn new(arguments: &arguments::Fit, requests: &Resources) -> Self {
+impl AllocationScore {
+    pub fn new(arguments: &arguments::NodeResourcesFitArgs, requests: &Resources) -> Self {
         let asked = asked(&arguments.resources, |kind| kind.scored_amount(requests));
         Self { strategy: arguments.strategy.clone(), asked }
     }
 }
 
-impl Score for Allocated {
+impl Score for AllocationScore {
     fn is_local(&self) -> bool {
         true
     }
@@ -90,9 +90,9 @@ impl Score for Allocated {
             }
             let used = asked.kind.scored_amount(&node.requested) + asked.amount;
             let score = match &self.strategy {
-                Strategy::LeastAllocated => (has - used).max(0) * SCORE_MAX / has,
-                Strategy::MostAllocated => used.min(has) * SCORE_MAX / has,
-                Strategy::RequestedToCapacityRatio(shape) => match on_line(shape, used.min(has) * 100 / has) {
+                ScoringStrategy::LeastAllocated => (has - used).max(0) * SCORE_MAX / has,
+                ScoringStrategy::MostAllocated => used.min(has) * SCORE_MAX / has,
+                ScoringStrategy::RequestedToCapacityRatio(shape) => match on_line(shape, used.min(has) * 100 / has) {
                     0 => continue,
                     score => score,
                 },
@@ -102,7 +102,7 @@ impl Score for Allocated {
         }
         match (weights, &self.strategy) {
             (0, _) => 0,
-            (_, Strategy::RequestedToCapacityRatio(_)) => (sum as f64 / weights as f64).round() as i64,
+            (_, ScoringStrategy::RequestedToCapacityRatio(_)) => (sum as f64 / weights as f64).round() as i64,
             _ => sum / weights,
         }
     }
@@ -125,17 +125,17 @@ fn on_line(points: &[(i64, i64)], utilization: i64) -> i64 {
 }
 
 /// Prefers nodes whose resources would be used about equally.
-pub struct Balanced(Vec<Asked>);
+pub struct BalancedAllocationScore(Vec<WeightedRequest>);
 
-impl Balanced {
+impl BalancedAllocationScore {
     /// `None` for a pod without requests, which does not affect the balance.
-    pub fn new(resources: &arguments::Resources, requests: &Resources) -> Option<Self> {
+    pub fn new(resources: &arguments::WeightedResources, requests: &Resources) -> Option<Self> {
         let asked = asked(resources, |kind| kind.amount(requests));
         asked.iter().any(|asked| asked.amount > 0).then_some(Self(asked))
     }
 }
 
-impl Score for Balanced {
+impl Score for BalancedAllocationScore {
     fn is_local(&self) -> bool {
         true
     }
@@ -150,7 +150,7 @@ impl Score for Balanced {
     }
 }
 
-impl Asked {
+impl WeightedRequest {
     /// The share of the node's resource that would be requested; `None` if the node has none.
     fn share(&self, node: &NodeInfo) -> Option<f64> {
         let has = self.kind.amount(&node.allocatable);

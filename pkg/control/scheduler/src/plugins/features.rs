@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use apimachinery::node_features::RESTART_ALL_CONTAINERS;
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::Events;
-use crate::framework::{Filter, Plugin, Reason, Rejection};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::ClusterEventKinds;
+use crate::framework::{Filter, Plugin, PodRejection, UnschedulableReason};
 use crate::types::Pod;
 
 pub struct NodeDeclaredFeatures;
@@ -16,24 +16,28 @@ impl Plugin for NodeDeclaredFeatures {
         "NodeDeclaredFeatures"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NODE_ADDED.and(Events::NODE_FEATURES)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::NODE_FEATURES)
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         let mut rules =
             pod.spec.init_containers.iter().chain(&pod.spec.containers).flat_map(|c| &c.restart_policy_rules);
         let restarts_all = rules.any(|rule| rule.action == "RestartAllContainers");
-        Ok(restarts_all.then(|| Box::new(Needs(RESTART_ALL_CONTAINERS)) as Box<dyn Filter>))
+        Ok(restarts_all.then(|| Box::new(RequiredNodeFeature(RESTART_ALL_CONTAINERS)) as Box<dyn Filter>))
     }
 }
 
-struct Needs(&'static str);
+struct RequiredNodeFeature(&'static str);
 
-impl Filter for Needs {
-    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), Reason> {
+impl Filter for RequiredNodeFeature {
+    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), UnschedulableReason> {
         let has_it = info.node.iter().flat_map(|node| &node.status.declared_features).any(|feature| feature == self.0);
-        if has_it { Ok(()) } else { Err(Reason::unresolvable("node(s) didn't match Pod's required features")) }
+        if has_it {
+            Ok(())
+        } else {
+            Err(UnschedulableReason::unresolvable("node(s) didn't match Pod's required features"))
+        }
     }
 }
 
@@ -45,7 +49,7 @@ mod tests {
 
     #[test]
     fn only_nodes_that_declare_a_feature_get_its_pods() {
-        let mut cluster = Cluster::default();
+        let mut cluster = ClusterState::default();
         for (name, features) in [("old", json!([])), ("new", json!([RESTART_ALL_CONTAINERS]))] {
             let node = json!({"metadata": {"name": name}, "status": {"declaredFeatures": features}});
             cluster.set_node(Arc::new(from_value(node).expect("a node")));

@@ -4,35 +4,35 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::Devices;
-use super::allocation::{Allocated, Balanced};
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
+use super::ClusterDevices;
+use super::allocation::{AllocationScore, BalancedAllocationScore};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
-use crate::events::{Event, Events, Subject};
-use crate::framework::{Filter, Plugin, Reason, Rejection, Score};
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, Score, UnschedulableReason};
 use crate::resources::Resources;
 use crate::types::Pod;
 
-const WAKES: Events = Events::NODE_ADDED
-    .and(Events::NODE_ALLOCATABLE)
-    .and(Events::POD_GONE)
-    .and(Events::POD_CHANGED)
-    .and(Events::CLASSES);
+const WAKES: ClusterEventKinds = ClusterEventKinds::NODE_ADDED
+    .and(ClusterEventKinds::NODE_ALLOCATABLE)
+    .and(ClusterEventKinds::POD_GONE)
+    .and(ClusterEventKinds::POD_CHANGED)
+    .and(ClusterEventKinds::CLASSES);
 
-pub struct Fit(pub arguments::Fit, pub Devices);
+pub struct NodeResourcesFit(pub arguments::NodeResourcesFitArgs, pub ClusterDevices);
 
-impl Plugin for Fit {
+impl Plugin for NodeResourcesFit {
     fn name(&self) -> &'static str {
         "NodeResourcesFit"
     }
 
-    fn wakes_on(&self) -> Events {
+    fn wakes_on(&self) -> ClusterEventKinds {
         WAKES
     }
 
     /// A node helps only if the pod fits there without others.
-    fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
-        let Subject::Node(node) = &event.subject else { return true };
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Node(node) = &event.subject else { return true };
         let asked = pod.requests();
         let has = Resources::of_list(&node.status.allocatable);
         let other = |(name, amount): (&String, &i64)| {
@@ -44,19 +44,19 @@ impl Plugin for Fit {
             && asked.other.iter().all(other)
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         let mut asked = pod.requests().clone();
         asked.other.retain(|name, _| !self.ignores(name));
         let claimable = asked.other.keys().filter(|name| self.1.has_class_for(name)).cloned().collect();
         Ok(Some(Box::new(FitFilter { asked, claimable })))
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, _: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
-        Some(Box::new(Allocated::new(&self.0, pod.requests())))
+    fn pre_score(&self, pod: &Arc<Pod>, _: &mut ClusterState, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
+        Some(Box::new(AllocationScore::new(&self.0, pod.requests())))
     }
 }
 
-impl Fit {
+impl NodeResourcesFit {
     /// Whether an extended resource is not checked.
     fn ignores(&self, name: &str) -> bool {
         name.split_once('/').is_some_and(|(group, _)| {
@@ -73,12 +73,12 @@ struct FitFilter {
 }
 
 impl Filter for FitFilter {
-    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason> {
         let asked = &self.asked;
         let has = &node.allocatable;
         let used = &node.requested;
         if node.pods.len() as i64 + 1 > has.pods {
-            return Err(Reason::new("Too many pods"));
+            return Err(UnschedulableReason::new("Too many pods"));
         }
         short("cpu", asked.cpu_milli, has.cpu_milli, used.cpu_milli)?;
         short("memory", asked.memory, has.memory, used.memory)?;
@@ -93,7 +93,7 @@ impl Filter for FitFilter {
     }
 }
 
-fn short(name: &str, asked: i64, has: i64, used: i64) -> Result<(), Reason> {
+fn short(name: &str, asked: i64, has: i64, used: i64) -> Result<(), UnschedulableReason> {
     if asked == 0 || asked <= has - used {
         return Ok(());
     }
@@ -103,22 +103,22 @@ fn short(name: &str, asked: i64, has: i64, used: i64) -> Result<(), Reason> {
         name => format!("Insufficient {name}").into(),
     };
     // The request exceeds the whole node, so evicting pods does not help.
-    Err(if asked > has { Reason::unresolvable(text) } else { Reason::new(text) })
+    Err(if asked > has { UnschedulableReason::unresolvable(text) } else { UnschedulableReason::new(text) })
 }
 
 /// Prefers nodes whose resources would be used about equally.
-pub struct BalancedAllocation(pub arguments::Resources);
+pub struct BalancedAllocation(pub arguments::WeightedResources);
 
 impl Plugin for BalancedAllocation {
     fn name(&self) -> &'static str {
         "NodeResourcesBalancedAllocation"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NONE
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NONE
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, _: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
-        Balanced::new(&self.0, pod.requests()).map(|score| Box::new(score) as Box<dyn Score>)
+    fn pre_score(&self, pod: &Arc<Pod>, _: &mut ClusterState, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
+        BalancedAllocationScore::new(&self.0, pod.requests()).map(|score| Box::new(score) as Box<dyn Score>)
     }
 }

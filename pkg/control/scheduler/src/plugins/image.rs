@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::Events;
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::ClusterEventKinds;
 use crate::framework::{Plugin, SCORE_MAX, Score};
 use crate::types::Pod;
 
@@ -19,18 +19,18 @@ impl Plugin for ImageLocality {
         "ImageLocality"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NONE
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NONE
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
+    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut ClusterState, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
         let containers = pod.spec.init_containers.iter().chain(&pod.spec.containers);
         let images: Vec<String> = containers.map(|c| normalized(&c.image)).collect();
         let spread: Vec<i64> = images.iter().map(|image| cluster.nodes_with_image(image) as i64).collect();
         if spread.iter().all(|on| *on == 0) {
             return None;
         }
-        Some(Box::new(Locality { images, spread, total: cluster.size() as i64 }))
+        Some(Box::new(ImageLocalityScore { images, spread, total: cluster.size() as i64 }))
     }
 }
 
@@ -40,14 +40,14 @@ fn normalized(image: &str) -> String {
     if last.contains(':') || last.contains('@') { image.to_owned() } else { format!("{image}:latest") }
 }
 
-struct Locality {
+struct ImageLocalityScore {
     images: Vec<String>,
     /// The number of nodes that have each of `images`.
     spread: Vec<i64>,
     total: i64,
 }
 
-impl Score for Locality {
+impl Score for ImageLocalityScore {
     fn score(&self, _: NodeIndex, node: &NodeInfo) -> i64 {
         let sizes = self.images.iter().zip(&self.spread);
         let sum: i64 = sizes.map(|(image, on)| node.images.get(image).map_or(0, |size| size * on / self.total)).sum();

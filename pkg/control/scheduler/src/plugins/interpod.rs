@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::interpod_score;
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
-use crate::events::{Event, Events, Subject};
-use crate::framework::{Filter, Plugin, Reason, Rejection, Score};
-use crate::terms::Selection;
-use crate::topology::Sums;
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, Score, UnschedulableReason};
+use crate::terms::PodSelection;
+use crate::topology::TopologyDomainCounts;
 use crate::types::{Labels, Pod};
 
 pub struct InterPodAffinity(pub arguments::InterPod);
@@ -20,17 +20,17 @@ impl Plugin for InterPodAffinity {
         "InterPodAffinity"
     }
 
-    fn wakes_on(&self) -> Events {
-        let nodes = Events::NODE_ADDED.and(Events::NODE_LABELS);
-        nodes.and(Events::POD_GONE).and(Events::POD_PLACED).and(Events::POD_CHANGED)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        let nodes = ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::NODE_LABELS);
+        nodes.and(ClusterEventKinds::POD_GONE).and(ClusterEventKinds::POD_PLACED).and(ClusterEventKinds::POD_CHANGED)
     }
 
-    fn may_help(&self, pod: &Pod, event: &Event, cluster: &Cluster) -> bool {
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, cluster: &ClusterState) -> bool {
         let own = pod.terms();
         let required = || own.into_iter().flat_map(|terms| &terms.required);
         match &event.subject {
-            Subject::Node(node) => required().all(|term| node.label(&term.key).is_some()),
-            Subject::Pod(other) => {
+            EventSubject::Node(node) => required().all(|term| node.label(&term.key).is_some()),
+            EventSubject::Pod(other) => {
                 let namespaces = cluster.namespaces();
                 let repelled = own.into_iter().flat_map(|terms| &terms.required_anti);
                 let mut theirs = other.terms().into_iter().flat_map(|terms| &terms.required_anti);
@@ -40,7 +40,7 @@ impl Plugin for InterPodAffinity {
         }
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         let existing = existing_anti_affinity(pod, cluster);
         let own = pod.terms();
         let affinity = own.map_or(&[][..], |terms| &terms.required);
@@ -51,7 +51,7 @@ impl Plugin for InterPodAffinity {
         let namespaces = cluster.namespaces().clone();
         let satisfies_itself = affinity.iter().all(|term| term.matches(&pod.metadata, &namespaces));
         // A pod satisfies affinity only if all terms match it.
-        let together: Vec<Selection> = affinity.iter().map(|term| term.pods.clone()).collect();
+        let together: Vec<PodSelection> = affinity.iter().map(|term| term.pods.clone()).collect();
         Ok(Some(Box::new(AffinityFilter {
             affinity: affinity.iter().map(|term| sums(&term.key, &together, cluster)).collect(),
             anti: anti.iter().map(|term| sums(&term.key, std::slice::from_ref(&term.pods), cluster)).collect(),
@@ -62,7 +62,7 @@ impl Plugin for InterPodAffinity {
         })))
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
+    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut ClusterState, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
         interpod_score::compile(pod, cluster, &self.0)
     }
 
@@ -72,17 +72,17 @@ impl Plugin for InterPodAffinity {
 }
 
 /// The domains that running pods exclude this pod from, by topology key.
-fn existing_anti_affinity(pod: &Pod, cluster: &mut Cluster) -> HashMap<String, Sums> {
+fn existing_anti_affinity(pod: &Pod, cluster: &mut ClusterState) -> HashMap<String, TopologyDomainCounts> {
     let namespaces = cluster.namespaces().clone();
     let groups = cluster.groups().flat_map(|group| {
         let terms = group.terms.required_anti.iter().filter(|term| term.matches(&pod.metadata, &namespaces));
         terms.map(|term| (term.key.clone(), group.by_node.clone()))
     });
     let groups: Vec<(String, Vec<u32>)> = groups.collect();
-    let mut existing: HashMap<String, Sums> = HashMap::new();
+    let mut existing: HashMap<String, TopologyDomainCounts> = HashMap::new();
     for (key, by_node) in groups {
         let topology = cluster.topology(&key);
-        let sums = existing.entry(key).or_insert_with(|| Sums::new(topology));
+        let sums = existing.entry(key).or_insert_with(|| TopologyDomainCounts::new(topology));
         for (index, count) in by_node.iter().enumerate().filter(|(_, count)| **count > 0) {
             sums.add(index, i64::from(*count));
         }
@@ -92,25 +92,25 @@ fn existing_anti_affinity(pod: &Pod, cluster: &mut Cluster) -> HashMap<String, S
     let keys: Vec<String> = nominated.flat_map(|terms| terms.required_anti.iter().map(|t| t.key.clone())).collect();
     for key in keys {
         let topology = cluster.topology(&key);
-        existing.entry(key).or_insert_with(|| Sums::new(topology));
+        existing.entry(key).or_insert_with(|| TopologyDomainCounts::new(topology));
     }
     existing
 }
 
 /// The number of selected pods in each domain.
-fn sums(key: &str, pods: &[Selection], cluster: &mut Cluster) -> Sums {
+fn sums(key: &str, pods: &[PodSelection], cluster: &mut ClusterState) -> TopologyDomainCounts {
     let topology = cluster.topology(key);
-    Sums::count(topology, cluster.count(pods, true))
+    TopologyDomainCounts::count(topology, cluster.count(pods, true))
 }
 
 #[derive(Clone)]
 struct AffinityFilter {
     pod: Arc<Pod>,
     /// For each required term, the pods that all terms match.
-    affinity: Vec<Sums>,
+    affinity: Vec<TopologyDomainCounts>,
     /// For each required term of anti-affinity, the pods that it matches.
-    anti: Vec<Sums>,
-    existing: HashMap<String, Sums>,
+    anti: Vec<TopologyDomainCounts>,
+    existing: HashMap<String, TopologyDomainCounts>,
     /// Lets the first pod of a group find a node.
     satisfies_itself: bool,
     namespaces: Arc<HashMap<String, Labels>>,
@@ -129,15 +129,15 @@ impl AffinityFilter {
 }
 
 impl Filter for AffinityFilter {
-    fn filter(&self, index: NodeIndex, _: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, index: NodeIndex, _: &NodeInfo) -> Result<(), UnschedulableReason> {
         if !self.affinity.is_empty() && !self.attracted(index) {
-            return Err(Reason::unresolvable("node(s) didn't match pod affinity rules"));
+            return Err(UnschedulableReason::unresolvable("node(s) didn't match pod affinity rules"));
         }
         if self.anti.iter().any(|sums| sums.at(index) > 0) {
-            return Err(Reason::new("node(s) didn't match pod anti-affinity rules"));
+            return Err(UnschedulableReason::new("node(s) didn't match pod anti-affinity rules"));
         }
         if self.existing.values().any(|sums| sums.at(index) > 0) {
-            return Err(Reason::new("node(s) didn't satisfy existing pods anti-affinity rules"));
+            return Err(UnschedulableReason::new("node(s) didn't satisfy existing pods anti-affinity rules"));
         }
         Ok(())
     }

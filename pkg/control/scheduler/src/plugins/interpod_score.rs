@@ -3,21 +3,21 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::configuration::arguments::InterPod;
 use crate::framework::{SCORE_MAX, Score};
-use crate::topology::Sums;
+use crate::topology::TopologyDomainCounts;
 use crate::types::Pod;
 
 /// The sum of weights for each domain, by topology key.
-struct Preferences(HashMap<String, Sums>);
+struct AffinityPreferences(HashMap<String, TopologyDomainCounts>);
 
-pub fn compile(pod: &Arc<Pod>, cluster: &mut Cluster, arguments: &InterPod) -> Option<Box<dyn Score>> {
+pub fn compile(pod: &Arc<Pod>, cluster: &mut ClusterState, arguments: &InterPod) -> Option<Box<dyn Score>> {
     let has_preferences = pod.terms().is_some_and(|terms| !terms.preferred.is_empty());
     if arguments.ignores_preferences_of_others && !has_preferences {
         return None;
     }
-    let mut preferences = Preferences(HashMap::new());
+    let mut preferences = AffinityPreferences(HashMap::new());
     for (term, weight) in pod.terms().map_or(&[][..], |terms| &terms.preferred) {
         let counts = cluster.count(std::slice::from_ref(&term.pods), true).to_vec();
         preferences.add(&term.key, *weight, &counts, cluster);
@@ -40,17 +40,17 @@ pub fn compile(pod: &Arc<Pod>, cluster: &mut Cluster, arguments: &InterPod) -> O
     (!preferences.0.is_empty()).then(|| Box::new(preferences) as Box<dyn Score>)
 }
 
-impl Preferences {
-    fn add(&mut self, key: &str, weight: i64, by_node: &[u32], cluster: &mut Cluster) {
+impl AffinityPreferences {
+    fn add(&mut self, key: &str, weight: i64, by_node: &[u32], cluster: &mut ClusterState) {
         let topology = cluster.topology(key);
-        let sums = self.0.entry(key.to_owned()).or_insert_with(|| Sums::new(topology));
+        let sums = self.0.entry(key.to_owned()).or_insert_with(|| TopologyDomainCounts::new(topology));
         for (index, count) in by_node.iter().enumerate().filter(|(_, count)| **count > 0) {
             sums.add(index, weight * i64::from(*count));
         }
     }
 }
 
-impl Score for Preferences {
+impl Score for AffinityPreferences {
     fn score(&self, index: NodeIndex, _: &NodeInfo) -> i64 {
         self.0.values().map(|sums| sums.at(index)).sum()
     }

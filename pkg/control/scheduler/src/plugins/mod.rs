@@ -13,28 +13,31 @@ mod spread_constraints;
 mod spread_score;
 mod volumes;
 
-pub use devices::{Allotment, Devices, Readiness, Share, allocation};
-pub use volumes::{Attachment, CsiDriver, CsiNode, Progress, Reservation, Room, Volumes, Written};
+pub use devices::{ClaimAllocation, ClusterDevices, DeviceReadiness, DeviceReservation, allocation};
+pub use volumes::{
+    Attachment, ClusterVolumes, CsiDriver, CsiNode, CsiStorageCapacity, VolumeBindingProgress, VolumeReservation,
+    WrittenVersions,
+};
 
-use crate::configuration::Arguments;
+use crate::configuration::PluginArguments;
 use crate::framework::Plugin;
 
 /// The parts of the cluster's state that only some plugins use. The loop updates them; clones share them.
 #[derive(Clone, Default)]
-pub struct State {
-    pub volumes: Volumes,
-    pub devices: Devices,
+pub struct PluginState {
+    pub volumes: ClusterVolumes,
+    pub devices: ClusterDevices,
 }
 
 /// Every plugin that examines or scores nodes.
-pub fn all(state: &State, arguments: &Arguments) -> Vec<Box<dyn Plugin>> {
+pub fn all(state: &PluginState, arguments: &PluginArguments) -> Vec<Box<dyn Plugin>> {
     vec![
-        Box::new(node::Unschedulable),
-        Box::new(node::Name),
+        Box::new(node::NodeUnschedulable),
+        Box::new(node::NodeNamePlugin),
         Box::new(node::TaintToleration),
-        Box::new(node::Affinity::new(arguments.added_affinity.clone())),
-        Box::new(node::Ports),
-        Box::new(fit::Fit(arguments.fit.clone(), state.devices.clone())),
+        Box::new(node::NodeAffinityPlugin::new(arguments.added_affinity.clone())),
+        Box::new(node::NodePortsPlugin),
+        Box::new(fit::NodeResourcesFit(arguments.fit.clone(), state.devices.clone())),
         Box::new(volumes::VolumeRestrictions(state.volumes.clone())),
         Box::new(volumes::NodeVolumeLimits(state.volumes.clone())),
         Box::new(volumes::VolumeBinding(state.volumes.clone())),

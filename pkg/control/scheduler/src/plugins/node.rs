@@ -6,12 +6,12 @@ use apimachinery::node_selector::{NodeSelector, NodeTerm};
 use component_helpers::scheduling::{node_selector, node_term, tolerates};
 use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelectorTerm, PreferredSchedulingTerm, Taint, Toleration};
 
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::{Event, Events, Subject};
-use crate::framework::{Filter, Plugin, Reason, Rejection, Score, normalize_default};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, Score, UnschedulableReason, normalize_default};
 use crate::types::{Labels, Node, Pod};
 
-type Filtered = Result<Option<Box<dyn Filter>>, Rejection>;
+type Filtered = Result<Option<Box<dyn Filter>>, PodRejection>;
 
 const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
 
@@ -19,22 +19,22 @@ fn all_tolerate(tolerations: &[Toleration], taint: &Taint) -> bool {
     tolerations.iter().any(|toleration| tolerates(toleration, taint))
 }
 
-pub struct Unschedulable;
+pub struct NodeUnschedulable;
 
-impl Plugin for Unschedulable {
+impl Plugin for NodeUnschedulable {
     fn name(&self) -> &'static str {
         "NodeUnschedulable"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NODE_ADDED.and(Events::NODE_TAINTS).and(Events::POD_CHANGED)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::NODE_TAINTS).and(ClusterEventKinds::POD_CHANGED)
     }
 
-    fn may_help(&self, _: &Pod, event: &Event, _: &Cluster) -> bool {
-        !matches!(&event.subject, Subject::Node(node) if node.spec.unschedulable)
+    fn may_help(&self, _: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        !matches!(&event.subject, EventSubject::Node(node) if node.spec.unschedulable)
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Filtered {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Filtered {
         let taint =
             Taint { key: UNSCHEDULABLE_TAINT.into(), effect: "NoSchedule".into(), value: None, time_added: None };
         let concerned = !all_tolerate(&pod.spec.tolerations, &taint);
@@ -45,27 +45,29 @@ impl Plugin for Unschedulable {
 struct UnschedulableFilter;
 
 impl Filter for UnschedulableFilter {
-    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason> {
         match &node.node {
-            Some(node) if node.spec.unschedulable => Err(Reason::unresolvable("node(s) were unschedulable")),
+            Some(node) if node.spec.unschedulable => {
+                Err(UnschedulableReason::unresolvable("node(s) were unschedulable"))
+            }
             _ => Ok(()),
         }
     }
 }
 
 /// A pod that names its node is never scheduled; this plugin matters only where pods are checked again.
-pub struct Name;
+pub struct NodeNamePlugin;
 
-impl Plugin for Name {
+impl Plugin for NodeNamePlugin {
     fn name(&self) -> &'static str {
         "NodeName"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NODE_ADDED
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NODE_ADDED
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Filtered {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Filtered {
         let name = &pod.node_name;
         Ok((!name.is_empty()).then(|| Box::new(NameFilter(name.clone())) as Box<dyn Filter>))
     }
@@ -74,11 +76,11 @@ impl Plugin for Name {
 struct NameFilter(String);
 
 impl Filter for NameFilter {
-    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason> {
         if node.name == self.0 {
             return Ok(());
         }
-        Err(Reason::unresolvable("node(s) didn't match the requested node name"))
+        Err(UnschedulableReason::unresolvable("node(s) didn't match the requested node name"))
     }
 }
 
@@ -89,20 +91,20 @@ impl Plugin for TaintToleration {
         "TaintToleration"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NODE_ADDED.and(Events::NODE_TAINTS).and(Events::POD_CHANGED)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::NODE_TAINTS).and(ClusterEventKinds::POD_CHANGED)
     }
 
-    fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
-        let Subject::Node(node) = &event.subject else { return true };
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Node(node) = &event.subject else { return true };
         untolerated(&pod.spec.tolerations, &node.spec.taints).is_none()
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Filtered {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Filtered {
         Ok(Some(Box::new(TaintFilter(pod.clone()))))
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
+    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut ClusterState, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
         cluster.has_avoided_nodes().then(|| Box::new(TaintScore(pod.clone())) as Box<dyn Score>)
     }
 
@@ -120,10 +122,10 @@ fn untolerated<'a>(tolerations: &[Toleration], taints: &'a [Taint]) -> Option<&'
 struct TaintFilter(Arc<Pod>);
 
 impl Filter for TaintFilter {
-    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason> {
         let taints = node.node.as_ref().map_or(&[][..], |node| &node.spec.taints);
         match untolerated(&self.0.spec.tolerations, taints) {
-            Some(_) => Err(Reason::unresolvable("node(s) had untolerated taint(s)")),
+            Some(_) => Err(UnschedulableReason::unresolvable("node(s) had untolerated taint(s)")),
             None => Ok(()),
         }
     }
@@ -145,12 +147,12 @@ impl Score for TaintScore {
 }
 
 /// Checks the pod's own affinity, and the one that the configuration adds for all pods.
-pub struct Affinity {
+pub struct NodeAffinityPlugin {
     required: Option<Arc<NodeSelector>>,
     preferred: Vec<(NodeTerm, i64)>,
 }
 
-impl Affinity {
+impl NodeAffinityPlugin {
     pub fn new(added: Option<NodeAffinity>) -> Self {
         let added = added.unwrap_or_default();
         let required = added.required_during_scheduling_ignored_during_execution;
@@ -165,22 +167,22 @@ fn preferred_terms(terms: &Option<Vec<PreferredSchedulingTerm>>) -> Vec<(NodeTer
     terms.iter().flatten().map(|term| (node_term(&term.preference), i64::from(term.weight))).collect()
 }
 
-impl Plugin for Affinity {
+impl Plugin for NodeAffinityPlugin {
     fn name(&self) -> &'static str {
         "NodeAffinity"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NODE_ADDED.and(Events::NODE_LABELS).and(Events::POD_CHANGED)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::NODE_LABELS).and(ClusterEventKinds::POD_CHANGED)
     }
 
-    fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
-        let Subject::Node(node) = &event.subject else { return true };
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Node(node) = &event.subject else { return true };
         self.required.as_ref().is_none_or(|added| node.is_in(added))
             && RequiredAffinity::of(pod).is_none_or(|own| own.allows(node))
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Filtered {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Filtered {
         let own = RequiredAffinity::of(pod);
         Ok(match &self.required {
             None => own.map(|filter| Box::new(filter) as Box<dyn Filter>),
@@ -188,7 +190,7 @@ impl Plugin for Affinity {
         })
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, _: &mut Cluster, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
+    fn pre_score(&self, pod: &Arc<Pod>, _: &mut ClusterState, _: &[NodeIndex]) -> Option<Box<dyn Score>> {
         let affinity = pod.spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
         let own = affinity.map(|own| preferred_terms(&own.preferred_during_scheduling_ignored_during_execution));
         let terms = [own.unwrap_or_default(), self.preferred.clone()].concat();
@@ -241,11 +243,11 @@ impl Filter for RequiredAffinity {
         self.names.clone()
     }
 
-    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason> {
         if self.matches(node) {
             return Ok(());
         }
-        Err(Reason::unresolvable("node(s) didn't match Pod's node affinity/selector"))
+        Err(UnschedulableReason::unresolvable("node(s) didn't match Pod's node affinity/selector"))
     }
 }
 
@@ -255,9 +257,9 @@ struct EnforcedAffinity {
 }
 
 impl Filter for EnforcedAffinity {
-    fn filter(&self, index: NodeIndex, info: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, index: NodeIndex, info: &NodeInfo) -> Result<(), UnschedulableReason> {
         if info.node.as_ref().is_some_and(|node| !node.is_in(&self.added)) {
-            return Err(Reason::unresolvable("node(s) didn't match scheduler-enforced node affinity"));
+            return Err(UnschedulableReason::unresolvable("node(s) didn't match scheduler-enforced node affinity"));
         }
         self.own.as_ref().map_or(Ok(()), |own| own.filter(index, info))
     }
@@ -280,24 +282,24 @@ impl Score for PreferredAffinity {
     }
 }
 
-pub struct Ports;
+pub struct NodePortsPlugin;
 
-impl Plugin for Ports {
+impl Plugin for NodePortsPlugin {
     fn name(&self) -> &'static str {
         "NodePorts"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::NODE_ADDED.and(Events::POD_GONE)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::POD_GONE)
     }
 
-    fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
-        let Subject::Pod(gone) = &event.subject else { return true };
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Pod(gone) = &event.subject else { return true };
         let gone: Vec<_> = gone.host_ports().collect();
         pod.host_ports().any(|port| gone.iter().any(|other| collide(port, *other)))
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Filtered {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Filtered {
         let ports: Vec<_> = pod.host_ports().map(|(a, p, n)| (a.to_owned(), p.to_owned(), n)).collect();
         Ok((!ports.is_empty()).then(|| Box::new(PortsFilter(ports)) as Box<dyn Filter>))
     }
@@ -313,10 +315,10 @@ fn collide(one: (&str, &str, i32), other: (&str, &str, i32)) -> bool {
 struct PortsFilter(Vec<(String, String, i32)>);
 
 impl Filter for PortsFilter {
-    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, _: NodeIndex, node: &NodeInfo) -> Result<(), UnschedulableReason> {
         let taken = self.0.iter().any(|(a, p, n)| node.ports.iter().any(|(b, q, m)| collide((a, p, *n), (b, q, *m))));
         if taken {
-            return Err(Reason::new("node(s) didn't have free ports for the requested pod ports"));
+            return Err(UnschedulableReason::new("node(s) didn't have free ports for the requested pod ports"));
         }
         Ok(())
     }

@@ -4,50 +4,53 @@
 use std::sync::Arc;
 
 use super::node::RequiredAffinity;
-use super::spread_constraints::{Constraint, constraints};
+use super::spread_constraints::{CompiledSpreadConstraint, constraints};
 use super::spread_score;
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
-use crate::events::{Event, Events, Subject};
-use crate::framework::{Filter, Plugin, Reason, Rejection, Score};
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, Score, UnschedulableReason};
 use crate::selector;
-use crate::terms::Selection;
-use crate::topology::Topology;
+use crate::terms::PodSelection;
+use crate::topology::TopologyDomains;
 use crate::types::Pod;
 
 const MISSING: &str = "node(s) didn't match pod topology spread constraints (missing required label)";
 const VIOLATED: &str = "node(s) didn't match pod topology spread constraints";
 
-pub struct TopologySpread(pub arguments::Spread);
+pub struct TopologySpread(pub arguments::TopologySpreadArgs);
 
 impl Plugin for TopologySpread {
     fn name(&self) -> &'static str {
         "PodTopologySpread"
     }
 
-    fn wakes_on(&self) -> Events {
-        let nodes = Events::NODE_ADDED.and(Events::NODE_REMOVED).and(Events::NODE_LABELS).and(Events::NODE_TAINTS);
-        nodes.and(Events::POD_GONE).and(Events::POD_PLACED).and(Events::POD_CHANGED)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        let nodes = ClusterEventKinds::NODE_ADDED
+            .and(ClusterEventKinds::NODE_REMOVED)
+            .and(ClusterEventKinds::NODE_LABELS)
+            .and(ClusterEventKinds::NODE_TAINTS);
+        nodes.and(ClusterEventKinds::POD_GONE).and(ClusterEventKinds::POD_PLACED).and(ClusterEventKinds::POD_CHANGED)
     }
 
-    fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
-        let Subject::Pod(other) = &event.subject else { return true };
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Pod(other) = &event.subject else { return true };
         let mut constraints = constraints(pod, "DoNotSchedule", &self.0).into_iter();
         other.metadata.namespace == pod.metadata.namespace
             && constraints.any(|constraint| selector::matches(&constraint.selector, &other.metadata.labels))
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         let constraints = constraints(pod, "DoNotSchedule", &self.0);
         if constraints.is_empty() {
             return Ok(None);
         }
         let keys: Vec<&str> = constraints.iter().map(|c| c.key.as_str()).collect();
-        let spreads = constraints.iter().map(|c| Spread::count(c, &keys, pod, cluster)).collect();
+        let spreads = constraints.iter().map(|c| SpreadCounts::count(c, &keys, pod, cluster)).collect();
         Ok(Some(Box::new(SpreadFilter { namespace: pod.metadata.namespace.clone(), spreads })))
     }
 
-    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut Cluster, feasible: &[NodeIndex]) -> Option<Box<dyn Score>> {
+    fn pre_score(&self, pod: &Arc<Pod>, cluster: &mut ClusterState, feasible: &[NodeIndex]) -> Option<Box<dyn Score>> {
         spread_score::compile(pod, cluster, feasible, &self.0)
     }
 
@@ -58,9 +61,9 @@ impl Plugin for TopologySpread {
 
 /// The number of matching pods in each domain of a constraint.
 #[derive(Clone)]
-struct Spread {
-    constraint: Constraint,
-    topology: Arc<Topology>,
+struct SpreadCounts {
+    constraint: CompiledSpreadConstraint,
+    topology: Arc<TopologyDomains>,
     /// By domain; `None` if none of its nodes counts.
     domains: Vec<Option<i64>>,
     /// The lowest of these numbers.
@@ -69,13 +72,13 @@ struct Spread {
     own: i64,
 }
 
-impl Spread {
-    fn count(constraint: &Constraint, keys: &[&str], pod: &Pod, cluster: &mut Cluster) -> Self {
+impl SpreadCounts {
+    fn count(constraint: &CompiledSpreadConstraint, keys: &[&str], pod: &Pod, cluster: &mut ClusterState) -> Self {
         let affinity = RequiredAffinity::of(pod);
         let topology = cluster.topology(&constraint.key);
-        let others: Vec<Arc<Topology>> =
+        let others: Vec<Arc<TopologyDomains>> =
             keys.iter().filter(|key| **key != constraint.key).map(|key| cluster.topology(key)).collect();
-        let pods = Selection::within(&pod.metadata.namespace, &constraint.selector);
+        let pods = PodSelection::within(&pod.metadata.namespace, &constraint.selector);
         let counts = cluster.count(&[pods], false).to_vec();
         let mut domains: Vec<Option<i64>> = Vec::new();
         for index in 0..cluster.slots() {
@@ -105,11 +108,11 @@ impl Spread {
         };
     }
 
-    fn check(&self, index: NodeIndex) -> Result<(), Reason> {
-        let Some(domain) = self.topology.domain(index) else { return Err(Reason::unresolvable(MISSING)) };
+    fn check(&self, index: NodeIndex) -> Result<(), UnschedulableReason> {
+        let Some(domain) = self.topology.domain(index) else { return Err(UnschedulableReason::unresolvable(MISSING)) };
         let here = self.domains.get(domain).copied().flatten().unwrap_or(0);
         if here + self.own - self.least > self.constraint.max_skew {
-            return Err(Reason::new(VIOLATED));
+            return Err(UnschedulableReason::new(VIOLATED));
         }
         Ok(())
     }
@@ -126,11 +129,11 @@ impl Spread {
 #[derive(Clone)]
 struct SpreadFilter {
     namespace: String,
-    spreads: Vec<Spread>,
+    spreads: Vec<SpreadCounts>,
 }
 
 impl Filter for SpreadFilter {
-    fn filter(&self, index: NodeIndex, _: &NodeInfo) -> Result<(), Reason> {
+    fn filter(&self, index: NodeIndex, _: &NodeInfo) -> Result<(), UnschedulableReason> {
         self.spreads.iter().try_for_each(|spread| spread.check(index))
     }
 

@@ -7,8 +7,8 @@ use component_helpers::scheduling::tolerates;
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 
 use super::node::RequiredAffinity;
-use crate::cluster::{Cluster, NodeIndex};
-use crate::configuration::arguments::Spread;
+use crate::cluster::{ClusterState, NodeIndex};
+use crate::configuration::arguments::TopologySpreadArgs;
 use crate::selector;
 use crate::types::{Labels, Pod};
 
@@ -21,7 +21,7 @@ const PREFERRED: [(&str, i64); 2] = [("kubernetes.io/hostname", 3), ("topology.k
 
 /// A compiled constraint of a pod.
 #[derive(Clone)]
-pub struct Constraint {
+pub struct CompiledSpreadConstraint {
     pub key: String,
     pub max_skew: i64,
     pub min_domains: usize,
@@ -30,7 +30,7 @@ pub struct Constraint {
     honor_taints: bool,
 }
 
-impl Constraint {
+impl CompiledSpreadConstraint {
     fn compile(constraint: &TopologySpreadConstraint, labels: &Labels) -> Self {
         let keys = constraint.match_label_keys.iter().flatten();
         let own: Labels = keys.filter_map(|key| Some((key.clone(), labels.get(key)?.clone()))).collect();
@@ -62,7 +62,7 @@ impl Constraint {
         pod: &Pod,
         affinity: Option<&RequiredAffinity>,
         index: NodeIndex,
-        cluster: &Cluster,
+        cluster: &ClusterState,
     ) -> bool {
         let affinity = affinity.filter(|_| self.honor_affinity);
         if affinity.is_none() && !self.honor_taints {
@@ -78,20 +78,23 @@ impl Constraint {
 }
 
 /// The pod's constraints of one kind (`DoNotSchedule`, `ScheduleAnyway`), or the defaults if it has none of any kind.
-pub fn constraints(pod: &Pod, kind: &str, defaults: &Spread) -> Vec<Constraint> {
+pub fn constraints(pod: &Pod, kind: &str, defaults: &TopologySpreadArgs) -> Vec<CompiledSpreadConstraint> {
     let own = &pod.spec.topology_spread_constraints;
     if own.is_empty() {
         return default_constraints(pod, kind, defaults);
     }
-    own.iter().filter(|c| c.when_unsatisfiable == kind).map(|c| Constraint::compile(c, &pod.metadata.labels)).collect()
+    own.iter()
+        .filter(|c| c.when_unsatisfiable == kind)
+        .map(|c| CompiledSpreadConstraint::compile(c, &pod.metadata.labels))
+        .collect()
 }
 
 /// The constraints of one kind (`DoNotSchedule`, `ScheduleAnyway`) that apply to a pod without its own.
-fn default_constraints(pod: &Pod, kind: &str, defaults: &Spread) -> Vec<Constraint> {
+fn default_constraints(pod: &Pod, kind: &str, defaults: &TopologySpreadArgs) -> Vec<CompiledSpreadConstraint> {
     let is_meant = |one: &&TopologySpreadConstraint| one.when_unsatisfiable == kind;
     let applies = match defaults {
-        Spread::System => kind == "ScheduleAnyway",
-        Spread::List(list) => list.iter().any(|one| is_meant(&one)),
+        TopologySpreadArgs::System => kind == "ScheduleAnyway",
+        TopologySpreadArgs::List(list) => list.iter().any(|one| is_meant(&one)),
     };
     if !applies || !pod.is_controlled {
         return Vec::new();
@@ -104,9 +107,11 @@ fn default_constraints(pod: &Pod, kind: &str, defaults: &Spread) -> Vec<Constrai
     }
     let selector = LabelSelector::new(requirements);
     match defaults {
-        Spread::System => PREFERRED.map(|(key, skew)| Constraint::preferred(key, skew, selector.clone())).to_vec(),
-        Spread::List(list) => {
-            let compile = |one| Constraint::compile(one, &pod.metadata.labels).counting(selector.clone());
+        TopologySpreadArgs::System => {
+            PREFERRED.map(|(key, skew)| CompiledSpreadConstraint::preferred(key, skew, selector.clone())).to_vec()
+        }
+        TopologySpreadArgs::List(list) => {
+            let compile = |one| CompiledSpreadConstraint::compile(one, &pod.metadata.labels).counting(selector.clone());
             list.iter().filter(is_meant).map(compile).collect()
         }
     }

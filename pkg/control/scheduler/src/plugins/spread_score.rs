@@ -4,48 +4,49 @@ use std::sync::Arc;
 
 use super::node::RequiredAffinity;
 use super::spread_constraints::constraints;
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
 use crate::configuration::arguments;
 use crate::framework::{SCORE_MAX, Score};
-use crate::terms::Selection;
-use crate::topology::{Sums, Topology};
+use crate::terms::PodSelection;
+use crate::topology::{TopologyDomainCounts, TopologyDomains};
 use crate::types::Pod;
 
 /// A constraint with the matching pods per domain and the weight of a domain.
-struct Spread {
+struct WeightedSpread {
     max_skew: i64,
-    domains: Sums,
+    domains: TopologyDomainCounts,
     weight: f64,
 }
 
 struct SpreadScore {
-    spreads: Vec<Spread>,
+    spreads: Vec<WeightedSpread>,
     /// By node number: nodes that lack a topology key that the pod asked for. They are the last choice.
     ignored: Vec<bool>,
 }
 
 pub fn compile(
     pod: &Arc<Pod>,
-    cluster: &mut Cluster,
+    cluster: &mut ClusterState,
     feasible: &[NodeIndex],
-    defaults: &arguments::Spread,
+    defaults: &arguments::TopologySpreadArgs,
 ) -> Option<Box<dyn Score>> {
     let constraints = constraints(pod, "ScheduleAnyway", defaults);
     if constraints.is_empty() {
         return None;
     }
-    let topologies: Vec<Arc<Topology>> = constraints.iter().map(|c| cluster.topology(&c.key)).collect();
+    let topologies: Vec<Arc<TopologyDomains>> = constraints.iter().map(|c| cluster.topology(&c.key)).collect();
     // Upstream's defaults do not penalise nodes without the label.
-    let are_wanted = !pod.spec.topology_spread_constraints.is_empty() || *defaults != arguments::Spread::System;
+    let are_wanted =
+        !pod.spec.topology_spread_constraints.is_empty() || *defaults != arguments::TopologySpreadArgs::System;
     let lacks_a_key = |index: NodeIndex| are_wanted && topologies.iter().any(|t| t.domain(index).is_none());
     let mut ignored = vec![false; cluster.slots()];
     feasible.iter().for_each(|index| ignored[*index] = lacks_a_key(*index));
     let affinity = RequiredAffinity::of(pod);
     let mut spreads = Vec::new();
     for (constraint, topology) in constraints.iter().zip(&topologies) {
-        let pods = Selection::within(&pod.metadata.namespace, &constraint.selector);
+        let pods = PodSelection::within(&pod.metadata.namespace, &constraint.selector);
         let counts = cluster.count(&[pods], false).to_vec();
-        let mut domains = Sums::new(topology.clone());
+        let mut domains = TopologyDomainCounts::new(topology.clone());
         for (index, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             if !lacks_a_key(index) && constraint.includes(pod, affinity.as_ref(), index, cluster) {
                 domains.add(index, i64::from(*count));
@@ -58,7 +59,7 @@ pub fn compile(
             seen[domain] = true;
         }
         let choices = seen.iter().filter(|seen| **seen).count();
-        spreads.push(Spread { max_skew: constraint.max_skew, domains, weight: ((choices + 2) as f64).ln() });
+        spreads.push(WeightedSpread { max_skew: constraint.max_skew, domains, weight: ((choices + 2) as f64).ln() });
     }
     Some(Box::new(SpreadScore { spreads, ignored }))
 }

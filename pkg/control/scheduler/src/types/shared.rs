@@ -3,12 +3,12 @@
 use std::hash::Hash;
 use std::sync::{Arc, LazyLock};
 
-use client::Shared;
+use client::Interner;
 
 use super::{Labels, PodSpec};
 
-static SPECS: LazyLock<Shared<PodSpec>> = LazyLock::new(Shared::default);
-static LABELS: LazyLock<Shared<Labels>> = LazyLock::new(Shared::default);
+static SPECS: LazyLock<Interner<PodSpec>> = LazyLock::new(Interner::default);
+static LABELS: LazyLock<Interner<Labels>> = LazyLock::new(Interner::default);
 
 /// The shared copy of `spec`.
 pub fn spec(spec: PodSpec) -> Arc<PodSpec> {

@@ -10,8 +10,8 @@ use kube::Api;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
-use super::Writer;
-use crate::plugins::{Allotment, Devices, Share};
+use super::ApiWriter;
+use crate::plugins::{ClaimAllocation, ClusterDevices, DeviceReservation};
 use crate::types::Pod;
 
 /// Keeps a claim with devices until no pod uses it.
@@ -22,17 +22,22 @@ fn path(claim: &ResourceClaim) -> String {
     format!("/apis/resource.k8s.io/v1/namespaces/{}/resourceclaims/{}", key.namespace, key.name)
 }
 
-impl Writer {
+impl ApiWriter {
     /// Gives a pod's claims their devices, and reserves them for the pod.
-    pub async fn allot(&self, pod: &Pod, allotment: &Allotment, devices: &Devices) -> Result<(), kube::Error> {
-        if let Some(own) = &allotment.extended {
+    pub async fn allot(
+        &self,
+        pod: &Pod,
+        device_reservation: &DeviceReservation,
+        devices: &ClusterDevices,
+    ) -> Result<(), kube::Error> {
+        if let Some(own) = &device_reservation.extended {
             let claims: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &pod.metadata.namespace);
             let name = claims.create(&PostParams::default(), &own.claim).await?.metadata.name;
             let status = json!({ "extendedResourceClaimStatus": { "resourceClaimName": name, "requestMappings": own.mappings } });
             let patch = json!({ "metadata": { "uid": pod.metadata.uid }, "status": status });
             self.patch(format!("{}/status", pod.path()), &patch).await?;
         }
-        for share in &allotment.shares {
+        for share in &device_reservation.shares {
             let version = self.reserve_claim(pod, share).await?;
             if share.allocation.is_some() {
                 devices.written(share, &version);
@@ -42,7 +47,11 @@ impl Writer {
     }
 
     /// Returns the claim's new resourceVersion.
-    async fn reserve_claim(&self, pod: &Pod, Share { claim, allocation }: &Share) -> Result<String, kube::Error> {
+    async fn reserve_claim(
+        &self,
+        pod: &Pod,
+        ClaimAllocation { claim, allocation }: &ClaimAllocation,
+    ) -> Result<String, kube::Error> {
         let user = json!({ "resource": "pods", "name": pod.metadata.name, "uid": pod.metadata.uid });
         let mut status = json!({ "reservedFor": [user] });
         if let Some(allocation) = allocation {
@@ -71,8 +80,10 @@ impl Writer {
     }
 
     /// Removes the pod from the users of its claims. The next attempt deletes the one for its extended resources.
-    pub async fn release(&self, pod: &Pod, allotment: &Allotment) {
-        for Share { claim, .. } in allotment.shares.iter().filter(|share| share.claim.metadata.uid.is_some()) {
+    pub async fn release(&self, pod: &Pod, device_reservation: &DeviceReservation) {
+        for ClaimAllocation { claim, .. } in
+            device_reservation.shares.iter().filter(|share| share.claim.metadata.uid.is_some())
+        {
             let user = json!({ "$patch": "delete", "uid": pod.metadata.uid });
             let patch = json!({ "status": { "reservedFor": [user] } });
             self.try_patch(claim, patch, "cannot release the claim").await;

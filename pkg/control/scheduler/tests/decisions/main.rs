@@ -13,10 +13,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use client::ObjectKey;
-use scheduler::cluster::Cluster;
+use scheduler::cluster::ClusterState;
 use scheduler::configuration::ProfileSettings;
 use scheduler::cycle::Scheduler;
-use scheduler::plugins::State;
+use scheduler::plugins::PluginState;
 use scheduler::profile::Profile;
 use scheduler::types::Pod;
 use serde_json::Value;
@@ -37,7 +37,7 @@ struct World {
 /// The same cluster, as plain lists and as the scheduler sees it.
 struct Twins {
     world: World,
-    cluster: Cluster,
+    cluster: ClusterState,
 }
 
 fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
@@ -54,7 +54,7 @@ fn decode<T: serde::de::DeserializeOwned>(object: &Value) -> Arc<T> {
 
 impl Twins {
     fn new(random: &mut Random) -> Self {
-        let mut twins = Self { world: World::default(), cluster: Cluster::default() };
+        let mut twins = Self { world: World::default(), cluster: ClusterState::default() };
         twins.set_namespaces(random.namespaces());
         for number in 0..random.below(7) + 1 {
             twins.set_node(random.node(number));
@@ -170,7 +170,7 @@ fn decisions_follow_the_documented_rules() {
     for seed in first..first + clusters {
         let mut random = Random::new(seed);
         let mut twins = Twins::new(&mut random);
-        let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &State::default()));
+        let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
         for step in 0..8 {
             let pod = random.pod();
             let before = twins.world.pods.len();

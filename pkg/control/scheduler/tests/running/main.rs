@@ -13,7 +13,7 @@ mod support;
 use std::sync::Arc;
 
 use apimachinery::UserInfo;
-use client::election::Timings;
+use client::election::ElectionTimings;
 use serde_json::{Value, json};
 use support::{Api, PATIENCE};
 use tower::ServiceExt as _;
@@ -39,7 +39,7 @@ fn schedule(api: &Api) {
     let config = scheduler::Config {
         client: client::in_process(service, "default"),
         identity: "test".to_owned(),
-        timings: Timings::default(),
+        timings: ElectionTimings::default(),
         configuration: Arc::default(),
     };
     api.shutdown.spawn(scheduler::run(config, api.shutdown.clone()));

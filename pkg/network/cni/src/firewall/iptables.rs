@@ -4,7 +4,7 @@
 use families::Family;
 use ipnet::IpNet;
 
-use super::hook::{End, HOOKS, JUMPS_MAX};
+use super::hook::{HOOKS, JUMPS_MAX, PacketEnd};
 use crate::program::answer;
 
 /// `coracle-killall` finds our rules by this comment.
@@ -16,14 +16,14 @@ pub fn is_legacy_in_use(family: Family) -> bool {
     names.is_ok_and(|names| names.lines().any(|name| name == "filter"))
 }
 
-pub struct Filter {
+pub struct IptablesFilter {
     program: String,
     pub is_legacy: bool,
     /// The words of each line of `iptables -S`.
     lines: Vec<Vec<String>>,
 }
 
-impl Filter {
+impl IptablesFilter {
     /// Reads the backends that have the table; asking another one would load its modules. `tables` are those of nftables.
     pub fn read_all(family: Family, tables: &[String]) -> Vec<Self> {
         let ip = nft::prefix(family);
@@ -43,24 +43,24 @@ impl Filter {
         Self { program, is_legacy, lines: listing.lines().filter_map(shlex::split).collect() }
     }
 
-    pub fn closed_chains(&self, pods: IpNet) -> Vec<Closed> {
-        let closed = |(hook, ends): (&str, &[End])| {
+    pub fn closed_chains(&self, pods: IpNet) -> Vec<DroppingChain> {
+        let closed = |(hook, ends): (&str, &[PacketEnd])| {
             let chain = hook.to_uppercase();
             let drops_by_policy = self.lines.iter().any(|line| *line == ["-P", &chain, "DROP"]);
-            let place = |end: &End| match self.verdict(&chain, *end, pods, JUMPS_MAX) {
+            let place = |end: &PacketEnd| match self.verdict(&chain, *end, pods, JUMPS_MAX) {
                 Some((_, true)) => None,
                 _ if drops_by_policy => Some((*end, 1)),
                 // The administrator's rules before the final one keep their effect.
                 verdict => Some((*end, verdict?.0)),
             };
             let places: Vec<_> = ends.iter().filter_map(place).collect();
-            (!places.is_empty()).then(|| Closed { program: self.program.clone(), chain, pods, places })
+            (!places.is_empty()).then(|| DroppingChain { program: self.program.clone(), chain, pods, places })
         };
         HOOKS.into_iter().filter_map(closed).collect()
     }
 
     /// The number of the first rule that decides about all new connections of pods, and whether it accepts them.
-    fn verdict(&self, chain: &str, end: End, pods: IpNet, jumps_left: u8) -> Option<(usize, bool)> {
+    fn verdict(&self, chain: &str, end: PacketEnd, pods: IpNet, jumps_left: u8) -> Option<(usize, bool)> {
         let rules = self.lines.iter().filter(|line| line.get(..2).is_some_and(|head| *head == ["-A", chain]));
         for (number, rule) in (1..).zip(rules) {
             let is_accepted = match general_target(&rule[2..], end, pods) {
@@ -80,7 +80,7 @@ impl Filter {
 
 /// The target of a rule that applies to every new connection, to all of TCP or UDP, or accepts all pods. A rule that drops
 /// certain addresses is deliberate.
-fn general_target(rule: &[String], end: End, pods: IpNet) -> Option<&str> {
+fn general_target(rule: &[String], end: PacketEnd, pods: IpNet) -> Option<&str> {
     let accepts = rule.last()? == "ACCEPT";
     for [option, value] in rule.as_chunks().0 {
         let is_general = match option.as_str() {
@@ -104,20 +104,20 @@ fn general_target(rule: &[String], end: End, pods: IpNet) -> Option<&str> {
     None
 }
 
-fn option_for(end: End) -> &'static str {
-    if end == End::Source { "-s" } else { "-d" }
+fn option_for(end: PacketEnd) -> &'static str {
+    if end == PacketEnd::Source { "-s" } else { "-d" }
 }
 
 /// A chain that drops pod traffic.
-pub struct Closed {
+pub struct DroppingChain {
     program: String,
     chain: String,
     pods: IpNet,
     /// The missing rules with their numbers.
-    places: Vec<(End, usize)>,
+    places: Vec<(PacketEnd, usize)>,
 }
 
-impl Closed {
+impl DroppingChain {
     pub fn name(&self) -> String {
         format!("{} chain {}", self.program, self.chain)
     }
@@ -165,10 +165,14 @@ mod tests {
             (&["-A INPUT -j DROP", OURS], Some(1)),
             (&[OURS, "-A INPUT -j DROP"], None),
         ] {
-            let filter = Filter::parse("iptables".into(), false, &lines.join("\n"));
+            let filter = IptablesFilter::parse("iptables".into(), false, &lines.join("\n"));
             let closed = filter.closed_chains("10.42.0.0/16".parse().unwrap());
             let expected = expected.map(|number| format!("iptables -I INPUT {number} -s 10.42.0.0/16 -j ACCEPT"));
-            assert_eq!(closed.iter().flat_map(Closed::commands).collect::<Vec<_>>(), expected.as_slice(), "{lines:?}");
+            assert_eq!(
+                closed.iter().flat_map(DroppingChain::commands).collect::<Vec<_>>(),
+                expected.as_slice(),
+                "{lines:?}"
+            );
         }
     }
 }

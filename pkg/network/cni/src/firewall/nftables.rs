@@ -3,7 +3,7 @@
 use families::HasFamily as _;
 use ipnet::IpNet;
 
-use super::hook::{End, HOOKS, JUMPS_MAX};
+use super::hook::{HOOKS, JUMPS_MAX, PacketEnd};
 use crate::program::answer;
 
 pub const FIREWALLD: &str = "inet firewalld";
@@ -19,22 +19,22 @@ pub fn foreign_tables() -> Vec<String> {
 }
 
 /// A chain that drops pod traffic.
-pub struct Closed {
+pub struct DroppingChain {
     /// With its family and table.
     pub name: String,
-    ends: &'static [End],
+    ends: &'static [PacketEnd],
 }
 
-impl Closed {
+impl DroppingChain {
     pub fn commands(&self, pods: IpNet) -> Vec<String> {
         let ip = nft::prefix(pods.family());
-        let field = |end: &End| if *end == End::Source { "saddr" } else { "daddr" };
+        let field = |end: &PacketEnd| if *end == PacketEnd::Source { "saddr" } else { "daddr" };
         self.ends.iter().map(|end| format!("nft insert rule {} {ip} {} {pods} accept", self.name, field(end))).collect()
     }
 }
 
 /// With `has_iptables`, that program's chains are left out.
-pub fn closed_chains(tables: &[String], pods: IpNet, bridge: &str, has_iptables: bool) -> Vec<Closed> {
+pub fn closed_chains(tables: &[String], pods: IpNet, bridge: &str, has_iptables: bool) -> Vec<DroppingChain> {
     let ip = nft::prefix(pods.family());
     let of_iptables = HOOKS.map(|(hook, _)| format!("{ip} filter {}", hook.to_uppercase()));
     let applies = |table: &&String| {
@@ -43,27 +43,27 @@ pub fn closed_chains(tables: &[String], pods: IpNet, bridge: &str, has_iptables:
     let closed = tables.iter().filter(applies).flat_map(|name| {
         // Without the elements of sets, of which block lists have very many.
         let listing = answer("nft", &["--terse", "--stateless", "list", "table", name]).unwrap_or_default();
-        Table { listing: &listing, pods, bridge }.closed_chains(name)
+        FirewallTable { listing: &listing, pods, bridge }.closed_chains(name)
     });
     closed.filter(|chain| !(has_iptables && of_iptables.contains(&chain.name))).collect()
 }
 
-struct Table<'a> {
+struct FirewallTable<'a> {
     listing: &'a str,
     pods: IpNet,
     bridge: &'a str,
 }
 
-impl Table<'_> {
-    fn closed_chains(&self, table: &str) -> Vec<Closed> {
+impl FirewallTable<'_> {
+    fn closed_chains(&self, table: &str) -> Vec<DroppingChain> {
         let closed = |chain: &str| {
             let head = self.lines_of(chain).find_map(|line| line.strip_prefix("type filter hook "))?;
             let ends = match head.split(' ').next()? {
-                "prerouting" | "postrouting" => &[End::Source, End::Destination],
+                "prerouting" | "postrouting" => &[PacketEnd::Source, PacketEnd::Destination],
                 hook => HOOKS.iter().find(|(name, _)| *name == hook)?.1,
             };
             let accepts = self.accepts(chain, JUMPS_MAX).unwrap_or(!head.contains("policy drop"));
-            (!accepts).then(|| Closed { name: format!("{table} {chain}"), ends })
+            (!accepts).then(|| DroppingChain { name: format!("{table} {chain}"), ends })
         };
         self.listing.lines().filter_map(chain_name).filter_map(closed).collect()
     }

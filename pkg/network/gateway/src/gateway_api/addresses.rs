@@ -6,10 +6,10 @@ use std::net::IpAddr;
 
 use component_helpers::gateways::GatewayAddress;
 
-use super::references::Fault;
+use super::references::ConditionFault;
 use super::types::Gateway;
 
-pub struct Addresses {
+pub struct GatewayAddresses {
     /// Those of the servers' nodes, and their virtual address.
     pub nodes: BTreeSet<String>,
     /// Those of them that clients should use.
@@ -28,27 +28,33 @@ fn wanted(gateway: &Gateway) -> impl Iterator<Item = &String> {
     gateway.spec.addresses.iter().map(|address| &address.value).filter(|value| !value.is_empty())
 }
 
-impl Addresses {
+impl GatewayAddresses {
     /// Returns why a Gateway cannot be reached where it wants to be.
-    pub fn find_fault(&self, gateway: &Gateway) -> Option<Fault> {
+    pub fn find_fault(&self, gateway: &Gateway) -> Option<ConditionFault> {
         let mut all = gateway.spec.addresses.iter();
         let other = all.find(|address| !matches!(address.kind.as_deref(), None | Some("IPAddress")));
         if let Some(address) = other {
             let kind = address.kind.as_deref().unwrap_or_default();
-            return Some(Fault::new("UnsupportedAddress", format!("addresses of type {kind} are not supported")));
+            return Some(ConditionFault::new(
+                "UnsupportedAddress",
+                format!("addresses of type {kind} are not supported"),
+            ));
         }
         if !self.has_pool {
             let unusable = wanted(gateway).find(|value| !is_in(value, &self.nodes))?;
-            return Some(Fault::new("AddressNotUsable", format!("{unusable} is not an address of a server's node")));
+            return Some(ConditionFault::new(
+                "AddressNotUsable",
+                format!("{unusable} is not an address of a server's node"),
+            ));
         }
         let given = || gateway.status.addresses.iter().map(|address| &address.value);
         if let Some(unusable) = wanted(gateway).find(|value| !is_in(value, given())) {
             let message =
                 format!("{unusable} is neither a free load balancer address nor an address of a server's node");
-            return Some(Fault::new("AddressNotUsable", message));
+            return Some(ConditionFault::new("AddressNotUsable", message));
         }
         let is_waiting = given().next().is_none();
-        is_waiting.then(|| Fault::new("AddressNotAssigned", "the Gateway has no load balancer address yet"))
+        is_waiting.then(|| ConditionFault::new("AddressNotAssigned", "the Gateway has no load balancer address yet"))
     }
 
     /// Returns the own addresses of a Gateway, with `None` for those of the nodes.
@@ -87,7 +93,7 @@ mod tests {
     #[test]
     fn a_pool_gives_gateways_addresses_of_their_own() {
         let nodes = ["192.0.2.1", "fd00::1"].map(str::to_owned).into();
-        let addresses = Addresses { nodes, live: BTreeSet::new(), has_pool: true };
+        let addresses = GatewayAddresses { nodes, live: BTreeSet::new(), has_pool: true };
         let list = |values: &[&str]| values.iter().map(|value| json!({ "value": value })).collect::<Vec<_>>();
         let own = |address: &str| Some(address.parse::<IpAddr>().unwrap());
         // The wanted addresses, those in the status, the reason of the fault, and the places.

@@ -9,10 +9,10 @@ use client::ObjectKey;
 use component_helpers::gateways::GROUP;
 
 use super::listeners::{ListenerState, do_hosts_meet};
-use super::references::Fault;
+use super::references::ConditionFault;
 use super::route_types::{ParentReference, Route, RouteKind};
 use super::types::Gateway;
-use crate::site::Site;
+use crate::site::ListenerAddress;
 
 /// A Gateway of this controller and its listeners.
 pub struct OwnGateway<'a> {
@@ -20,24 +20,24 @@ pub struct OwnGateway<'a> {
     /// Its own addresses, with `None` for those of the nodes.
     pub places: BTreeSet<Option<IpAddr>>,
     /// Why it is not accepted as a whole.
-    pub fault: Option<Fault>,
+    pub fault: Option<ConditionFault>,
     pub listeners: Vec<ListenerState<'a>>,
 }
 
 impl OwnGateway<'_> {
     /// Where a listener is reached.
-    pub fn sites(&self, listener: &ListenerState<'_>) -> impl Iterator<Item = Site> {
+    pub fn sites(&self, listener: &ListenerState<'_>) -> impl Iterator<Item = ListenerAddress> {
         let port = listener.spec.port;
-        self.places.iter().map(move |own| Site { own: *own, port })
+        self.places.iter().map(move |own| ListenerAddress { own: *own, port })
     }
 }
 
 pub type OwnGateways<'a> = HashMap<ObjectKey, OwnGateway<'a>>;
 
 /// A route's reference to an own Gateway, and why it is not accepted there.
-pub struct Parent<'a> {
+pub struct RouteParent<'a> {
     pub reference: &'a ParentReference,
-    pub fault: Option<Fault>,
+    pub fault: Option<ConditionFault>,
 }
 
 /// Finds the labels of a namespace.
@@ -48,13 +48,13 @@ type Claimant = (ObjectKey, String, RouteKind);
 
 /// The routes that are attached to listeners, by site and host of these. Listeners of several Gateways can share one.
 #[derive(Default)]
-pub struct Attachments {
-    pub routes: BTreeMap<(Site, String), BTreeSet<usize>>,
+pub struct RouteAttachments {
+    pub routes: BTreeMap<(ListenerAddress, String), BTreeSet<usize>>,
     /// The hosts of accepted routes, for conflicts between the kinds.
     hosts: HashMap<Claimant, Vec<Vec<String>>>,
 }
 
-impl Attachments {
+impl RouteAttachments {
     /// Attaches a route, which is the one at `index`, to the listeners that its parents name. Older routes come first.
     /// An `unsupported` route is not accepted, but still gets its requests and fails them. Otherwise a less precise route
     /// would serve them without the filter, which may be a protection.
@@ -62,10 +62,10 @@ impl Attachments {
         &mut self,
         index: usize,
         (kind, route): (RouteKind, &'a Arc<Route>),
-        unsupported: Option<&Fault>,
+        unsupported: Option<&ConditionFault>,
         gateways: &mut OwnGateways<'_>,
         labels: &FindLabels<'_>,
-    ) -> Vec<Parent<'a>> {
+    ) -> Vec<RouteParent<'a>> {
         let mut parents = Vec::new();
         let mut attached = BTreeSet::new();
         for reference in &route.spec.parent_refs {
@@ -93,7 +93,7 @@ impl Attachments {
                     unsupported.cloned()
                 }
             };
-            parents.push(Parent { reference, fault });
+            parents.push(RouteParent { reference, fault });
         }
         parents
     }
@@ -106,7 +106,7 @@ impl Attachments {
         reference: &ParentReference,
         (kind, route): (RouteKind, &Route),
         labels: &FindLabels<'_>,
-    ) -> Result<Vec<usize>, Fault> {
+    ) -> Result<Vec<usize>, ConditionFault> {
         let of_gateway = own.listeners.iter().enumerate();
         let named: Vec<_> = of_gateway
             .filter(|(_, listener)| {
@@ -115,7 +115,7 @@ impl Attachments {
             })
             .collect();
         let step = |listeners: Vec<(usize, _)>, reason, message: &str| match listeners.is_empty() {
-            true => Err(Fault::new(reason, message)),
+            true => Err(ConditionFault::new(reason, message)),
             false => Ok(listeners),
         };
         let named = step(named, "NoMatchingParent", "the Gateway has no such listener")?;

@@ -5,48 +5,49 @@
 
 use std::sync::Arc;
 
-use client::{Cached, Handler, Informer, Informers, Scope, Source};
+use client::{Cached, Handler, Informer, Informers, ListWatchSource, WatchScope};
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::gateways::{CONTROLLER, GROUP, GatewayClass};
 
 use super::route_types::{Route, RouteKind};
 use super::types::{Gateway, ReferenceGrant};
-use crate::changes::{Pending, on_change};
+use crate::changes::{PendingChanges, on_change};
 
 pub const VERSION: &str = "v1";
 /// ReferenceGrants are younger in this version than the other kinds.
 const GRANT_VERSIONS: &[&str] = &[VERSION, "v1beta1"];
 
-struct Objects<T> {
+struct VersionedInformer<T> {
     version: &'static str,
     informer: Informer<T>,
     _handler: Handler<T>,
 }
 
 /// A kind whose definition may be missing.
-struct Kind<T> {
+struct OptionalKind<T> {
     plural: &'static str,
     /// In order of preference.
     versions: &'static [&'static str],
     definition: Informer<CustomResourceDefinition>,
     _handler: Handler<CustomResourceDefinition>,
-    objects: Option<Objects<T>>,
+    objects: Option<VersionedInformer<T>>,
     /// Those of another version, until all are known.
-    next: Option<Objects<T>>,
+    next: Option<VersionedInformer<T>>,
 }
 
-impl<T: Cached> Kind<T> {
-    fn new(informers: &Informers, pending: &Arc<Pending>, plural: &'static str) -> Self {
+impl<T: Cached> OptionalKind<T> {
+    fn new(informers: &Informers, pending: &Arc<PendingChanges>, plural: &'static str) -> Self {
         Self::with_versions(informers, pending, plural, &[VERSION])
     }
 
     fn with_versions(
         informers: &Informers,
-        pending: &Arc<Pending>,
+        pending: &Arc<PendingChanges>,
         plural: &'static str,
         versions: &'static [&'static str],
     ) -> Self {
-        let definition = informers.get::<CustomResourceDefinition>(Scope::object("", &format!("{plural}.{GROUP}")));
+        let definition =
+            informers.get::<CustomResourceDefinition>(WatchScope::object("", &format!("{plural}.{GROUP}")));
         let handler = on_change(&definition, pending, |changes, _| changes.routes = true);
         Self { plural, versions, definition, _handler: handler, objects: None, next: None }
     }
@@ -62,7 +63,7 @@ impl<T: Cached> Kind<T> {
         current.into_iter().chain(self.versions.iter().copied()).find(|version| definition.serves(version))
     }
 
-    fn refresh(&mut self, informers: &Informers, pending: &Arc<Pending>) {
+    fn refresh(&mut self, informers: &Informers, pending: &Arc<PendingChanges>) {
         let Some(version) = self.version() else {
             (self.objects, self.next) = (None, None);
             return;
@@ -72,9 +73,9 @@ impl<T: Cached> Kind<T> {
             return;
         }
         let next = self.next.take().filter(|next| next.version == version).unwrap_or_else(|| {
-            let informer = informers.get_at::<T>(Source::at(GROUP, version, self.plural, None));
+            let informer = informers.get_at::<T>(ListWatchSource::at(GROUP, version, self.plural, None));
             let handler = on_change(&informer, pending, |changes, _| changes.routes = true);
-            Objects { version, informer, _handler: handler }
+            VersionedInformer { version, informer, _handler: handler }
         });
         let place = if next.informer.is_synced() { &mut self.objects } else { &mut self.next };
         *place = Some(next);
@@ -97,22 +98,22 @@ impl<T: Cached> Kind<T> {
     }
 }
 
-struct Others {
-    gateways: Kind<Gateway>,
-    grants: Kind<ReferenceGrant>,
-    routes: [(RouteKind, Kind<Route>); 2],
+struct GatewayAndRouteKinds {
+    gateways: OptionalKind<Gateway>,
+    grants: OptionalKind<ReferenceGrant>,
+    routes: [(RouteKind, OptionalKind<Route>); 2],
 }
 
-pub struct Kinds {
+pub struct GatewayApiKinds {
     informers: Informers,
-    pending: Arc<Pending>,
-    classes: Kind<GatewayClass>,
-    others: Option<Others>,
+    pending: Arc<PendingChanges>,
+    classes: OptionalKind<GatewayClass>,
+    others: Option<GatewayAndRouteKinds>,
 }
 
 /// All objects of the API.
 #[derive(Default)]
-pub struct Snapshot {
+pub struct GatewayApiSnapshot {
     /// Of the definitions.
     pub bundle_version: String,
     pub classes: Vec<Arc<GatewayClass>>,
@@ -121,7 +122,7 @@ pub struct Snapshot {
     pub grants: Vec<Arc<ReferenceGrant>>,
 }
 
-impl Snapshot {
+impl GatewayApiSnapshot {
     /// Whether there is a Gateway whose class belongs to this controller.
     pub fn has_own_gateways(&self) -> bool {
         let is_own = |name: &str| {
@@ -132,14 +133,14 @@ impl Snapshot {
     }
 }
 
-impl Kinds {
-    pub fn new(informers: &Informers, pending: &Arc<Pending>) -> Self {
-        let classes = Kind::new(informers, pending, GatewayClass::PLURAL);
+impl GatewayApiKinds {
+    pub fn new(informers: &Informers, pending: &Arc<PendingChanges>) -> Self {
+        let classes = OptionalKind::new(informers, pending, GatewayClass::PLURAL);
         Self { informers: informers.clone(), pending: pending.clone(), classes, others: None }
     }
 
     /// Follows what is defined now. Returns `None` if the API is not installed.
-    pub fn refresh(&mut self) -> Option<Snapshot> {
+    pub fn refresh(&mut self) -> Option<GatewayApiSnapshot> {
         let informers = &self.informers;
         let pending = &self.pending;
         self.classes.refresh(informers, pending);
@@ -147,10 +148,10 @@ impl Kinds {
             self.others = None;
             return None;
         };
-        let others = self.others.get_or_insert_with(|| Others {
-            gateways: Kind::new(informers, pending, Gateway::PLURAL),
-            grants: Kind::with_versions(informers, pending, ReferenceGrant::PLURAL, GRANT_VERSIONS),
-            routes: RouteKind::ALL.map(|kind| (kind, Kind::new(informers, pending, kind.plural()))),
+        let others = self.others.get_or_insert_with(|| GatewayAndRouteKinds {
+            gateways: OptionalKind::new(informers, pending, Gateway::PLURAL),
+            grants: OptionalKind::with_versions(informers, pending, ReferenceGrant::PLURAL, GRANT_VERSIONS),
+            routes: RouteKind::ALL.map(|kind| (kind, OptionalKind::new(informers, pending, kind.plural()))),
         });
         others.gateways.refresh(informers, pending);
         others.grants.refresh(informers, pending);
@@ -158,7 +159,7 @@ impl Kinds {
             routes.refresh(informers, pending);
         }
         let routes = others.routes.iter().flat_map(|(kind, routes)| routes.list().into_iter().map(|r| (*kind, r)));
-        Some(Snapshot {
+        Some(GatewayApiSnapshot {
             bundle_version: definition.metadata.annotations.bundle_version.clone(),
             classes: self.classes.list(),
             gateways: others.gateways.list(),

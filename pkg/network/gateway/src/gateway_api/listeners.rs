@@ -7,13 +7,13 @@ use client::ObjectKey;
 use component_helpers::gateways::GROUP;
 use rustls::sign::CertifiedKey;
 
-use super::references::{Fault, Grants};
+use super::references::{ConditionFault, ReferenceGrants};
 use super::route_types::RouteKind;
 use super::types::{Gateway, Listener};
-use crate::certificates::Unusable;
+use crate::certificates::UnusableCertificate;
 
 /// Finds a Secret's certificate.
-pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, Unusable> + 'a;
+pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, UnusableCertificate> + 'a;
 
 /// The use of a port. All Gateways and Ingresses share the ports of the nodes.
 #[derive(Clone, Debug)]
@@ -30,9 +30,9 @@ pub struct ListenerState<'a> {
     pub spec: &'a Listener,
     pub is_tls: bool,
     pub kinds: Vec<RouteKind>,
-    pub rejected: Option<Fault>,
-    pub conflict: Option<Fault>,
-    pub unresolved: Option<Fault>,
+    pub rejected: Option<ConditionFault>,
+    pub conflict: Option<ConditionFault>,
+    pub unresolved: Option<ConditionFault>,
     /// Whether other listeners with TLS on this port have hosts in common with it.
     pub overlaps: bool,
     /// None are needed without TLS.
@@ -55,7 +55,7 @@ impl ListenerState<'_> {
 /// Examines the listeners of a Gateway.
 pub fn examine<'a>(
     gateway: &'a Gateway,
-    grants: Grants<'_>,
+    grants: ReferenceGrants<'_>,
     used: &mut UsedPorts,
     find: &mut FindCertificate<'_>,
 ) -> Vec<ListenerState<'a>> {
@@ -77,8 +77,8 @@ pub fn examine<'a>(
         state.overlaps = overlaps;
         if let Some((reason, rival)) = conflict.filter(|_| state.rejected.is_none()) {
             let message = format!("listener {} has the same port and another protocol or the same host", rival.name);
-            state.conflict = Some(Fault::new(reason, message.clone()));
-            state.rejected = Some(Fault::new("Invalid", message));
+            state.conflict = Some(ConditionFault::new(reason, message.clone()));
+            state.rejected = Some(ConditionFault::new("Invalid", message));
         }
     }
     for state in states.iter_mut().filter(|state| state.rejected.is_none()) {
@@ -86,7 +86,7 @@ pub fn examine<'a>(
         let used = used.entry(state.spec.port).or_insert(own);
         if used.is_tls != Some(state.is_tls) {
             let message = format!("port {} belongs to {}", state.spec.port, used.owner);
-            state.rejected = Some(Fault::new("PortUnavailable", message));
+            state.rejected = Some(ConditionFault::new("PortUnavailable", message));
         }
     }
     states
@@ -95,7 +95,7 @@ pub fn examine<'a>(
 fn examine_one<'a>(
     gateway: &Gateway,
     spec: &'a Listener,
-    grants: Grants<'_>,
+    grants: ReferenceGrants<'_>,
     find: &mut FindCertificate<'_>,
 ) -> ListenerState<'a> {
     let is_tls = spec.protocol == "HTTPS";
@@ -117,19 +117,19 @@ fn examine_one<'a>(
     }
 }
 
-fn find_unsupported(gateway: &Gateway, spec: &Listener) -> Option<Fault> {
+fn find_unsupported(gateway: &Gateway, spec: &Listener) -> Option<ConditionFault> {
     let asks_clients = gateway.spec.tls.frontend.is_some() || spec.tls.frontend_validation.is_some();
     match (spec.protocol.as_str(), spec.tls.mode.as_str()) {
         ("HTTP", _) => None,
         ("HTTPS", _) if asks_clients => {
-            Some(Fault::new("UnsupportedValue", "certificates of clients cannot be verified"))
+            Some(ConditionFault::new("UnsupportedValue", "certificates of clients cannot be verified"))
         }
         ("HTTPS", "" | "Terminate") => None,
         ("HTTPS", mode) => {
-            Some(Fault::new("UnsupportedValue", format!("tls.mode {mode} is not supported; Terminate is")))
+            Some(ConditionFault::new("UnsupportedValue", format!("tls.mode {mode} is not supported; Terminate is")))
         }
         (protocol, _) => {
-            Some(Fault::new("UnsupportedProtocol", format!("{protocol} is not supported; HTTP and HTTPS are")))
+            Some(ConditionFault::new("UnsupportedProtocol", format!("{protocol} is not supported; HTTP and HTTPS are")))
         }
     }
 }
@@ -138,19 +138,19 @@ fn find_unsupported(gateway: &Gateway, spec: &Listener) -> Option<Fault> {
 fn certificates(
     namespace: &str,
     spec: &Listener,
-    grants: Grants<'_>,
+    grants: ReferenceGrants<'_>,
     find: &mut FindCertificate<'_>,
-) -> (Vec<Arc<CertifiedKey>>, Option<Fault>) {
+) -> (Vec<Arc<CertifiedKey>>, Option<ConditionFault>) {
     const REASON: &str = "InvalidCertificateRef";
     if spec.tls.certificate_refs.is_empty() {
-        return (Vec::new(), Some(Fault::new(REASON, "tls.certificateRefs is empty")));
+        return (Vec::new(), Some(ConditionFault::new(REASON, "tls.certificateRefs is empty")));
     }
     let mut certificates = Vec::new();
     let mut invalid = None;
     for reference in &spec.tls.certificate_refs {
-        let found = grants
-            .resolve(("Gateway", namespace), reference, "Secret", REASON)
-            .and_then(|secret| find(&secret).map_err(|error| Fault::new(REASON, format!("Secret {secret}: {error}"))));
+        let found = grants.resolve(("Gateway", namespace), reference, "Secret", REASON).and_then(|secret| {
+            find(&secret).map_err(|error| ConditionFault::new(REASON, format!("Secret {secret}: {error}")))
+        });
         match found {
             Ok(certificate) => certificates.push(certificate),
             Err(fault) => invalid = invalid.or(Some(fault)),
@@ -160,7 +160,7 @@ fn certificates(
 }
 
 /// Returns the kinds of routes that a listener accepts, and a fault if it wants others, too.
-fn route_kinds(listener: &Listener) -> (Vec<RouteKind>, Option<Fault>) {
+fn route_kinds(listener: &Listener) -> (Vec<RouteKind>, Option<ConditionFault>) {
     let wanted = &listener.allowed_routes.kinds;
     if wanted.is_empty() {
         return (RouteKind::ALL.to_vec(), None);
@@ -171,7 +171,7 @@ fn route_kinds(listener: &Listener) -> (Vec<RouteKind>, Option<Fault>) {
         let is_ours = named.group.as_deref().is_none_or(|group| group == GROUP);
         match RouteKind::ALL.into_iter().find(|kind| is_ours && kind.name() == named.kind) {
             Some(kind) => kinds.push(kind),
-            None => fault = Some(Fault::new("InvalidRouteKinds", format!("{} is not supported", named.kind))),
+            None => fault = Some(ConditionFault::new("InvalidRouteKinds", format!("{} is not supported", named.kind))),
         }
     }
     (kinds, fault)

@@ -27,28 +27,28 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use apimachinery::time::now_rfc3339;
-use client::{Handler, Informers, Scope, Store};
+use client::{Handler, Informers, Store, WatchScope};
 use component_helpers::namespaces::Namespace;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::addresses::Addresses;
+pub use self::addresses::GatewayAddresses;
 pub use self::class::remove as remove_class;
-pub use self::kinds::Snapshot;
+pub use self::kinds::GatewayApiSnapshot;
 pub use self::listeners::{PortUse, UsedPorts};
-pub use self::plan::{Plan, Surroundings};
-pub use self::rules::Backends;
+pub use self::plan::{GatewayPlan, GatewayPlanInputs};
+pub use self::rules::RouteBackends;
 use self::statuses::{GatewayNodes, StatusPatch, find_changes};
 use crate::Config;
-use crate::changes::{Pending, on_change};
+use crate::changes::{PendingChanges, on_change};
 use crate::status::{find_addresses, find_live_addresses};
 use crate::writes::insist;
 
 pub type Patches = Arc<[StatusPatch]>;
 
 /// What only Gateways need.
-struct Sources {
+struct GatewayApiSources {
     namespaces: Store<Namespace>,
     nodes: Store<Node>,
     _handlers: (Handler<Namespace>, Handler<Node>),
@@ -56,22 +56,22 @@ struct Sources {
 
 pub struct GatewayApi {
     informers: Informers,
-    pending: Arc<Pending>,
+    pending: Arc<PendingChanges>,
     /// The name of the own node.
     node: String,
     has_pool: bool,
     virtual_address: Option<IpAddr>,
-    kinds: kinds::Kinds,
-    sources: Option<Sources>,
+    kinds: kinds::GatewayApiKinds,
+    sources: Option<GatewayApiSources>,
     /// Has one task, running or finished, while GatewayClasses are defined.
     class_creation: JoinSet<()>,
     patches: watch::Sender<Patches>,
 }
 
 impl GatewayApi {
-    pub fn new(config: Config, pending: &Arc<Pending>, patches: watch::Sender<Patches>) -> Self {
+    pub fn new(config: Config, pending: &Arc<PendingChanges>, patches: watch::Sender<Patches>) -> Self {
         let Config { informers, node, has_pool, virtual_address, .. } = config;
-        let kinds = kinds::Kinds::new(&informers, pending);
+        let kinds = kinds::GatewayApiKinds::new(&informers, pending);
         let pending = pending.clone();
         Self {
             informers,
@@ -106,7 +106,7 @@ impl GatewayApi {
     }
 
     /// Returns the objects of the API, or `None` if it is not installed.
-    pub async fn refresh(&mut self) -> Option<Snapshot> {
+    pub async fn refresh(&mut self) -> Option<GatewayApiSnapshot> {
         let snapshot = self.kinds.refresh();
         if !self.kinds.has_classes() {
             self.class_creation = JoinSet::new();
@@ -114,11 +114,11 @@ impl GatewayApi {
             let client = self.informers.client().clone();
             self.class_creation.spawn(async move { insist("the GatewayClass", || class::create(&client)).await });
         }
-        if !snapshot.as_ref().is_some_and(Snapshot::has_own_gateways) {
+        if !snapshot.as_ref().is_some_and(GatewayApiSnapshot::has_own_gateways) {
             self.sources = None;
         } else if self.sources.is_none() {
-            let namespaces = self.informers.get::<Namespace>(Scope::all());
-            let nodes = self.informers.get::<Node>(Scope::all().labels(CONTROL_PLANE));
+            let namespaces = self.informers.get::<Namespace>(WatchScope::all());
+            let nodes = self.informers.get::<Node>(WatchScope::all().labels(CONTROL_PLANE));
             tokio::join!(namespaces.synced(), nodes.synced());
             let handlers = (
                 on_change(&namespaces, &self.pending, |changes, change| {
@@ -130,16 +130,17 @@ impl GatewayApi {
                     changes.routes |= statuses[0] != statuses[1];
                 }),
             );
-            self.sources = Some(Sources { namespaces: namespaces.store(), nodes: nodes.store(), _handlers: handlers });
+            self.sources =
+                Some(GatewayApiSources { namespaces: namespaces.store(), nodes: nodes.store(), _handlers: handlers });
         }
         snapshot
     }
 
     /// The addresses where Gateways are reached.
-    pub fn addresses(&self) -> Addresses {
+    pub fn addresses(&self) -> GatewayAddresses {
         let nodes = self.sources.as_ref().map(|sources| sources.nodes.list()).unwrap_or_default();
         let live = find_live_addresses(&nodes, self.virtual_address);
-        Addresses { nodes: &find_addresses(&nodes) | &live, live, has_pool: self.has_pool }
+        GatewayAddresses { nodes: &find_addresses(&nodes) | &live, live, has_pool: self.has_pool }
     }
 
     pub fn labels(&self, namespace: &str) -> BTreeMap<String, String> {
@@ -148,7 +149,12 @@ impl GatewayApi {
     }
 
     /// Passes on what the statuses should say now.
-    pub fn publish(&self, snapshot: &Snapshot, plan: &Plan<'_>, failed_ports: &BTreeMap<u16, io::Error>) {
+    pub fn publish(
+        &self,
+        snapshot: &GatewayApiSnapshot,
+        plan: &GatewayPlan<'_>,
+        failed_ports: &BTreeMap<u16, io::Error>,
+    ) {
         let nodes = self.sources.as_ref().map(|sources| sources.nodes.list()).unwrap_or_default();
         let place = GatewayNodes {
             addresses: &self.addresses(),

@@ -7,32 +7,32 @@ use client::ObjectKey;
 use component_helpers::gateways::CONTROLLER;
 use component_helpers::meta::DetailedMeta;
 
-use super::addresses::Addresses;
-use super::attach::{Attachments, FindLabels, OwnGateway, OwnGateways, Parent};
-use super::kinds::Snapshot;
+use super::addresses::GatewayAddresses;
+use super::attach::{FindLabels, OwnGateway, OwnGateways, RouteAttachments, RouteParent};
+use super::kinds::GatewayApiSnapshot;
 use super::listeners::{FindCertificate, ListenerState, UsedPorts, do_hosts_meet, examine};
-use super::references::{Fault, Grants};
+use super::references::{ConditionFault, ReferenceGrants};
 use super::route_types::{Route, RouteKind};
-use super::rules::{Backends, CompiledRoute, Compiler};
+use super::rules::{CompiledRoute, RouteBackends, RuleCompiler};
 use super::types::Gateway;
 use crate::certificates::ServerNames;
 use crate::metrics::RouteMetrics;
 use crate::routes::{ListenerTable, PortRoutes};
 use crate::rule;
-use crate::site::Site;
+use crate::site::ListenerAddress;
 use crate::table::PathMatch;
 
 /// What the plan depends on besides the objects of the API.
-pub struct Surroundings<'a> {
+pub struct GatewayPlanInputs<'a> {
     /// The addresses where the gateway is reached.
-    pub addresses: &'a Addresses,
+    pub addresses: &'a GatewayAddresses,
     /// Those of the nodes' addresses.
     pub used_ports: UsedPorts,
     /// Those of all other addresses.
     pub node_ports: &'a UsedPorts,
     pub find_certificate: &'a mut FindCertificate<'a>,
     pub find_labels: &'a FindLabels<'a>,
-    pub backends: &'a mut dyn Backends,
+    pub backends: &'a mut dyn RouteBackends,
 }
 
 pub struct PlannedRoute<'a> {
@@ -40,19 +40,19 @@ pub struct PlannedRoute<'a> {
     pub route: &'a Arc<Route>,
     pub compiled: CompiledRoute,
     /// Only those of this controller.
-    pub parents: Vec<Parent<'a>>,
+    pub parents: Vec<RouteParent<'a>>,
 }
 
-pub struct Plan<'a> {
+pub struct GatewayPlan<'a> {
     pub gateways: OwnGateways<'a>,
     /// The oldest first.
     pub routes: Vec<PlannedRoute<'a>>,
-    attachments: Attachments,
+    attachments: RouteAttachments,
 }
 
-impl<'a> Plan<'a> {
-    pub fn new(snapshot: &'a Snapshot, around: Surroundings<'_>) -> Self {
-        let grants = Grants(&snapshot.grants);
+impl<'a> GatewayPlan<'a> {
+    pub fn new(snapshot: &'a GatewayApiSnapshot, around: GatewayPlanInputs<'_>) -> Self {
+        let grants = ReferenceGrants(&snapshot.grants);
         let mut used = around.used_ports;
         let mut gateways = OwnGateways::new();
         for gateway in own_gateways(snapshot) {
@@ -69,7 +69,7 @@ impl<'a> Plan<'a> {
         let mut sorted: Vec<_> = snapshot.routes.iter().collect();
         sorted.sort_by_key(|(kind, route)| (route.metadata.creation_order(), *kind));
         let mut routes = Vec::new();
-        let mut attachments = Attachments::default();
+        let mut attachments = RouteAttachments::default();
         for (index, (kind, route)) in sorted.into_iter().enumerate() {
             let has_parent = route.spec.parent_refs.iter().any(|parent| gateways.contains_key(&parent.gateway(route)));
             if !has_parent {
@@ -82,9 +82,9 @@ impl<'a> Plan<'a> {
                 });
                 continue;
             }
-            let compiled = Compiler::compile(*kind, route, grants, around.backends);
+            let compiled = RuleCompiler::compile(*kind, route, grants, around.backends);
             let is_useless = !compiled.invalid.is_empty() && compiled.invalid.len() == route.spec.rules.len();
-            let unsupported = is_useless.then(|| Fault::new("UnsupportedValue", compiled.invalid.join("; ")));
+            let unsupported = is_useless.then(|| ConditionFault::new("UnsupportedValue", compiled.invalid.join("; ")));
             let parents =
                 attachments.attach(index, (*kind, route), unsupported.as_ref(), &mut gateways, around.find_labels);
             routes.push(PlannedRoute { kind: *kind, route, compiled, parents });
@@ -93,7 +93,7 @@ impl<'a> Plan<'a> {
     }
 
     /// The listeners of the oldest Gateway come first: their certificates count for hosts that others have, too.
-    fn served_listeners(&self) -> impl Iterator<Item = (Site, &ListenerState<'a>)> {
+    fn served_listeners(&self) -> impl Iterator<Item = (ListenerAddress, &ListenerState<'a>)> {
         let mut accepted: Vec<_> = self.gateways.values().filter(|own| own.fault.is_none()).collect();
         accepted.sort_by_key(|own| own.gateway.metadata.creation_order());
         let listeners = accepted.into_iter().flat_map(|own| own.listeners.iter().map(move |listener| (own, listener)));
@@ -102,7 +102,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Adds the routes of all sites that are needed.
-    pub fn add_routes(&self, sites: &mut HashMap<Site, PortRoutes>) {
+    pub fn add_routes(&self, sites: &mut HashMap<ListenerAddress, PortRoutes>) {
         for (site, listener) in self.served_listeners() {
             // Without routes, too: its requests do not belong to less precise listeners.
             let routes = sites.entry(site).or_default();
@@ -117,7 +117,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Adds the sites that are needed, with the certificates of those for HTTPS.
-    pub fn add_sites(&self, sites: &mut BTreeMap<Site, Option<ServerNames>>) {
+    pub fn add_sites(&self, sites: &mut BTreeMap<ListenerAddress, Option<ServerNames>>) {
         for (site, listener) in self.served_listeners() {
             let names = sites.entry(site).or_insert_with(|| listener.is_tls.then(ServerNames::default));
             if let (Some(names), Some(certificate)) = (names, listener.certificates.first()) {
@@ -154,7 +154,7 @@ impl PlannedRoute<'_> {
 }
 
 /// The Gateways whose class belongs to this controller, the oldest first.
-fn own_gateways(snapshot: &Snapshot) -> Vec<&Gateway> {
+fn own_gateways(snapshot: &GatewayApiSnapshot) -> Vec<&Gateway> {
     let classes = snapshot.classes.iter().filter(|class| class.spec.controller_name == CONTROLLER);
     let accepted: HashSet<_> =
         classes.filter(|class| class.spec.parameters_ref.is_none()).map(|class| class.metadata.name.as_str()).collect();
@@ -166,13 +166,13 @@ fn own_gateways(snapshot: &Snapshot) -> Vec<&Gateway> {
 }
 
 /// Returns why a Gateway is not accepted as a whole.
-fn find_fault(gateway: &Gateway, addresses: &Addresses) -> Option<Fault> {
+fn find_fault(gateway: &Gateway, addresses: &GatewayAddresses) -> Option<ConditionFault> {
     let spec = &gateway.spec;
     if let Some(error) = &spec.error {
-        return Some(Fault::new("Invalid", error));
+        return Some(ConditionFault::new("Invalid", error));
     }
     if spec.infrastructure.parameters_ref.is_some() {
-        return Some(Fault::new("InvalidParameters", "infrastructure.parametersRef is not supported"));
+        return Some(ConditionFault::new("InvalidParameters", "infrastructure.parametersRef is not supported"));
     }
     addresses.find_fault(gateway)
 }

@@ -9,21 +9,21 @@ use super::types::{Reference, ReferenceGrant};
 
 /// Why something does not work, as a condition's reason and message.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Fault {
+pub struct ConditionFault {
     pub reason: &'static str,
     pub message: String,
 }
 
-impl Fault {
+impl ConditionFault {
     pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 }
 
 #[derive(Clone, Copy)]
-pub struct Grants<'a>(pub &'a [Arc<ReferenceGrant>]);
+pub struct ReferenceGrants<'a>(pub &'a [Arc<ReferenceGrant>]);
 
-impl Grants<'_> {
+impl ReferenceGrants<'_> {
     /// Returns the key of an object of the core group that one of this API refers to. `from` is the kind and namespace of
     /// the latter, and `invalid` the reason if the reference names another kind.
     pub fn resolve(
@@ -32,15 +32,18 @@ impl Grants<'_> {
         to: &Reference,
         kind: &str,
         invalid: &'static str,
-    ) -> Result<ObjectKey, Fault> {
+    ) -> Result<ObjectKey, ConditionFault> {
         let named = (to.group.as_deref().unwrap_or_default(), to.kind.as_deref().unwrap_or(kind));
         if named != ("", kind) {
-            return Err(Fault::new(invalid, format!("{} {} is not supported; only {kind} is", named.1, to.name)));
+            return Err(ConditionFault::new(
+                invalid,
+                format!("{} {} is not supported; only {kind} is", named.1, to.name),
+            ));
         }
         let key = ObjectKey::new(to.namespace.as_deref().unwrap_or(from.1), &to.name);
         if key.namespace != from.1 && !self.allow(from, kind, &key) {
             let message = format!("no ReferenceGrant in {} allows the reference to {kind} {}", key.namespace, key.name);
-            return Err(Fault::new("RefNotPermitted", message));
+            return Err(ConditionFault::new("RefNotPermitted", message));
         }
         Ok(key)
     }

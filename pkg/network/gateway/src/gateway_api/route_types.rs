@@ -77,7 +77,7 @@ pub struct RouteRule {
     pub filters: Vec<Filter>,
     #[serde(deserialize_with = "client::null_as_empty")]
     pub backend_refs: Vec<BackendReference>,
-    pub timeouts: Timeouts,
+    pub timeouts: RouteTimeouts,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -147,12 +147,12 @@ pub struct Header {
 pub struct RequestMirror {
     pub backend_ref: BackendReference,
     pub percent: Option<u32>,
-    pub fraction: Option<Fraction>,
+    pub fraction: Option<MirrorFraction>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Fraction {
+pub struct MirrorFraction {
     pub numerator: u32,
     pub denominator: Option<u32>,
 }
@@ -194,7 +194,7 @@ pub struct BackendReference {
 /// Durations such as `1m30s`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Timeouts {
+pub struct RouteTimeouts {
     pub request: Option<String>,
     pub backend_request: Option<String>,
 }

@@ -8,15 +8,15 @@ use client::ObjectKey;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 
-use super::references::{Fault, Grants};
+use super::references::{ConditionFault, ReferenceGrants};
 use super::route_types::{
     BackendReference, Filter, HeaderModifier, MethodMatch, PathModifier, RequestRedirect, Route, RouteKind, RouteMatch,
     RouteRule, ValueMatch,
 };
 use crate::backend::{Backend, BackendPort};
-use crate::filters::{Filters, HeaderChanges, Mirror, PathChange, Redirect};
+use crate::filters::{HeaderChanges, Mirror, PathChange, Redirect, RouteFilters};
 use crate::headers::is_framing;
-use crate::rule::{Conditions, Rule, Target};
+use crate::rule::{MatchConditions, Rule, WeightedBackend};
 use crate::types::PortReference;
 use crate::types::Service;
 
@@ -24,7 +24,7 @@ use crate::types::Service;
 const WEIGHT_MAX: u32 = 1_000_000;
 
 /// The Services that routes refer to.
-pub trait Backends {
+pub trait RouteBackends {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
     fn backend(&mut self, key: &ObjectKey, port: BackendPort) -> Arc<Backend>;
 }
@@ -34,36 +34,36 @@ pub trait Backends {
 pub struct CompiledMatch {
     pub path: String,
     pub is_exact: bool,
-    pub conditions: Arc<Conditions>,
+    pub conditions: Arc<MatchConditions>,
 }
 
 #[derive(Debug, Default)]
 pub struct CompiledRoute {
     pub rules: Vec<(Arc<Rule>, Vec<CompiledMatch>)>,
     /// The first reference that does not lead to a backend.
-    pub unresolved: Option<Fault>,
+    pub unresolved: Option<ConditionFault>,
     /// Rules with something that is not supported. Their requests get an error: without a filter, they could reach
     /// what it protects.
     pub invalid: Vec<String>,
 }
 
-pub struct Compiler<'a> {
+pub struct RuleCompiler<'a> {
     pub kind: RouteKind,
     pub namespace: &'a str,
-    pub grants: Grants<'a>,
-    pub backends: &'a mut dyn Backends,
-    unresolved: Option<Fault>,
+    pub grants: ReferenceGrants<'a>,
+    pub backends: &'a mut dyn RouteBackends,
+    unresolved: Option<ConditionFault>,
 }
 
 /// A part of a rule that is not supported.
 type Unsupported = String;
 
-impl<'a> Compiler<'a> {
+impl<'a> RuleCompiler<'a> {
     pub fn compile(
         kind: RouteKind,
         route: &'a Route,
-        grants: Grants<'a>,
-        backends: &'a mut dyn Backends,
+        grants: ReferenceGrants<'a>,
+        backends: &'a mut dyn RouteBackends,
     ) -> CompiledRoute {
         let namespace = &route.metadata.namespace;
         let mut compiler = Self { kind, namespace, grants, backends, unresolved: None };
@@ -90,7 +90,11 @@ impl<'a> Compiler<'a> {
         let mut targets = Vec::new();
         for reference in &spec.backend_refs {
             let weight = reference.weight.unwrap_or(1).min(WEIGHT_MAX);
-            targets.push(Target { backend: self.find(reference), weight, filters: self.filters(&reference.filters)? });
+            targets.push(WeightedBackend {
+                backend: self.find(reference),
+                weight,
+                filters: self.filters(&reference.filters)?,
+            });
         }
         Ok(Rule {
             filters: self.filters(&spec.filters)?,
@@ -107,30 +111,33 @@ impl<'a> Compiler<'a> {
         found.map_err(|fault| self.unresolved.get_or_insert(fault).clone()).ok()
     }
 
-    fn resolve(&mut self, reference: &BackendReference) -> Result<Arc<Backend>, Fault> {
+    fn resolve(&mut self, reference: &BackendReference) -> Result<Arc<Backend>, ConditionFault> {
         let from = (self.kind.name(), self.namespace);
         let key = self.grants.resolve(from, &reference.object, "Service", "InvalidKind")?;
-        let missing = |what: String| Fault::new("BackendNotFound", what);
+        let missing = |what: String| ConditionFault::new("BackendNotFound", what);
         let service = self.backends.service(&key).ok_or_else(|| missing(format!("no Service {key}")))?;
         if service.spec.kind == "ExternalName" {
             // Whoever may create Services could reach any host with the gateway's rights.
-            return Err(Fault::new("InvalidKind", format!("the Service {key} is of type ExternalName")));
+            return Err(ConditionFault::new("InvalidKind", format!("the Service {key} is of type ExternalName")));
         }
         let port = PortReference { name: String::new(), number: reference.port };
         let found = port.find(&service);
         let found = found.ok_or_else(|| missing(format!("the Service {key} has no TCP port {}", reference.port)))?;
         if self.kind == RouteKind::Grpc && matches!(found.app_protocol.as_str(), "https" | "HTTPS") {
             let message = format!("the Service {key} wants TLS, which is not supported for gRPC");
-            return Err(Fault::new("UnsupportedProtocol", message));
+            return Err(ConditionFault::new("UnsupportedProtocol", message));
         }
         Ok(self.backends.backend(
             &key,
-            BackendPort { port, protocol: (self.kind == RouteKind::Grpc).then_some(crate::backend::Protocol::Http2) },
+            BackendPort {
+                port,
+                protocol: (self.kind == RouteKind::Grpc).then_some(crate::backend::BackendProtocol::Http2),
+            },
         ))
     }
 
-    fn filters(&mut self, specs: &[Filter]) -> Result<Filters, Unsupported> {
-        let mut filters = Filters::default();
+    fn filters(&mut self, specs: &[Filter]) -> Result<RouteFilters, Unsupported> {
+        let mut filters = RouteFilters::default();
         for spec in specs {
             match spec {
                 Filter { request_header_modifier: Some(changes), .. } => {
@@ -213,7 +220,7 @@ fn exact<'a>(what: &str, spec: &'a ValueMatch) -> Result<&'a str, Unsupported> {
 }
 
 fn compile_match(spec: &RouteMatch) -> Result<CompiledMatch, Unsupported> {
-    let mut conditions = Conditions::default();
+    let mut conditions = MatchConditions::default();
     for header in &spec.headers {
         let name = header.name.parse().map_err(|_| format!("{:?} is not the name of a header", header.name))?;
         conditions.headers.push((name, header_value(exact("header matches", header)?)?));

@@ -7,13 +7,13 @@ use component_helpers::gateways::{CONTROLLER, GROUP, GatewayClass};
 use component_helpers::meta::{Condition, DetailedMeta};
 use serde_json::{Value, json};
 
-use super::addresses::Addresses;
+use super::addresses::GatewayAddresses;
 use super::attach::OwnGateway;
-use super::conditions::{Wanted, merge};
-use super::kinds::{Snapshot, VERSION};
+use super::conditions::{DesiredCondition, merge};
+use super::kinds::{GatewayApiSnapshot, VERSION};
 use super::listeners::ListenerState;
-use super::plan::{Plan, PlannedRoute};
-use super::references::Fault;
+use super::plan::{GatewayPlan, PlannedRoute};
+use super::references::ConditionFault;
 use super::route_types::{ParentReference, ParentStatus};
 use super::types::{GatewayStatus, GroupKind, ListenerStatus};
 
@@ -70,7 +70,7 @@ impl StatusPatch {
 
 /// What the gateways of the cluster know about the nodes.
 pub struct GatewayNodes<'a> {
-    pub addresses: &'a Addresses,
+    pub addresses: &'a GatewayAddresses,
     /// The name of the own node and those of all nodes with a gateway.
     pub node: &'a str,
     pub nodes: &'a BTreeSet<String>,
@@ -84,20 +84,25 @@ const ON_NODE: &str = " on node ";
 impl GatewayNodes<'_> {
     /// Returns why a port is not served. Every gateway reports and withdraws the errors of its own node only, so that
     /// they do not overwrite each other.
-    fn port_fault(&self, port: u16, old: &[Condition]) -> Option<Fault> {
+    fn port_fault(&self, port: u16, old: &[Condition]) -> Option<ConditionFault> {
         const REASON: &str = "PortUnavailable";
         if let Some(error) = self.failed_ports.get(&port) {
-            return Some(Fault::new(REASON, format!("port {port}: {error}{ON_NODE}{}", self.node)));
+            return Some(ConditionFault::new(REASON, format!("port {port}: {error}{ON_NODE}{}", self.node)));
         }
         let reported = old.iter().find(|condition| condition.kind == "Accepted" && condition.reason == REASON)?;
         let (_, node) = reported.message.rsplit_once(ON_NODE)?;
         let is_current = node != self.node && self.nodes.contains(node);
-        is_current.then(|| Fault::new(REASON, reported.message.clone()))
+        is_current.then(|| ConditionFault::new(REASON, reported.message.clone()))
     }
 }
 
 /// Returns the patches for all statuses that are not as they should be.
-pub fn find_changes(snapshot: &Snapshot, plan: &Plan<'_>, place: &GatewayNodes<'_>, now: &str) -> Vec<StatusPatch> {
+pub fn find_changes(
+    snapshot: &GatewayApiSnapshot,
+    plan: &GatewayPlan<'_>,
+    place: &GatewayNodes<'_>,
+    now: &str,
+) -> Vec<StatusPatch> {
     let mut patches = class_changes(snapshot, now);
     for own in plan.gateways.values() {
         let metadata = &own.gateway.metadata;
@@ -113,20 +118,20 @@ pub fn find_changes(snapshot: &Snapshot, plan: &Plan<'_>, place: &GatewayNodes<'
     patches
 }
 
-fn class_changes(snapshot: &Snapshot, now: &str) -> Vec<StatusPatch> {
+fn class_changes(snapshot: &GatewayApiSnapshot, now: &str) -> Vec<StatusPatch> {
     let version = &snapshot.bundle_version;
     let supported = match version.starts_with("v1.") {
-        true => Wanted::is("SupportedVersion", "SupportedVersion"),
+        true => DesiredCondition::is("SupportedVersion", "SupportedVersion"),
         false => {
             let message = format!("the definitions are of version {version:?}; v1 is supported");
-            Wanted::is_not("SupportedVersion", &Fault::new("UnsupportedVersion", message))
+            DesiredCondition::is_not("SupportedVersion", &ConditionFault::new("UnsupportedVersion", message))
         }
     };
     let own = snapshot.classes.iter().filter(|class| class.spec.controller_name == CONTROLLER);
     let change = |class: &Arc<GatewayClass>| {
         let parameters = class.spec.parameters_ref.as_ref();
-        let fault = parameters.map(|_| Fault::new("InvalidParameters", "parametersRef is not supported"));
-        let wanted = [Wanted::unless("Accepted", fault.as_ref()), supported.clone()];
+        let fault = parameters.map(|_| ConditionFault::new("InvalidParameters", "parametersRef is not supported"));
+        let wanted = [DesiredCondition::unless("Accepted", fault.as_ref()), supported.clone()];
         let conditions = merge(&class.status.conditions, &wanted, class.metadata.generation, now);
         let features: Vec<_> = FEATURES.iter().map(|name| json!({ "name": name })).collect();
         let status = json!({ "conditions": conditions, "supportedFeatures": features });
@@ -162,44 +167,50 @@ fn gateway_status(own: &OwnGateway<'_>, place: &GatewayNodes<'_>, now: &str) -> 
         });
     }
     let published = place.addresses.published(own.gateway, own.fault.is_some());
-    let invalid = Fault::new("ListenersNotValid", "the conditions of the listeners say why");
+    let invalid = ConditionFault::new("ListenersNotValid", "the conditions of the listeners say why");
     let is_accepted = match &own.fault {
         // Without an address it is well-formed, but cannot be served.
-        Some(fault) if !lacks_address(fault) => Wanted::is_not("Accepted", fault),
-        _ if accepted == 0 => Wanted::is_not("Accepted", &invalid),
+        Some(fault) if !lacks_address(fault) => DesiredCondition::is_not("Accepted", fault),
+        _ if accepted == 0 => DesiredCondition::is_not("Accepted", &invalid),
         _ if accepted < listeners.len() => {
-            Wanted { message: invalid.message, ..Wanted::is("Accepted", invalid.reason) }
+            DesiredCondition { message: invalid.message, ..DesiredCondition::is("Accepted", invalid.reason) }
         }
-        _ => Wanted::is("Accepted", "Accepted"),
+        _ => DesiredCondition::is("Accepted", "Accepted"),
     };
     let is_programmed = match &own.fault {
         Some(fault) if lacks_address(fault) => Some(fault.clone()),
-        Some(_) => Some(Fault::new("Invalid", "the Gateway is not accepted")),
-        None if programmed == 0 => Some(Fault::new("Invalid", "no listener can be served")),
-        None if published.is_empty() => Some(Fault::new("AddressNotAssigned", "no server's node has an address")),
+        Some(_) => Some(ConditionFault::new("Invalid", "the Gateway is not accepted")),
+        None if programmed == 0 => Some(ConditionFault::new("Invalid", "no listener can be served")),
+        None if published.is_empty() => {
+            Some(ConditionFault::new("AddressNotAssigned", "no server's node has an address"))
+        }
         None => None,
     };
-    let wanted = [is_accepted, Wanted::unless("Programmed", is_programmed.as_ref())];
+    let wanted = [is_accepted, DesiredCondition::unless("Programmed", is_programmed.as_ref())];
     GatewayStatus { addresses: published, conditions: merge(&old.conditions, &wanted, generation, now), listeners }
 }
 
-fn lacks_address(fault: &Fault) -> bool {
+fn lacks_address(fault: &ConditionFault) -> bool {
     matches!(fault.reason, "AddressNotUsable" | "AddressNotAssigned")
 }
 
-fn listener_conditions(listener: &ListenerState<'_>, fault: Option<&Fault>, is_programmed: bool) -> Vec<Wanted> {
-    let not_programmed = Fault::new("Invalid", "the other conditions say why");
+fn listener_conditions(
+    listener: &ListenerState<'_>,
+    fault: Option<&ConditionFault>,
+    is_programmed: bool,
+) -> Vec<DesiredCondition> {
+    let not_programmed = ConditionFault::new("Invalid", "the other conditions say why");
     let mut wanted = vec![
-        Wanted::unless("Accepted", fault),
-        Wanted::unless("Programmed", Some(&not_programmed).filter(|_| !is_programmed)),
-        Wanted::unless("ResolvedRefs", listener.unresolved.as_ref()),
+        DesiredCondition::unless("Accepted", fault),
+        DesiredCondition::unless("Programmed", Some(&not_programmed).filter(|_| !is_programmed)),
+        DesiredCondition::unless("ResolvedRefs", listener.unresolved.as_ref()),
         match &listener.conflict {
-            Some(conflict) => Wanted { is_true: true, ..Wanted::is_not("Conflicted", conflict) },
-            None => Wanted::is_not("Conflicted", &Fault::new("NoConflicts", "")),
+            Some(conflict) => DesiredCondition { is_true: true, ..DesiredCondition::is_not("Conflicted", conflict) },
+            None => DesiredCondition::is_not("Conflicted", &ConditionFault::new("NoConflicts", "")),
         },
     ];
     if listener.overlaps {
-        wanted.push(Wanted::is("OverlappingTLSConfig", "OverlappingHostnames"));
+        wanted.push(DesiredCondition::is("OverlappingTLSConfig", "OverlappingHostnames"));
     }
     wanted
 }
@@ -229,13 +240,15 @@ fn route_change(planned: &PlannedRoute<'_>, now: &str) -> Option<StatusPatch> {
     (parents != *old).then(|| StatusPatch::new(planned.kind.plural(), metadata, json!({ "parents": parents })))
 }
 
-fn route_conditions(planned: &PlannedRoute<'_>, fault: Option<&Fault>) -> Vec<Wanted> {
+fn route_conditions(planned: &PlannedRoute<'_>, fault: Option<&ConditionFault>) -> Vec<DesiredCondition> {
     let compiled = &planned.compiled;
-    let mut wanted =
-        vec![Wanted::unless("Accepted", fault), Wanted::unless("ResolvedRefs", compiled.unresolved.as_ref())];
+    let mut wanted = vec![
+        DesiredCondition::unless("Accepted", fault),
+        DesiredCondition::unless("ResolvedRefs", compiled.unresolved.as_ref()),
+    ];
     if fault.is_none() && !compiled.invalid.is_empty() {
         let message = format!("Dropped Rule: {}", compiled.invalid.join("; "));
-        wanted.push(Wanted { message, ..Wanted::is("PartiallyInvalid", "UnsupportedValue") });
+        wanted.push(DesiredCondition { message, ..DesiredCondition::is("PartiallyInvalid", "UnsupportedValue") });
     }
     wanted
 }
@@ -247,7 +260,7 @@ mod tests {
     #[test]
     fn gateways_report_only_the_ports_of_their_own_node() {
         let nodes = ["a", "b"].map(str::to_owned).into();
-        let addresses = Addresses { live: BTreeSet::new(), nodes: BTreeSet::new(), has_pool: false };
+        let addresses = GatewayAddresses { live: BTreeSet::new(), nodes: BTreeSet::new(), has_pool: false };
         let taken = BTreeMap::from([(80, "taken".to_owned())]);
         let fault = |node, failed_ports: &BTreeMap<u16, String>, reported: &str| {
             let place = GatewayNodes { addresses: &addresses, node, nodes: &nodes, failed_ports };

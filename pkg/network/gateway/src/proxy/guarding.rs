@@ -7,12 +7,12 @@ use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
 
-use super::{Asked, Outcome, Proxy, redirected};
+use super::{Outcome, Proxy, RequestInfo, redirected};
 use crate::body::{RequestBody, ResponseBody};
-use crate::external_auth::{Decider, FAILED};
+use crate::external_auth::{ExternalAuthTarget, FAILED};
 use crate::filters::Redirect;
-use crate::guard::{Guard, PlainHttp};
-use crate::refusal::Refusal;
+use crate::guard::{AccessGuard, PlainHttp};
+use crate::refusal::RequestRefusal;
 use crate::rule::Rule;
 
 /// The time for the decision of an authentication service.
@@ -24,12 +24,12 @@ type Verdict = ControlFlow<Response<ResponseBody>, HeaderMap>;
 impl Proxy {
     pub(super) async fn guard(
         &self,
-        guard: &Guard,
+        guard: &AccessGuard,
         rule: &Rule,
         request: &mut Parts,
-        asked: &Asked<'_>,
-    ) -> Result<Verdict, Refusal> {
-        let Asked { name, origin, .. } = *asked;
+        asked: &RequestInfo<'_>,
+    ) -> Result<Verdict, RequestRefusal> {
+        let RequestInfo { name, origin, .. } = *asked;
         guard.check_client(origin)?;
         if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
             let status = StatusCode::PERMANENT_REDIRECT;
@@ -44,19 +44,19 @@ impl Proxy {
                 None => false,
             };
             if !is_accepted {
-                let mut response = Refusal::UNAUTHORIZED.response(crate::headers::is_grpc(&request.headers));
+                let mut response = RequestRefusal::UNAUTHORIZED.response(crate::headers::is_grpc(&request.headers));
                 let realm = basic.realm.as_ref().map(|realm| realm.text(&asked.variables(request, rule)));
                 let challenge = format!("Basic realm=\"{}\"", realm.unwrap_or_default().replace(['"', '\\'], ""));
                 response
                     .headers_mut()
-                    .insert(WWW_AUTHENTICATE, challenge.try_into().map_err(|_| Refusal::UNAUTHORIZED)?);
+                    .insert(WWW_AUTHENTICATE, challenge.try_into().map_err(|_| RequestRefusal::UNAUTHORIZED)?);
                 return Ok(ControlFlow::Break(response));
             }
         }
         let Some(external) = &guard.external else { return Ok(ControlFlow::Continue(HeaderMap::new())) };
         let variables = asked.variables(request, rule);
         let question = external.settings.question(&variables).ok_or(FAILED)?;
-        let decision = tokio::time::timeout(DECISION_LIMIT, self.ask(&external.decider, question, asked)).await;
+        let decision = tokio::time::timeout(DECISION_LIMIT, self.ask(&external.auth_target, question, asked)).await;
         let Ok(Ok(decision)) = decision else { return Err(FAILED) };
         if !decision.status().is_success() {
             return Ok(ControlFlow::Break(external.settings.denial(&decision, &variables)));
@@ -64,24 +64,30 @@ impl Proxy {
         Ok(ControlFlow::Continue(external.settings.accept(decision.headers(), &mut request.headers)))
     }
 
-    async fn ask(&self, decider: &Decider, question: Request<RequestBody>, asked: &Asked<'_>) -> Outcome {
-        match decider {
-            Decider::Service(backend) => {
+    async fn ask(
+        &self,
+        auth_target: &ExternalAuthTarget,
+        question: Request<RequestBody>,
+        asked: &RequestInfo<'_>,
+    ) -> Outcome {
+        match auth_target {
+            ExternalAuthTarget::Service(backend) => {
                 let (parts, body) = question.into_parts();
                 self.forward(backend, parts, body, &Rule::default()).await
             }
-            Decider::OwnHost => {
+            ExternalAuthTarget::OwnHost => {
                 let found = self.routes.load().find(asked.origin, asked.name, &question)?;
                 // A route with authentication cannot decide: it may be the one that asks.
-                let is_open = |guard: &Guard| !guard.is_closed && guard.basic.is_none() && guard.external.is_none();
+                let is_open =
+                    |guard: &AccessGuard| !guard.is_closed && guard.basic.is_none() && guard.external.is_none();
                 let target = found.rule.next_target().filter(|_| found.rule.guard.as_ref().is_none_or(is_open));
                 let target = target.ok_or(FAILED)?;
                 let backend = target.backend.as_ref().ok_or(FAILED)?;
                 let (mut parts, body) = question.into_parts();
-                Asked { prefix: found.prefix, ..*asked }.change(&mut parts, &found.rule, target)?;
+                RequestInfo { prefix: found.prefix, ..*asked }.change(&mut parts, &found.rule, target)?;
                 self.forward(backend, parts, body, &found.rule).await
             }
-            Decider::Outside => self.transport.send_outside(question).await.map_err(|error| {
+            ExternalAuthTarget::Outside => self.transport.send_outside(question).await.map_err(|error| {
                 if client::should_log("authentication service") {
                     tracing::warn!(%error, host = asked.name, "an authentication service did not respond");
                 }

@@ -6,8 +6,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::servers::{Gateway, serve_echo};
-use crate::backend::{Backend, Endpoints, Protocol};
-use crate::rule::{Limits, Rule};
+use crate::backend::{Backend, BackendProtocol, Endpoints};
+use crate::rule::{RequestLimits, Rule};
 
 async fn exchange(gateway: &Gateway, method: &str, rest: &str) -> String {
     let mut stream = TcpStream::connect(gateway.http).await.unwrap();
@@ -23,7 +23,7 @@ async fn exchange(gateway: &Gateway, method: &str, rest: &str) -> String {
 #[tokio::test]
 async fn a_chunked_body_of_a_get_request_arrives() {
     let gateway = Gateway::start();
-    gateway.route_to(&[serve_echo("one", Protocol::Http1).await], Protocol::Http1);
+    gateway.route_to(&[serve_echo("one", BackendProtocol::Http1).await], BackendProtocol::Http1);
     let response = exchange(&gateway, "GET", "Transfer-Encoding: chunked\r\n\r\n7\r\ncontent\r\n0\r\n\r\n").await;
     assert!(response.contains("7\r\ncontent\r\n"), "{response}");
 }
@@ -34,7 +34,7 @@ async fn a_body_above_the_limit_gets_413_with_and_without_a_length() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let backend = Backend::default();
     backend.set(Endpoints { addresses: vec![silent.local_addr().unwrap()], ..Endpoints::default() });
-    let limits = Limits { body_size: Some(6), ..Limits::default() };
+    let limits = RequestLimits { body_size: Some(6), ..RequestLimits::default() };
     gateway.route_by(Rule { limits, ..Rule::to(Arc::new(backend)) });
     for body in ["Content-Length: 7\r\n\r\ncontent", "Transfer-Encoding: chunked\r\n\r\n7\r\ncontent\r\n0\r\n\r\n"] {
         let response = exchange(&gateway, "POST", body).await;

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use super::api::Api;
 use super::closed_port;
 use super::servers::{Wire, fetch, get, serve_echo};
-use crate::backend::Protocol;
+use crate::backend::BackendProtocol;
 use crate::sync::IngressPorts;
 
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/ingresses";
@@ -67,7 +67,7 @@ async fn an_ingress_leads_to_the_endpoints_of_its_service() {
     wait_for(http, StatusCode::SERVICE_UNAVAILABLE, "").await;
     api.put("/api/v1/services", "web", json!({ "spec": { "ports": [{ "name": "http", "port": 80 }] } }));
     for name in ["first", "second"] {
-        api.put(SLICES, "web-1", slice(serve_echo(name, Protocol::Http1).await));
+        api.put(SLICES, "web-1", slice(serve_echo(name, BackendProtocol::Http1).await));
         wait_for(http, StatusCode::OK, name).await;
     }
 

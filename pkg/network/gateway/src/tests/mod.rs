@@ -18,14 +18,14 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use k8s_openapi::ByteString;
-use pki::{Authority, Sans};
-use reachability::{Peers, Unreachable};
+use pki::{CertificateAuthority, Sans};
+use reachability::{Peers, UnreachablePeers};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Barrier;
 
 use self::servers::{Gateway, Wire, empty, fetch, get, serve_echo};
-use crate::backend::Protocol;
+use crate::backend::BackendProtocol;
 use crate::types::Secret;
 
 fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
@@ -69,7 +69,7 @@ async fn read_head(stream: &mut TcpStream) -> String {
 #[tokio::test]
 async fn requests_reach_their_backend_over_every_protocol() {
     let gateway = Gateway::start();
-    for protocol in [Protocol::Http1, Protocol::Http2, Protocol::Https] {
+    for protocol in [BackendProtocol::Http1, BackendProtocol::Http2, BackendProtocol::Https] {
         let echo = serve_echo("echo", protocol).await;
         gateway.route_to(&[echo], protocol);
         let tls = servers::trust_anyone();
@@ -98,11 +98,11 @@ async fn a_request_that_waits_for_a_dead_node_goes_to_another() {
     let gateway = Gateway::start();
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let dead = silent.local_addr().unwrap();
-    gateway.route_to(&[dead, serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    gateway.route_to(&[dead, serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
     let dying = async {
         let (mut stream, _) = silent.accept().await.unwrap();
         read_head(&mut stream).await;
-        gateway.peers.set(Unreachable::new([dead.to_string()], []));
+        gateway.peers.set(UnreachablePeers::new([dead.to_string()], []));
         stream
     };
     let (response, _open) = tokio::join!(fetch(gateway.http, Wire::Http1, None, get("/")), dying);
@@ -112,7 +112,7 @@ async fn a_request_that_waits_for_a_dead_node_goes_to_another() {
 #[tokio::test]
 async fn a_gateway_that_stops_tells_clients_to_connect_again() {
     let gateway = Gateway::start();
-    gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    gateway.route_to(&[serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
     gateway.proxy.send_clients_away();
     assert_eq!(fetch(gateway.http, Wire::Http1, None, get("/")).await.headers()["connection"], "close");
 }
@@ -123,7 +123,7 @@ async fn requests_without_an_endpoint_get_a_clear_status() {
     let (_closed, closed) = closed_port();
     let status = async || fetch(gateway.http, Wire::Http1, None, get("/")).await.status();
     assert_eq!(status().await, StatusCode::NOT_FOUND);
-    for protocol in [Protocol::Http1, Protocol::Http2] {
+    for protocol in [BackendProtocol::Http1, BackendProtocol::Http2] {
         gateway.route_to(&[], protocol);
         assert_eq!(status().await, StatusCode::SERVICE_UNAVAILABLE);
         gateway.route_to(&[closed], protocol);
@@ -135,7 +135,7 @@ async fn requests_without_an_endpoint_get_a_clear_status() {
 async fn endpoints_take_turns_and_replace_each_other() {
     let gateway = Gateway::start();
     let (_closed, closed) = closed_port();
-    for protocol in [Protocol::Http1, Protocol::Http2] {
+    for protocol in [BackendProtocol::Http1, BackendProtocol::Http2] {
         let addresses = [serve_echo("a", protocol).await, closed, serve_echo("b", protocol).await];
         gateway.route_to(&addresses, protocol);
         let mut served = Vec::new();
@@ -154,7 +154,7 @@ async fn endpoints_take_turns_and_replace_each_other() {
 async fn a_backend_with_http_1_0_does_not_slow_clients_down() {
     let gateway = Gateway::start();
     let old = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    gateway.route_to(&[old.local_addr().unwrap()], Protocol::Http1);
+    gateway.route_to(&[old.local_addr().unwrap()], BackendProtocol::Http1);
     let serving = async {
         let mut stream = old.accept().await.unwrap().0;
         read_head(&mut stream).await;
@@ -167,7 +167,7 @@ async fn a_backend_with_http_1_0_does_not_slow_clients_down() {
 #[tokio::test]
 async fn websockets_pass_through() {
     let gateway = Gateway::start();
-    gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    gateway.route_to(&[serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
     let mut socket = TcpStream::connect(gateway.http).await.unwrap();
     let head = "GET /chat HTTP/1.1\r\nHost: web.example\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
     socket.write_all(head.as_bytes()).await.unwrap();
@@ -184,7 +184,7 @@ async fn websockets_pass_through() {
 #[tokio::test]
 async fn grpc_streams_both_ways_and_ends_with_trailers() {
     let gateway = Gateway::start();
-    gateway.route_to(&[serve_echo("echo", Protocol::Http2).await], Protocol::Http2);
+    gateway.route_to(&[serve_echo("echo", BackendProtocol::Http2).await], BackendProtocol::Http2);
     let (sender, receiver) = mpsc::unbounded::<Result<Frame<Bytes>, std::io::Error>>();
     let request = Request::post("http://grpc.example/Echo").header("te", "trailers").body(StreamBody::new(receiver));
     sender.unbounded_send(Ok(Frame::data(Bytes::from_static(b"first")))).unwrap();
@@ -205,7 +205,7 @@ async fn grpc_streams_both_ways_and_ends_with_trailers() {
 #[tokio::test]
 async fn open_requests_finish_after_shutdown() {
     let gateway = Gateway::start();
-    gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    gateway.route_to(&[serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
     for wire in [Wire::Http1, Wire::Http2] {
         // An idle connection does not delay the end.
         let _idle = TcpStream::connect(gateway.http).await.unwrap();
@@ -226,7 +226,7 @@ async fn open_requests_finish_after_shutdown() {
 }
 
 /// A Secret with a new certificate for `web.example`.
-fn secret(authority: &Authority, version: &str) -> (Arc<Secret>, Vec<u8>) {
+fn secret(authority: &CertificateAuthority, version: &str) -> (Arc<Secret>, Vec<u8>) {
     let names = Sans { hostnames: vec!["web.example".into(), "*.apps.example".into()], ips: Vec::new() };
     let leaf = authority.issue_server("web", &[], &names).unwrap();
     let mut secret = Secret::default();
@@ -240,8 +240,8 @@ fn secret(authority: &Authority, version: &str) -> (Arc<Secret>, Vec<u8>) {
 async fn a_certificate_is_exchanged_under_load() {
     const CLIENTS: usize = 8;
     let gateway = Gateway::start();
-    gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
-    let authority = Authority::generate("test").unwrap();
+    gateway.route_to(&[serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
+    let authority = CertificateAuthority::generate("test").unwrap();
     let (old, old_der) = secret(&authority, "1");
     let (new, new_der) = secret(&authority, "2");
     let hosts = [("web.example".to_owned(), ObjectKey::new("default", "web"))];
@@ -288,7 +288,7 @@ async fn a_certificate_is_exchanged_under_load() {
 #[tokio::test]
 async fn certificates_are_chosen_by_server_name() {
     let gateway = Gateway::start();
-    let authority = Authority::generate("test").unwrap();
+    let authority = CertificateAuthority::generate("test").unwrap();
     let (secret, der) = secret(&authority, "1");
     let mut unusable = Secret::clone(&secret);
     unusable.data.key = ByteString(Vec::new());
@@ -320,7 +320,7 @@ async fn certificates_are_chosen_by_server_name() {
 
 #[test]
 fn the_fault_of_a_secret_is_named() {
-    let authority = Authority::generate("test").unwrap();
+    let authority = CertificateAuthority::generate("test").unwrap();
     let good = secret(&authority, "1").0;
     let with_key = |key| Secret { data: crate::types::SecretData { key, ..good.data.clone() }, ..Secret::default() };
     for (secret, host, expected) in [
@@ -354,9 +354,9 @@ async fn a_certificate_of_version_1_is_served_and_accepted_from_an_endpoint() {
     device.set_certificates(&[(String::new(), ObjectKey::new("default", "tls"))], |_| {
         Some(Arc::new(expired_version_1()))
     });
-    device.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+    device.route_to(&[serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
     let gateway = Gateway::start();
-    for protocol in [Protocol::Https, Protocol::Http2Tls] {
+    for protocol in [BackendProtocol::Https, BackendProtocol::Http2Tls] {
         gateway.route_to(&[device.https], protocol);
         assert_eq!(fetch(gateway.http, Wire::Http1, None, get("/")).await.status(), StatusCode::OK);
     }
@@ -370,7 +370,7 @@ async fn only_listed_proxies_use_the_proxy_protocol_and_they_must() {
     {
         let gateway =
             Gateway::behind(crate::TrustedProxies { by_protocol: vec![range.parse().unwrap()], ..Default::default() });
-        gateway.route_to(&[serve_echo("echo", Protocol::Http1).await], Protocol::Http1);
+        gateway.route_to(&[serve_echo("echo", BackendProtocol::Http1).await], BackendProtocol::Http1);
         for (address, tls) in [(gateway.http, None), (gateway.https, Some(("a", servers::trust_anyone())))] {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(start.as_bytes()).await.unwrap();

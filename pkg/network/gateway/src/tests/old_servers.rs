@@ -8,13 +8,13 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::read_head;
 use super::servers::{Gateway, Wire, fetch, get};
-use crate::backend::Protocol;
+use crate::backend::BackendProtocol;
 
 /// A gateway whose endpoint sends `answer` without a look at the request.
 async fn gateway_to(answer: String) -> Gateway {
     let gateway = Gateway::start();
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    gateway.route_to(&[server.local_addr().unwrap()], Protocol::Http1);
+    gateway.route_to(&[server.local_addr().unwrap()], BackendProtocol::Http1);
     tokio::spawn(async move {
         let mut stream = server.accept().await.unwrap().0;
         stream.write_all(answer.as_bytes()).await.unwrap();

@@ -25,14 +25,14 @@ use rustls::client::Resumption;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::client::TlsStream;
 
-use crate::backend::{Backend, Endpoints, Protocol};
+use crate::backend::{Backend, BackendProtocol, Endpoints};
 use crate::certificates::{Certificates, SecretCache, ServerNames, self_signed};
 use crate::listener::Listener;
 use crate::metrics::RouteMetrics;
 use crate::proxy::Proxy;
 use crate::routes::{IngressRoute, IngressTable, PortRoutes, Routes};
 use crate::rule::Rule;
-use crate::site::{Door, Doors, Site};
+use crate::site::{ListenerAddress, ListenerHandle, ListenerHandles};
 use crate::table::PathMatch;
 use crate::types::Secret;
 
@@ -66,11 +66,13 @@ impl Gateway {
         let [http_address, https_address] = [&http, &https].map(|listener| listener.0.local_addr().unwrap());
         let peers = Peers::default();
         let proxy = Arc::new(Proxy::new(peers.clone(), Arc::default(), proxies, shutdown.clone()));
-        let secure = Door::new(true, shutdown.clone()).unwrap();
+        let secure = ListenerHandle::new(true, shutdown.clone()).unwrap();
         let certificates = secure.tls.as_ref().unwrap().0.clone();
-        let doors = [(http_address, Door::new(false, shutdown.clone()).unwrap()), (https_address, secure)];
-        let doors = doors.map(|(address, door)| (Site::shared(address.port()), Arc::new(door)));
-        let doors = Arc::new(ArcSwap::from_pointee(Doors::new(doors.into())));
+        let listener_handles =
+            [(http_address, ListenerHandle::new(false, shutdown.clone()).unwrap()), (https_address, secure)];
+        let listener_handles = listener_handles
+            .map(|(address, listener_handle)| (ListenerAddress::shared(address.port()), Arc::new(listener_handle)));
+        let listener_handles = Arc::new(ArcSwap::from_pointee(ListenerHandles::new(listener_handles.into())));
         let gateway = Self {
             http: http_address,
             https: https_address,
@@ -79,8 +81,8 @@ impl Gateway {
             certificates,
             shutdown: shutdown.clone(),
         };
-        shutdown.spawn(http.serve(proxy.clone(), doors.clone(), shutdown.clone()));
-        shutdown.spawn(https.serve(proxy, doors, shutdown.clone()));
+        shutdown.spawn(http.serve(proxy.clone(), listener_handles.clone(), shutdown.clone()));
+        shutdown.spawn(https.serve(proxy, listener_handles, shutdown.clone()));
         gateway.set_certificates(&[], |_| None);
         gateway
     }
@@ -92,7 +94,7 @@ impl Gateway {
     }
 
     /// Sends all requests to these endpoints. Each is on a node that is named after its address.
-    pub fn route_to(&self, addresses: &[SocketAddr], protocol: Protocol) {
+    pub fn route_to(&self, addresses: &[SocketAddr], protocol: BackendProtocol) {
         let backend = Backend::default();
         let nodes = addresses.iter().map(|address| (*address, address.to_string())).collect();
         backend.set(Endpoints { protocol, nodes, addresses: addresses.to_vec(), name: None });
@@ -106,8 +108,9 @@ impl Gateway {
             .or_insert(IngressRoute { rule: Arc::new(rule), metrics: RouteMetrics::of("Ingress", "default", "test") });
         let table = Arc::new(table);
         let routes = || PortRoutes { ingresses: Some(table.clone()), ..PortRoutes::default() };
-        self.proxy
-            .set_routes(Routes([self.http, self.https].map(|address| (Site::shared(address.port()), routes())).into()));
+        self.proxy.set_routes(Routes(
+            [self.http, self.https].map(|address| (ListenerAddress::shared(address.port()), routes())).into(),
+        ));
     }
 }
 
@@ -120,7 +123,7 @@ pub fn received(server: SocketAddr) -> usize {
 }
 
 /// Starts a server that returns the body of each request, with the request's headers under `seen-` names.
-pub async fn serve_echo(name: &'static str, protocol: Protocol) -> SocketAddr {
+pub async fn serve_echo(name: &'static str, protocol: BackendProtocol) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let certificates = Arc::new(Certificates::default());
@@ -131,7 +134,7 @@ pub async fn serve_echo(name: &'static str, protocol: Protocol) -> SocketAddr {
             let tls = tls.clone();
             tokio::spawn(async move {
                 match protocol {
-                    Protocol::Https => respond(name, address, protocol, tls.accept(stream).await.unwrap()).await,
+                    BackendProtocol::Https => respond(name, address, protocol, tls.accept(stream).await.unwrap()).await,
                     _ => respond(name, address, protocol, stream).await,
                 }
             });
@@ -140,12 +143,12 @@ pub async fn serve_echo(name: &'static str, protocol: Protocol) -> SocketAddr {
     address
 }
 
-async fn respond<S>(name: &'static str, address: SocketAddr, protocol: Protocol, stream: S)
+async fn respond<S>(name: &'static str, address: SocketAddr, protocol: BackendProtocol, stream: S)
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
     let builder = auto::Builder::new(TokioExecutor::new());
-    let builder = if protocol == Protocol::Http2 { builder.http2_only() } else { builder.http1_only() };
+    let builder = if protocol == BackendProtocol::Http2 { builder.http2_only() } else { builder.http1_only() };
     let service = hyper::service::service_fn(move |request| {
         *RECEIVED.lock().entry(address).or_default() += 1;
         std::future::ready(Ok::<_, Infallible>(echo(name, request)))

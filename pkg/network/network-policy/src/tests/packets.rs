@@ -135,7 +135,7 @@ fn real_packets_pass_where_the_specification_allows_them() {
     for sample in 0..SAMPLES {
         let steps = prop::collection::vec(step(), 8..16).new_tree(&mut random).expect("steps").current();
         let mut world = World::default();
-        let mut state = State::new(&Family::BOTH, NODE, &[]);
+        let mut state = EnforcerState::new(&Family::BOTH, NODE, &[]);
         let namespaces = ["one", "two", "three"].map(|name| Step::Namespace(name.to_owned(), json!({})));
         for step in namespaces.into_iter().chain(steps) {
             change(&mut world, &mut state, step);

@@ -4,14 +4,14 @@ use std::fs;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use failover::permit::Record;
+use failover::permit::PermitRecord;
 
 use super::*;
 use crate::files::Settings;
 
 struct Bench {
     dir: tempfile::TempDir,
-    pods: Pods,
+    pods: CoveredPods,
 }
 
 impl Bench {
@@ -19,11 +19,11 @@ impl Bench {
         let dir = tempfile::tempdir().unwrap();
         let directory = Directory(dir.path().to_owned());
         directory.set_settings(&Settings { watchdog: dir.path().join("watchdog"), ..Settings::default() }).unwrap();
-        Self { pods: Pods::load(directory).unwrap(), dir }
+        Self { pods: CoveredPods::load(directory).unwrap(), dir }
     }
 
-    async fn cover(&mut self, means: Means) -> Answer {
-        let order = Order {
+    async fn cover(&mut self, means: FencingMethod) -> GuardVerdict {
+        let order = FencingOrder {
             name: "pod".into(),
             record: "first".into(),
             means,
@@ -41,35 +41,36 @@ impl Bench {
         child
     }
 
-    fn pod(&mut self) -> &mut Covered {
+    fn pod(&mut self) -> &mut CoveredPod {
         self.pods.state.pods.get_mut("uid").unwrap()
     }
 }
 
 fn permit(record: &str, seconds: u32) -> Permit {
-    Permit::from_read(&Record::new(record.into(), String::new(), seconds), now() - Duration::from_secs(1)).unwrap()
+    Permit::from_read(&PermitRecord::new(record.into(), String::new(), seconds), now() - Duration::from_secs(1))
+        .unwrap()
 }
 
 #[tokio::test]
 async fn a_successor_stops_the_pod_whose_permit_has_ended() {
     let mut bench = Bench::new();
-    assert_eq!(bench.cover(Means::Network).await, Answer::NoPermit);
+    assert_eq!(bench.cover(FencingMethod::Network).await, GuardVerdict::NoPermit);
     bench.pods.renew(permit("first", 600));
-    assert_eq!(bench.cover(Means::Network).await, Answer::Yes);
+    assert_eq!(bench.cover(FencingMethod::Network).await, GuardVerdict::Yes);
     assert!(matches!(bench.pods.allow("uid", true).await, Err(Error::NoSandbox)));
     let mut child = bench.run_pod();
-    bench.pods = Pods::load(Directory(bench.dir.path().to_owned())).unwrap();
+    bench.pods = CoveredPods::load(Directory(bench.dir.path().to_owned())).unwrap();
     bench.pods.tend().await;
-    assert_eq!(bench.pods.allow("uid", true).await.unwrap(), Answer::Yes);
+    assert_eq!(bench.pods.allow("uid", true).await.unwrap(), GuardVerdict::Yes);
     assert!(child.try_wait().unwrap().is_none());
 
     bench.pod().permit = permit("first", 0);
     bench.pods.renew(permit("second", 600));
     bench.pods.tend().await;
     assert!(!child.wait().unwrap().success());
-    assert_eq!(bench.pods.allow("uid", false).await.unwrap(), Answer::NoPermit);
+    assert_eq!(bench.pods.allow("uid", false).await.unwrap(), GuardVerdict::NoPermit);
     fs::write(bench.dir.path().join("cgroup.procs"), "").unwrap();
-    bench.pods.settle("uid", Progress::Left).await;
+    bench.pods.settle("uid", PodProgress::Left).await;
     assert!(bench.pods.is_idle());
 }
 
@@ -77,7 +78,7 @@ async fn a_successor_stops_the_pod_whose_permit_has_ended() {
 async fn without_a_watchdog_a_pod_that_needs_one_is_refused() {
     let mut bench = Bench::new();
     bench.pods.renew(permit("first", 600));
-    assert!(matches!(bench.cover(Means::Watchdog).await, Answer::Refused(Refusal::NoWatchdog(_))));
+    assert!(matches!(bench.cover(FencingMethod::Watchdog).await, GuardVerdict::Refused(PermitRefusal::NoWatchdog(_))));
     assert!(bench.pods.is_idle());
 }
 
@@ -85,20 +86,20 @@ async fn without_a_watchdog_a_pod_that_needs_one_is_refused() {
 async fn a_start_or_a_volume_keeps_a_pod_without_processes_overdue() {
     let mut bench = Bench::new();
     bench.pods.renew(permit("first", 600));
-    bench.cover(Means::Network).await;
+    bench.cover(FencingMethod::Network).await;
     let device = bench.dir.path().join("devices/csi/disk");
     let pod = bench.pod();
-    pod.order.means = Means::Watchdog;
+    pod.order.means = FencingMethod::Watchdog;
     pod.permit = permit("first", 0);
-    assert_eq!(pod.standing(false), Standing::Overdue);
+    assert_eq!(pod.standing(false), WatchdogState::Overdue);
     pod.is_starting = false;
-    assert_eq!(pod.standing(false), Standing::Gone);
+    assert_eq!(pod.standing(false), WatchdogState::Gone);
     fs::create_dir_all(&device).unwrap();
-    assert_eq!(pod.standing(false), Standing::Overdue);
+    assert_eq!(pod.standing(false), WatchdogState::Overdue);
     pod.is_starting = true;
-    bench.pods.settle("uid", Progress::Settled).await;
+    bench.pods.settle("uid", PodProgress::Settled).await;
     fs::remove_dir(&device).unwrap();
-    assert_eq!(bench.pod().standing(false), Standing::Overdue, "the kernel may still be writing");
-    bench.pods.settle("uid", Progress::Released).await;
-    assert_eq!(bench.pod().standing(false), Standing::Gone);
+    assert_eq!(bench.pod().standing(false), WatchdogState::Overdue, "the kernel may still be writing");
+    bench.pods.settle("uid", PodProgress::Released).await;
+    assert_eq!(bench.pod().standing(false), WatchdogState::Gone);
 }

@@ -17,9 +17,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
 
-use super::Claims;
-use super::book::Device;
-use super::health::Reports;
+use super::ClaimManager;
+use super::health::HealthReports;
+use super::state::PreparedDevice;
 
 /// Delays between attempts to reach a driver.
 const RETRY: Duration = Duration::from_secs(1);
@@ -45,23 +45,23 @@ pub fn check_services(services: &[String]) -> Result<(), UnknownServices> {
 
 /// A process of a driver. While a driver is updated, it can have two.
 #[derive(Clone, Debug)]
-pub struct Plugin {
-    client: dra::Plugin,
-    health: Option<dra::Health>,
+pub struct DriverProcess {
+    client: dra::PluginClient,
+    health: Option<dra::HealthClient>,
     endpoint: PathBuf,
     /// The socket that registered it.
     registration: PathBuf,
     is_connected: bool,
-    reports: Arc<Mutex<Reports>>,
+    reports: Arc<Mutex<HealthReports>>,
 }
 
-impl Plugin {
+impl DriverProcess {
     pub fn new(endpoint: &Path, registration: &Path, services: &[String]) -> Result<Self, UnknownServices> {
         let channel = csi::connect(endpoint);
-        let client = dra::Plugin::new(channel.clone(), services);
+        let client = dra::PluginClient::new(channel.clone(), services);
         Ok(Self {
             client: client.ok_or_else(|| UnknownServices(services.to_vec()))?,
-            health: dra::Health::new(channel, services),
+            health: dra::HealthClient::new(channel, services),
             endpoint: endpoint.to_owned(),
             registration: registration.to_owned(),
             is_connected: false,
@@ -71,23 +71,23 @@ impl Plugin {
 }
 
 #[derive(Default)]
-pub struct Drivers {
+pub struct DraDrivers {
     /// In the order of their registration. A driver without plugins was registered and is gone.
-    by_name: Mutex<BTreeMap<String, Vec<Plugin>>>,
+    by_name: Mutex<BTreeMap<String, Vec<DriverProcess>>>,
     /// Wakes the loop that deletes the devices of absent drivers.
     pub(super) changed: Notify,
 }
 
-impl Drivers {
+impl DraDrivers {
     /// Returns the newest plugin that can be reached, or else the newest.
-    pub fn get(&self, name: &str) -> Result<dra::Plugin, UnknownDriver> {
+    pub fn get(&self, name: &str) -> Result<dra::PluginClient, UnknownDriver> {
         let all = self.by_name.lock();
         let plugins = all.get(name).map(Vec::as_slice).unwrap_or_default();
         let found = plugins.iter().rev().find(|plugin| plugin.is_connected).or(plugins.last());
         found.map(|plugin| plugin.client.clone()).ok_or_else(|| UnknownDriver(name.to_owned()))
     }
 
-    pub fn add(&self, name: &str, plugin: Plugin) {
+    pub fn add(&self, name: &str, plugin: DriverProcess) {
         self.by_name.lock().entry(name.to_owned()).or_default().push(plugin);
         self.changed.notify_one();
     }
@@ -95,7 +95,7 @@ impl Drivers {
     /// Removes the plugin that this socket registered, if it is one, and returns its driver.
     pub(super) fn remove(&self, registration: &Path) -> Option<String> {
         let mut all = self.by_name.lock();
-        let is_it = |plugin: &Plugin| plugin.registration == registration;
+        let is_it = |plugin: &DriverProcess| plugin.registration == registration;
         let (driver, plugins) = all.iter_mut().find(|(_, plugins)| plugins.iter().any(is_it))?;
         plugins.retain(|plugin| !is_it(plugin));
         self.changed.notify_one();
@@ -117,7 +117,7 @@ impl Drivers {
     }
 
     /// The health of a device for the container's status.
-    pub fn health_of(&self, driver: &str, device: &Device) -> ResourceHealth {
+    pub fn health_of(&self, driver: &str, device: &PreparedDevice) -> ResourceHealth {
         let all = self.by_name.lock();
         let now = Instant::now();
         let mut plugins = all.get(driver).into_iter().flatten().rev();
@@ -133,13 +133,13 @@ impl Drivers {
 }
 
 /// Follows a registered plugin: its connection, and the health of its devices. `notify` wakes the pod with a UID.
-pub async fn follow(claims: &Claims, notify: impl Fn(&str), name: &str, plugin: &Plugin) {
+pub async fn follow(claims: &ClaimManager, notify: impl Fn(&str), name: &str, plugin: &DriverProcess) {
     let tell = || claims.users_of(name).iter().for_each(|pod| notify(pod));
     tokio::join!(follow_connection(&claims.drivers, plugin), follow_health(plugin, tell));
 }
 
 /// Holds a connection, which ends with the driver's process. Its socket can outlive it.
-async fn follow_connection(drivers: &Drivers, plugin: &Plugin) {
+async fn follow_connection(drivers: &DraDrivers, plugin: &DriverProcess) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX);
     loop {
         if let Ok(stream) = UnixStream::connect(&plugin.endpoint).await {
@@ -158,7 +158,7 @@ async fn follow_connection(drivers: &Drivers, plugin: &Plugin) {
 }
 
 /// Calls `tell` whenever the health of devices has changed.
-async fn follow_health(plugin: &Plugin, tell: impl Fn()) {
+async fn follow_health(plugin: &DriverProcess, tell: impl Fn()) {
     let Some(health) = &plugin.health else { return };
     loop {
         match health.watch().await {
@@ -179,7 +179,7 @@ async fn follow_health(plugin: &Plugin, tell: impl Fn()) {
 
 async fn read_reports(
     mut stream: Streaming<NodeWatchResourcesResponse>,
-    reports: &Mutex<Reports>,
+    reports: &Mutex<HealthReports>,
     tell: &impl Fn(),
 ) -> Result<(), Status> {
     loop {

@@ -12,7 +12,7 @@ const VALID: Duration = Duration::from_secs(30);
 const MESSAGE_MAX: usize = 1024;
 
 #[derive(Clone, Debug)]
-struct Report {
+struct HealthReport {
     health: HealthStatus,
     message: String,
     until: Instant,
@@ -20,16 +20,16 @@ struct Report {
 
 /// The reports of a driver, by pool and device.
 #[derive(Debug, Default)]
-pub struct Reports(HashMap<(String, String), Report>);
+pub struct HealthReports(HashMap<(String, String), HealthReport>);
 
-impl Reports {
+impl HealthReports {
     /// Takes in a report about some devices. Returns whether the health of any has changed.
     pub fn add(&mut self, response: NodeWatchResourcesResponse, now: Instant) -> bool {
         let mut has_changed = false;
         for device in response.devices {
             let valid = u64::try_from(device.health_check_timeout_seconds).ok().filter(|seconds| *seconds > 0);
             let until = now.checked_add(valid.map_or(VALID, Duration::from_secs)).unwrap_or(now + VALID);
-            let report = Report { health: device.health(), message: shorten(&device.message), until };
+            let report = HealthReport { health: device.health(), message: shorten(&device.message), until };
             let id = device.device.unwrap_or_default();
             let text = (report.health, report.message.clone());
             let before = self.0.insert((id.pool_name, id.device_name), report);
@@ -89,7 +89,7 @@ mod tests {
                 message: message.into(),
             }],
         };
-        let mut reports = Reports::default();
+        let mut reports = HealthReports::default();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert!(reports.add(report("a", HealthStatus::Healthy, 0, ""), start));

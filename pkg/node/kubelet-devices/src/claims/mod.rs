@@ -1,12 +1,12 @@
 //! Dynamic resources: the devices of the ResourceClaims that pods refer to, prepared by the drivers on this node.
 //!
-//! Start reading at [`Claims::prepare`], then [`book`] (pure: who uses which devices) and [`drivers`].
+//! Start reading at [`ClaimManager::prepare`], then [`state`] (pure: who uses which devices) and [`drivers`].
 
-mod book;
 mod drivers;
 mod health;
 mod names;
 mod slices;
+mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,15 +17,15 @@ use dra::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceStatus};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::Api;
-use kubelet_base::checkpoint::{Given, PATIENCE_WITH_KEPT};
+use kubelet_base::checkpoint::{PATIENCE_WITH_KEPT, PodObjectCheckpoint};
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::turns::{Turn, Turns};
+use kubelet_base::turns::{KeyedMutex, Turn};
 use parking_lot::Mutex;
 
-use self::book::{Book, Device, Entry};
-use self::drivers::{Drivers, UnknownDriver};
+use self::drivers::{DraDrivers, UnknownDriver};
+use self::state::{ClaimEntry, ClaimState, PreparedDevice};
 
-pub use self::drivers::{Plugin, UnknownServices, check_services, follow};
+pub use self::drivers::{DriverProcess, UnknownServices, check_services, follow};
 pub use self::slices::run;
 
 /// Upstream's timeout for a driver.
@@ -75,51 +75,51 @@ pub enum ClaimError {
 }
 
 /// The claims of this node's pods.
-pub struct Claims {
+pub struct ClaimManager {
     client: Option<client::Client>,
-    book: Mutex<Book>,
-    pub drivers: Drivers,
+    state: Mutex<ClaimState>,
+    pub drivers: DraDrivers,
     /// A claim is prepared and released by one pod at a time.
-    turns: Turns,
+    turns: KeyedMutex,
 }
 
-impl Claims {
+impl ClaimManager {
     pub fn open(root_dir: &Path, client: Option<client::Client>) -> Self {
-        let book = Mutex::new(Book::open(root_dir.join("claims.json")));
-        Self { client, book, drivers: Drivers::default(), turns: Turns::default() }
+        let state = Mutex::new(ClaimState::open(root_dir.join("claims.json")));
+        Self { client, state, drivers: DraDrivers::default(), turns: KeyedMutex::default() }
     }
 
     /// Whether all claims of the pod are known, and its containers can get their devices.
     pub fn knows(&self, pod: &Pod) -> bool {
         let Ok(wanted) = names::of_pod(pod) else { return false };
-        let book = self.book.lock();
+        let state = self.state.lock();
         wanted
             .iter()
-            .all(|wanted| book.get(pod.namespace(), &wanted.name).is_some_and(|of| of.pods.contains(pod.uid())))
+            .all(|wanted| state.get(pod.namespace(), &wanted.name).is_some_and(|of| of.pods.contains(pod.uid())))
     }
 
     /// Lets the drivers prepare the devices of all claims of a pod. Claims that are prepared already are left alone.
-    pub async fn prepare(&self, pod: &Pod, given: Option<&Given>) -> Result<(), ClaimError> {
+    pub async fn prepare(&self, pod: &Pod, given: Option<&PodObjectCheckpoint>) -> Result<(), ClaimError> {
         let wanted = names::of_pod(pod)?;
         if wanted.is_empty() {
             return Ok(());
         }
-        let _turns = self.turns(wanted.iter().map(|wanted| book::key(pod.namespace(), &wanted.name)).collect()).await;
+        let _turns = self.turns(wanted.iter().map(|wanted| state::key(pod.namespace(), &wanted.name)).collect()).await;
         let mut entries = Vec::new();
         // Nothing is noted until everything is right, so that a pod with a wrong claim can be deleted without drivers.
         for wanted in &wanted {
             let claim = self.read(pod.namespace(), &wanted.name, given).await?;
             names::check(pod, &claim, wanted)?;
-            let entry = Entry::of(&claim).ok_or_else(|| ClaimError::NotAllocated(wanted.name.clone()))?;
+            let entry = ClaimEntry::of(&claim).ok_or_else(|| ClaimError::NotAllocated(wanted.name.clone()))?;
             entry.drivers.keys().try_for_each(|driver| self.drivers.get(driver).map(drop))?;
             entries.push(entry);
         }
-        let keys: Vec<String> = entries.iter().map(Entry::key).collect();
-        let batches = self.book.lock().enter(pod.uid(), entries)?;
+        let keys: Vec<String> = entries.iter().map(ClaimEntry::key).collect();
+        let batches = self.state.lock().enter(pod.uid(), entries)?;
         for (driver, claims) in batches {
             self.prepare_with(&driver, claims).await?;
         }
-        self.book.lock().finish(&keys);
+        self.state.lock().finish(&keys);
         Ok(())
     }
 
@@ -130,10 +130,10 @@ impl Claims {
         let mut response = response.map_err(|source| ClaimError::Call { call: CALL, source })?.claims;
         let errors = response.iter().map(|(uid, result)| (uid.as_str(), result.error.as_str())).collect();
         check_answer(CALL, &claims, &errors)?;
-        let mut book = self.book.lock();
+        let mut state = self.state.lock();
         for claim in &claims {
             let devices = response.remove(&claim.uid).unwrap_or_default().devices;
-            book.set_devices(claim, driver, devices.into_iter().map(Device::from).collect());
+            state.set_devices(claim, driver, devices.into_iter().map(PreparedDevice::from).collect());
         }
         Ok(())
     }
@@ -141,12 +141,12 @@ impl Claims {
     /// Lets the drivers release the devices that only this pod used. Its containers are gone.
     pub async fn unprepare(&self, uid: &str) -> Result<(), ClaimError> {
         const CALL: &str = "NodeUnprepareResources";
-        let keys = self.book.lock().keys_of(uid);
+        let keys = self.state.lock().keys_of(uid);
         if keys.is_empty() {
             return Ok(());
         }
         let _turns = self.turns(keys).await;
-        let batches = self.book.lock().leaving(uid);
+        let batches = self.state.lock().leaving(uid);
         for (driver, claims) in batches {
             let plugin = self.drivers.get(&driver)?;
             let response = csi::call(LIMIT, plugin.unprepare(claims.clone())).await;
@@ -154,21 +154,21 @@ impl Claims {
             let errors = response.iter().map(|(uid, result)| (uid.as_str(), result.error.as_str())).collect();
             check_answer(CALL, &claims, &errors)?;
         }
-        self.book.lock().leave(uid);
+        self.state.lock().leave(uid);
         Ok(())
     }
 
     /// The UIDs of the pods with claims.
     pub fn users(&self) -> BTreeSet<String> {
-        self.book.lock().users()
+        self.state.lock().users()
     }
 
     /// The names of the container's devices in the Container Device Interface.
     pub fn devices(&self, pod: &Pod, container: &Container) -> Result<Vec<String>, ClaimError> {
         let mut found = Vec::new();
-        let book = self.book.lock();
+        let state = self.state.lock();
         for wanted in names::of_container(pod, container)? {
-            let claim = book.get(pod.namespace(), &wanted.claim);
+            let claim = state.get(pod.namespace(), &wanted.claim);
             let claim = claim.ok_or_else(|| ClaimError::NotPrepared(wanted.claim.clone()))?;
             for (_, device) in claim.devices(&wanted.request) {
                 found.extend(device.cdi.iter().filter(|id| !found.contains(*id)).cloned().collect::<Vec<_>>());
@@ -179,9 +179,9 @@ impl Claims {
 
     /// The container's claims with their devices, for the pod-resources socket.
     pub fn listed(&self, pod: &Pod, container: &Container) -> Vec<DynamicResource> {
-        let book = self.book.lock();
+        let state = self.state.lock();
         let listed = |wanted: names::OfContainer| {
-            let devices = book.get(pod.namespace(), &wanted.claim)?.devices(&wanted.request);
+            let devices = state.get(pod.namespace(), &wanted.claim)?.devices(&wanted.request);
             let claim_resources = devices.map(|(driver, device)| ClaimResource {
                 cdi_devices: device.cdi.iter().map(|name| CdiDevice { name: name.clone() }).collect(),
                 driver_name: driver.to_owned(),
@@ -197,10 +197,10 @@ impl Claims {
 
     /// The health of the container's devices, by claim and request.
     pub fn health(&self, pod: &Pod, container: &Container) -> Vec<ResourceStatus> {
-        let book = self.book.lock();
+        let state = self.state.lock();
         let wanted = names::of_container(pod, container).unwrap_or_default().into_iter();
         let status = |wanted: names::OfContainer| {
-            let devices = book.get(pod.namespace(), &wanted.claim)?.devices(&wanted.request);
+            let devices = state.get(pod.namespace(), &wanted.claim)?.devices(&wanted.request);
             let mut resources: Vec<_> =
                 devices.map(|(driver, device)| self.drivers.health_of(driver, device)).collect();
             // Devices can share a CDI name, and the API refuses an id that appears twice. The worst health counts.
@@ -224,7 +224,7 @@ impl Claims {
 
     /// The UIDs of the pods that have devices of a driver.
     fn users_of(&self, driver: &str) -> BTreeSet<String> {
-        self.book.lock().users_of(driver)
+        self.state.lock().users_of(driver)
     }
 
     /// Takes the turns of several claims, always in the same order.
@@ -237,7 +237,12 @@ impl Claims {
     }
 
     /// Reads a claim from the server, or its stored copy if the server does not respond. Nodes may not watch claims.
-    async fn read(&self, namespace: &str, name: &str, given: Option<&Given>) -> Result<ResourceClaim, ClaimError> {
+    async fn read(
+        &self,
+        namespace: &str,
+        name: &str,
+        given: Option<&PodObjectCheckpoint>,
+    ) -> Result<ResourceClaim, ClaimError> {
         let Some(client) = &self.client else { return Err(ClaimError::NoServer(name.to_owned())) };
         let file = format!("resourceclaims-{name}");
         let kept = given.and_then(|given| given.recall::<ResourceClaim>(&file));

@@ -10,7 +10,7 @@ use kube::api::{DeleteParams, ListParams};
 use kubelet_base::warn_once;
 use tokio::time::Instant;
 
-use super::Claims;
+use super::ClaimManager;
 
 /// Upstream's delay, which is enough for a restart of the driver.
 const DELAY: Duration = Duration::from_secs(30);
@@ -18,9 +18,9 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// The drivers that cannot be reached, and when their slices are deleted; `None` if that is done.
 #[derive(Debug, Default)]
-struct Absent(BTreeMap<String, Option<Instant>>);
+struct AbsentDrivers(BTreeMap<String, Option<Instant>>);
 
-impl Absent {
+impl AbsentDrivers {
     fn update(&mut self, presence: Vec<(String, bool)>, now: Instant) {
         for (driver, is_there) in presence {
             if is_there {
@@ -42,11 +42,11 @@ impl Absent {
 }
 
 /// Runs until it is dropped.
-pub async fn run(claims: Arc<Claims>, node: String) {
+pub async fn run(claims: Arc<ClaimManager>, node: String) {
     let Some(client) = &claims.client else { return std::future::pending().await };
     let slices: Api<ResourceSlice> = Api::all(client.clone());
     let of_node = format!("spec.nodeName={node}");
-    let mut absent = Absent::default();
+    let mut absent = AbsentDrivers::default();
     // Drivers from before our start may never come back.
     let found = published(&slices, &of_node).await;
     absent.update(found.into_iter().map(|driver| (driver, false)).collect(), Instant::now());
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_driver_has_time_to_come_back() {
-        let mut absent = Absent::default();
+        let mut absent = AbsentDrivers::default();
         let start = Instant::now();
         let presence = |a, b| vec![("a".to_owned(), a), ("b".to_owned(), b)];
         absent.update(presence(false, true), start);

@@ -111,10 +111,10 @@ fn pod(uid: &str, claims: &[&str]) -> Pod {
 }
 
 /// A kubelet's claims with the driver registered.
-fn open(directory: &Path, client: &client::Client) -> Claims {
-    let claims = Claims::open(directory, Some(client.clone()));
+fn open(directory: &Path, client: &client::Client) -> ClaimManager {
+    let claims = ClaimManager::open(directory, Some(client.clone()));
     let socket = directory.join("dra.sock");
-    claims.drivers.add(DRIVER, Plugin::new(&socket, &socket, &["v1.DRAPlugin".to_owned()]).expect("a plugin"));
+    claims.drivers.add(DRIVER, DriverProcess::new(&socket, &socket, &["v1.DRAPlugin".to_owned()]).expect("a plugin"));
     claims
 }
 
@@ -138,7 +138,8 @@ async fn devices_are_prepared_once_kept_over_a_restart_and_released() {
     claims.prepare(&one, None).await.expect("prepared");
     claims.prepare(&two, None).await.expect("prepared");
     assert_eq!(driver.calls(), ["prepare x y"]);
-    let devices = |claims: &Claims, at: usize| claims.devices(&one, &one.containers()[at]).expect("known").join(" ");
+    let devices =
+        |claims: &ClaimManager, at: usize| claims.devices(&one, &one.containers()[at]).expect("known").join(" ");
     let all = "d.example/x=x-a d.example/x=x-b d.example/x=y-a d.example/x=y-b";
     assert_eq!([0, 1, 2].map(|at| devices(&claims, at)), [all, "d.example/x=x-b", ""]);
     let health = claims.health(&one, &one.containers()[1]);
@@ -179,7 +180,7 @@ async fn pods_are_told_why_their_devices_are_not_ready() {
         assert!(error.starts_with(why), "{name}: {error}");
         // A driver may have done half of it, so it has to release the claim.
         assert_eq!(claims.users().contains("one"), is_noted, "{name}");
-        claims.book.lock().leave("one");
+        claims.state.lock().leave("one");
     }
     assert_eq!(driver.calls(), ["prepare refused", "prepare skipped"]);
 }

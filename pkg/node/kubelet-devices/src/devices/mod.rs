@@ -1,9 +1,9 @@
 //! Devices of plugins, such as GPUs: containers ask for them as extended resources.
 //!
-//! Start reading at [`book`] (pure: who has which device) and [`plugins`], which learns of the devices.
+//! Start reading at [`state`] (pure: who has which device) and [`plugins`], which learns of the devices.
 
-mod book;
 mod plugins;
+mod state;
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -23,10 +23,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::transport::Channel;
 
-use self::book::{Book, ContainerKey, Given, Shortage};
+use self::state::{ContainerKey, DeviceAllocation, DeviceShortage, DeviceState};
 
-pub use self::book::{Device, Grant, Mount};
 pub use self::plugins::run;
+pub use self::state::{DeviceFile, DeviceGrant, DeviceMount};
 
 /// The directory for the plugins' sockets, below the kubelet's directory.
 const DIRECTORY: &str = "device-plugins";
@@ -35,7 +35,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// A registered plugin.
 #[derive(Clone, Debug)]
-struct Plugin {
+struct RegisteredPlugin {
     client: DevicePluginClient<Channel>,
     options: DevicePluginOptions,
 }
@@ -43,7 +43,7 @@ struct Plugin {
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
     #[error("Allocate failed due to {0}, which is unexpected")]
-    Shortage(#[from] Shortage),
+    Shortage(#[from] DeviceShortage),
     #[error("Allocate failed due to no registered device plugin for {0}, which is unexpected")]
     NoPlugin(String),
     #[error("Allocate failed due to rpc error: {0}, which is unexpected")]
@@ -54,29 +54,29 @@ pub enum DeviceError {
 
 /// All devices of this node.
 #[derive(Debug)]
-pub struct Devices {
+pub struct DeviceManager {
     directory: PathBuf,
     /// The file of the book.
     file: PathBuf,
-    book: Mutex<Book>,
-    plugins: Mutex<BTreeMap<String, Plugin>>,
+    state: Mutex<DeviceState>,
+    plugins: Mutex<BTreeMap<String, RegisteredPlugin>>,
     /// One container at a time chooses devices.
     turn: tokio::sync::Mutex<()>,
     /// Wakes the node's status.
     changed: Notify,
 }
 
-impl Devices {
+impl DeviceManager {
     pub fn open(root_dir: &Path) -> Self {
         let file = root_dir.join("devices.json");
-        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice::<Book>(&bytes).ok());
-        let mut book = saved.unwrap_or_default();
+        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice::<DeviceState>(&bytes).ok());
+        let mut state = saved.unwrap_or_default();
         // Until their plugins are back.
-        book.lose_all();
+        state.lose_all();
         Self {
             directory: root_dir.join(DIRECTORY),
             file,
-            book: Mutex::new(book),
+            state: Mutex::new(state),
             plugins: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             changed: Notify::new(),
@@ -85,27 +85,27 @@ impl Devices {
 
     /// The number of devices of each resource, and of those that can be used.
     pub fn amounts(&self) -> Vec<(String, usize, usize)> {
-        self.book.lock().amounts().map(|(name, all, healthy)| (name.to_owned(), all, healthy)).collect()
+        self.state.lock().amounts().map(|(name, all, healthy)| (name.to_owned(), all, healthy)).collect()
     }
 
     /// The devices that containers can get, for the pod-resources socket.
     pub fn allocatable(&self) -> Vec<ContainerDevices> {
-        let book = self.book.lock();
+        let state = self.state.lock();
         let listed = |(resource, id): (&String, &String)| ContainerDevices {
             resource_name: resource.clone(),
             device_ids: vec![id.clone()],
         };
-        book.healthy().map(listed).collect()
+        state.healthy().map(listed).collect()
     }
 
     /// The same for the devices that a container has.
     pub fn listed(&self, pod: &str, container: &str) -> Vec<ContainerDevices> {
-        let book = self.book.lock();
-        let listed = |(resource, given): (&String, &Given)| ContainerDevices {
+        let state = self.state.lock();
+        let listed = |(resource, given): (&String, &DeviceAllocation)| ContainerDevices {
             resource_name: resource.clone(),
             device_ids: given.ids.clone(),
         };
-        book.all_given(pod, container).map(listed).collect()
+        state.all_given(pod, container).map(listed).collect()
     }
 
     /// Waits until the amounts change.
@@ -115,10 +115,10 @@ impl Devices {
 
     /// The health of the devices that a container has.
     pub fn health(&self, pod: &str, container: &str) -> Vec<ResourceStatus> {
-        let book = self.book.lock();
+        let state = self.state.lock();
         let plugins = self.plugins.lock();
-        let of = |(resource, given): (&String, &Given)| {
-            let health = |id: &String| match book.is_healthy(resource, id) {
+        let of = |(resource, given): (&String, &DeviceAllocation)| {
+            let health = |id: &String| match state.is_healthy(resource, id) {
                 Some(true) => "Healthy",
                 Some(false) if plugins.contains_key(resource) => "Unhealthy",
                 // The plugin is gone, or has not registered again yet.
@@ -131,29 +131,34 @@ impl Devices {
             };
             ResourceStatus { name: resource.clone(), resources: Some(given.ids.iter().map(one).collect()) }
         };
-        book.all_given(pod, container).map(of).collect()
+        state.all_given(pod, container).map(of).collect()
     }
 
     /// Returns what the container gets with its devices. A restarted container keeps them. `pods` are the UIDs of the
     /// node's unfinished pods; the devices of others are free again.
-    pub async fn grant(&self, pod: &Pod, container: &Container, pods: &HashSet<String>) -> Result<Grant, DeviceError> {
+    pub async fn grant(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        pods: &HashSet<String>,
+    ) -> Result<DeviceGrant, DeviceError> {
         let limits = container.resources.iter().flat_map(|resources| resources.limits.iter().flatten());
         let claimed = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
         let is_claimed =
             |name: &str| claimed.is_some_and(|of| of.request_mappings.iter().any(|m| m.resource_name == name));
         let wanted: Vec<(String, usize)> = limits
-            .filter(|(name, _)| self.book.lock().has(name) && !is_claimed(name))
+            .filter(|(name, _)| self.state.lock().has(name) && !is_claimed(name))
             .filter_map(|(name, quantity)| {
                 Some((name.clone(), kubelet_base::resources::whole(quantity).try_into().ok()?))
             })
             .filter(|(_, count)| *count > 0)
             .collect();
-        let mut all = Grant::default();
+        let mut all = DeviceGrant::default();
         if wanted.is_empty() {
             return Ok(all);
         }
         let _turn = self.turn.lock().await;
-        self.book.lock().keep(pods);
+        self.state.lock().keep(pods);
         let place = (pod.uid().to_owned(), container.name.clone());
         for (resource, count) in wanted {
             let given = self.give(pod, &place, &resource, count).await?;
@@ -163,14 +168,20 @@ impl Devices {
         Ok(all)
     }
 
-    async fn give(&self, pod: &Pod, place: &ContainerKey, resource: &str, count: usize) -> Result<Given, DeviceError> {
-        if let Some(given) = self.book.lock().given(place, resource).filter(|given| given.ids.len() == count) {
+    async fn give(
+        &self,
+        pod: &Pod,
+        place: &ContainerKey,
+        resource: &str,
+        count: usize,
+    ) -> Result<DeviceAllocation, DeviceError> {
+        if let Some(given) = self.state.lock().given(place, resource).filter(|given| given.ids.len() == count) {
             return Ok(given.clone());
         }
         let init = pod.pod_spec().init_containers.iter().flatten();
         let finished = init.filter(|own| !is_sidecar(own) && own.name != place.1);
         let finished: HashSet<String> = finished.map(|own| own.name.clone()).collect();
-        let free = self.book.lock().free(place, &finished, resource, count)?;
+        let free = self.state.lock().free(place, &finished, resource, count)?;
         let plugin = self.plugin(resource)?;
         let ids = preferred(&plugin, free, count).await?;
         let request =
@@ -178,10 +189,10 @@ impl Devices {
         let response = call(LIMIT, plugin.client.clone().allocate(request)).await?;
         let response = response.container_responses.into_iter().next();
         let grant = response.map(granted).ok_or_else(|| DeviceError::Empty(resource.to_owned()))?;
-        let given = Given { ids, grant };
-        let mut book = self.book.lock();
-        book.give(place.clone(), resource, given.clone());
-        self.save(&book);
+        let given = DeviceAllocation { ids, grant };
+        let mut state = self.state.lock();
+        state.give(place.clone(), resource, given.clone());
+        self.save(&state);
         Ok(given)
     }
 
@@ -195,13 +206,13 @@ impl Devices {
         Ok(())
     }
 
-    fn plugin(&self, resource: &str) -> Result<Plugin, DeviceError> {
+    fn plugin(&self, resource: &str) -> Result<RegisteredPlugin, DeviceError> {
         let plugin = self.plugins.lock().get(resource).cloned();
         plugin.ok_or_else(|| DeviceError::NoPlugin(resource.to_owned()))
     }
 
-    fn save(&self, book: &Book) {
-        let written = serde_json::to_vec(book).map_err(std::io::Error::from);
+    fn save(&self, state: &DeviceState) {
+        let written = serde_json::to_vec(state).map_err(std::io::Error::from);
         let written =
             written.and_then(|bytes| durable::write_private(&self.file, &bytes).map_err(std::io::Error::from));
         if let Err(error) = written {
@@ -211,7 +222,7 @@ impl Devices {
 }
 
 /// Lets the plugin choose among the free devices, for example those that are close to each other.
-async fn preferred(plugin: &Plugin, free: Vec<String>, count: usize) -> Result<Vec<String>, DeviceError> {
+async fn preferred(plugin: &RegisteredPlugin, free: Vec<String>, count: usize) -> Result<Vec<String>, DeviceError> {
     let mut chosen = Vec::new();
     if plugin.options.get_preferred_allocation_available && free.len() > count {
         let request = ContainerPreferredAllocationRequest {
@@ -230,18 +241,18 @@ async fn preferred(plugin: &Plugin, free: Vec<String>, count: usize) -> Result<V
     Ok(chosen)
 }
 
-fn granted(response: ContainerAllocateResponse) -> Grant {
-    let mount = |mount: device_plugin::v1beta1::Mount| Mount {
+fn granted(response: ContainerAllocateResponse) -> DeviceGrant {
+    let mount = |mount: device_plugin::v1beta1::Mount| DeviceMount {
         container: mount.container_path,
         host: mount.host_path,
         is_read_only: mount.read_only,
     };
-    let device = |device: device_plugin::v1beta1::DeviceSpec| Device {
+    let device = |device: device_plugin::v1beta1::DeviceSpec| DeviceFile {
         container: device.container_path,
         host: device.host_path,
         permissions: device.permissions,
     };
-    Grant {
+    DeviceGrant {
         environment: response.envs,
         mounts: response.mounts.into_iter().map(mount).collect(),
         devices: response.devices.into_iter().map(device).collect(),

@@ -14,7 +14,7 @@ use tokio::net::UnixListener;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status};
 
-use super::{Devices, Plugin};
+use super::{DeviceManager, RegisteredPlugin};
 
 /// A limit on resources, in case somebody registers without end.
 const RESOURCES_MAX: usize = 256;
@@ -23,7 +23,7 @@ const RESOURCES_MAX: usize = 256;
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// Serves registrations until it is dropped.
-pub async fn run(devices: Arc<Devices>, wake: Wake) {
+pub async fn run(devices: Arc<DeviceManager>, wake: Wake) {
     let directory = &devices.directory;
     let listener = match listen(directory) {
         Ok(listener) => listener,
@@ -32,7 +32,8 @@ pub async fn run(devices: Arc<Devices>, wake: Wake) {
             return std::future::pending().await;
         }
     };
-    let service = RegistrationServer::new(Desk { devices: devices.clone(), wake, followed: Mutex::default() });
+    let service =
+        RegistrationServer::new(RegistrationService { devices: devices.clone(), wake, followed: Mutex::default() });
     let error = device_plugin::serve(listener, service).await;
     tracing::error!(%error, "device plugins cannot register any more");
 }
@@ -52,8 +53,8 @@ fn listen(directory: &Path) -> std::io::Result<UnixListener> {
     Ok(listener)
 }
 
-struct Desk {
-    devices: Arc<Devices>,
+struct RegistrationService {
+    devices: Arc<DeviceManager>,
     wake: Wake,
     /// By resource. A plugin that registers again replaces its earlier self.
     followed: Mutex<BTreeMap<String, AbortOnDropHandle<()>>>,
@@ -78,7 +79,7 @@ fn find_fault(request: &RegisterRequest) -> Option<String> {
 }
 
 #[tonic::async_trait]
-impl Registration for Desk {
+impl Registration for RegistrationService {
     async fn register(&self, request: Request<RegisterRequest>) -> Result<Response<Empty>, Status> {
         let request = request.into_inner();
         if let Some(fault) = find_fault(&request) {
@@ -99,28 +100,29 @@ impl Registration for Desk {
 }
 
 /// Follows the devices of a plugin until it ends.
-async fn follow(devices: Arc<Devices>, wake: Wake, request: RegisterRequest) {
+async fn follow(devices: Arc<DeviceManager>, wake: Wake, request: RegisterRequest) {
     let resource = request.resource_name;
     let client = DevicePluginClient::new(csi::connect(&devices.directory.join(&request.endpoint)));
     // Many plugins name their options only when they are asked.
     let asked = csi::call(super::LIMIT, client.clone().get_device_plugin_options(Empty {})).await;
-    let plugin = Plugin { client: client.clone(), options: asked.ok().or(request.options).unwrap_or_default() };
+    let plugin =
+        RegisteredPlugin { client: client.clone(), options: asked.ok().or(request.options).unwrap_or_default() };
     devices.plugins.lock().insert(resource.clone(), plugin);
     tracing::info!(resource, "device plugin registered");
     let outcome = report(&devices, &wake, client, &resource).await;
     let why = outcome.err().map_or_else(|| "it closed the stream".to_owned(), |status| status.message().to_owned());
     tracing::warn!(resource, why, "the device plugin is gone; its devices are not given to other containers");
     devices.plugins.lock().remove(&resource);
-    let mut book = devices.book.lock();
-    book.lose(&resource);
-    devices.save(&book);
-    drop(book);
+    let mut state = devices.state.lock();
+    state.lose(&resource);
+    devices.save(&state);
+    drop(state);
     devices.changed.notify_one();
     wake();
 }
 
 async fn report(
-    devices: &Devices,
+    devices: &DeviceManager,
     wake: &Wake,
     mut client: DevicePluginClient<tonic::transport::Channel>,
     resource: &str,
@@ -128,10 +130,10 @@ async fn report(
     let mut reports = client.list_and_watch(Empty {}).await?.into_inner();
     while let Some(report) = reports.message().await? {
         let found = report.devices.into_iter().map(|device| (device.id, device.health == HEALTHY)).collect();
-        let mut book = devices.book.lock();
-        if book.set(resource, found) {
-            devices.save(&book);
-            drop(book);
+        let mut state = devices.state.lock();
+        if state.set(resource, found) {
+            devices.save(&state);
+            drop(state);
             devices.changed.notify_one();
             wake();
         }

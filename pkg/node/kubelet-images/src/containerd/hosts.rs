@@ -9,7 +9,7 @@ use component_base::durable;
 
 use super::{Error, io_error};
 use crate::names::OWN_REGISTRY;
-use crate::registries::{ANY, Endpoint, HUB, Registries, real_host};
+use crate::registries::{ANY, HUB, MirrorEndpoint, Registries, real_host};
 
 /// The first line tells our files from those that the user wrote.
 const MARK: &str = "# Generated from registries.yaml; changes are overwritten.\n";
@@ -75,7 +75,7 @@ pub fn asked_for(root: &Path, registry: &str) -> Vec<String> {
 fn text(registries: &Registries, name: &str) -> String {
     let mirrors = [name, ANY].iter().find_map(|name| registries.mirrors.get(*name)).map_or(&[][..], Vec::as_slice);
     let host = real_host(name);
-    let own = Endpoint { host: host.to_owned(), url: format!("https://{host}/v2") };
+    let own = MirrorEndpoint { host: host.to_owned(), url: format!("https://{host}/v2") };
     // containerd asks the server after all hosts.
     let (server, mirrors) = match mirrors.split_last() {
         Some((last, others)) if registries.has_only_mirrors || last.host == host => (last, others),
@@ -97,7 +97,7 @@ fn text(registries: &Registries, name: &str) -> String {
     text
 }
 
-fn settings(registries: &Registries, endpoint: &Endpoint) -> String {
+fn settings(registries: &Registries, endpoint: &MirrorEndpoint) -> String {
     let mut lines = vec![r#"capabilities = ["pull", "resolve"]"#.to_owned()];
     lines.extend((!endpoint.url.ends_with("/v2")).then(|| "override_path = true".to_owned()));
     if let Some(tls) = registries.tls(&endpoint.host) {

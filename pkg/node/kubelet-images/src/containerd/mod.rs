@@ -17,8 +17,8 @@ use std::time::Duration;
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::durable;
-use component_base::proxy::Proxies;
-use cri::{Remote, RuntimeService as _};
+use component_base::proxy::ProxySettings;
+use cri::{RemoteRuntime, RuntimeService as _};
 use kubelet_base::warn_once;
 use rustix::process::{Pid, PidfdFlags, Signal};
 use tokio::io::unix::AsyncFd;
@@ -34,7 +34,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The locations and settings of the private containerd.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ContainerdOptions {
     /// Images, snapshots and metadata: `<data-dir>/agent/containerd`.
     pub root: PathBuf,
     /// Sockets and runtime state: `/run/coracle/containerd`.
@@ -47,16 +47,16 @@ pub struct Options {
     /// The directory with the user's additions to the configuration.
     pub drop_in_dir: Option<PathBuf>,
     /// The runtimes besides runc.
-    pub runtimes: Vec<runtimes::Handler>,
+    pub runtimes: Vec<runtimes::RuntimeHandler>,
     pub default_runtime: Option<String>,
     pub snapshotter: Option<String>,
     /// `None` for the built-in one.
     pub pause_image: Option<String>,
     pub selinux: bool,
-    pub proxies: Proxies,
+    pub proxies: ProxySettings,
 }
 
-impl Options {
+impl ContainerdOptions {
     /// The default layout below a data directory.
     pub fn below(data_dir: &Path) -> Self {
         let agent = data_dir.join("agent");
@@ -73,7 +73,7 @@ impl Options {
             snapshotter: None,
             pause_image: None,
             selinux: false,
-            proxies: Proxies::default(),
+            proxies: ProxySettings::default(),
         }
     }
 
@@ -89,7 +89,7 @@ impl Options {
         settings::config_toml(
             self,
             &find("runc").ok_or(Error::MissingRunc)?,
-            &settings::Machine::detect(default_snapshotter),
+            &settings::HostFeatures::detect(default_snapshotter),
         )
     }
 
@@ -174,8 +174,8 @@ pub fn uses_systemd_cgroups() -> bool {
 }
 
 /// Ensures that containerd is running, and restarts it until shutdown.
-pub async fn supervise(options: &Options, shutdown: &Shutdown) -> Result<Remote, Error> {
-    let remote = Remote::new(&options.endpoint())
+pub async fn supervise(options: &ContainerdOptions, shutdown: &Shutdown) -> Result<RemoteRuntime, Error> {
+    let remote = RemoteRuntime::new(&options.endpoint())
         .map_err(|e| Error::NotReady { reason: e.to_string(), log: options.root.join("containerd.log") })?;
     let mut process = start_or_adopt(options, &remote).await?;
     let options = options.clone();
@@ -202,8 +202,8 @@ pub async fn supervise(options: &Options, shutdown: &Shutdown) -> Result<Remote,
 }
 
 /// Stops a private containerd, but not its containers.
-pub async fn stop(options: &Options) -> Result<(), Error> {
-    let Some(process) = Process::from_pid_file(options) else {
+pub async fn stop(options: &ContainerdOptions) -> Result<(), Error> {
+    let Some(process) = ContainerdProcess::from_pid_file(options) else {
         return Ok(());
     };
     rustix::process::kill_process(process.pid, Signal::TERM).map_err(|e| io_error("stopping containerd")(e.into()))?;
@@ -216,7 +216,7 @@ pub async fn stop(options: &Options) -> Result<(), Error> {
 }
 
 /// Writes the configuration. A containerd that runs with another one is stopped; its containers keep running.
-async fn configure(options: &Options) -> Result<(), Error> {
+async fn configure(options: &ContainerdOptions) -> Result<(), Error> {
     for directory in [&options.root, &options.state, &options.cni_bin_dir, &options.cni_conf_dir] {
         fs::create_dir_all(directory).map_err(io_error(format!("creating {}", directory.display())))?;
     }
@@ -235,16 +235,16 @@ async fn configure(options: &Options) -> Result<(), Error> {
     // The file changes only after the stop, so that it always describes the running containerd.
     let next = file.with_extension("next");
     durable::write_private(&next, text.as_bytes())?;
-    if Process::from_pid_file(options).is_some() {
+    if ContainerdProcess::from_pid_file(options).is_some() {
         tracing::info!("the configuration of containerd has changed; restarting it, while containers keep running");
         stop(options).await?;
     }
     durable::rename(&next, &file).map_err(io_error(format!("writing {}", file.display())))
 }
 
-async fn start_or_adopt(options: &Options, remote: &Remote) -> Result<Process, Error> {
+async fn start_or_adopt(options: &ContainerdOptions, remote: &RemoteRuntime) -> Result<ContainerdProcess, Error> {
     configure(options).await?;
-    if let Some(process) = Process::from_pid_file(options) {
+    if let Some(process) = ContainerdProcess::from_pid_file(options) {
         wait_ready(options, remote, &process).await?;
         tracing::info!(pid = process.pid.as_raw_nonzero().get(), "using the containerd that is already running");
         return Ok(process);
@@ -258,7 +258,7 @@ async fn start_or_adopt(options: &Options, remote: &Remote) -> Result<Process, E
     Ok(process)
 }
 
-fn start(options: &Options) -> Result<Process, Error> {
+fn start(options: &ContainerdOptions) -> Result<ContainerdProcess, Error> {
     let program = find("containerd").ok_or(Error::Missing)?;
     let log_path = options.root.join("containerd.log");
     let log = fs::OpenOptions::new().create(true).append(true).open(&log_path);
@@ -277,7 +277,7 @@ fn start(options: &Options) -> Result<Process, Error> {
         .map_err(io_error("starting containerd"))?;
     fs::write(options.pid_file(), child.id().to_string()).map_err(io_error("writing containerd's pid"))?;
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-    let process = pid.and_then(Process::open);
+    let process = pid.and_then(ContainerdProcess::open);
     // Waits for the process here, so that containerd leaves no zombie.
     std::thread::Builder::new()
         .name("containerd-wait".to_owned())
@@ -290,7 +290,11 @@ fn start(options: &Options) -> Result<Process, Error> {
 }
 
 /// Waits until containerd answers over CRI, or exits.
-async fn wait_ready(options: &Options, remote: &Remote, process: &Process) -> Result<(), Error> {
+async fn wait_ready(
+    options: &ContainerdOptions,
+    remote: &RemoteRuntime,
+    process: &ContainerdProcess,
+) -> Result<(), Error> {
     let log = options.root.join("containerd.log");
     let answers = async {
         let mut backoff = Backoff::new(READY_FIRST, Duration::from_millis(100));
@@ -313,12 +317,12 @@ fn last_line(path: &Path) -> String {
 }
 
 /// A running containerd, started by this process or an earlier one.
-struct Process {
+struct ContainerdProcess {
     pid: Pid,
     handle: AsyncFd<std::os::fd::OwnedFd>,
 }
 
-impl Process {
+impl ContainerdProcess {
     // `AsyncFd::new` is deprecated in favour of an `unsafe` constructor. Its condition holds here: an `OwnedFd` stays
     // open as long as its owner.
     #[allow(deprecated)]
@@ -328,7 +332,7 @@ impl Process {
     }
 
     /// The process in the pid file, if it is a containerd with our configuration.
-    fn from_pid_file(options: &Options) -> Option<Self> {
+    fn from_pid_file(options: &ContainerdOptions) -> Option<Self> {
         let pid: i32 = fs::read_to_string(options.pid_file()).ok()?.trim().parse().ok()?;
         let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         let config = options.config_file();

@@ -17,22 +17,23 @@ const DIRECTORIES: [&str; 7] =
     ["/usr/local/bin", "/usr/bin", "/usr/local/sbin", "/usr/sbin", "/sbin", "/bin", "/usr/local/nvidia/toolkit"];
 
 #[derive(Clone, Debug)]
-pub struct Handler {
+pub struct RuntimeHandler {
     pub name: &'static str,
     pub program: PathBuf,
     pub kind: &'static str,
 }
 
-pub fn installed() -> Vec<Handler> {
+pub fn installed() -> Vec<RuntimeHandler> {
     KNOWN
         .into_iter()
-        .filter_map(|(name, program, kind)| Some(Handler { name, program: find(program)?, kind }))
+        .filter_map(|(name, program, kind)| Some(RuntimeHandler { name, program: find(program)?, kind }))
         .collect()
 }
 
 /// Finds a program on PATH, or in the usual directories.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories = std::env::split_paths(&path).chain(DIRECTORIES.iter().map(|directory| Path::new(directory).to_owned()));
+    let directories =
+        std::env::split_paths(&path).chain(DIRECTORIES.iter().map(|directory| Path::new(directory).to_owned()));
     directories.map(|directory| directory.join(program)).find(|file| file.is_file())
 }

@@ -11,11 +11,11 @@ use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
 
 use super::runtimes::RUNC_SHIM;
-use super::{Error, Options, uses_systemd_cgroups};
+use super::{ContainerdOptions, Error, uses_systemd_cgroups};
 
 /// The properties of the machine that affect the configuration.
 #[derive(Clone, Copy, Debug)]
-pub struct Machine {
+pub struct HostFeatures {
     /// Without this capability, processes cannot be protected from the out-of-memory killer, and runc fails when it
     /// tries.
     pub may_lower_oom_score: bool,
@@ -27,7 +27,7 @@ pub struct Machine {
 
 const CAP_SYS_RESOURCE: u32 = 24;
 
-impl Machine {
+impl HostFeatures {
     pub fn detect(snapshotter: &'static str) -> Self {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let capable = has_capability(&status, CAP_SYS_RESOURCE);
@@ -58,7 +58,7 @@ const FIXED: [&[&str]; 4] = [&["root"], &["state"], &["grpc", "address"], &["imp
 
 /// The whole configuration, with the user's drop-ins. It has version 2 of the format, which containerd 1.4 to 2.x can
 /// read. containerd's own `imports` would not do: before 2.0 they replace a plugin's whole section.
-pub fn config_toml(options: &Options, runc: &Path, machine: &Machine) -> Result<String, Error> {
+pub fn config_toml(options: &ContainerdOptions, runc: &Path, machine: &HostFeatures) -> Result<String, Error> {
     let mut all = generated(options, runc, machine);
     for (file, drop_in) in drop_ins(options.drop_in_dir.as_deref())? {
         let wrong = |why: String| Err(Error::DropIn { file, why });
@@ -103,7 +103,7 @@ fn text_at(config: &str, path: &[&str]) -> Option<String> {
     at(&config.parse().ok()?, path)?.as_str().map(str::to_owned)
 }
 
-fn generated(options: &Options, runc: &Path, machine: &Machine) -> Table {
+fn generated(options: &ContainerdOptions, runc: &Path, machine: &HostFeatures) -> Table {
     let text = |path: &Path| path.display().to_string();
     let runtime = |kind: &str, program: &Path| match kind {
         RUNC_SHIM => {
@@ -203,9 +203,9 @@ mod tests {
     #[test]
     fn the_machine_shows_in_the_configuration() {
         let machine =
-            Machine { may_lower_oom_score: false, systemd_cgroups: true, snapshotter: "native", apparmor: false };
-        let text =
-            config_toml(&Options::below(Path::new("/data")), Path::new("/usr/sbin/runc"), &machine).expect("good");
+            HostFeatures { may_lower_oom_score: false, systemd_cgroups: true, snapshotter: "native", apparmor: false };
+        let text = config_toml(&ContainerdOptions::below(Path::new("/data")), Path::new("/usr/sbin/runc"), &machine)
+            .expect("good");
         for line in [
             "restrict_oom_score_adj = true",
             "SystemdCgroup = true",
@@ -221,11 +221,16 @@ mod tests {
     #[test]
     fn drop_ins_add_to_sections_and_wrong_ones_are_named() {
         let directory = tempfile::tempdir().expect("a directory");
-        let machine =
-            Machine { may_lower_oom_score: true, systemd_cgroups: false, snapshotter: "overlayfs", apparmor: false };
+        let machine = HostFeatures {
+            may_lower_oom_score: true,
+            systemd_cgroups: false,
+            snapshotter: "overlayfs",
+            apparmor: false,
+        };
         let drop_in_dir = Some(directory.path().to_owned());
         let default_runtime = Some("kata".to_owned());
-        let options = Options { drop_in_dir, default_runtime, ..Options::below(Path::new("/data")) };
+        let options =
+            ContainerdOptions { drop_in_dir, default_runtime, ..ContainerdOptions::below(Path::new("/data")) };
         let with = |text: &str| {
             fs::write(directory.path().join("10.toml"), text).expect("written");
             config_toml(&options, Path::new("/runc"), &machine).map_err(|error| error.to_string())

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use kubelet_base::warn_once;
 
-use super::Images;
+use super::ImageManager;
 
-impl Images {
+impl ImageManager {
     /// Syncs the file system of `directory` once for each image. Call it after creating a container, because containerd
     /// unpacks an imported image only then. The sync goes on if the caller stops waiting.
     pub async fn flush(&self, id: &str, directory: PathBuf) {

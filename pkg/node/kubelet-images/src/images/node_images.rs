@@ -9,14 +9,14 @@ use cri::containerd::Containerd;
 use cri::v1;
 use futures::StreamExt as _;
 use jiff::Timestamp;
-use kubelet_base::backoff::Backoff;
+use kubelet_base::backoff::KeyedBackoff;
 use kubelet_base::warn_once;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Images;
+use super::ImageManager;
 use super::progress::PullLease;
-use super::pulls::{PullError, Request};
+use super::pulls::{ImagePullRequest, PullError};
 use crate::{import, pause};
 
 /// CRI learns of an image from the same event as we do, and may be later. So pods look again after each of these pauses.
@@ -36,7 +36,7 @@ pub enum SandboxImageError {
     Pull(String, PullError),
 }
 
-impl Images {
+impl ImageManager {
     /// Prepares the runtime, before the first pod starts.
     pub async fn prepare(&self) -> Result<(), import::Error> {
         if let Some(containerd) = &self.sources.containerd
@@ -50,7 +50,7 @@ impl Images {
     /// Ensures that the private containerd has its sandbox image. Its own pull would lack the node's logins.
     pub async fn ensure_sandbox_image(self: &Arc<Self>) -> Result<(), SandboxImageError> {
         self.restore_pause().await?;
-        match self.sources.private.as_ref().and_then(crate::containerd::Options::sandbox_image) {
+        match self.sources.private.as_ref().and_then(crate::containerd::ContainerdOptions::sandbox_image) {
             Some(image) if image != pause::IMAGE => {
                 self.pull_if_missing(&image).await.map_err(|error| SandboxImageError::Pull(image, error))
             }
@@ -67,7 +67,7 @@ impl Images {
 
     async fn pull_if_missing(self: &Arc<Self>, image: &str) -> Result<(), PullError> {
         if self.find(image).await?.is_none() {
-            let request = Request { image: image.to_owned(), ..Request::default() };
+            let request = ImagePullRequest { image: image.to_owned(), ..ImagePullRequest::default() };
             self.pull(&request, |progress| tracing::info!(image, %progress, "pulling an image for the node")).await?;
             tracing::info!(image, "pulled an image for the node");
         }
@@ -121,7 +121,7 @@ impl Images {
     }
 
     async fn pull_listed(self: Arc<Self>, image: String) {
-        let backoff = Backoff::kubernetes();
+        let backoff = KeyedBackoff::kubernetes();
         while let Err(error) = self.pull_if_missing(&image).await {
             warn_once!(&image, error, image, "cannot pull a listed image, retrying");
             let now = Timestamp::now();

@@ -25,7 +25,7 @@ const LEASE_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 const RESUME_WINDOW: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum PullProgress {
     Resolving,
     Downloading {
         bytes: u64,
@@ -37,7 +37,7 @@ pub enum Progress {
     },
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for PullProgress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         match *self {
@@ -50,7 +50,7 @@ impl fmt::Display for Progress {
     }
 }
 
-impl Progress {
+impl PullProgress {
     fn stall_max(self) -> Duration {
         if matches!(self, Self::Unpacking { .. }) { UNPACK_STALL_MAX } else { NETWORK_STALL_MAX }
     }
@@ -58,14 +58,14 @@ impl Progress {
 
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("the pull made no progress for {limit} ({0})", limit = go_duration(.0.stall_max()))]
-pub struct Stalled(Progress);
+pub struct StalledPull(PullProgress);
 
 /// Publishes the results of `measure` until they have stayed the same for too long.
-pub async fn until_stalled<F>(measure: impl Fn() -> F, publish: impl Fn(Progress)) -> Stalled
+pub async fn until_stalled<F>(measure: impl Fn() -> F, publish: impl Fn(PullProgress)) -> StalledPull
 where
-    F: Future<Output = Result<Progress, cri::Error>>,
+    F: Future<Output = Result<PullProgress, cri::Error>>,
 {
-    let mut last = Progress::Resolving;
+    let mut last = PullProgress::Resolving;
     let mut since = Instant::now();
     while since.elapsed() < last.stall_max() {
         publish(last);
@@ -79,7 +79,7 @@ where
             _ => {}
         }
     }
-    Stalled(last)
+    StalledPull(last)
 }
 
 /// The lease of one pull. Dropping it frees the data that no image refers to.
@@ -116,9 +116,9 @@ impl PullLease {
         self.kept_for = RESUME_WINDOW;
     }
 
-    pub async fn measure(&self) -> Result<Progress, cri::Error> {
+    pub async fn measure(&self) -> Result<PullProgress, cri::Error> {
         let leased = self.containerd.leased(&self.lease).await?;
-        let Some(blobs) = self.blobs_of_manifest(&leased.blobs).await? else { return Ok(Progress::Resolving) };
+        let Some(blobs) = self.blobs_of_manifest(&leased.blobs).await? else { return Ok(PullProgress::Resolving) };
         // Those of all pulls, because this one may wait for a layer that another image shares.
         let downloads = self.containerd.unfinished_blobs().await?;
         let mut bytes = 0u64;
@@ -137,9 +137,9 @@ impl PullLease {
             }
         }
         Ok(if is_downloading {
-            Progress::Downloading { bytes, total }
+            PullProgress::Downloading { bytes, total }
         } else {
-            Progress::Unpacking { snapshots: leased.snapshots }
+            PullProgress::Unpacking { snapshots: leased.snapshots }
         })
     }
 
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     /// The minute in which a pull is given up, for its progress in each minute.
-    async fn last_minute(progress: impl Fn(u64) -> Progress) -> u64 {
+    async fn last_minute(progress: impl Fn(u64) -> PullProgress) -> u64 {
         let started = Instant::now();
         let minute = || started.elapsed().as_secs() / 60;
         until_stalled(|| std::future::ready(Ok(progress(minute()))), |_| {}).await;
@@ -188,8 +188,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_lack_of_progress_ends_a_pull() {
-        assert_eq!(last_minute(|_| Progress::Resolving).await, 5);
-        assert_eq!(last_minute(|minute| Progress::Downloading { bytes: minute.min(200), total: 999 }).await, 205);
-        assert_eq!(last_minute(|_| Progress::Unpacking { snapshots: 1 }).await, 360);
+        assert_eq!(last_minute(|_| PullProgress::Resolving).await, 5);
+        assert_eq!(last_minute(|minute| PullProgress::Downloading { bytes: minute.min(200), total: 999 }).await, 205);
+        assert_eq!(last_minute(|_| PullProgress::Unpacking { snapshots: 1 }).await, 360);
     }
 }

@@ -33,33 +33,33 @@ pub enum ProvidersError {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct File {
+struct ProviderConfigFile {
     api_version: String,
     kind: String,
-    providers: Vec<Settings>,
+    providers: Vec<ProviderSettings>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct Settings {
+struct ProviderSettings {
     name: String,
     match_images: Vec<String>,
     default_cache_duration: String,
     api_version: String,
     args: Vec<String>,
-    env: Vec<Variable>,
+    env: Vec<ProviderVariable>,
     token_attributes: Option<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
-struct Variable {
+struct ProviderVariable {
     name: String,
     value: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Response {
+struct ProviderResponse {
     kind: String,
     cache_key_type: String,
     cache_duration: Option<String>,
@@ -67,35 +67,35 @@ struct Response {
 }
 
 /// By the pattern of the images that they are for.
-type Logins = BTreeMap<String, Login>;
+type Logins = BTreeMap<String, ProviderLogin>;
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
-struct Login {
+struct ProviderLogin {
     username: String,
     password: String,
 }
 
-struct Provider {
-    settings: Settings,
+struct CredentialProvider {
+    settings: ProviderSettings,
     program: PathBuf,
     /// Locked during a run, so that many pulls start the program once.
     cache: tokio::sync::Mutex<HashMap<String, (Instant, Logins)>>,
 }
 
 #[derive(Default)]
-pub struct CredentialProviders(Vec<Provider>);
+pub struct CredentialProviders(Vec<CredentialProvider>);
 
 impl CredentialProviders {
     /// Reads a CredentialProviderConfig whose programs are in `directory`.
     pub fn read(config: &Path, directory: &Path) -> Result<Self, ProvidersError> {
-        let file: File = parse_settings(std::fs::File::open(config).map_err(SettingsError::from)?)?;
+        let file: ProviderConfigFile = parse_settings(std::fs::File::open(config).map_err(SettingsError::from)?)?;
         let is_config =
             file.api_version.starts_with("kubelet.config.k8s.io/") && file.kind == "CredentialProviderConfig";
         if !is_config || file.providers.is_empty() {
             return Err(ProvidersError::Kind);
         }
-        let provider = |settings: Settings| {
+        let provider = |settings: ProviderSettings| {
             let program = directory.join(&settings.name);
             let why = if settings.name.contains('/') || !program.is_file() {
                 format!("there is no such program in {}", directory.display())
@@ -106,7 +106,7 @@ impl CredentialProviders {
             } else if settings.token_attributes.is_some() {
                 "tokenAttributes are not supported; use the node's identity or pull secrets".to_owned()
             } else {
-                return Ok(Provider { settings, program, cache: Default::default() });
+                return Ok(CredentialProvider { settings, program, cache: Default::default() });
             };
             Err(ProvidersError::Provider { name: settings.name, why })
         };
@@ -118,14 +118,15 @@ impl CredentialProviders {
         let mut found = Vec::new();
         let mut failures = Vec::new();
         let image = full_name(image);
-        let is_asked = |one: &&Provider| one.settings.match_images.iter().any(|name| matches_registry(name, &image));
+        let is_asked =
+            |one: &&CredentialProvider| one.settings.match_images.iter().any(|name| matches_registry(name, &image));
         for provider in self.0.iter().filter(is_asked) {
             match provider.logins(&image).await {
                 Ok(logins) => found.extend(logins.into_iter().rev().filter(|(name, _)| matches_registry(name, &image))),
                 Err(why) => failures.push(format!("credential provider {}: {why}", provider.settings.name)),
             }
         }
-        let credential = |(_, Login { username, password })| {
+        let credential = |(_, ProviderLogin { username, password })| {
             Credential::of_node(v1::AuthConfig { username, password, ..Default::default() })
         };
         (found.into_iter().map(credential).collect(), failures)
@@ -145,7 +146,7 @@ enum ProviderCallError {
     CacheKeyType,
 }
 
-impl Provider {
+impl CredentialProvider {
     async fn logins(&self, image: &str) -> Result<Logins, ProviderCallError> {
         let keys = [("Image", image), ("Registry", split_registry(image).0), ("Global", "")];
         let mut cache = self.cache.lock().await;
@@ -155,8 +156,9 @@ impl Provider {
             return Ok(logins.clone());
         }
         let output = tokio::time::timeout(RUN_TIMEOUT, self.run(image)).await??;
-        let response =
-            serde_json::from_slice(&output).ok().filter(|one: &Response| one.kind == "CredentialProviderResponse");
+        let response = serde_json::from_slice(&output)
+            .ok()
+            .filter(|one: &ProviderResponse| one.kind == "CredentialProviderResponse");
         let response = response.ok_or(ProviderCallError::Output)?;
         let (_, key) =
             keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or(ProviderCallError::CacheKeyType)?;
@@ -169,7 +171,7 @@ impl Provider {
     }
 
     async fn run(&self, image: &str) -> std::io::Result<Vec<u8>> {
-        let Settings { api_version, args, env, .. } = &self.settings;
+        let ProviderSettings { api_version, args, env, .. } = &self.settings;
         let mut command = tokio::process::Command::new(&self.program);
         command.args(args).envs(env.iter().map(|variable| (&variable.name, &variable.value))).kill_on_drop(true);
         // Its messages go to our log.

@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::progress::{Progress, Stalled};
+use super::progress::{PullProgress, StalledPull};
 use super::records::Credential;
 use crate::names::stored_name;
 
@@ -34,7 +34,7 @@ pub enum PullError {
     #[error("{0}")]
     Runtime(Arc<cri::Error>),
     #[error(transparent)]
-    Stalled(#[from] Stalled),
+    Stalled(#[from] StalledPull),
     #[error("no registry has Coracle's own images; import the archive with `coracle image import`")]
     OwnImage,
     /// With the failures of the other logins and sources.
@@ -51,7 +51,7 @@ impl From<cri::Error> for PullError {
 }
 
 #[derive(Clone, Default)]
-pub struct Request {
+pub struct ImagePullRequest {
     pub image: String,
     /// From the pod's pull secrets.
     pub credentials: Vec<Credential>,
@@ -61,30 +61,30 @@ pub struct Request {
 }
 
 #[derive(PartialEq, Eq, Hash)]
-struct Key {
+struct PullKey {
     image: Option<String>,
     logins: Vec<String>,
     needs_registry: bool,
 }
 
 /// Where a pull publishes its progress. It stays `None` with a runtime that reports none.
-pub type ProgressSender = watch::Sender<Option<Progress>>;
+pub type ProgressSender = watch::Sender<Option<PullProgress>>;
 type Work = BoxFuture<'static, Result<(), PullError>>;
 
 /// Dropping it ends the pull.
 struct Pull {
     number: u64,
-    progress: watch::Receiver<Option<Progress>>,
+    progress: watch::Receiver<Option<PullProgress>>,
     result: Shared<Work>,
 }
 
-pub struct Pulls {
-    running: Mutex<HashMap<Key, Weak<Pull>>>,
+pub struct RunningPulls {
+    running: Mutex<HashMap<PullKey, Weak<Pull>>>,
     next_number: AtomicU64,
     slots: Arc<Semaphore>,
 }
 
-impl Default for Pulls {
+impl Default for RunningPulls {
     fn default() -> Self {
         Self {
             running: Mutex::default(),
@@ -94,13 +94,13 @@ impl Default for Pulls {
     }
 }
 
-impl Pulls {
+impl RunningPulls {
     /// Waits for the running pull of an equal request, or for a new one that does `work`.
     pub async fn share(
         &self,
-        request: &Request,
+        request: &ImagePullRequest,
         work: impl Fn(ProgressSender) -> Work,
-        report: impl Fn(&Progress),
+        report: impl Fn(&PullProgress),
     ) -> Result<(), PullError> {
         let first_new = self.next_number.load(Ordering::Relaxed);
         loop {
@@ -113,8 +113,8 @@ impl Pulls {
         }
     }
 
-    fn join(&self, request: &Request, work: impl Fn(ProgressSender) -> Work) -> Arc<Pull> {
-        let key = Key {
+    fn join(&self, request: &ImagePullRequest, work: impl Fn(ProgressSender) -> Work) -> Arc<Pull> {
+        let key = PullKey {
             image: stored_name(&request.image),
             logins: request.credentials.iter().map(Credential::login_proof).collect(),
             needs_registry: request.needs_registry,
@@ -139,7 +139,7 @@ impl Pulls {
 }
 
 impl Pull {
-    async fn wait(&self, report: impl Fn(&Progress)) -> Result<(), PullError> {
+    async fn wait(&self, report: impl Fn(&PullProgress)) -> Result<(), PullError> {
         let mut reports = 0;
         loop {
             let pause = exponential_delay(REPORT_PAUSE_FIRST, REPORT_PAUSE_MAX, reports);

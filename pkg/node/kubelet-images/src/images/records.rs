@@ -44,7 +44,7 @@ impl Credential {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Record {
+struct PullRecord {
     is_public: bool,
     /// Oldest first.
     proofs: Vec<String>,
@@ -52,9 +52,9 @@ struct Record {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Saved {
+struct SavedPullRecords {
     /// By the id of the image.
-    pulled: BTreeMap<String, Record>,
+    pulled: BTreeMap<String, PullRecord>,
     /// Names of images whose pulls with credentials have begun. After a crash, they may be present without a record.
     begun: BTreeSet<String>,
     /// Records were lost, so any image without one may be private.
@@ -64,22 +64,22 @@ struct Saved {
     running: Vec<String>,
 }
 
-pub struct Records {
+pub struct PullRecords {
     file: PathBuf,
-    saved: Mutex<Saved>,
+    saved: Mutex<SavedPullRecords>,
 }
 
-impl Records {
+impl PullRecords {
     pub fn open(root_dir: &Path) -> Self {
         let file = root_dir.join("pulled-images.json");
         let saved = match std::fs::read(&file) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Saved::default()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(SavedPullRecords::default()),
             read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         };
         let saved = saved.unwrap_or_else(|error| {
             let advice = "to let all pods use all present images, delete the file and restart";
             tracing::error!(file = %file.display(), %error, advice, "cannot read which images are private, so pods must pull them again");
-            Saved { is_incomplete: true, ..Saved::default() }
+            SavedPullRecords { is_incomplete: true, ..SavedPullRecords::default() }
         });
         Self { file, saved: Mutex::new(saved) }
     }
@@ -160,7 +160,7 @@ impl Records {
         }
     }
 
-    fn save(&self, saved: &Saved) {
+    fn save(&self, saved: &SavedPullRecords) {
         let written = serde_json::to_vec(saved).map_err(std::io::Error::from);
         let written =
             written.and_then(|bytes| durable::write_private(&self.file, &bytes).map_err(std::io::Error::from));
@@ -185,14 +185,17 @@ mod tests {
     #[test]
     fn a_private_image_needs_the_same_secret_or_login() {
         let directory = tempfile::tempdir().expect("a directory");
-        let records = Records::open(directory.path());
+        let records = PullRecords::open(directory.path());
         assert!(records.allow(&image("app", "id"), &[]), "an imported image");
         records.begin("app");
         records.begin("app");
         records.end("app");
-        assert!(!Records::open(directory.path()).allow(&image("app", "id"), &[]), "after a crash during the second pull");
+        assert!(
+            !PullRecords::open(directory.path()).allow(&image("app", "id"), &[]),
+            "after a crash during the second pull"
+        );
         records.pulled("id", Some(&login("s", "right")));
-        let records = Records::open(directory.path());
+        let records = PullRecords::open(directory.path());
         assert!(
             !records.allow(&image("app", "id"), &[]) && !records.allow(&image("alias", "id"), &[login("t", "wrong")])
         );
@@ -212,8 +215,8 @@ mod tests {
     fn a_damaged_file_opens_no_image() {
         let directory = tempfile::tempdir().expect("a directory");
         std::fs::write(directory.path().join("pulled-images.json"), "{").expect("written");
-        Records::open(directory.path()).pulled("public-id", None);
-        let records = Records::open(directory.path());
+        PullRecords::open(directory.path()).pulled("public-id", None);
+        let records = PullRecords::open(directory.path());
         assert!(!records.allow(&image("app", "id"), &[]) && records.allow(&image("public", "public-id"), &[]));
     }
 }

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 
-use super::Images;
+use super::ImageManager;
 use super::records::Credential;
 use crate::import::{self, Error};
 use crate::names::stored_name;
-use crate::peers::{self, Offer, Offered, Peer, tree};
+use crate::peers::{self, OfferedImage, Peer, PeerOffer, tree};
 
-impl Images {
+impl ImageManager {
     /// Describes an image to another node, or reads one of its blobs. `None` if it is missing, or not for that node.
-    pub async fn offer(&self, name: &str, digest: Option<&str>, proofs: &str) -> Result<Option<Offer>, Error> {
+    pub async fn offer(&self, name: &str, digest: Option<&str>, proofs: &str) -> Result<Option<PeerOffer>, Error> {
         let (Some(_), Some(containerd)) = (&self.sources.peers, &self.sources.containerd) else { return Ok(None) };
         let Some(name) = stored_name(name) else { return Ok(None) };
         let Some(found) = self.service.image_status(&name).await? else { return Ok(None) };
@@ -22,7 +22,7 @@ impl Images {
             let media_type = target.media_type;
             let digest = target.digest;
             let size = target.size;
-            return Ok(Some(Offer::Image(Offered { media_type, digest, size, proof })));
+            return Ok(Some(PeerOffer::Image(OfferedImage { media_type, digest, size, proof })));
         };
         let open = async |digest: String| match containerd.has_blob(&digest).await? {
             true => Ok(Some(containerd.read_blob(&digest).await?)),
@@ -32,7 +32,7 @@ impl Images {
         if !tree::blobs(target, open).await?.iter().any(|blob| blob.descriptor.digest == digest) {
             return Ok(None);
         }
-        Ok(open(digest.to_owned()).await?.map(Offer::Blob))
+        Ok(open(digest.to_owned()).await?.map(PeerOffer::Blob))
     }
 
     /// Gets an image from the first peer that delivers it, and returns its id. Otherwise it adds the reason to `failures`.
@@ -64,7 +64,7 @@ impl Images {
     async fn fetch_from(
         self: &Arc<Self>,
         peer: &Peer,
-        offered: &Offered,
+        offered: &OfferedImage,
         image: &str,
         credential: Option<&Credential>,
     ) -> Result<String, Error> {

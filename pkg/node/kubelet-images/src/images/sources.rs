@@ -5,19 +5,23 @@ use std::sync::Arc;
 use cri::v1;
 use futures::FutureExt as _;
 
-use super::Images;
+use super::ImageManager;
 use super::credentials::Keyring;
-use super::progress::{Progress, PullLease, until_stalled};
-use super::pulls::{ProgressSender, PullError, Request};
+use super::progress::{PullLease, PullProgress, until_stalled};
+use super::pulls::{ImagePullRequest, ProgressSender, PullError};
 use super::records::Credential;
 use crate::names;
 
 /// The words of Go for a connection that broke. After other failures, the data may be damaged or fill the disk.
 const INTERRUPTIONS: [&str; 5] = ["read tcp", "dial tcp", "unexpected EOF", "stream error", "context canceled"];
 
-impl Images {
+impl ImageManager {
     /// Starts or joins the pull for a request, and waits for it.
-    pub(super) async fn pull(self: &Arc<Self>, request: &Request, report: impl Fn(&Progress)) -> Result<(), PullError> {
+    pub(super) async fn pull(
+        self: &Arc<Self>,
+        request: &ImagePullRequest,
+        report: impl Fn(&PullProgress),
+    ) -> Result<(), PullError> {
         let work = |progress| {
             let images = self.clone();
             let request = request.clone();
@@ -34,8 +38,8 @@ impl Images {
 
     /// Gets an image from its registry or from another node. A digest means the same everywhere, so peers come first. For
     /// a tag, the node believes a peer only if the registry fails.
-    async fn obtain(self: &Arc<Self>, request: &Request, progress: &ProgressSender) -> Result<(), PullError> {
-        let Request { image, credentials, needs_registry, .. } = request;
+    async fn obtain(self: &Arc<Self>, request: &ImagePullRequest, progress: &ProgressSender) -> Result<(), PullError> {
+        let ImagePullRequest { image, credentials, needs_registry, .. } = request;
         let has_digest = image.contains('@');
         let mut failures = Vec::new();
         if !needs_registry && has_digest && self.fetch(image, credentials, &mut failures).await.is_some() {
@@ -50,7 +54,7 @@ impl Images {
     }
 
     /// The logins to try, in order; `None` stands for no login.
-    async fn logins(&self, request: &Request, failures: &mut Vec<String>) -> Vec<Option<Credential>> {
+    async fn logins(&self, request: &ImagePullRequest, failures: &mut Vec<String>) -> Vec<Option<Credential>> {
         let image = &request.image;
         let (provided, failed) = self.sources.providers.credentials(image).await;
         failures.extend(failed);
@@ -68,7 +72,7 @@ impl Images {
     /// Tries each login, and records the one that works. Returns the first error, and adds others to `failures`.
     async fn pull_from_registry(
         self: &Arc<Self>,
-        request: &Request,
+        request: &ImagePullRequest,
         progress: &ProgressSender,
         failures: &mut Vec<String>,
     ) -> Result<(), PullError> {
@@ -102,7 +106,7 @@ impl Images {
 
     async fn attempt(
         &self,
-        request: &Request,
+        request: &ImagePullRequest,
         auth: Option<v1::AuthConfig>,
         progress: &ProgressSender,
     ) -> Result<String, PullError> {
@@ -150,9 +154,9 @@ fn is_interruption(error: &PullError) -> bool {
     matches!(error, PullError::Stalled(_)) || INTERRUPTIONS.iter().any(|sign| error.to_string().contains(sign))
 }
 
-/// See [`Images::lock_name`]. It also ends when its pull is cancelled.
+/// See [`ImageManager::lock_name`]. It also ends when its pull is cancelled.
 pub struct NameLock {
-    images: Arc<Images>,
+    images: Arc<ImageManager>,
     image: String,
     is_from_registry: bool,
 }

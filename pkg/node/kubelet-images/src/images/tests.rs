@@ -49,7 +49,7 @@ struct Wakes(Mutex<usize>);
 
 impl PullObserver for Wakes {
     fn pulling(&self, _: &str) {}
-    fn progressed(&self, _: &str, _: &Progress) {}
+    fn progressed(&self, _: &str, _: &PullProgress) {}
     fn pulled(&self, _: &str, _: Duration, _: u64) {}
     fn present(&self, _: &str) {}
     fn failed(&self, _: &str, _: &str) {}
@@ -61,7 +61,7 @@ impl PullObserver for Wakes {
 
 struct Node {
     runtime: Arc<Runtime>,
-    images: Arc<Images>,
+    images: Arc<ImageManager>,
     wakes: Arc<Wakes>,
     _root: tempfile::TempDir,
 }
@@ -71,7 +71,7 @@ impl Node {
         let root = tempfile::tempdir().expect("a directory");
         let runtime = Arc::new(Runtime::default());
         Self {
-            images: Images::new(runtime.clone(), root.path(), Sources::default()),
+            images: ImageManager::new(runtime.clone(), root.path(), ImageSources::default()),
             runtime,
             wakes: Arc::default(),
             _root: root,
@@ -96,9 +96,9 @@ impl Node {
             self.images.ensure(&pod, &pod.pod_spec().containers[0], &keyring, &Default::default(), &observer).await;
         self.running_pulls().await;
         match outcome {
-            Outcome::Present(_) => "present".to_owned(),
-            Outcome::Pulling => "pulling".to_owned(),
-            Outcome::Failed(why) => why.reason,
+            ImageOutcome::Present(_) => "present".to_owned(),
+            ImageOutcome::Pulling => "pulling".to_owned(),
+            ImageOutcome::Failed(why) => why.reason,
         }
     }
 

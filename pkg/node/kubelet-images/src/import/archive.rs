@@ -5,19 +5,19 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Component, Path};
 
-use cri::bytes_source::Source;
+use cri::bytes_source::BlobSource;
 use cri::containerd::Descriptor;
 
 use super::compression::open_plain;
-use super::{Error, Part, docker, io_error, oci};
+use super::{Error, ImageBlob, docker, io_error, oci};
 
 /// Indexes, manifests and configs are small; larger files are something else.
 const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
 
 /// The blobs and names to write.
 #[derive(Default)]
-pub struct Contents {
-    pub parts: Vec<Part>,
+pub struct ArchiveContents {
+    pub parts: Vec<ImageBlob>,
     pub names: Vec<(String, Descriptor)>,
     /// The digests of the images without a name.
     pub unnamed: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Archive {
 }
 
 /// Reads an OCI layout or a `docker save` archive, compressed or not.
-pub fn read(path: &Path, scratch_dir: &Path) -> Result<Contents, Error> {
+pub fn read(path: &Path, scratch_dir: &Path) -> Result<ArchiveContents, Error> {
     let archive = Archive::index(open_plain(path, scratch_dir).map_err(io_error("opening the archive"))?)?;
     let contents = if archive.has("index.json") {
         oci::read(&archive)?
@@ -104,10 +104,10 @@ impl Archive {
         Ok(file)
     }
 
-    pub fn source(&self, name: &str) -> Result<Source, Error> {
+    pub fn source(&self, name: &str) -> Result<BlobSource, Error> {
         let (offset, size) = self.place(name)?;
         let file = self.file.try_clone().map_err(io_error("opening the archive"))?;
-        Ok(Source::file(file, offset, size))
+        Ok(BlobSource::file(file, offset, size))
     }
 
     /// The digest of a file, and whether it is compressed with gzip.

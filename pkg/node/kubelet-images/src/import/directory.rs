@@ -26,7 +26,7 @@ const OF_COMMANDS: &str = "imported-by-command.json";
 
 /// The result of importing a file, so that it is not imported again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
+struct ImportRecord {
     size: u64,
     modified_seconds: u64,
     #[serde(default)]
@@ -66,7 +66,7 @@ fn is_list(path: &Path) -> bool {
 }
 
 /// The archives and lists in `directory`. Everything else is named in the log.
-fn files(directory: &Path) -> BTreeMap<PathBuf, Record> {
+fn files(directory: &Path) -> BTreeMap<PathBuf, ImportRecord> {
     let mut files = BTreeMap::new();
     for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
         match stamp(&path) {
@@ -96,22 +96,23 @@ fn read_list(path: &Path) -> Result<Vec<String>, SettingsError> {
 async fn import_all(
     containerd: &Containerd,
     images: &dyn ImageService,
-    files: BTreeMap<PathBuf, Record>,
+    files: BTreeMap<PathBuf, ImportRecord>,
     root_dir: &Path,
 ) -> BTreeSet<String> {
     let records = root_dir.join(OF_DIRECTORY);
-    let mut known: BTreeMap<PathBuf, Record> = read(&records);
+    let mut known: BTreeMap<PathBuf, ImportRecord> = read(&records);
     // A registry can bring these back, so they are kept only while they are listed.
     known.retain(|path, _| !is_list(path));
     for (path, mut record) in files {
         if is_list(&path) {
             match read_list(&path) {
-                Ok(names) => drop(known.insert(path, Record { names, ..record })),
+                Ok(names) => drop(known.insert(path, ImportRecord { names, ..record })),
                 Err(error) => tracing::error!(path = %path.display(), %error, "skipping list that cannot be read"),
             }
             continue;
         }
-        let before = known.get(&path).filter(|before| Record { names: Vec::new(), ..(*before).clone() } == record);
+        let before =
+            known.get(&path).filter(|before| ImportRecord { names: Vec::new(), ..(*before).clone() } == record);
         if let Some(before) = before
             && matches!(are_present(containerd, &before.names).await, Ok(true))
         {
@@ -135,7 +136,7 @@ async fn import_all(
 
 /// The names of imported and listed images, which are never garbage collected.
 pub fn imported(root_dir: &Path) -> HashSet<String> {
-    let of_directory: BTreeMap<PathBuf, Record> = read(&root_dir.join(OF_DIRECTORY));
+    let of_directory: BTreeMap<PathBuf, ImportRecord> = read(&root_dir.join(OF_DIRECTORY));
     let of_commands: BTreeSet<String> = read(&root_dir.join(OF_COMMANDS));
     of_directory.into_values().flat_map(|record| record.names).chain(of_commands).collect()
 }
@@ -154,7 +155,7 @@ fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
 }
 
 /// Fails for anything but an archive or a list.
-fn stamp(path: &Path) -> io::Result<Record> {
+fn stamp(path: &Path) -> io::Result<ImportRecord> {
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() {
         return Err(io::Error::other("it is not a regular file"));
@@ -165,7 +166,7 @@ fn stamp(path: &Path) -> io::Result<Record> {
     let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
     let modified_seconds = modified.as_secs();
     let modified_nanos = modified.subsec_nanos();
-    Ok(Record { size: metadata.len(), modified_seconds, modified_nanos, names: Vec::new() })
+    Ok(ImportRecord { size: metadata.len(), modified_seconds, modified_nanos, names: Vec::new() })
 }
 
 async fn are_present(containerd: &Containerd, names: &[String]) -> Result<bool, Error> {

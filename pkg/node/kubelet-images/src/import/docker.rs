@@ -3,41 +3,41 @@
 
 use std::collections::BTreeMap;
 
-use cri::bytes_source::Source;
+use cri::bytes_source::BlobSource;
 use cri::containerd::Descriptor;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::archive::{Archive, Contents};
-use super::{Error, Part, oci};
+use super::archive::{Archive, ArchiveContents};
+use super::{Error, ImageBlob, oci};
 use crate::names::full_name;
 use crate::pause::digest;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Entry {
+struct DockerManifestEntry {
     config: String,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
     layers: Vec<String>,
 }
 
-pub fn read(archive: &Archive) -> Result<Contents, Error> {
-    let entries: Vec<Entry> =
+pub fn read(archive: &Archive) -> Result<ArchiveContents, Error> {
+    let entries: Vec<DockerManifestEntry> =
         serde_json::from_slice(&archive.document("manifest.json")?).map_err(|e| Error::Format(e.to_string()))?;
-    let mut contents = Contents::default();
+    let mut contents = ArchiveContents::default();
     for entry in entries {
         read_one(archive, &entry, &mut contents)?;
     }
     Ok(contents)
 }
 
-fn read_one(archive: &Archive, entry: &Entry, contents: &mut Contents) -> Result<(), Error> {
-    let leaf = |digest: &str, source| Part { digest: digest.to_owned(), source, references: BTreeMap::new() };
+fn read_one(archive: &Archive, entry: &DockerManifestEntry, contents: &mut ArchiveContents) -> Result<(), Error> {
+    let leaf = |digest: &str, source| ImageBlob { digest: digest.to_owned(), source, references: BTreeMap::new() };
     let config = archive.document(&entry.config)?;
     let config_digest = digest(&config);
     let config_size = config.len();
-    contents.parts.push(leaf(&config_digest, Source::memory(config)));
+    contents.parts.push(leaf(&config_digest, BlobSource::memory(config)));
     let mut layers = Vec::new();
     let mut digests = Vec::new();
     for path in &entry.layers {
@@ -62,9 +62,9 @@ fn read_one(archive: &Archive, entry: &Entry, contents: &mut Contents) -> Result
         digest: digest(&manifest),
         size: i64::try_from(manifest.len()).unwrap_or(0),
     };
-    contents.parts.push(Part {
+    contents.parts.push(ImageBlob {
         digest: target.digest.clone(),
-        source: Source::memory(manifest),
+        source: BlobSource::memory(manifest),
         references: oci::manifest_references(&config_digest, &digests),
     });
     if entry.repo_tags.as_ref().is_none_or(Vec::is_empty) {

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use cri::containerd::Descriptor;
 use serde_json::Value;
 
-use super::archive::{Archive, Contents};
-use super::{Error, Part};
+use super::archive::{Archive, ArchiveContents};
+use super::{Error, ImageBlob};
 use crate::names::full_name;
 
 /// The label by which a manifest refers to its config.
 pub const CONFIG_REFERENCE: &str = "containerd.io/gc.ref.content.config";
 const DEPTH_MAX: usize = 4;
 
-pub fn read(archive: &Archive) -> Result<Contents, Error> {
+pub fn read(archive: &Archive) -> Result<ArchiveContents, Error> {
     let index = parse(&archive.document("index.json")?)?;
-    let mut contents = Contents::default();
+    let mut contents = ArchiveContents::default();
     let mut seen = BTreeSet::new();
     // An image without a name must not take the tags of the others.
     let has_names = list(&index, "manifests").any(|entry| name_of(entry).is_some());
@@ -81,7 +81,7 @@ fn walk(
     archive: &Archive,
     target: &Descriptor,
     seen: &mut BTreeSet<String>,
-    parts: &mut Vec<Part>,
+    parts: &mut Vec<ImageBlob>,
     depth: usize,
 ) -> Result<(), Error> {
     let path = path_of(&target.digest);
@@ -113,7 +113,7 @@ fn walk(
             references.extend(manifest_references(&config.digest, &digests));
         }
     }
-    parts.push(Part { digest: target.digest.clone(), source: archive.source(&path)?, references });
+    parts.push(ImageBlob { digest: target.digest.clone(), source: archive.source(&path)?, references });
     Ok(())
 }
 

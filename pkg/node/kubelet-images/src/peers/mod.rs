@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cri::bytes_source::{Chunks, Source};
+use cri::bytes_source::{BlobSource, Chunks};
 use cri::containerd::Descriptor;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::import::{Error, Part};
+use crate::import::{Error, ImageBlob};
 
 pub const PATH: &str = "/images";
 /// The header with the hashes of the pod's logins, separated by commas.
@@ -36,22 +36,22 @@ const ASKED_AT_ONCE: usize = 16;
 
 /// The other nodes.
 #[derive(Clone)]
-pub struct Peers {
+pub struct ImagePeers {
     /// Presents this node's certificate.
     pub tls: Arc<rustls::ClientConfig>,
     /// Returns the addresses of their kubelets.
     pub find: Arc<dyn Fn() -> BoxFuture<'static, Vec<SocketAddr>> + Send + Sync>,
 }
 
-pub enum Offer {
-    Image(Offered),
+pub enum PeerOffer {
+    Image(OfferedImage),
     Blob(Chunks),
 }
 
 /// An image that a node has.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Offered {
+pub struct OfferedImage {
     pub media_type: String,
     pub digest: String,
     pub size: i64,
@@ -59,7 +59,7 @@ pub struct Offered {
     pub proof: Option<String>,
 }
 
-impl Offered {
+impl OfferedImage {
     pub(crate) fn target(&self) -> Descriptor {
         Descriptor { media_type: self.media_type.clone(), digest: self.digest.clone(), size: self.size }
     }
@@ -75,7 +75,7 @@ pub(crate) struct Peer {
 }
 
 /// The nodes that offer an image, in the order of their answers.
-pub(crate) async fn offers(peers: &Peers, name: &str, proofs: &str) -> BoxStream<'static, (Peer, Offered)> {
+pub(crate) async fn offers(peers: &ImagePeers, name: &str, proofs: &str) -> BoxStream<'static, (Peer, OfferedImage)> {
     let mut tls = (*peers.tls).clone();
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
     let tls = TlsConnector::from(Arc::new(tls));
@@ -89,14 +89,14 @@ pub(crate) async fn offers(peers: &Peers, name: &str, proofs: &str) -> BoxStream
 }
 
 impl Peer {
-    async fn offer(self) -> Option<(Self, Offered)> {
+    async fn offer(self) -> Option<(Self, OfferedImage)> {
         let asking = async { tree::document(self.get(None).await?.ok_or(io::ErrorKind::NotFound)?).await };
         let answer = asking.await.inspect_err(|error| tracing::debug!(peer = %self.address, %error, "no offer"));
         serde_json::from_slice(&answer.ok()?).ok().map(|offered| (self, offered))
     }
 
     /// The blobs of the image for this machine, leaves first. A layer is read only when it is written.
-    pub async fn parts(&self, target: Descriptor) -> Result<Vec<Part>, Error> {
+    pub async fn parts(&self, target: Descriptor) -> Result<Vec<ImageBlob>, Error> {
         let open = |digest: String| async move {
             self.get(Some(&digest)).await.map_err(|error| Error::Peer(error.to_string()))
         };
@@ -105,9 +105,11 @@ impl Peer {
             let digest = descriptor.digest.clone();
             let opening =
                 async move { peer.get(Some(&digest)).await?.ok_or_else(|| io::Error::other("the node lacks it")) };
-            let later =
-                Source { size: descriptor.size.unsigned_abs(), chunks: stream::once(opening).try_flatten().boxed() };
-            Part { digest: descriptor.digest, source: document.map_or(later, Source::memory), references }
+            let later = BlobSource {
+                size: descriptor.size.unsigned_abs(),
+                chunks: stream::once(opening).try_flatten().boxed(),
+            };
+            ImageBlob { digest: descriptor.digest, source: document.map_or(later, BlobSource::memory), references }
         };
         Ok(tree::blobs(target, open).await?.into_iter().map(part).collect())
     }

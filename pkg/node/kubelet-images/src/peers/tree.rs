@@ -89,7 +89,7 @@ fn of_manifest(own: Descriptor, bytes: Vec<u8>, manifest: &Value) -> Result<Vec<
 
 #[cfg(test)]
 mod tests {
-    use cri::bytes_source::Source;
+    use cri::bytes_source::BlobSource;
     use serde_json::json;
 
     use super::*;
@@ -107,7 +107,7 @@ mod tests {
             let top = target.digest.clone();
             blobs(target.clone(), move |wanted| {
                 let text = if wanted == top { &index } else { &served };
-                std::future::ready(Ok(Some(Source::memory(text.clone().into_bytes()).chunks)))
+                std::future::ready(Ok(Some(BlobSource::memory(text.clone().into_bytes()).chunks)))
             })
         };
         let found: Vec<String> =

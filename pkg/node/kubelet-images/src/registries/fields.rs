@@ -6,13 +6,13 @@ use std::cell::RefCell;
 use serde_json::Value;
 
 /// A place in the file, in which every scalar is a string or null.
-pub struct Field<'a> {
+pub struct YamlField<'a> {
     path: String,
     value: &'a Value,
     problems: &'a RefCell<Vec<String>>,
 }
 
-impl<'a> Field<'a> {
+impl<'a> YamlField<'a> {
     pub fn top(value: &'a Value, problems: &'a RefCell<Vec<String>>) -> Self {
         Self { path: String::new(), value, problems }
     }

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use client::Scope;
+use client::WatchScope;
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kubelet_base::warn_once;
 
 use super::CsiHost;
-use super::usual_directory::View;
-use super::{Driver, node_object};
+use super::usual_directory::KubeletDirView;
+use super::{RegisteredDriver, node_object};
 
 /// The reason why a CSI driver is not registered. It gets the message, which is upstream's.
 #[derive(Debug, thiserror::Error)]
@@ -32,22 +32,22 @@ pub fn check(versions: &[String]) -> Result<(), CsiError> {
 }
 
 pub async fn install(host: &CsiHost, name: &str, endpoint: &Path, registration: &Path) -> Result<(), CsiError> {
-    let node = csi::Node::new(endpoint);
+    let node = csi::NodeServiceClient::new(endpoint);
     let place = node.info().await.map_err(CsiError::NodeInfo)?;
     let capabilities = node.capabilities().await?;
     if place.node_id.is_empty() {
         return Err(CsiError::NoNodeId);
     }
     node_object::install(host, name, &place).await.map_err(CsiError::NodeObject)?;
-    let view = View::of(endpoint, &host.root_dir);
-    host.drivers.add(name, Driver { node, capabilities, view, registration: registration.to_owned() });
+    let view = KubeletDirView::of(endpoint, &host.root_dir);
+    host.drivers.add(name, RegisteredDriver { node, capabilities, view, registration: registration.to_owned() });
     Ok(())
 }
 
 /// Keeps the number of volumes that the node can take up to date, if the driver's CSIDriver asks for that.
 pub async fn follow_limit(host: &CsiHost, name: &str) {
     let Some(informers) = &host.informers else { return };
-    let objects = informers.get::<CSIDriver>(Scope::all());
+    let objects = informers.get::<CSIDriver>(WatchScope::all());
     let mut changes = objects.subscribe();
     loop {
         let seconds =

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use client::{Client, Informers};
 
-use super::Drivers;
+use super::RegisteredDrivers;
 
 /// The node's drivers, and the facts that their registration and their volumes need.
 #[derive(Clone)]
@@ -16,5 +16,5 @@ pub struct CsiHost {
     /// `None` on a node without an API server.
     pub client: Option<Client>,
     pub informers: Option<Informers>,
-    pub drivers: Arc<Drivers>,
+    pub drivers: Arc<RegisteredDrivers>,
 }

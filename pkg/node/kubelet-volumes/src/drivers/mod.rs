@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use csi::{Capabilities, Node};
+use csi::{Capabilities, NodeServiceClient};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::in_use::InUse;
-use self::usual_directory::View;
+use self::usual_directory::KubeletDirView;
 
 pub use host::CsiHost;
 
@@ -25,15 +25,15 @@ const UNSTAGE_RETRY: Duration = Duration::from_secs(4);
 
 /// A registered driver.
 #[derive(Debug)]
-pub struct Driver {
-    pub node: Node,
+pub struct RegisteredDriver {
+    pub node: NodeServiceClient,
     pub capabilities: Capabilities,
-    view: View,
+    view: KubeletDirView,
     /// The socket that registered the driver.
     registration: PathBuf,
 }
 
-impl Driver {
+impl RegisteredDriver {
     /// A path on this node as the driver sees it.
     pub fn path(&self, path: &Path) -> String {
         self.view.path(path)
@@ -46,16 +46,16 @@ pub struct UnknownDriver(String);
 
 /// All registered drivers.
 #[derive(Debug, Default)]
-pub struct Drivers {
-    by_name: Mutex<BTreeMap<String, Arc<Driver>>>,
+pub struct RegisteredDrivers {
+    by_name: Mutex<BTreeMap<String, Arc<RegisteredDriver>>>,
     /// Tracks what the API server knows about their volumes.
     pub in_use: InUse,
     unstaging_failed: Notify,
     limits_doubted: Notify,
 }
 
-impl Drivers {
-    pub fn get(&self, name: &str) -> Result<Arc<Driver>, UnknownDriver> {
+impl RegisteredDrivers {
+    pub fn get(&self, name: &str) -> Result<Arc<RegisteredDriver>, UnknownDriver> {
         self.by_name.lock().get(name).cloned().ok_or_else(|| UnknownDriver(name.to_owned()))
     }
 
@@ -76,7 +76,7 @@ impl Drivers {
         self.limits_doubted.notify_waiters();
     }
 
-    fn add(&self, name: &str, driver: Driver) {
+    fn add(&self, name: &str, driver: RegisteredDriver) {
         self.by_name.lock().insert(name.to_owned(), Arc::new(driver));
     }
 

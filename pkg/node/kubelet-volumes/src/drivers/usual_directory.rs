@@ -12,12 +12,12 @@ pub const REGISTRY: &str = "plugins_registry";
 
 /// The link. Dropping it removes the link, unless drivers are still using it.
 #[derive(Debug)]
-pub struct Link {
+pub struct KubeletDirLink {
     at: PathBuf,
     to: PathBuf,
 }
 
-impl Link {
+impl KubeletDirLink {
     /// `None` if the path belongs to somebody else, or is the kubelet's directory itself.
     pub fn new(at: &Path, to: &Path) -> Option<Self> {
         if at == to {
@@ -38,7 +38,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for KubeletDirLink {
     fn drop(&mut self) {
         let has_drivers = std::fs::read_dir(self.to.join(REGISTRY)).is_ok_and(|mut found| found.next().is_some());
         if !has_drivers && leads_to(&self.at, &self.to) {
@@ -73,12 +73,12 @@ fn make(at: &Path, to: &Path) -> io::Result<bool> {
 
 /// The kubelet's directory as a driver sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct KubeletDirView {
     directory: PathBuf,
     seen: PathBuf,
 }
 
-impl View {
+impl KubeletDirView {
     /// The view of the driver that listens on `endpoint`.
     pub fn of(endpoint: &Path, directory: &Path) -> Self {
         let usual = Path::new(USUAL);
@@ -104,25 +104,25 @@ mod tests {
         std::fs::create_dir(&to).expect("made");
         let leads = || std::fs::read_link(&at).ok();
 
-        let link = Link::new(&at, &to).expect("a free place");
+        let link = KubeletDirLink::new(&at, &to).expect("a free place");
         assert_eq!(leads(), Some("own".into()));
-        assert!(Link::new(&at, directory.path()).is_none(), "another kubelet has it");
+        assert!(KubeletDirLink::new(&at, directory.path()).is_none(), "another kubelet has it");
         let driver = to.join(REGISTRY).join("a.sock");
         std::fs::create_dir(to.join(REGISTRY)).and_then(|()| std::fs::write(&driver, "")).expect("written");
         drop(link);
         assert_eq!(leads(), Some("own".into()), "a driver needs it");
         std::fs::remove_file(driver).expect("removed");
-        drop(Link::new(&at, &to));
+        drop(KubeletDirLink::new(&at, &to));
         assert_eq!(leads(), None);
 
         symlink(directory.path().join("gone"), &at).expect("linked");
-        let link = Link::new(&at, &to).expect("nobody's any more");
+        let link = KubeletDirLink::new(&at, &to).expect("nobody's any more");
         std::fs::remove_file(&at).expect("removed");
         std::fs::create_dir(&at).expect("made");
         drop(link);
         assert!(at.is_dir(), "that is somebody else's");
-        assert!(Link::new(&at, &to).is_none());
-        assert!(Link::new(&to, &to).is_none());
+        assert!(KubeletDirLink::new(&at, &to).is_none());
+        assert!(KubeletDirLink::new(&to, &to).is_none());
     }
 
     #[test]
@@ -133,7 +133,11 @@ mod tests {
             ("/var/lib/kubelet/plugins/a/csi.sock", "/elsewhere", "/elsewhere"),
             ("/data/kubelet/plugins/a/csi.sock", "/data/kubelet/pods/1", "/data/kubelet/pods/1"),
         ] {
-            assert_eq!(View::of(Path::new(endpoint), directory).path(Path::new(path)), seen, "{endpoint} {path}");
+            assert_eq!(
+                KubeletDirView::of(Path::new(endpoint), directory).path(Path::new(path)),
+                seen,
+                "{endpoint} {path}"
+            );
         }
     }
 }

@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
 use super::Files;
-use super::ownership::{self, Group};
+use super::ownership::{self, FsGroup};
 
 const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
@@ -18,7 +18,7 @@ pub const MOUNT_POINT: u32 = 0o1000;
 
 /// The content and mode of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct File {
+pub struct ProjectedFile {
     pub content: Vec<u8>,
     pub mode: u32,
     /// The owner, if it is not root.
@@ -26,10 +26,10 @@ pub struct File {
 }
 
 /// Files by the one spelling of their path that a directory listing gives.
-type CleanFiles<'a> = BTreeMap<String, &'a File>;
+type CleanFiles<'a> = BTreeMap<String, &'a ProjectedFile>;
 
 /// Makes `directory` contain exactly `files`; does nothing if it already does. `group` is the pod's fsGroup.
-pub fn write(directory: &Path, files: &Files, group: Option<Group>) -> io::Result<()> {
+pub fn write(directory: &Path, files: &Files, group: Option<FsGroup>) -> io::Result<()> {
     let cleaned = files.iter().map(|(path, file)| Ok((clean(path)?, file)));
     let files = &cleaned.collect::<io::Result<CleanFiles<'_>>>()?;
     fs::create_dir_all(directory)?;
@@ -95,7 +95,7 @@ fn make_dated(directory: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-fn write_file(directory: &Path, path: &str, file: &File) -> io::Result<()> {
+fn write_file(directory: &Path, path: &str, file: &ProjectedFile) -> io::Result<()> {
     let target = directory.join(path);
     if let Some(parent) = target.parent() {
         fs::create_dir_all(parent)?;
@@ -106,7 +106,7 @@ fn write_file(directory: &Path, path: &str, file: &File) -> io::Result<()> {
 }
 
 /// Whether the timestamped directory has exactly these files.
-fn holds(directory: &Path, files: &CleanFiles<'_>, group: Option<Group>) -> io::Result<bool> {
+fn holds(directory: &Path, files: &CleanFiles<'_>, group: Option<FsGroup>) -> io::Result<bool> {
     let mut present = BTreeSet::new();
     collect(directory, directory, &mut present)?;
     if present.len() != files.len() || !files.keys().all(|path| present.contains(path)) {
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     fn files(list: &[(&str, &str)]) -> Files {
-        let file = |content: &str| File { content: content.as_bytes().to_vec(), mode: 0o644, user: None };
+        let file = |content: &str| ProjectedFile { content: content.as_bytes().to_vec(), mode: 0o644, user: None };
         list.iter().map(|(path, content)| ((*path).to_owned(), file(content))).collect()
     }
 
@@ -215,8 +215,8 @@ mod tests {
         let at = directory.path();
         // A group of the test's user, because only root may assign files to other groups.
         let id = i64::from(fs::metadata(at).expect("it is there").gid());
-        let group = Some(Group { id, only_on_mismatch: false, read_only: true });
-        let file = File { content: b"1".to_vec(), mode: 0o400, user: None };
+        let group = Some(FsGroup { id, only_on_mismatch: false, read_only: true });
+        let file = ProjectedFile { content: b"1".to_vec(), mode: 0o400, user: None };
         let files = Files::from([("dir/a".to_owned(), file)]);
         write(at, &files, group).expect("written");
         let mode = |path: &str| fs::metadata(at.join(path)).expect("it is there").mode() & 0o7777;

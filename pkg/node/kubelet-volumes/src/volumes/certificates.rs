@@ -19,8 +19,8 @@ use kubelet_base::pod::PodExt as _;
 use parking_lot::Mutex;
 use pki::pod::{PodKey, clean_chain};
 
-use super::tools::Tools;
-use super::{Context, VolumeError};
+use super::tools::HostTools;
+use super::{SetUpContext, VolumeError};
 
 /// A request that has been missing for this long was deleted. Upstream's value.
 const LOST: Duration = Duration::from_secs(600);
@@ -33,7 +33,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 /// A key with its certificates, as PEM.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Bundle {
+pub struct CertificateBundle {
     pub key: String,
     pub chain: String,
     /// By this node's clock.
@@ -44,7 +44,7 @@ pub struct Bundle {
 
 /// A pending request.
 #[derive(Clone, Default, PartialEq, Eq)]
-struct Asked {
+struct PendingCertificate {
     key: String,
     name: String,
     at: Timestamp,
@@ -52,9 +52,9 @@ struct Asked {
 
 /// The state of one source in one volume.
 #[derive(Clone, Default)]
-struct Held {
-    current: Option<Bundle>,
-    asked: Option<Asked>,
+struct CertificateState {
+    current: Option<CertificateBundle>,
+    asked: Option<PendingCertificate>,
     /// The reason of a final refusal.
     refused: Option<String>,
     told_overdue: bool,
@@ -64,7 +64,7 @@ struct Held {
 /// An Event's reason and message.
 type Told = (&'static str, String);
 
-impl Held {
+impl CertificateState {
     /// Updates the state from the request; `found` is `None` if it does not exist (yet).
     fn follow(
         &mut self,
@@ -103,7 +103,7 @@ impl Held {
 
     fn must_ask(&self, now: Timestamp) -> bool {
         // After the clock was set back, the certificate is not valid yet.
-        let is_due = |current: &Bundle| current.renew_at <= now || now < current.received_at;
+        let is_due = |current: &CertificateBundle| current.renew_at <= now || now < current.received_at;
         self.asked.is_none() && self.refused.is_none() && self.current.as_ref().is_none_or(is_due)
     }
 
@@ -121,7 +121,7 @@ impl Held {
     }
 
     /// Returns the current files, and when to check again.
-    fn show(&self, now: Timestamp) -> Result<(Bundle, Timestamp), VolumeError> {
+    fn show(&self, now: Timestamp) -> Result<(CertificateBundle, Timestamp), VolumeError> {
         if let Some(why) = &self.refused {
             return Err(VolumeError::Refused(why.clone()));
         }
@@ -132,8 +132,13 @@ impl Held {
     }
 }
 
-fn bundle(asked: Asked, status: PodCertificateRequestStatus, now: Timestamp, spread: Duration) -> Bundle {
-    Bundle {
+fn bundle(
+    asked: PendingCertificate,
+    status: PodCertificateRequestStatus,
+    now: Timestamp,
+    spread: Duration,
+) -> CertificateBundle {
+    CertificateBundle {
         key: asked.key,
         chain: clean_chain(&status.certificate_chain.unwrap_or_default()),
         received_at: now,
@@ -143,9 +148,9 @@ fn bundle(asked: Asked, status: PodCertificateRequestStatus, now: Timestamp, spr
 }
 
 /// The certificates of all pods on the node. They are not stored, so pods get new ones after a restart of the kubelet.
-pub struct Certificates {
-    tools: Arc<dyn Tools>,
-    held: Mutex<HashMap<String, Held>>,
+pub struct PodCertificates {
+    tools: Arc<dyn HostTools>,
+    held: Mutex<HashMap<String, CertificateState>>,
 }
 
 /// Identifies a source in a volume.
@@ -155,8 +160,8 @@ pub struct ProjectedSource<'a> {
     pub source: usize,
 }
 
-impl Certificates {
-    pub fn new(tools: Arc<dyn Tools>) -> Self {
+impl PodCertificates {
+    pub fn new(tools: Arc<dyn HostTools>) -> Self {
         Self { tools, held: Mutex::default() }
     }
 
@@ -168,10 +173,10 @@ impl Certificates {
     /// Returns the source's key and certificates, and when to check again.
     pub async fn get(
         &self,
-        context: &Context<'_>,
+        context: &SetUpContext<'_>,
         place: ProjectedSource<'_>,
         source: &PodCertificateProjection,
-    ) -> Result<(Bundle, Timestamp), VolumeError> {
+    ) -> Result<(CertificateBundle, Timestamp), VolumeError> {
         let pod = context.pod;
         let now = Timestamp::now();
         let key = format!("{}/{}/{}", pod.uid(), place.volume, place.source);
@@ -207,7 +212,11 @@ impl Certificates {
         }
     }
 
-    async fn ask(&self, context: &Context<'_>, source: &PodCertificateProjection) -> Result<Asked, VolumeError> {
+    async fn ask(
+        &self,
+        context: &SetUpContext<'_>,
+        source: &PodCertificateProjection,
+    ) -> Result<PendingCertificate, VolumeError> {
         let failed = |what: &str, why: &dyn std::fmt::Display| {
             VolumeError::Refused(format!("while creating PodCertificateRequest: {what}: {why}"))
         };
@@ -221,7 +230,7 @@ impl Certificates {
         let all: Api<PodCertificateRequest> = Api::namespaced(client.clone(), pod.namespace());
         let made = all.create(&PostParams::default(), &request).await;
         let made = made.map_err(|error| failed("while creating on API", &error))?;
-        Ok(Asked { key: key.pem, name: made.metadata.name.unwrap_or_default(), at: Timestamp::now() })
+        Ok(PendingCertificate { key: key.pem, name: made.metadata.name.unwrap_or_default(), at: Timestamp::now() })
     }
 
     async fn make_key(&self, kind: &str) -> Result<PodKey, VolumeError> {
@@ -243,21 +252,21 @@ impl Certificates {
     }
 }
 
-fn node_name(context: &Context<'_>) -> String {
+fn node_name(context: &SetUpContext<'_>) -> String {
     (context.node)().map(|node| node.name).unwrap_or_default()
 }
 
 /// The uids by which a signer can verify that the objects exist.
-struct Identity {
+struct PodIdentity {
     account: String,
     node: String,
 }
 
-async fn identity(client: &client::Client, pod: &Pod, node: &str) -> kube::Result<Identity> {
+async fn identity(client: &client::Client, pod: &Pod, node: &str) -> kube::Result<PodIdentity> {
     let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), pod.namespace());
     let nodes: Api<Node> = Api::all(client.clone());
     let (account, node) = tokio::try_join!(accounts.get_metadata(account_of(pod)), nodes.get_metadata(node))?;
-    Ok(Identity { account: account.metadata.uid.unwrap_or_default(), node: node.metadata.uid.unwrap_or_default() })
+    Ok(PodIdentity { account: account.metadata.uid.unwrap_or_default(), node: node.metadata.uid.unwrap_or_default() })
 }
 
 fn account_of(pod: &Pod) -> &str {
@@ -267,7 +276,7 @@ fn account_of(pod: &Pod) -> &str {
 fn request(
     pod: &Pod,
     node: String,
-    identity: Identity,
+    identity: PodIdentity,
     source: &PodCertificateProjection,
     stub: Vec<u8>,
 ) -> PodCertificateRequest {
@@ -328,9 +337,9 @@ mod tests {
         serde_json::from_value(json!({"metadata": {}, "spec": spec, "status": status})).expect("a request")
     }
 
-    fn asked(second: i64) -> Held {
-        let asked = Asked { key: "new".into(), name: "req-1".into(), at: at(second) };
-        Held { asked: Some(asked), ..Held::default() }
+    fn asked(second: i64) -> CertificateState {
+        let asked = PendingCertificate { key: "new".into(), name: "req-1".into(), at: at(second) };
+        CertificateState { asked: Some(asked), ..CertificateState::default() }
     }
 
     #[test]
@@ -381,7 +390,7 @@ mod tests {
 
     #[tokio::test]
     async fn keys_are_of_the_type_that_the_pod_names() {
-        let certificates = Certificates::new(Arc::new(Recorded::new(&[("openssl", 127, "")])));
+        let certificates = PodCertificates::new(Arc::new(Recorded::new(&[("openssl", 127, "")])));
         for (kind, why) in [
             ("ED25519", None),
             ("RSA3072", Some("openssl is not installed on this node: install openssl")),

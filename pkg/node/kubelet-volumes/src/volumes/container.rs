@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount, VolumeMountStatus}
 use kubelet_base::expansion::expand;
 use kubelet_base::pod::PodExt as _;
 
-use super::{Made, VolumeError, from_api, io_error, subpath};
+use super::{MountedVolume, VolumeError, from_api, io_error, subpath};
 
 /// Whether a container requests read-only mounts that also apply to all mounts below them.
 pub fn wants_recursive_read_only(container: &Container) -> bool {
@@ -28,8 +28,8 @@ fn recursive_read_only(mount: &VolumeMount, supported: bool) -> Result<bool, Vol
 pub type VolumeImages = BTreeMap<String, v1::ImageSpec>;
 
 /// The inputs of a container's mounts.
-pub struct Ingredients<'a> {
-    pub made: &'a BTreeMap<String, Made>,
+pub struct MountInputs<'a> {
+    pub made: &'a BTreeMap<String, MountedVolume>,
     pub images: &'a VolumeImages,
     /// The volumes whose files get the pod's SELinux label.
     pub labelled: &'a BTreeSet<String>,
@@ -42,7 +42,7 @@ pub struct Ingredients<'a> {
     pub recursive: bool,
 }
 
-pub fn mounts(from: &Ingredients<'_>) -> Result<Vec<v1::Mount>, VolumeError> {
+pub fn mounts(from: &MountInputs<'_>) -> Result<Vec<v1::Mount>, VolumeError> {
     let all = from.container.volume_mounts.iter().flatten().enumerate();
     let mounts = all.map(|(at, mount)| one(from, at, mount)).collect::<Result<Vec<_>, _>>()?;
     mounts.iter().try_for_each(|inner| make_mount_point(from, &mounts, inner))?;
@@ -50,7 +50,7 @@ pub fn mounts(from: &Ingredients<'_>) -> Result<Vec<v1::Mount>, VolumeError> {
 }
 
 /// Volumes with files from the API are read-only, so the runtime cannot create the mount point of a volume inside them.
-fn make_mount_point(from: &Ingredients<'_>, mounts: &[v1::Mount], inner: &v1::Mount) -> Result<(), VolumeError> {
+fn make_mount_point(from: &MountInputs<'_>, mounts: &[v1::Mount], inner: &v1::Mount) -> Result<(), VolumeError> {
     let around = mounts.iter().zip(from.container.volume_mounts.iter().flatten()).filter_map(|(outer, spec)| {
         let below = Path::new(&inner.container_path).strip_prefix(&outer.container_path).ok()?;
         below.file_name().map(|_| (outer, &spec.name, below))
@@ -65,7 +65,7 @@ fn make_mount_point(from: &Ingredients<'_>, mounts: &[v1::Mount], inner: &v1::Mo
         .map_err(io_error(format!("making the mount point {}", inner.container_path)))
 }
 
-fn one(from: &Ingredients<'_>, at: usize, mount: &VolumeMount) -> Result<v1::Mount, VolumeError> {
+fn one(from: &MountInputs<'_>, at: usize, mount: &VolumeMount) -> Result<v1::Mount, VolumeError> {
     let volume = from.made.get(&mount.name).ok_or_else(|| missing(from.pod, &mount.name))?;
     let sub_path = match (&mount.sub_path, &mount.sub_path_expr) {
         (_, Some(expression)) if !expression.is_empty() => expand_sub_path(expression, from.environment)?,
@@ -124,7 +124,7 @@ pub fn mount_statuses(container: &Container, recursive: bool) -> Vec<VolumeMount
 
 /// The block devices of a container.
 pub fn devices(
-    made: &BTreeMap<String, Made>,
+    made: &BTreeMap<String, MountedVolume>,
     pod: &Pod,
     container: &Container,
 ) -> Result<Vec<v1::Device>, VolumeError> {
@@ -186,10 +186,10 @@ mod tests {
     fn mounts_of(
         pod: &Pod,
         at: usize,
-        made: &BTreeMap<String, Made>,
+        made: &BTreeMap<String, MountedVolume>,
         images: &VolumeImages,
     ) -> Result<Vec<v1::Mount>, VolumeError> {
-        mounts(&Ingredients {
+        mounts(&MountInputs {
             made,
             images,
             labelled: &BTreeSet::from(["v".to_owned()]),
@@ -208,7 +208,7 @@ mod tests {
         .expect("a pod");
         let image = v1::ImageSpec { image: "sha256:1".into(), ..Default::default() };
         let images = VolumeImages::from([("v".to_owned(), image.clone())]);
-        let made = BTreeMap::from([("v".to_owned(), Made { read_only: true, ..Made::default() })]);
+        let made = BTreeMap::from([("v".to_owned(), MountedVolume { read_only: true, ..MountedVolume::default() })]);
         let mounts = mounts_of(&pod, 0, &made, &images).expect("mounts");
         for (mount, (path, part)) in mounts.iter().zip([("/all", ""), ("/part", "a/b")]) {
             assert_eq!((mount.container_path.as_str(), mount.image_sub_path.as_str()), (path, part));
@@ -236,8 +236,10 @@ mod tests {
             {"name": "c", "volumeMounts": [{"name": "none", "mountPath": "/x"}]},
             {"name": "d", "volumeDevices": [{"name": "v", "devicePath": "/dev/x"}]}]}}))
         .expect("a pod");
-        let made =
-            BTreeMap::from([("v".to_owned(), Made { path: "/on/node".into(), read_only: true, renew_at: None })]);
+        let made = BTreeMap::from([(
+            "v".to_owned(),
+            MountedVolume { path: "/on/node".into(), read_only: true, renew_at: None },
+        )]);
         let of = |at: usize| mounts_of(&pod, at, &made, &VolumeImages::new());
         let first = of(0).expect("mounts");
         assert_eq!((first[0].container_path.as_str(), first[0].host_path.as_str()), ("/data", "/on/node"));
@@ -252,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_read_only_volume_gets_and_keeps_the_mount_points_inside_it() {
-        use crate::volumes::atomic_writer::{File, write};
+        use crate::volumes::atomic_writer::{ProjectedFile, write};
         let pod = json!({"spec": {"volumes": [{"name": "outer", "secret": {}}], "containers": [{"name": "a", "volumeMounts": [
         {"name": "folder", "mountPath": "/app/var/cache"}, {"name": "outer", "mountPath": "/app/"},
         {"name": "file", "mountPath": "/app/extra"}, {"name": "file", "mountPath": "/app/keys/extra"},
@@ -260,13 +262,13 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let at = |path: &str| root.path().join(path);
         let fill = |content: &str| {
-            let files = [("keys/a".to_owned(), File { content: content.into(), mode: 0o644, user: None })];
+            let files = [("keys/a".to_owned(), ProjectedFile { content: content.into(), mode: 0o644, user: None })];
             write(&at("outer"), &files.into(), None).expect("written");
         };
         fill("1");
         std::fs::write(at("file"), "").expect("written");
-        let made =
-            ["outer", "folder", "file"].map(|name| (name.to_owned(), Made { path: at(name), ..Made::default() }));
+        let made = ["outer", "folder", "file"]
+            .map(|name| (name.to_owned(), MountedVolume { path: at(name), ..MountedVolume::default() }));
         mounts_of(&serde_json::from_value(pod).expect("a pod"), 0, &made.into(), &VolumeImages::new()).expect("mounts");
         fill("1");
         assert!(at("outer/keys/extra").is_file() && !at("outer/var/cache/deeper").exists());

@@ -3,11 +3,11 @@
 use k8s_openapi::api::core::v1::DownwardAPIVolumeFile;
 use kubelet_base::fields;
 
-use super::atomic_writer::File;
-use super::{Context, Files, VolumeError};
+use super::atomic_writer::ProjectedFile;
+use super::{Files, SetUpContext, VolumeError};
 
 pub fn collect(
-    context: &Context<'_>,
+    context: &SetUpContext<'_>,
     items: &[DownwardAPIVolumeFile],
     default_mode: i32,
     files: &mut Files,
@@ -22,7 +22,7 @@ pub fn collect(
         };
         let mode = super::payload::mode(item.mode.unwrap_or(default_mode));
         let user = item.user.and_then(|u| u32::try_from(u).ok());
-        files.insert(item.path.clone(), File { content: content.into_bytes(), mode, user });
+        files.insert(item.path.clone(), ProjectedFile { content: content.into_bytes(), mode, user });
     }
     Ok(())
 }

@@ -12,8 +12,8 @@ use kubelet_base::resources;
 use rustix::mount::MountFlags;
 
 use super::mount_table::is_mounted;
-use super::ownership::{self, Group};
-use super::{Failure, Made, Request, Spec, VolumeError, VolumePlugin, io_error};
+use super::ownership::{self, FsGroup};
+use super::{MountedVolume, SetUpRequest, VolumeError, VolumeFailure, VolumePlugin, VolumeSpec, io_error};
 
 pub struct EmptyDir;
 
@@ -23,20 +23,20 @@ impl VolumePlugin for EmptyDir {
         "empty-dir"
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         spec.volume.empty_dir.is_some()
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let source = request.spec.volume.empty_dir.clone().unwrap_or_default();
         make(&request.directory, &source, request.context.pod, request.context.resources.memory)?;
-        Ok(Made { path: request.directory.clone(), ..Made::default() })
+        Ok(MountedVolume { path: request.directory.clone(), ..MountedVolume::default() })
     }
 }
 
 /// The storage behind the volume.
 #[derive(Debug, PartialEq, Eq)]
-enum Medium {
+enum EmptyDirMedium {
     Disk,
     Memory,
     /// Huge pages of this size in bytes.
@@ -54,7 +54,7 @@ pub enum MediumError {
     SeveralPageSizes,
 }
 
-impl Medium {
+impl EmptyDirMedium {
     fn of(source: &EmptyDirVolumeSource, pod: &Pod) -> Result<Self, MediumError> {
         let medium = source.medium.as_deref().unwrap_or_default();
         let unknown = || MediumError::Unknown(medium.to_owned());
@@ -83,11 +83,11 @@ fn page_size(pod: &Pod) -> Result<String, MediumError> {
 
 /// `memory` is the total memory for pods on the node.
 fn make(path: &Path, source: &EmptyDirVolumeSource, pod: &Pod, memory: i64) -> Result<(), VolumeError> {
-    let group = Group::of(pod, false);
-    let (system, options) = match Medium::of(source, pod)? {
-        Medium::Disk => return make_directory(path, group),
-        Medium::Memory => ("tmpfs", memory_options(source, pod, memory, group)),
-        Medium::HugePages(size) => ("hugetlbfs", format!("{},pagesize={size}", owner_options(0o777, group))),
+    let group = FsGroup::of(pod, false);
+    let (system, options) = match EmptyDirMedium::of(source, pod)? {
+        EmptyDirMedium::Disk => return make_directory(path, group),
+        EmptyDirMedium::Memory => ("tmpfs", memory_options(source, pod, memory, group)),
+        EmptyDirMedium::HugePages(size) => ("hugetlbfs", format!("{},pagesize={size}", owner_options(0o777, group))),
     };
     mount_memory(path, system, options)
 }
@@ -109,7 +109,7 @@ pub(super) fn mount_memory(path: &Path, system: &str, options: String) -> Result
 }
 
 /// The directory gets its final name when it is complete.
-fn make_directory(path: &Path, group: Option<Group>) -> Result<(), VolumeError> {
+fn make_directory(path: &Path, group: Option<FsGroup>) -> Result<(), VolumeError> {
     if path.is_dir() {
         return Ok(());
     }
@@ -125,7 +125,7 @@ fn make_directory(path: &Path, group: Option<Group>) -> Result<(), VolumeError> 
 }
 
 /// Mount options for owner and mode, so that they are correct from the start.
-fn owner_options(mode: u32, group: Option<Group>) -> String {
+fn owner_options(mode: u32, group: Option<FsGroup>) -> String {
     match group {
         Some(group) => format!("mode={:o},gid={}", mode | 0o2000, group.id),
         None => format!("mode={mode:o}"),
@@ -133,7 +133,7 @@ fn owner_options(mode: u32, group: Option<Group>) -> String {
 }
 
 /// The size is the minimum of the volume's limit, the pod's memory limit, and the node's memory for pods.
-fn memory_options(source: &EmptyDirVolumeSource, pod: &Pod, memory: i64, group: Option<Group>) -> String {
+fn memory_options(source: &EmptyDirVolumeSource, pod: &Pod, memory: i64, group: Option<FsGroup>) -> String {
     let asked = source.size_limit.as_ref().map(resources::whole).filter(|s| *s > 0);
     let limit = resources::pod_limit_milli(pod.pod_spec(), "memory").map(|m| m / 1000).filter(|m| *m > 0);
     let size = [asked, limit, Some(memory).filter(|m| *m > 0)].into_iter().flatten().min();
@@ -184,13 +184,13 @@ mod tests {
             let source = serde_json::from_value(json!({"medium": medium})).expect("a source");
             let pod = json!({"spec": {"containers": [{"name": "a", "resources": {"requests": requests}}]}});
             let pod = serde_json::from_value(pod).expect("a pod");
-            Medium::of(&source, &pod).map_err(|error| error.to_string())
+            EmptyDirMedium::of(&source, &pod).map_err(|error| error.to_string())
         };
         let small = json!({"hugepages-2Mi": "4Mi"});
         let both = json!({"hugepages-2Mi": "4Mi", "hugepages-1Gi": "1Gi", "cpu": "1"});
-        assert_eq!(medium("", json!({})), Ok(Medium::Disk));
-        assert_eq!(medium("HugePages", small), Ok(Medium::HugePages(2 << 20)));
-        assert_eq!(medium("HugePages-1Gi", both.clone()), Ok(Medium::HugePages(1 << 30)));
+        assert_eq!(medium("", json!({})), Ok(EmptyDirMedium::Disk));
+        assert_eq!(medium("HugePages", small), Ok(EmptyDirMedium::HugePages(2 << 20)));
+        assert_eq!(medium("HugePages-1Gi", both.clone()), Ok(EmptyDirMedium::HugePages(1 << 30)));
         let several = "medium HugePages can't be used if containers request multiple huge page sizes";
         assert_eq!(medium("HugePages", both), Err(several.to_owned()));
         let none = "hugePages storage requested, but there is no resource request for huge pages";
@@ -212,7 +212,7 @@ mod tests {
         for (context, size, limit, memory, options) in cases {
             let source: EmptyDirVolumeSource = serde_json::from_value(json!({"sizeLimit": size})).expect("a source");
             let pod = pod(context, limit);
-            assert_eq!(memory_options(&source, &pod, memory, Group::of(&pod, false)), options);
+            assert_eq!(memory_options(&source, &pod, memory, FsGroup::of(&pod, false)), options);
         }
     }
 }

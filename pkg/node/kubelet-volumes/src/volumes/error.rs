@@ -72,7 +72,7 @@ pub fn gone_is_fine(outcome: io::Result<()>) -> io::Result<()> {
 
 /// The step at which a volume failed, as named in upstream's Events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Step {
+pub enum FailedStep {
     NodeAffinity,
     MountOptions,
     NewMounter,
@@ -92,7 +92,7 @@ pub enum Step {
     MapPodDevice,
 }
 
-impl Step {
+impl FailedStep {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NodeAffinity => "MountVolume.NodeAffinity check",
@@ -121,20 +121,20 @@ impl Step {
 
 /// An error with the step at which it happened.
 #[derive(Debug)]
-pub struct Failure {
-    pub step: Step,
+pub struct VolumeFailure {
+    pub step: FailedStep,
     pub why: VolumeError,
 }
 
-impl Failure {
+impl VolumeFailure {
     /// For `map_err`: adds the step to an error.
-    pub fn at<E: Into<VolumeError>>(step: Step) -> impl Fn(E) -> Self {
+    pub fn at<E: Into<VolumeError>>(step: FailedStep) -> impl Fn(E) -> Self {
         move |why| Self { step, why: why.into() }
     }
 }
 
-impl From<VolumeError> for Failure {
+impl From<VolumeError> for VolumeFailure {
     fn from(why: VolumeError) -> Self {
-        Self { step: Step::default(), why }
+        Self { step: FailedStep::default(), why }
     }
 }

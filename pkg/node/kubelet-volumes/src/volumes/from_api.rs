@@ -4,23 +4,23 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Volume;
 
 use super::empty_dir::mount_memory;
-use super::ownership::Group;
-use super::{Failure, Made, Request, Spec, VolumePlugin, atomic_writer, io_error, payload};
+use super::ownership::FsGroup;
+use super::{MountedVolume, SetUpRequest, VolumeFailure, VolumePlugin, VolumeSpec, atomic_writer, io_error, payload};
 
 /// A type of volume with files from the API.
-pub struct Type {
+pub struct ApiVolumeType {
     pub name: &'static str,
     pub is: fn(&Volume) -> bool,
 }
 
-pub static TYPES: [Type; 4] = [
-    Type { name: "configmap", is: |volume| volume.config_map.is_some() },
-    Type { name: "secret", is: |volume| volume.secret.is_some() },
-    Type { name: "projected", is: |volume| volume.projected.is_some() },
-    Type { name: "downward-api", is: |volume| volume.downward_api.is_some() },
+pub static TYPES: [ApiVolumeType; 4] = [
+    ApiVolumeType { name: "configmap", is: |volume| volume.config_map.is_some() },
+    ApiVolumeType { name: "secret", is: |volume| volume.secret.is_some() },
+    ApiVolumeType { name: "projected", is: |volume| volume.projected.is_some() },
+    ApiVolumeType { name: "downward-api", is: |volume| volume.downward_api.is_some() },
 ];
 
-pub struct FromApi(pub &'static Type);
+pub struct FromApi(pub &'static ApiVolumeType);
 
 #[async_trait]
 impl VolumePlugin for FromApi {
@@ -28,19 +28,19 @@ impl VolumePlugin for FromApi {
         self.0.name
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         (self.0.is)(spec.volume)
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let payload = payload::collect(request.context, request.spec.volume).await?;
-        let group = Group::of(request.context.pod, true);
+        let group = FsGroup::of(request.context.pod, true);
         // Running containers of an older version see the directory on disk, and would not see a mount above it.
         let is_unused = || std::fs::read_dir(&request.directory).map_or(true, |mut files| files.next().is_none());
         if request.context.plugins.has_secrets_in_memory && request.spec.volume.config_map.is_none() && is_unused() {
             mount_memory(&request.directory, "tmpfs", "mode=1777".to_owned())?;
         }
         atomic_writer::write(&request.directory, &payload.files, group).map_err(io_error("writing the volume"))?;
-        Ok(Made { path: request.directory.clone(), read_only: true, renew_at: payload.renew_at })
+        Ok(MountedVolume { path: request.directory.clone(), read_only: true, renew_at: payload.renew_at })
     }
 }

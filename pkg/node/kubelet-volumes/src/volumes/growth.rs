@@ -8,14 +8,14 @@ use kube::api::{Patch, PatchParams};
 use kubelet_base::resources;
 use serde_json::json;
 
-use super::{Failure, Request, Spec, Step};
+use super::{FailedStep, SetUpRequest, VolumeFailure, VolumeSpec};
 
 /// The conditions about resizing, which are removed from a claim when its volume has grown.
 const CONDITIONS: [&str; 4] = ["FileSystemResizePending", "Resizing", "ControllerResizeError", "NodeResizeError"];
 
 /// The size to grow to, if the volume is larger than recorded in the claim. It can be less than the volume's, after the
 /// user has lowered a request that the node could not meet.
-pub fn size(spec: &Spec<'_>) -> Option<Quantity> {
+pub fn size(spec: &VolumeSpec<'_>) -> Option<Quantity> {
     let size = spec.persistent_spec()?.capacity.as_ref()?.get("storage")?;
     size_for(&spec.persistent.as_ref()?.claim, size)
 }
@@ -28,7 +28,7 @@ fn size_for(claim: &PersistentVolumeClaim, size: &Quantity) -> Option<Quantity> 
 }
 
 /// Records the new size in the claim, and reports it in Events of the claim and the pod.
-pub async fn tell(request: &Request<'_>, size: &Quantity) -> Result<(), Failure> {
+pub async fn tell(request: &SetUpRequest<'_>, size: &Quantity) -> Result<(), VolumeFailure> {
     let spec = request.spec;
     let context = request.context;
     let Some((persistent, api)) = spec.persistent.as_ref().zip(context.objects.client()) else { return Ok(()) };
@@ -41,7 +41,7 @@ pub async fn tell(request: &Request<'_>, size: &Quantity) -> Result<(), Failure>
         Api::namespaced(api.clone(), claim.metadata.namespace.as_deref().unwrap_or_default());
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     let told = claims.patch_status(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
-    told.map_err(Failure::at(Step::NodeExpand))?;
+    told.map_err(VolumeFailure::at(FailedStep::NodeExpand))?;
     let node = (context.node)().map(|node| node.name).unwrap_or_default();
     let message = format!("MountVolume.NodeExpandVolume succeeded for volume \"{}\" {node}", spec.name());
     context.events.pod(context.pod, Normal, "FileSystemResizeSuccessful", &message);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::HostPathVolumeSource;
 
-use super::{Failure, Made, Request, Spec, VolumeError, VolumePlugin, io_error};
+use super::{MountedVolume, SetUpRequest, VolumeError, VolumeFailure, VolumePlugin, VolumeSpec, io_error};
 
 pub struct HostPath;
 
@@ -17,19 +17,19 @@ impl VolumePlugin for HostPath {
         "host-path"
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         spec.host_path().is_some()
     }
 
-    fn can_be_labelled(&self, _made: &Made) -> bool {
+    fn can_be_labelled(&self, _made: &MountedVolume) -> bool {
         false
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let source = request.spec.host_path().cloned().unwrap_or_default();
         let path = PathBuf::from(&source.path);
         request.threads.run(move || check(&source)).await?;
-        Ok(Made { path, read_only: request.spec.is_read_only(), renew_at: None })
+        Ok(MountedVolume { path, read_only: request.spec.is_read_only(), renew_at: None })
     }
 }
 

@@ -3,22 +3,22 @@
 use async_trait::async_trait;
 use cri::v1;
 
-use super::{Failure, Made, Request, Spec, VolumePlugin};
+use super::{MountedVolume, SetUpRequest, VolumeFailure, VolumePlugin, VolumeSpec};
 
-pub struct Image;
+pub struct ImagePlugin;
 
 #[async_trait]
-impl VolumePlugin for Image {
+impl VolumePlugin for ImagePlugin {
     fn name(&self) -> &'static str {
         "image"
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         spec.volume.image.is_some()
     }
 
-    async fn set_up(&self, _request: &Request<'_>) -> Result<Made, Failure> {
-        Ok(Made { read_only: true, ..Made::default() })
+    async fn set_up(&self, _request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
+        Ok(MountedVolume { read_only: true, ..MountedVolume::default() })
     }
 }
 

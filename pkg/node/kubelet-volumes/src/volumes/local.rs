@@ -7,37 +7,37 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use client::EventType::Warning;
 use k8s_openapi::api::core::v1::LocalVolumeSource;
-use kubelet_base::turns::Turns;
+use kubelet_base::turns::KeyedMutex;
 use serde::{Deserialize, Serialize};
 
-use super::disks::{Disk, Disks, file_system};
+use super::detached_mount::bind_for_pod;
+use super::disks::{Disk, DiskPlugin, file_system};
 use super::mount_table::{binds_of, is_mounted};
-use super::ownership::Group;
-use super::tools::Tools;
-use super::unseen::bind_for_pod;
+use super::ownership::FsGroup;
+use super::tools::HostTools;
 use super::{
-    Backing, Failure, Directories, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, growth, io_error,
-    link_device,
+    Directories, FailedStep, MountedVolume, ReconstructedVolume, SetUpRequest, VolumeBacking, VolumeError,
+    VolumeFailure, VolumePlugin, VolumeSpec, growth, io_error, link_device,
 };
 
-pub struct Local {
+pub struct LocalPlugin {
     directories: Directories,
-    tools: Arc<dyn Tools>,
-    disks: Disks<Device>,
+    tools: Arc<dyn HostTools>,
+    disks: DiskPlugin<LocalDevice>,
     /// By path, because the first pod that uses a volume decides its group.
-    turns: Turns,
+    turns: KeyedMutex,
 }
 
 /// A disk of the node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Device {
+struct LocalDevice {
     path: PathBuf,
     volume: String,
 }
 
 #[async_trait]
-impl Disk for Device {
+impl Disk for LocalDevice {
     const TYPE: &'static str = "local-volume";
 
     fn place(&self) -> PathBuf {
@@ -48,35 +48,39 @@ impl Disk for Device {
         self.path.display().to_string()
     }
 
-    async fn attach(&self, _tools: &dyn Tools) -> Result<PathBuf, VolumeError> {
+    async fn attach(&self, _tools: &dyn HostTools) -> Result<PathBuf, VolumeError> {
         Ok(self.path.clone())
     }
 
-    async fn detach(&self, _tools: &dyn Tools, _others: &[Self]) -> Result<(), VolumeError> {
+    async fn detach(&self, _tools: &dyn HostTools, _others: &[Self]) -> Result<(), VolumeError> {
         Ok(())
     }
 }
 
-fn source<'a>(spec: &'a Spec<'_>) -> Option<&'a LocalVolumeSource> {
+fn source<'a>(spec: &'a VolumeSpec<'_>) -> Option<&'a LocalVolumeSource> {
     spec.persistent_spec()?.local.as_ref()
 }
 
 #[async_trait]
-impl VolumePlugin for Local {
+impl VolumePlugin for LocalPlugin {
     fn name(&self) -> &'static str {
-        Device::TYPE
+        LocalDevice::TYPE
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         source(spec).is_some()
     }
 
-    fn backing(&self) -> Backing {
-        Backing::Disk
+    fn backing(&self) -> VolumeBacking {
+        VolumeBacking::Disk
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
-        let made = Made { path: request.directory.clone(), read_only: request.spec.is_read_only(), ..Made::default() };
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
+        let made = MountedVolume {
+            path: request.directory.clone(),
+            read_only: request.spec.is_read_only(),
+            ..MountedVolume::default()
+        };
         let from = PathBuf::from(source(request.spec).map(|source| source.path.as_str()).unwrap_or_default());
         check(&from)?;
         if request.spec.is_device() {
@@ -97,7 +101,7 @@ impl VolumePlugin for Local {
         if let Some(size) = grown {
             if is_disk {
                 let grown = file_system::grow(&*self.tools, &from, shown).await;
-                grown.map_err(Failure::at(Step::NodeExpand))?;
+                grown.map_err(VolumeFailure::at(FailedStep::NodeExpand))?;
             }
             growth::tell(request, &size).await?;
         }
@@ -107,32 +111,32 @@ impl VolumePlugin for Local {
         Ok(made)
     }
 
-    async fn tear_down(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
-        self.disks.let_go(remains).await
+    async fn tear_down(&self, reconstructed: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
+        self.disks.let_go(reconstructed).await
     }
 }
 
-impl Local {
-    pub fn new(directories: Directories, tools: Arc<dyn Tools>) -> Self {
-        let disks = Disks::new(directories.clone(), tools.clone());
-        Self { directories, tools, disks, turns: Turns::default() }
+impl LocalPlugin {
+    pub fn new(directories: Directories, tools: Arc<dyn HostTools>) -> Self {
+        let disks = DiskPlugin::new(directories.clone(), tools.clone());
+        Self { directories, tools, disks, turns: KeyedMutex::default() }
     }
 
     async fn stage(
         &self,
-        request: &Request<'_>,
+        request: &SetUpRequest<'_>,
         from: &Path,
         read_only: bool,
-    ) -> Result<super::disks::Staged, Failure> {
+    ) -> Result<super::disks::StagedDisk, VolumeFailure> {
         let fs_type = source(request.spec).and_then(|source| source.fs_type.as_deref()).filter(|name| !name.is_empty());
-        let disk = Device { path: from.to_owned(), volume: request.spec.name().to_owned() };
+        let disk = LocalDevice { path: from.to_owned(), volume: request.spec.name().to_owned() };
         let staged = self.disks.stage(request, &disk, fs_type.unwrap_or(file_system::TYPE_DEFAULT), read_only).await;
-        staged.map_err(|Failure { step, why }| Failure { step, why: worded(step, why, &disk, fs_type) })
+        staged.map_err(|VolumeFailure { step, why }| VolumeFailure { step, why: worded(step, why, &disk, fs_type) })
     }
 
     /// Bind-mounts the volume for the pod, and applies the pod's fsGroup unless other pods already use the volume.
-    async fn bind(&self, request: &Request<'_>, from: &Path, made: &Made) -> Result<(), Failure> {
-        let wanted = Group::of(request.context.pod, false).filter(|_| !made.read_only);
+    async fn bind(&self, request: &SetUpRequest<'_>, from: &Path, made: &MountedVolume) -> Result<(), VolumeFailure> {
+        let wanted = FsGroup::of(request.context.pod, false).filter(|_| !made.read_only);
         let pods = self.directories.all_pods().to_owned();
         let from = from.to_owned();
         let at = made.path.clone();
@@ -158,8 +162,8 @@ impl Local {
 }
 
 /// Adds upstream's wording to a failed mount.
-fn worded(step: Step, why: VolumeError, disk: &Device, fs_type: Option<&str>) -> VolumeError {
-    if step != Step::MountDevice {
+fn worded(step: FailedStep, why: VolumeError, disk: &LocalDevice, fs_type: Option<&str>) -> VolumeError {
+    if step != FailedStep::MountDevice {
         return why;
     }
     let fs_type = fs_type.unwrap_or(file_system::TYPE_DEFAULT);
@@ -184,8 +188,8 @@ fn missing(path: &Path) -> VolumeError {
     VolumeError::Refused(format!("path {:?} does not exist", path.display().to_string()))
 }
 
-fn link_to(device: &Path, link: &Path) -> Result<(), Failure> {
-    let failed = |why| Err(Failure { step: Step::NewMapper, why });
+fn link_to(device: &Path, link: &Path) -> Result<(), VolumeFailure> {
+    let failed = |why| Err(VolumeFailure { step: FailedStep::NewMapper, why });
     match std::fs::metadata(device) {
         Err(_) => failed(missing(device)),
         Ok(found) if found.file_type().is_block_device() => {
@@ -196,14 +200,14 @@ fn link_to(device: &Path, link: &Path) -> Result<(), Failure> {
 }
 
 /// Whether the path is a block device; false for a directory.
-fn is_disk(path: &Path) -> Result<bool, Failure> {
+fn is_disk(path: &Path) -> Result<bool, VolumeFailure> {
     match std::fs::metadata(path).map(|found| found.file_type()) {
-        Err(_) => Err(Failure { step: Step::NewMounter, why: missing(path) }),
+        Err(_) => Err(VolumeFailure { step: FailedStep::NewMounter, why: missing(path) }),
         Ok(found) if found.is_dir() => Ok(false),
         Ok(found) if found.is_block_device() => Ok(true),
         Ok(_) => {
             let why = "only directory and block device are supported".to_owned();
-            Err(Failure { step: Step::MountDevice, why: VolumeError::Refused(why) })
+            Err(VolumeFailure { step: FailedStep::MountDevice, why: VolumeError::Refused(why) })
         }
     }
 }
@@ -225,8 +229,8 @@ mod tests {
         let missing = root.path().join("missing");
         let why = format!("path \"{}\" does not exist", missing.display());
         for (path, step, why) in [
-            (missing.as_path(), Step::NewMounter, why.as_str()),
-            (Path::new("/dev/null"), Step::MountDevice, "only directory and block device are supported"),
+            (missing.as_path(), FailedStep::NewMounter, why.as_str()),
+            (Path::new("/dev/null"), FailedStep::MountDevice, "only directory and block device are supported"),
         ] {
             let failure = is_disk(path).expect_err("it is neither");
             assert_eq!((failure.step, failure.why.to_string().as_str()), (step, why));
@@ -241,7 +245,7 @@ mod tests {
             [("/nonexistent", "path \"/nonexistent\" does not exist"), ("/dev/null", "/dev/null is not a block device")]
         {
             let failure = link_to(Path::new(path), &link).expect_err("it is none");
-            assert_eq!((failure.step, failure.why.to_string().as_str()), (Step::NewMapper, why));
+            assert_eq!((failure.step, failure.why.to_string().as_str()), (FailedStep::NewMapper, why));
         }
         for device in ["/dev/first", "/dev/second", "/dev/second"] {
             link_device(Path::new(device), &link).expect("a link");

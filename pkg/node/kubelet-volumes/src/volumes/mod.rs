@@ -7,11 +7,12 @@ pub mod atomic_writer;
 mod certificates;
 mod container;
 mod csi;
+mod detached_mount;
+mod directories;
 mod disks;
 mod downward;
 mod empty_dir;
 mod error;
-mod directories;
 mod from_api;
 mod growth;
 mod host_path;
@@ -29,7 +30,6 @@ mod subpath;
 pub mod tokens;
 mod tools;
 mod trust;
-mod unseen;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -40,36 +40,36 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_base::checkpoint::Given;
-use kubelet_base::events::Events;
+use kubelet_base::checkpoint::PodObjectCheckpoint;
+use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::fields::NodeResources;
 use kubelet_base::machine::FileSystem;
 use kubelet_base::machine::NodeView;
-use kubelet_base::objects::Objects;
+use kubelet_base::objects::PodObjects;
 use parking_lot::Mutex;
 
-pub use self::csi::Csi;
+pub use self::csi::CsiPlugin;
 pub use container::{mount_statuses, wants_recursive_read_only};
+pub use directories::Directories;
 pub use error::gone_is_fine;
 pub(crate) use error::io_error;
-pub use error::{Failure, Step, VolumeError};
-pub use directories::Directories;
+pub use error::{FailedStep, VolumeError, VolumeFailure};
 pub use image::fault as image_fault;
-pub use pod::{Part, PodVolumes, Troubles};
+pub use pod::{PodVolumeErrors, PodVolumes, TearDownScope};
 pub use selinux::has_selinux;
-pub use spec::Spec;
+pub use spec::VolumeSpec;
 pub use subpath::open_file_inside;
-pub use usage::Claimed;
+pub use usage::ClaimedVolume;
 
 /// The inputs for setting up a pod's volumes.
-pub struct Context<'a> {
+pub struct SetUpContext<'a> {
     pub pod: &'a Pod,
     pub plugins: &'a Plugins,
-    pub objects: &'a Objects,
-    pub tokens: &'a tokens::Tokens,
-    pub events: &'a Events,
+    pub objects: &'a PodObjects,
+    pub tokens: &'a tokens::TokenManager,
+    pub events: &'a KubeletEventRecorder,
     /// Objects stored from earlier responses, for when no server responds.
-    pub given: Option<&'a Given>,
+    pub given: Option<&'a PodObjectCheckpoint>,
     pub resources: &'a NodeResources,
     /// `None` until the server has sent the Node.
     pub node: &'a (dyn Fn() -> Option<NodeView> + Sync),
@@ -79,7 +79,7 @@ pub struct Context<'a> {
 
 /// A volume that is ready for containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Made {
+pub struct MountedVolume {
     pub path: PathBuf,
     /// Overrides the containers' own setting.
     pub read_only: bool,
@@ -88,20 +88,20 @@ pub struct Made {
 }
 
 /// A request to a plugin to set up one volume of one pod.
-pub struct Request<'a> {
-    pub context: &'a Context<'a>,
-    pub spec: &'a Spec<'a>,
+pub struct SetUpRequest<'a> {
+    pub context: &'a SetUpContext<'a>,
+    pub spec: &'a VolumeSpec<'a>,
     /// The volume's own directory, which may not exist yet. For a block device, the link to it.
     pub directory: PathBuf,
     /// The result of the previous call, if there is one since the kubelet's start and nothing has failed since.
-    pub made: Option<&'a Made>,
-    pub threads: &'a pod::Threads,
+    pub made: Option<&'a MountedVolume>,
+    pub threads: &'a pod::BlockingThreads,
 }
 
 /// A pod's volume as found on disk.
-pub struct Remains<'a> {
+pub struct ReconstructedVolume<'a> {
     pub uid: &'a str,
-    /// Equals [`Spec::name`].
+    /// Equals [`VolumeSpec::name`].
     pub name: String,
     pub directory: PathBuf,
     pub is_device: bool,
@@ -109,7 +109,7 @@ pub struct Remains<'a> {
 
 /// The place where the content of a volume lives. It decides how the volume can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Backing {
+pub enum VolumeBacking {
     /// This node: the pod's own files, or existing files of the node.
     Node,
     /// A file system that other pods may use too.
@@ -118,7 +118,7 @@ pub enum Backing {
     Disk,
 }
 
-impl Backing {
+impl VolumeBacking {
     pub fn takes_mount_options(self) -> bool {
         self != Self::Node
     }
@@ -139,22 +139,22 @@ pub trait VolumePlugin: Send + Sync {
     /// Upstream's name without `kubernetes.io/`. It is part of paths.
     fn name(&self) -> &'static str;
 
-    fn supports(&self, spec: &Spec<'_>) -> bool;
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool;
 
-    fn backing(&self) -> Backing {
-        Backing::Node
+    fn backing(&self) -> VolumeBacking {
+        VolumeBacking::Node
     }
 
     /// Whether the files may get the pod's SELinux label.
-    fn can_be_labelled(&self, made: &Made) -> bool {
+    fn can_be_labelled(&self, made: &MountedVolume) -> bool {
         !(self.backing().is_shared() && made.read_only)
     }
 
     /// Sets up or updates the volume. Called on every sync of the pod.
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure>;
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure>;
 
     /// Releases everything except the volume's directory, which the caller unmounts and removes afterwards.
-    async fn tear_down(&self, _remains: &Remains<'_>) -> Result<(), VolumeError> {
+    async fn tear_down(&self, _remains: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
         Ok(())
     }
 
@@ -176,34 +176,34 @@ pub trait VolumePlugin: Send + Sync {
 pub struct Plugins {
     pub directories: Directories,
     has_secrets_in_memory: bool,
-    certificates: certificates::Certificates,
+    certificates: certificates::PodCertificates,
     all: Vec<Box<dyn VolumePlugin>>,
     /// Volumes that only a single pod may use, with that pod's uid.
     taken: Mutex<HashMap<String, String>>,
-    known: usage::Known,
+    known: usage::ClaimedVolumes,
 }
 
 impl Plugins {
     pub fn new(directories: Directories) -> Self {
-        let tools: Arc<dyn tools::Tools> = Arc::new(tools::Installed);
+        let tools: Arc<dyn tools::HostTools> = Arc::new(tools::InstalledTools);
         let mut all: Vec<Box<dyn VolumePlugin>> = vec![
             Box::new(empty_dir::EmptyDir),
             Box::new(host_path::HostPath),
-            Box::new(image::Image),
-            Box::new(local::Local::new(directories.clone(), tools.clone())),
-            Box::new(disks::Disks::<disks::iscsi::Iscsi>::new(directories.clone(), tools.clone())),
-            Box::new(disks::Disks::<disks::fc::Fc>::new(directories.clone(), tools.clone())),
-            Box::new(nfs::Nfs(tools.clone())),
+            Box::new(image::ImagePlugin),
+            Box::new(local::LocalPlugin::new(directories.clone(), tools.clone())),
+            Box::new(disks::DiskPlugin::<disks::iscsi::IscsiDisk>::new(directories.clone(), tools.clone())),
+            Box::new(disks::DiskPlugin::<disks::fc::FibreChannelDisk>::new(directories.clone(), tools.clone())),
+            Box::new(nfs::NfsPlugin(tools.clone())),
         ];
         all.extend(from_api::TYPES.iter().map(|of| Box::new(from_api::FromApi(of)) as Box<dyn VolumePlugin>));
-        let certificates = certificates::Certificates::new(tools);
+        let certificates = certificates::PodCertificates::new(tools);
         Self {
             directories,
             has_secrets_in_memory: false,
             certificates,
             all,
             taken: Mutex::default(),
-            known: usage::Known::default(),
+            known: usage::ClaimedVolumes::default(),
         }
     }
 
@@ -242,7 +242,7 @@ impl Plugins {
         self.certificates.forget(uid);
     }
 
-    fn find(&self, spec: &Spec<'_>) -> Option<&dyn VolumePlugin> {
+    fn find(&self, spec: &VolumeSpec<'_>) -> Option<&dyn VolumePlugin> {
         self.all.iter().map(AsRef::as_ref).find(|plugin| plugin.supports(spec))
     }
 
@@ -264,4 +264,4 @@ fn link_device(device: &Path, link: &Path) -> io::Result<()> {
 }
 
 /// The files of a volume: relative path → content and mode.
-pub type Files = BTreeMap<String, atomic_writer::File>;
+pub type Files = BTreeMap<String, atomic_writer::ProjectedFile>;

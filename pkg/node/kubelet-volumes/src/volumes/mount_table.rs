@@ -19,7 +19,7 @@ pub fn mounts_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(below)
 }
 
-struct Mount<'t> {
+struct MountInfo<'t> {
     system: &'t str,
     /// The part of the file system that is mounted.
     root: PathBuf,
@@ -29,7 +29,7 @@ struct Mount<'t> {
 }
 
 /// Parses the kernel's `mountinfo`.
-fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
+fn mounts(table: &str) -> impl Iterator<Item = MountInfo<'_>> {
     table.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(2);
         let system = fields.next()?;
@@ -37,7 +37,7 @@ fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
         let root = path()?;
         let at = path()?;
         let is_shared = fields.skip(1).take_while(|field| *field != "-").any(|field| field.starts_with("shared:"));
-        Some(Mount { system, root, at, is_shared })
+        Some(MountInfo { system, root, at, is_shared })
     })
 }
 
@@ -50,7 +50,7 @@ pub fn is_mounted(path: &Path) -> bool {
 }
 
 /// The mount that contains `path`, and the path within its file system.
-fn place<'t>(table: &'t str, path: &Path) -> io::Result<(Mount<'t>, PathBuf)> {
+fn place<'t>(table: &'t str, path: &Path) -> io::Result<(MountInfo<'t>, PathBuf)> {
     // If two mounts have the same mount point, the later one hides the other.
     let holding = mounts(table).filter(|mount| path.starts_with(&mount.at));
     let mount = holding.max_by_key(|mount| mount.at.components().count());
@@ -64,7 +64,7 @@ pub fn binds_of(path: &Path, directory: &Path) -> io::Result<Vec<PathBuf>> {
     let path = path.canonicalize()?;
     let table = std::fs::read_to_string(TABLE)?;
     let (mount, place) = place(&table, &path)?;
-    let same = |one: &Mount<'_>| one.system == mount.system && one.root == place && one.at.starts_with(directory);
+    let same = |one: &MountInfo<'_>| one.system == mount.system && one.root == place && one.at.starts_with(directory);
     Ok(mounts(&table).filter(same).map(|one| one.at).collect())
 }
 

@@ -8,12 +8,12 @@ use k8s_openapi::api::core::v1::NFSVolumeSource;
 
 use super::disks::file_system::run_mount;
 use super::mount_table::is_mounted;
-use super::tools::Tools;
-use super::{Backing, Failure, Made, Request, Spec, VolumePlugin, io_error};
+use super::tools::HostTools;
+use super::{MountedVolume, SetUpRequest, VolumeBacking, VolumeFailure, VolumePlugin, VolumeSpec, io_error};
 
-pub struct Nfs(pub Arc<dyn Tools>);
+pub struct NfsPlugin(pub Arc<dyn HostTools>);
 
-fn source<'a>(spec: &'a Spec<'_>) -> Option<&'a NFSVolumeSource> {
+fn source<'a>(spec: &'a VolumeSpec<'_>) -> Option<&'a NFSVolumeSource> {
     match spec.persistent_spec() {
         Some(persistent) => persistent.nfs.as_ref(),
         None => spec.volume.nfs.as_ref(),
@@ -21,27 +21,27 @@ fn source<'a>(spec: &'a Spec<'_>) -> Option<&'a NFSVolumeSource> {
 }
 
 #[async_trait]
-impl VolumePlugin for Nfs {
+impl VolumePlugin for NfsPlugin {
     fn name(&self) -> &'static str {
         "nfs"
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         source(spec).is_some()
     }
 
-    fn backing(&self) -> Backing {
-        Backing::FileSystem
+    fn backing(&self) -> VolumeBacking {
+        VolumeBacking::FileSystem
     }
 
-    fn can_be_labelled(&self, _made: &Made) -> bool {
+    fn can_be_labelled(&self, _made: &MountedVolume) -> bool {
         false
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let source = source(request.spec).cloned().unwrap_or_default();
         let read_only = source.read_only.unwrap_or(false) || request.spec.is_read_only();
-        let made = Made { path: request.directory.clone(), read_only, renew_at: None };
+        let made = MountedVolume { path: request.directory.clone(), read_only, renew_at: None };
         if !is_mounted(&made.path) {
             std::fs::create_dir_all(&made.path).map_err(io_error("making the mount point"))?;
             let arguments = arguments(&source, request.spec.mount_options(), read_only, &made.path);
@@ -69,7 +69,7 @@ fn arguments(source: &NFSVolumeSource, options: &[String], read_only: bool, at: 
 
 #[cfg(test)]
 mod tests {
-    use super::super::tools::Installed;
+    use super::super::tools::InstalledTools;
     use super::*;
 
     #[test]
@@ -90,7 +90,7 @@ mod tests {
     #[tokio::test]
     async fn a_failed_mount_tells_what_the_tool_said() {
         let arguments = ["-t", "no-such-file-system", "--", "none", "/nonexistent"];
-        let failure = run_mount(&Installed, &arguments).await.expect_err("there is no such type").to_string();
+        let failure = run_mount(&InstalledTools, &arguments).await.expect_err("there is no such type").to_string();
         assert!(
             failure.contains("Mounting arguments: -t no-such-file-system") && failure.contains("Output: "),
             "{failure}"

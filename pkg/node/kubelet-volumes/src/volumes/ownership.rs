@@ -11,14 +11,14 @@ use super::gone_is_fine;
 
 /// The pod's fsGroup and its policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct FsGroup {
     pub id: i64,
     /// Change nothing if the volume's top directory already belongs to the group.
     pub only_on_mismatch: bool,
     pub read_only: bool,
 }
 
-impl Group {
+impl FsGroup {
     pub fn of(pod: &Pod, read_only: bool) -> Option<Self> {
         let context = pod.pod_spec().security_context.as_ref()?;
         let only_on_mismatch = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
@@ -40,7 +40,7 @@ impl Group {
 /// symbolic links.
 ///
 /// The top directory comes last, so that it shows whether the rest was completed. Other pods may use the volume meanwhile.
-pub fn apply(path: &Path, group: Group) -> io::Result<()> {
+pub fn apply(path: &Path, group: FsGroup) -> io::Result<()> {
     let id = group.number()?;
     if group.only_on_mismatch && fits(path, id, group.read_only)? {
         return Ok(());
@@ -109,29 +109,29 @@ mod tests {
             |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("set");
         set(&volume, 0o700);
         set(&volume.join("a/b/file"), 0o600);
-        let group = Group { id, only_on_mismatch: true, read_only: false };
+        let group = FsGroup { id, only_on_mismatch: true, read_only: false };
         apply(&volume, group).expect("given");
         assert_eq!((mode(&volume), mode(&volume.join("a/b/file"))), (0o2770, 0o660));
 
         set(&volume.join("a/b/file"), 0o600);
         apply(&volume, group).expect("left alone");
         assert_eq!(mode(&volume.join("a/b/file")), 0o600);
-        apply(&volume, Group { only_on_mismatch: false, ..group }).expect("given again");
+        apply(&volume, FsGroup { only_on_mismatch: false, ..group }).expect("given again");
         assert_eq!(mode(&volume.join("a/b/file")), 0o660);
     }
 
     #[test]
     fn the_policy_is_the_pods() {
         let of = |context| {
-            Group::of(
+            FsGroup::of(
                 &serde_json::from_value(json!({"spec": {"containers": [], "securityContext": context}}))
                     .expect("a pod"),
                 false,
             )
         };
         assert_eq!(of(json!({})), None);
-        assert_eq!(of(json!({"fsGroup": 5})), Some(Group { id: 5, only_on_mismatch: false, read_only: false }));
+        assert_eq!(of(json!({"fsGroup": 5})), Some(FsGroup { id: 5, only_on_mismatch: false, read_only: false }));
         let on_mismatch = json!({"fsGroup": 5, "fsGroupChangePolicy": "OnRootMismatch"});
-        assert_eq!(of(on_mismatch), Some(Group { id: 5, only_on_mismatch: true, read_only: false }));
+        assert_eq!(of(on_mismatch), Some(FsGroup { id: 5, only_on_mismatch: true, read_only: false }));
     }
 }

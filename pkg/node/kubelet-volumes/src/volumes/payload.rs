@@ -8,15 +8,15 @@ use k8s_openapi::api::core::v1::{
 };
 use kubelet_base::pod::PodExt as _;
 
-use super::atomic_writer::File;
-use super::certificates::{Bundle, ProjectedSource};
-use super::{Context, Files, VolumeError, downward, trust};
+use super::atomic_writer::ProjectedFile;
+use super::certificates::{CertificateBundle, ProjectedSource};
+use super::{Files, SetUpContext, VolumeError, downward, trust};
 
 const MODE_DEFAULT: i32 = 0o644;
 
 /// The files of a volume, and when they must be renewed.
 #[derive(Debug, Default)]
-pub struct Payload {
+pub struct VolumePayload {
     pub files: Files,
     pub renew_at: Option<Timestamp>,
 }
@@ -25,9 +25,9 @@ pub fn mode(mode: i32) -> u32 {
     u32::try_from(mode).unwrap_or(0) & 0o777
 }
 
-pub async fn collect(context: &Context<'_>, volume: &Volume) -> Result<Payload, VolumeError> {
+pub async fn collect(context: &SetUpContext<'_>, volume: &Volume) -> Result<VolumePayload, VolumeError> {
     let namespace = context.pod.namespace();
-    let mut payload = Payload::default();
+    let mut payload = VolumePayload::default();
     if let Some(source) = &volume.config_map {
         let optional = source.optional.unwrap_or(false);
         let map = context.objects.config_map(namespace, &source.name, optional).await?;
@@ -51,10 +51,10 @@ pub async fn collect(context: &Context<'_>, volume: &Volume) -> Result<Payload, 
 }
 
 async fn projected(
-    context: &Context<'_>,
+    context: &SetUpContext<'_>,
     volume: &str,
     source: &ProjectedVolumeSource,
-    payload: &mut Payload,
+    payload: &mut VolumePayload,
 ) -> Result<(), VolumeError> {
     let default_mode = source.default_mode.unwrap_or(MODE_DEFAULT);
     for (source, part) in source.sources.iter().flatten().enumerate() {
@@ -70,7 +70,12 @@ async fn projected(
 }
 
 /// The key, the certificate chain, and both in one file, at the requested paths.
-fn certificate_files(pod: &Pod, source: &PodCertificateProjection, bundle: &Bundle, default_mode: i32) -> Files {
+fn certificate_files(
+    pod: &Pod,
+    source: &PodCertificateProjection,
+    bundle: &CertificateBundle,
+    default_mode: i32,
+) -> Files {
     let key = &bundle.key;
     let chain = &bundle.chain;
     let wanted = [
@@ -84,10 +89,10 @@ fn certificate_files(pod: &Pod, source: &PodCertificateProjection, bundle: &Bund
 }
 
 async fn project(
-    context: &Context<'_>,
+    context: &SetUpContext<'_>,
     part: &VolumeProjection,
     default_mode: i32,
-    payload: &mut Payload,
+    payload: &mut VolumePayload,
 ) -> Result<(), VolumeError> {
     let namespace = context.pod.namespace();
     if let Some(source) = &part.config_map {
@@ -120,11 +125,11 @@ async fn project(
 
 /// A file with credentials. If all containers run as the same user, that user owns it. In that case, and if the pod has
 /// an fsGroup, nobody else can read it.
-fn private_file(pod: &Pod, content: Vec<u8>, default_mode: i32, user: Option<i64>) -> File {
+fn private_file(pod: &Pod, content: Vec<u8>, default_mode: i32, user: Option<i64>) -> ProjectedFile {
     let shared = pod.pod_spec().security_context.as_ref().is_some_and(|s| s.fs_group.is_some());
     let user = user.and_then(|user| u32::try_from(user).ok()).or_else(|| single_user(pod));
     let mode = if shared || user.is_some() { 0o600 } else { mode(default_mode) };
-    File { content, mode, user }
+    ProjectedFile { content, mode, user }
 }
 
 /// The user of all containers, if it is the same for all and does not depend on the image.
@@ -154,7 +159,7 @@ fn select(
 ) -> Result<(), VolumeError> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         let all = entries.iter().map(|(key, content)| {
-            (key.clone(), File { content: content.clone(), mode: mode(default_mode), user: None })
+            (key.clone(), ProjectedFile { content: content.clone(), mode: mode(default_mode), user: None })
         });
         files.extend(all);
         return Ok(());
@@ -167,7 +172,7 @@ fn select(
             return Err(VolumeError::MissingKey(item.key.clone()));
         };
         let user = item.user.and_then(|u| u32::try_from(u).ok());
-        let file = File { content: content.clone(), mode: mode(item.mode.unwrap_or(default_mode)), user };
+        let file = ProjectedFile { content: content.clone(), mode: mode(item.mode.unwrap_or(default_mode)), user };
         files.insert(item.path.clone(), file);
     }
     Ok(())
@@ -181,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_certificate_is_written_where_it_is_wanted() {
-        let bundle = Bundle { key: "K".into(), chain: "C".into(), ..Bundle::default() };
+        let bundle = CertificateBundle { key: "K".into(), chain: "C".into(), ..CertificateBundle::default() };
         let source =
             json!({"signerName": "x/y", "keyType": "ED25519", "credentialBundlePath": "all", "keyPath": "key"});
         let source = serde_json::from_value(source).expect("a source");

@@ -18,17 +18,17 @@ use tokio::time::Instant;
 
 use super::container::VolumeImages;
 use super::mount_table::{self, is_mounted, remove_tree, unmount_below};
-use super::spec::{ResolveError, Uses, resolve};
+use super::spec::{ResolveError, VolumeUses, resolve};
 use super::{
-    Context, Failure, Made, Plugins, Remains, Request, Spec, Step, VolumeError, VolumePlugin, atomic_writer, container,
-    has_selinux, io_error,
+    FailedStep, MountedVolume, Plugins, ReconstructedVolume, SetUpContext, SetUpRequest, VolumeError, VolumeFailure,
+    VolumePlugin, VolumeSpec, atomic_writer, container, has_selinux, io_error,
 };
 
 /// Runs work that may hang with its storage. That blocks only this pod.
 #[derive(Clone, Debug, Default)]
-pub struct Threads(Arc<RwLock<()>>);
+pub struct BlockingThreads(Arc<RwLock<()>>);
 
-impl Threads {
+impl BlockingThreads {
     /// Runs `work` on a thread, to its end even if the caller is gone.
     pub async fn run<T, E>(&self, work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, E>
     where
@@ -70,8 +70,8 @@ const PATIENCE: Duration = Duration::from_secs(123);
 
 /// A message about a pod's volumes.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Message {
-    pub step: Step,
+pub struct VolumeMessage {
+    pub step: FailedStep,
     pub text: String,
     /// The volume is expected to become ready soon, so this is not worth an Event yet.
     pub is_early: bool,
@@ -79,9 +79,9 @@ pub struct Message {
 
 /// The problems with a pod's volumes.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Troubles(pub Vec<Message>);
+pub struct PodVolumeErrors(pub Vec<VolumeMessage>);
 
-impl fmt::Display for Troubles {
+impl fmt::Display for PodVolumeErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let texts: Vec<&str> = self.0.iter().map(|message| message.text.as_str()).collect();
         f.write_str(&texts.join("; "))
@@ -89,15 +89,15 @@ impl fmt::Display for Troubles {
 }
 
 /// The reason why a volume is not ready.
-enum Trouble {
+enum VolumeNotReady {
     /// It is unknown what to mount.
     Unprocessed(ResolveError),
-    Failed(Message),
+    Failed(VolumeMessage),
 }
 
 /// Which volumes to release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum TearDownScope {
     /// Only volumes that other pods may use too.
     Shared,
     /// All volumes, with the pod's directory.
@@ -106,21 +106,21 @@ pub enum Part {
 
 #[derive(Debug, Default)]
 pub struct PodVolumes {
-    made: BTreeMap<String, Made>,
+    made: BTreeMap<String, MountedVolume>,
     /// The resolved images, so that all containers of the pod get the same one even if a tag moves.
     images: Mutex<VolumeImages>,
     /// The volumes whose files get the pod's SELinux label.
     labelled: BTreeSet<String>,
     /// When the pod started waiting for its volumes.
     waits_since: Option<Instant>,
-    threads: Threads,
+    threads: BlockingThreads,
 }
 
 impl PodVolumes {
     /// Sets up or updates all volumes that containers use. Returns when content must be renewed (such as tokens), if
     /// ever.
     #[tracing::instrument(level = "debug", name = "set_up_volumes", skip_all)]
-    pub async fn set_up(&mut self, context: &Context<'_>) -> Result<Option<Timestamp>, Troubles> {
+    pub async fn set_up(&mut self, context: &SetUpContext<'_>) -> Result<Option<Timestamp>, PodVolumeErrors> {
         let missing = self.missing(context.pod).join(" ");
         let late = format!(
             "Unable to attach or mount volumes: unmounted volumes=[{missing}], unattached volumes=[], failed to process volumes=[]: timed out waiting for the condition"
@@ -135,8 +135,8 @@ impl PodVolumes {
         }
     }
 
-    async fn set_up_all(&mut self, context: &Context<'_>) -> Result<Option<Timestamp>, Troubles> {
-        let uses = Uses::of(context.pod);
+    async fn set_up_all(&mut self, context: &SetUpContext<'_>) -> Result<Option<Timestamp>, PodVolumeErrors> {
+        let uses = VolumeUses::of(context.pod);
         let used: Vec<&Volume> =
             context.pod.pod_spec().volumes.iter().flatten().filter(|v| uses.contains(&v.name)).collect();
         let one = |volume: &&Volume| {
@@ -144,7 +144,7 @@ impl PodVolumes {
             set_up(context, &uses, (*volume).clone(), made.cloned(), &self.threads)
         };
         let outcomes = join_all(used.iter().map(one)).await;
-        let mut troubles = BTreeMap::new();
+        let mut volume_errors = BTreeMap::new();
         for (volume, outcome) in used.iter().zip(outcomes) {
             match outcome {
                 Ok((made, can_be_labelled)) => {
@@ -153,18 +153,18 @@ impl PodVolumes {
                     }
                     self.made.insert(volume.name.clone(), made);
                 }
-                Err(trouble) => drop(troubles.insert(volume.name.as_str(), trouble)),
+                Err(trouble) => drop(volume_errors.insert(volume.name.as_str(), trouble)),
             }
         }
-        if troubles.is_empty() {
+        if volume_errors.is_empty() {
             self.waits_since = None;
             return Ok(self.made.values().filter_map(|made| made.renew_at).min());
         }
-        let mut troubles = tell(troubles);
+        let mut volume_errors = tell(volume_errors);
         if self.waits_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE {
-            troubles.0.iter_mut().for_each(|message| message.is_early = false);
+            volume_errors.0.iter_mut().for_each(|message| message.is_early = false);
         }
-        Err(troubles)
+        Err(volume_errors)
     }
 
     /// The mounts of a container. `recursive` is true if the runtime can make a read-only mount apply to all mounts
@@ -180,9 +180,10 @@ impl PodVolumes {
         let mut made = self.made.clone();
         // After a restart of the kubelet, a running pod keeps its existing volumes, even if they cannot be updated now.
         for volume in pod.pod_spec().volumes.iter().flatten().filter(|volume| !self.made.contains_key(&volume.name)) {
-            if let Some(path) = plugins.directories.own_volume(pod.uid(), volume).filter(|path| is_whole(volume, path)) {
+            if let Some(path) = plugins.directories.own_volume(pod.uid(), volume).filter(|path| is_whole(volume, path))
+            {
                 let read_only = volume.empty_dir.is_none();
-                made.insert(volume.name.clone(), Made { path, read_only, renew_at: None });
+                made.insert(volume.name.clone(), MountedVolume { path, read_only, renew_at: None });
             }
         }
         let pod = pod.clone();
@@ -192,7 +193,7 @@ impl PodVolumes {
         let labelled = self.labelled.clone();
         let directories = plugins.directories.clone();
         let mounts = move || {
-            let mounts = container::mounts(&container::Ingredients {
+            let mounts = container::mounts(&container::MountInputs {
                 made: &made,
                 images: &images,
                 labelled: &labelled,
@@ -222,7 +223,7 @@ impl PodVolumes {
 
     /// The names of the volumes that containers use but that are not ready.
     pub fn missing(&self, pod: &Pod) -> Vec<String> {
-        let uses = Uses::of(pod);
+        let uses = VolumeUses::of(pod);
         let all = uses.mounts.union(&uses.devices);
         all.filter(|name| !self.made.contains_key(*name)).cloned().collect()
     }
@@ -234,25 +235,25 @@ impl PodVolumes {
 
     /// Releases the volumes, including those from before a restart of the kubelet. Can be repeated after a failure, or
     /// if there is nothing left.
-    pub async fn tear_down(&mut self, plugins: &Plugins, uid: &str, part: Part) -> Result<(), VolumeError> {
+    pub async fn tear_down(&mut self, plugins: &Plugins, uid: &str, part: TearDownScope) -> Result<(), VolumeError> {
         let directory = plugins.directories.pod(uid);
         if !is_safe_name(uid) || !directory.exists() {
             return Ok(());
         }
         let _idle = self.threads.idle().await;
         unmount_below(&plugins.directories.sub_paths(uid)).map_err(io_error("unmounting parts of volumes"))?;
-        for (plugin, remains) in on_disk(plugins, uid) {
-            if part == Part::All || plugin.backing().is_shared() {
-                plugin.tear_down(&remains).await?;
+        for (plugin, reconstructed) in on_disk(plugins, uid) {
+            if part == TearDownScope::All || plugin.backing().is_shared() {
+                plugin.tear_down(&reconstructed).await?;
             }
             if plugin.backing().is_shared() {
-                remove(remains.directory).await?;
+                remove(reconstructed.directory).await?;
             }
         }
         plugins.give_back(uid);
         self.made.clear();
         self.images.get_mut().clear();
-        if part == Part::All { remove(directory).await } else { Ok(()) }
+        if part == TearDownScope::All { remove(directory).await } else { Ok(()) }
     }
 }
 
@@ -288,7 +289,7 @@ async fn remove(directory: PathBuf) -> Result<(), VolumeError> {
 }
 
 /// The pod's volumes that have directories on disk, with their plugins.
-fn on_disk<'a>(plugins: &'a Plugins, uid: &'a str) -> Vec<(&'a dyn VolumePlugin, Remains<'a>)> {
+fn on_disk<'a>(plugins: &'a Plugins, uid: &'a str) -> Vec<(&'a dyn VolumePlugin, ReconstructedVolume<'a>)> {
     let entries = |directory: &Path| {
         let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
         entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
@@ -297,8 +298,13 @@ fn on_disk<'a>(plugins: &'a Plugins, uid: &'a str) -> Vec<(&'a dyn VolumePlugin,
     for (all, is_device) in [(plugins.directories.volumes(uid), false), (plugins.directories.devices(uid), true)] {
         for (name, directory) in entries(&all) {
             if let Some(plugin) = name.strip_prefix("kubernetes.io~").and_then(|name| plugins.named(name)) {
-                let remains = entries(&directory).map(|(name, directory)| Remains { uid, name, directory, is_device });
-                found.extend(remains.map(|remains| (plugin, remains)));
+                let reconstructed = entries(&directory).map(|(name, directory)| ReconstructedVolume {
+                    uid,
+                    name,
+                    directory,
+                    is_device,
+                });
+                found.extend(reconstructed.map(|reconstructed| (plugin, reconstructed)));
             }
         }
     }
@@ -306,32 +312,32 @@ fn on_disk<'a>(plugins: &'a Plugins, uid: &'a str) -> Vec<(&'a dyn VolumePlugin,
 }
 
 async fn set_up(
-    context: &Context<'_>,
-    uses: &Uses,
+    context: &SetUpContext<'_>,
+    uses: &VolumeUses,
     volume: Volume,
-    made: Option<Made>,
-    threads: &Threads,
-) -> Result<(Made, bool), Trouble> {
-    let spec = resolve(context, uses, &volume).await.map_err(Trouble::Unprocessed)?;
+    made: Option<MountedVolume>,
+    threads: &BlockingThreads,
+) -> Result<(MountedVolume, bool), VolumeNotReady> {
+    let spec = resolve(context, uses, &volume).await.map_err(VolumeNotReady::Unprocessed)?;
     let plugin = context.plugins.find(&spec).ok_or_else(|| {
-        Trouble::Unprocessed(ResolveError::NoPlugin { volume: spec.name().to_owned(), kind: spec.kind() })
+        VolumeNotReady::Unprocessed(ResolveError::NoPlugin { volume: spec.name().to_owned(), kind: spec.kind() })
     })?;
     let made = make(context, &spec, plugin, made.as_ref(), threads).await;
     let made = made.map(|made| (made.clone(), plugin.can_be_labelled(&made)));
-    made.map_err(|Failure { step, why }| {
+    made.map_err(|VolumeFailure { step, why }| {
         let text = format!("{} failed for volume \"{}\" : {why}", step.as_str(), spec.name());
-        Trouble::Failed(Message { step, text, is_early: step == Step::WaitForAttach })
+        VolumeNotReady::Failed(VolumeMessage { step, text, is_early: step == FailedStep::WaitForAttach })
     })
 }
 
 async fn make(
-    context: &Context<'_>,
-    spec: &Spec<'_>,
+    context: &SetUpContext<'_>,
+    spec: &VolumeSpec<'_>,
     plugin: &dyn VolumePlugin,
-    made: Option<&Made>,
-    threads: &Threads,
-) -> Result<Made, Failure> {
-    let refused = |step, why: &str| Err(Failure { step, why: VolumeError::Refused(why.to_owned()) });
+    made: Option<&MountedVolume>,
+    threads: &BlockingThreads,
+) -> Result<MountedVolume, VolumeFailure> {
+    let refused = |step, why: &str| Err(VolumeFailure { step, why: VolumeError::Refused(why.to_owned()) });
     if !is_safe_name(spec.name()) {
         return Err(VolumeError::BadPath(spec.name().to_owned()).into());
     }
@@ -339,10 +345,10 @@ async fn make(
         && let Some(node) = (context.node)()
         && !spec.is_reachable(&node.name, &|key| node.labels.get(key).map(String::as_str))
     {
-        return refused(Step::NodeAffinity, "no matching NodeSelectorTerms");
+        return refused(FailedStep::NodeAffinity, "no matching NodeSelectorTerms");
     }
     if !spec.mount_options().is_empty() && !plugin.backing().takes_mount_options() {
-        return refused(Step::MountOptions, "Mount options are not supported for this volume type");
+        return refused(FailedStep::MountOptions, "Mount options are not supported for this volume type");
     }
     let directories = &context.plugins.directories;
     let uid = context.pod.uid();
@@ -351,16 +357,16 @@ async fn make(
     } else if plugin.backing().has_devices() {
         directories.device(uid, plugin.name(), spec.name())
     } else {
-        return refused(Step::FindMapper, "no volume plugin matched");
+        return refused(FailedStep::FindMapper, "no volume plugin matched");
     };
     let modes = spec.persistent_spec().and_then(|persistent| persistent.access_modes.as_deref()).unwrap_or_default();
     if modes == ["ReadWriteOncePod"] && !context.plugins.take(spec.name(), uid) {
         let why = "volume uses the ReadWriteOncePod access mode and is already in use by another pod";
-        return refused(Step::SetUp, why);
+        return refused(FailedStep::SetUp, why);
     }
     let is_first = made.is_none();
     let begun = std::time::Instant::now();
-    let made = plugin.set_up(&Request { context, spec, directory, made, threads }).await;
+    let made = plugin.set_up(&SetUpRequest { context, spec, directory, made, threads }).await;
     if is_first {
         super::metrics::mount(plugin.name(), made.is_ok(), begun.elapsed());
     }
@@ -370,16 +376,16 @@ async fn make(
 }
 
 /// Like upstream, reports each failed mount separately, and all volumes that were not attempted in one message.
-fn tell(troubles: BTreeMap<&str, Trouble>) -> Troubles {
+fn tell(volume_errors: BTreeMap<&str, VolumeNotReady>) -> PodVolumeErrors {
     let go = |names: &BTreeSet<&str>| format!("[{}]", names.iter().copied().collect::<Vec<_>>().join(" "));
-    let unmounted: BTreeSet<&str> = troubles.keys().copied().collect();
+    let unmounted: BTreeSet<&str> = volume_errors.keys().copied().collect();
     let mut unprocessed = BTreeSet::new();
     let mut reasons = Vec::new();
     let mut messages = Vec::new();
-    for (name, trouble) in troubles {
+    for (name, trouble) in volume_errors {
         match trouble {
-            Trouble::Failed(message) => messages.push(message),
-            Trouble::Unprocessed(why) => {
+            VolumeNotReady::Failed(message) => messages.push(message),
+            VolumeNotReady::Unprocessed(why) => {
                 unprocessed.insert(name);
                 reasons.push(why.to_string());
             }
@@ -392,9 +398,9 @@ fn tell(troubles: BTreeMap<&str, Trouble>) -> Troubles {
             go(&unprocessed),
             reasons.join("; ")
         );
-        messages.push(Message { step: Step::SetUp, text, is_early: false });
+        messages.push(VolumeMessage { step: FailedStep::SetUp, text, is_early: false });
     }
-    Troubles(messages)
+    PodVolumeErrors(messages)
 }
 
 #[cfg(test)]

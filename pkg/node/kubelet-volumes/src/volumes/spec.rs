@@ -12,11 +12,11 @@ use kubelet_base::objects::ObjectError;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::pod::claim_of;
 
-use super::Context;
+use super::SetUpContext;
 
 /// A claim with its PersistentVolume.
 #[derive(Clone, Debug)]
-pub struct Persistent {
+pub struct BoundClaim {
     pub claim: Arc<PersistentVolumeClaim>,
     pub volume: Arc<PersistentVolume>,
     pub read_only: bool,
@@ -24,14 +24,14 @@ pub struct Persistent {
 
 /// A volume as plugins see it.
 #[derive(Clone, Debug)]
-pub struct Spec<'a> {
+pub struct VolumeSpec<'a> {
     pub volume: &'a Volume,
-    pub persistent: Option<Persistent>,
+    pub persistent: Option<BoundClaim>,
 }
 
 static NO_SPEC: std::sync::LazyLock<PersistentVolumeSpec> = std::sync::LazyLock::new(PersistentVolumeSpec::default);
 
-impl Spec<'_> {
+impl VolumeSpec<'_> {
     /// The name in paths and Events: that of the PersistentVolume or, without one, the pod's name for the volume.
     pub fn name(&self) -> &str {
         let persistent = self.persistent.as_ref().and_then(|p| p.volume.metadata.name.as_deref());
@@ -94,12 +94,12 @@ impl Spec<'_> {
 
 /// The names of the volumes that containers mount, and of those that they use as block devices.
 #[derive(Debug, Default)]
-pub struct Uses {
+pub struct VolumeUses {
     pub mounts: BTreeSet<String>,
     pub devices: BTreeSet<String>,
 }
 
-impl Uses {
+impl VolumeUses {
     pub fn of(pod: &Pod) -> Self {
         let mut uses = Self::default();
         for container in pod.all_containers() {
@@ -156,8 +156,12 @@ pub enum ClaimError {
 }
 
 /// Follows the volume's claim, if it has one, to the PersistentVolume.
-pub async fn resolve<'a>(context: &Context<'_>, uses: &Uses, volume: &'a Volume) -> Result<Spec<'a>, ResolveError> {
-    let Some(name) = claim_of(context.pod, volume) else { return Ok(Spec { volume, persistent: None }) };
+pub async fn resolve<'a>(
+    context: &SetUpContext<'_>,
+    uses: &VolumeUses,
+    volume: &'a Volume,
+) -> Result<VolumeSpec<'a>, ResolveError> {
+    let Some(name) = claim_of(context.pod, volume) else { return Ok(VolumeSpec { volume, persistent: None }) };
     let namespace = context.pod.namespace();
     let full_name = format!("{namespace}/{name}");
     let wrong = |source| ResolveError::Claim { claim: full_name.clone(), source };
@@ -174,7 +178,7 @@ pub async fn resolve<'a>(context: &Context<'_>, uses: &Uses, volume: &'a Volume)
     let mode = object.spec.as_ref().and_then(|spec| spec.volume_mode.clone());
     check_mode(&volume.name, mode.as_deref().unwrap_or("Filesystem"), uses)?;
     let read_only = volume.persistent_volume_claim.as_ref().and_then(|source| source.read_only).unwrap_or(false);
-    Ok(Spec { volume, persistent: Some(Persistent { claim, volume: object, read_only }) })
+    Ok(VolumeSpec { volume, persistent: Some(BoundClaim { claim, volume: object, read_only }) })
 }
 
 /// The PersistentVolume that a claim is bound to.
@@ -207,7 +211,7 @@ fn check_claim(volume: &PersistentVolume, name: &str, claim: &str) -> Result<(),
     Err(ClaimError::VolumeOfOther { volume: name.to_owned(), found, claim: claim.to_owned() })
 }
 
-fn check_mode(volume: &str, mode: &str, uses: &Uses) -> Result<(), ResolveError> {
+fn check_mode(volume: &str, mode: &str, uses: &VolumeUses) -> Result<(), ResolveError> {
     for (names, fits, place) in
         [(&uses.mounts, "Filesystem", "volumeMounts"), (&uses.devices, "Block", "volumeDevices")]
     {
@@ -266,7 +270,7 @@ mod tests {
         let pod = json!({"spec": {"containers": [{"name": "a", "volumeMounts": [{"name": "m", "mountPath": "/m"}],
             "volumeDevices": [{"name": "d", "devicePath": "/d"}]}],
             "ephemeralContainers": [{"name": "e", "volumeMounts": [{"name": "late", "mountPath": "/m"}]}]}});
-        let uses = Uses::of(&serde_json::from_value(pod).expect("a pod"));
+        let uses = VolumeUses::of(&serde_json::from_value(pod).expect("a pod"));
         assert!(uses.contains("m") && uses.contains("d") && uses.contains("late") && !uses.contains("x"));
         let check_mode =
             |volume: &str, mode: &str| super::check_mode(volume, mode, &uses).map_err(|error| error.to_string());
@@ -285,8 +289,8 @@ mod tests {
             "capacity": {"storage": "1Gi"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [
                 {"matchExpressions": [{"key": "host", "operator": "In", "values": ["a"]}]}]}}}});
         let object = Arc::new(serde_json::from_value(object).expect("a volume"));
-        let persistent = Some(Persistent { claim: Arc::default(), volume: object, read_only: true });
-        let spec = Spec { volume: &volume, persistent };
+        let persistent = Some(BoundClaim { claim: Arc::default(), volume: object, read_only: true });
+        let spec = VolumeSpec { volume: &volume, persistent };
         assert_eq!((spec.name(), spec.kind().as_str(), spec.is_read_only()), ("pv", "hostPath", true));
         assert_eq!((spec.host_path().map(|source| source.path.as_str()), spec.mount_options().len()), (Some("/x"), 1));
         let on = |host: &'static str| spec.is_reachable("n", &|key| (key == "host").then_some(host));
@@ -294,7 +298,7 @@ mod tests {
         let inline: Volume = serde_json::from_value(json!({"name": "v", "iscsi": {"targetPortal": "x", "iqn": "y",
             "lun": 0}}))
         .expect("one");
-        let spec = Spec { volume: &inline, persistent: None };
+        let spec = VolumeSpec { volume: &inline, persistent: None };
         assert_eq!((spec.name(), spec.kind().as_str(), spec.is_read_only()), ("v", "iscsi", false));
         assert!(spec.is_reachable("n", &|_| None));
     }

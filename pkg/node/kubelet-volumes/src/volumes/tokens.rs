@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::TokenRequest;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
-use kubelet_base::checkpoint::{Given, PATIENCE_WITH_KEPT};
+use kubelet_base::checkpoint::{PATIENCE_WITH_KEPT, PodObjectCheckpoint};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
 use parking_lot::Mutex;
@@ -50,19 +50,19 @@ impl TokenError {
 }
 
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
-pub struct Token {
+pub struct CachedToken {
     pub token: String,
     pub renew_at: Timestamp,
     pub expires_at: Timestamp,
 }
 
 /// The tokens of all pods on this node.
-pub struct Tokens {
+pub struct TokenManager {
     client: Option<client::Client>,
-    cached: Mutex<HashMap<String, Token>>,
+    cached: Mutex<HashMap<String, CachedToken>>,
 }
 
-impl Tokens {
+impl TokenManager {
     pub fn new(client: Option<client::Client>) -> Self {
         Self { client, cached: Mutex::default() }
     }
@@ -73,8 +73,8 @@ impl Tokens {
         &self,
         pod: &Pod,
         source: &ServiceAccountTokenProjection,
-        given: Option<&Given>,
-    ) -> Result<Token, TokenError> {
+        given: Option<&PodObjectCheckpoint>,
+    ) -> Result<CachedToken, TokenError> {
         let account = pod.pod_spec().service_account_name.as_deref().unwrap_or("default");
         let audience = source.audience.clone().unwrap_or_default();
         let seconds = source.expiration_seconds.unwrap_or(3600);
@@ -85,7 +85,7 @@ impl Tokens {
             return Ok(token);
         }
         let file = file_of(&key);
-        let kept = given.and_then(|given| given.recall::<Token>(&file));
+        let kept = given.and_then(|given| given.recall::<CachedToken>(&file));
         let patience = if kept.is_some() { PATIENCE_WITH_KEPT } else { REQUEST_TIMEOUT };
         let asked = tokio::time::timeout(patience, self.request(pod, account, &audience, seconds)).await;
         let error = match asked.unwrap_or(Err(TokenError::Late)) {
@@ -105,7 +105,7 @@ impl Tokens {
             Some(token) => {
                 warn_once!((), error, pod = pod.describe(), "cannot renew token; keeping the old one");
                 // Until then, no sync of the pod waits for the server again.
-                let token = Token { renew_at: Timestamp::now() + RETRY, ..token };
+                let token = CachedToken { renew_at: Timestamp::now() + RETRY, ..token };
                 self.cached.lock().insert(key, token.clone());
                 Ok(token)
             }
@@ -113,7 +113,7 @@ impl Tokens {
         }
     }
 
-    async fn request(&self, pod: &Pod, account: &str, audience: &str, seconds: i64) -> Result<Token, TokenError> {
+    async fn request(&self, pod: &Pod, account: &str, audience: &str, seconds: i64) -> Result<CachedToken, TokenError> {
         let client = self.client.as_ref().ok_or(TokenError::NoServer)?;
         let audiences: Vec<&str> = Some(audience).filter(|a| !a.is_empty()).into_iter().collect();
         let body = json!({
@@ -152,12 +152,12 @@ pub fn file_of(key: &str) -> String {
     format!("token-{:x}", Sha256::digest(key))
 }
 
-fn token(token: String, expires_at: Timestamp, asked: Duration, now: Timestamp) -> Token {
+fn token(token: String, expires_at: Timestamp, asked: Duration, now: Timestamp) -> CachedToken {
     let life = expires_at.duration_since(now).as_secs().max(0);
     let after = Duration::from_secs(u64::try_from(life * RENEW_AT_PERCENT / 100).unwrap_or(0)).min(RENEW_AFTER_MAX);
     // The clocks of node and server disagree. When one of them is corrected, the token may be invalid.
     let is_skewed = life == 0 || expires_at > now + asked + SKEW_MAX;
-    Token { token, renew_at: now + if is_skewed { SKEWED_RENEW } else { after }, expires_at }
+    CachedToken { token, renew_at: now + if is_skewed { SKEWED_RENEW } else { after }, expires_at }
 }
 
 #[cfg(test)]

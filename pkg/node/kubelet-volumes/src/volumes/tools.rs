@@ -9,14 +9,14 @@ use super::{VolumeError, io_error};
 
 /// The result of running a tool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct ToolOutput {
     /// `None` if it was killed by a signal.
     pub code: Option<i32>,
     /// Its complete output.
     pub said: String,
 }
 
-impl Answer {
+impl ToolOutput {
     pub fn is_ok(&self) -> bool {
         self.code == Some(0)
     }
@@ -28,30 +28,30 @@ impl Answer {
 }
 
 #[async_trait]
-pub trait Tools: Send + Sync + 'static {
+pub trait HostTools: Send + Sync + 'static {
     /// The root directory that contains `/dev` and `/sys`.
     fn root(&self) -> &Path;
 
     /// Runs a tool and waits for its end. Dropping the future kills it.
-    async fn run(&self, program: &str, arguments: &[&str]) -> Result<Answer, VolumeError>;
+    async fn run(&self, program: &str, arguments: &[&str]) -> Result<ToolOutput, VolumeError>;
 }
 
 /// The tools installed on this machine.
-pub struct Installed;
+pub struct InstalledTools;
 
 #[async_trait]
-impl Tools for Installed {
+impl HostTools for InstalledTools {
     fn root(&self) -> &Path {
         Path::new("/")
     }
 
-    async fn run(&self, program: &str, arguments: &[&str]) -> Result<Answer, VolumeError> {
+    async fn run(&self, program: &str, arguments: &[&str]) -> Result<ToolOutput, VolumeError> {
         let mut command = tokio::process::Command::new(program);
         command.args(arguments).env("LC_ALL", "C").stdin(std::process::Stdio::null()).kill_on_drop(true);
         match command.output().await {
             Ok(output) => {
                 let said = [output.stdout, output.stderr].concat();
-                Ok(Answer { code: output.status.code(), said: String::from_utf8_lossy(&said).into_owned() })
+                Ok(ToolOutput { code: output.status.code(), said: String::from_utf8_lossy(&said).into_owned() })
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(VolumeError::NoTool { program: program.to_owned(), package: package(program) })
@@ -138,12 +138,12 @@ pub mod recorded {
     }
 
     #[async_trait]
-    impl Tools for Recorded {
+    impl HostTools for Recorded {
         fn root(&self) -> &Path {
             self.root.path()
         }
 
-        async fn run(&self, program: &str, arguments: &[&str]) -> Result<Answer, VolumeError> {
+        async fn run(&self, program: &str, arguments: &[&str]) -> Result<ToolOutput, VolumeError> {
             let call = format!("{program} {}", arguments.join(" "));
             self.calls.lock().push(call.clone());
             for (_, effect) in self.effects.iter().filter(|(start, _)| call.starts_with(start)) {
@@ -155,7 +155,7 @@ pub mod recorded {
             if code == 127 {
                 return Err(VolumeError::NoTool { program: program.to_owned(), package: package(program) });
             }
-            Ok(Answer { code: Some(code), said: said.to_owned() })
+            Ok(ToolOutput { code: Some(code), said: said.to_owned() })
         }
     }
 }
@@ -166,13 +166,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_tool_answers_or_is_missed_by_its_package() {
-        let answer = Installed.run("sh", &["-c", "echo a; echo b >&2; exit 3"]).await.expect("it runs");
+        let answer = InstalledTools.run("sh", &["-c", "echo a; echo b >&2; exit 3"]).await.expect("it runs");
         assert_eq!(
             (answer.said.as_str(), answer.status().as_str(), answer.is_ok()),
             ("a\nb\n", "exit status 3", false)
         );
-        assert!(Installed.run("true", &[]).await.expect("it runs").is_ok());
-        let missing = Installed.run("no-such-tool", &[]).await.expect_err("there is none").to_string();
+        assert!(InstalledTools.run("true", &[]).await.expect("it runs").is_ok());
+        let missing = InstalledTools.run("no-such-tool", &[]).await.expect_err("there is none").to_string();
         assert_eq!(missing, "no-such-tool is not installed on this node: install the package that has it");
         assert_eq!(package("iscsiadm"), "open-iscsi");
     }

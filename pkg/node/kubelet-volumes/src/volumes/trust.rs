@@ -8,10 +8,13 @@ use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::ClusterTrustBundleProjection;
 use x509_parser::pem::Pem;
 
-use super::{Context, VolumeError};
+use super::{SetUpContext, VolumeError};
 
 /// The selected certificates, without duplicates.
-pub async fn collect(context: &Context<'_>, source: &ClusterTrustBundleProjection) -> Result<Vec<u8>, VolumeError> {
+pub async fn collect(
+    context: &SetUpContext<'_>,
+    source: &ClusterTrustBundleProjection,
+) -> Result<Vec<u8>, VolumeError> {
     choose(&context.objects.trust_bundles().await?, source)
 }
 

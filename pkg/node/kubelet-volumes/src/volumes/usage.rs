@@ -9,14 +9,14 @@ use futures::future::join_all;
 use kubelet_base::machine::{FileSystem, file_system};
 use parking_lot::Mutex;
 
-use super::{Made, Plugins, Spec, VolumePlugin};
+use super::{MountedVolume, Plugins, VolumePlugin, VolumeSpec};
 
 /// Storage that does not respond within this time is left out.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A claim's volume in a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claimed {
+pub struct ClaimedVolume {
     pub uid: String,
     /// The pod's name for the volume.
     pub volume: String,
@@ -28,17 +28,17 @@ pub struct Claimed {
 
 /// All claims' volumes, by the pod's uid and the volume's name.
 #[derive(Debug, Default)]
-pub struct Known {
-    all: Mutex<BTreeMap<(String, String), Claimed>>,
+pub struct ClaimedVolumes {
+    all: Mutex<BTreeMap<(String, String), ClaimedVolume>>,
     /// Paths that are being measured. One that hangs is not measured again.
     busy: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
-impl Known {
-    pub fn note(&self, uid: &str, spec: &Spec<'_>, plugin: &dyn VolumePlugin, made: &Made) {
+impl ClaimedVolumes {
+    pub fn note(&self, uid: &str, spec: &VolumeSpec<'_>, plugin: &dyn VolumePlugin, made: &MountedVolume) {
         let Some(persistent) = spec.persistent.as_ref().filter(|_| !spec.is_device()) else { return };
         let claim = &persistent.claim.metadata;
-        let claimed = Claimed {
+        let claimed = ClaimedVolume {
             uid: uid.to_owned(),
             volume: spec.volume.name.clone(),
             namespace: claim.namespace.clone().unwrap_or_default(),
@@ -70,8 +70,8 @@ impl Known {
 
 impl Plugins {
     /// The usage of all claims' volumes on the node.
-    pub async fn usage(&self) -> Vec<(Claimed, FileSystem)> {
-        let all: Vec<Claimed> = self.known.all.lock().values().cloned().collect();
+    pub async fn usage(&self) -> Vec<(ClaimedVolume, FileSystem)> {
+        let all: Vec<ClaimedVolume> = self.known.all.lock().values().cloned().collect();
         let measured = join_all(all.into_iter().map(|claimed| async move {
             let plugin = self.named(claimed.plugin)?;
             let told = tokio::time::timeout(PATIENCE, plugin.usage(&claimed.path)).await.ok()?;
@@ -89,7 +89,7 @@ impl Plugins {
 mod tests {
     use serde_json::json;
 
-    use super::super::spec::Persistent;
+    use super::super::spec::BoundClaim;
     use super::super::{Directories, host_path::HostPath};
     use super::*;
 
@@ -101,10 +101,10 @@ mod tests {
             serde_json::from_value(json!({"name": "data", "persistentVolumeClaim": {"claimName": "c"}})).expect("one");
         let claim = json!({"metadata": {"name": "c", "namespace": "n"}});
         let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
-        let persistent = Some(Persistent { claim, volume: Arc::default(), read_only: false });
-        let made = Made { path: root.path().to_owned(), ..Made::default() };
-        plugins.known.note("u", &Spec { volume: &volume, persistent }, &HostPath, &made);
-        plugins.known.note("u", &Spec { volume: &volume, persistent: None }, &HostPath, &made);
+        let persistent = Some(BoundClaim { claim, volume: Arc::default(), read_only: false });
+        let made = MountedVolume { path: root.path().to_owned(), ..MountedVolume::default() };
+        plugins.known.note("u", &VolumeSpec { volume: &volume, persistent }, &HostPath, &made);
+        plugins.known.note("u", &VolumeSpec { volume: &volume, persistent: None }, &HostPath, &made);
         let usage = plugins.usage().await;
         let (claimed, found) = usage.first().expect("one volume");
         assert_eq!((usage.len(), claimed.volume.as_str(), claimed.claim.as_str()), (1, "data", "c"));

@@ -177,7 +177,7 @@ async fn a_pod_that_a_restore_brings_back_runs_again() {
     server.set("pods", pod("1"));
     bench.until("ready", |_| server.is_ready("pods")).await;
     bench.kubelet.remove("healed");
-    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod("1")).expect("a pod")), Source::Api);
+    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod("1")).expect("a pod")), PodSource::Api);
     bench.until("started again", |b| b.called("start_container") == 2).await;
 }
 

@@ -1,9 +1,9 @@
 //! Limits in the format of the kernel's files.
 
-use super::Limits;
+use super::CgroupLimits;
 
 /// (controller, file, content)
-pub fn v1(limits: &Limits) -> Vec<(&'static str, &'static str, String)> {
+pub fn v1(limits: &CgroupLimits) -> Vec<(&'static str, &'static str, String)> {
     let mut files = Vec::new();
     files.extend(limits.cpu_shares.map(|v| ("cpu", "cpu.shares", v.to_string())));
     if let Some((quota, period)) = limits.cpu_quota {
@@ -16,7 +16,7 @@ pub fn v1(limits: &Limits) -> Vec<(&'static str, &'static str, String)> {
 }
 
 /// (file, content)
-pub fn v2(limits: &Limits) -> Vec<(&'static str, String)> {
+pub fn v2(limits: &CgroupLimits) -> Vec<(&'static str, String)> {
     let mut files = Vec::new();
     files.extend(limits.cpu_shares.map(|v| ("cpu.weight", cpu_weight(v).to_string())));
     files.extend(limits.cpu_quota.map(|(quota, period)| ("cpu.max", format!("{quota} {period}"))));
@@ -36,8 +36,12 @@ mod tests {
 
     #[test]
     fn file_formats_of_both_versions() {
-        let limits =
-            Limits { cpu_shares: Some(1024), cpu_quota: Some((50_000, 100_000)), memory: Some(1 << 20), pids: Some(9) };
+        let limits = CgroupLimits {
+            cpu_shares: Some(1024),
+            cpu_quota: Some((50_000, 100_000)),
+            memory: Some(1 << 20),
+            pids: Some(9),
+        };
         let expected =
             [("cpu.weight", "39"), ("cpu.max", "50000 100000"), ("memory.max", "1048576"), ("pids.max", "9")];
         assert_eq!(v2(&limits), expected.map(|(f, v)| (f, v.to_owned())));

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::{PodExt as _, QosClass};
 use kubelet_base::resources;
 
-use slices::Slices;
+use slices::SystemdSlices;
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// The version 1 controllers that have pod groups; runc creates the directories of the others itself.
@@ -23,18 +23,18 @@ const V1_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 const V2_CONTROLLERS: [&str; 4] = ["cpuset", "cpu", "memory", "pids"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Version {
+pub enum CgroupVersion {
     V1,
     V2,
 }
 
 /// Creates and removes the cgroups.
 #[derive(Clone, Debug)]
-pub struct Cgroups {
+pub struct CgroupManager {
     root: PathBuf,
-    version: Version,
+    version: CgroupVersion,
     /// Set if groups are slices created by systemd.
-    systemd: Option<Arc<Slices>>,
+    systemd: Option<Arc<SystemdSlices>>,
     /// The group below the root that contains all others: `kubepods`.
     top: String,
     /// The sum of the burstable pods' requests, as last set.
@@ -43,18 +43,19 @@ pub struct Cgroups {
 
 /// The limits of a group; `None` keeps the kernel's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
+pub struct CgroupLimits {
     pub cpu_shares: Option<i64>,
     pub cpu_quota: Option<(i64, i64)>,
     pub memory: Option<i64>,
     pub pids: Option<i64>,
 }
 
-impl Cgroups {
+impl CgroupManager {
     /// Detects the cgroups of this machine. `systemd` is true if the runtime uses the systemd driver.
     pub fn detect(systemd: bool) -> Self {
-        let version = if Path::new(ROOT).join("cgroup.controllers").exists() { Version::V2 } else { Version::V1 };
-        let systemd = systemd.then(|| Arc::new(Slices::new(version)));
+        let version =
+            if Path::new(ROOT).join("cgroup.controllers").exists() { CgroupVersion::V2 } else { CgroupVersion::V1 };
+        let systemd = systemd.then(|| Arc::new(SystemdSlices::new(version)));
         Self {
             root: PathBuf::from(ROOT),
             version,
@@ -64,7 +65,7 @@ impl Cgroups {
         }
     }
 
-    pub fn version(&self) -> Version {
+    pub fn version(&self) -> CgroupVersion {
         self.version
     }
 
@@ -115,7 +116,7 @@ impl Cgroups {
     }
 
     /// Sets the limits of all pods together.
-    pub async fn limit_pods(&self, limits: Limits) -> io::Result<()> {
+    pub async fn limit_pods(&self, limits: CgroupLimits) -> io::Result<()> {
         self.make(self.class_group(QosClass::Guaranteed), limits).await
     }
 
@@ -125,7 +126,7 @@ impl Cgroups {
     }
 
     /// Sets the limits of a group that somebody else has made.
-    pub async fn limit_existing(&self, group: &str, limits: Limits) -> io::Result<()> {
+    pub async fn limit_existing(&self, group: &str, limits: CgroupLimits) -> io::Result<()> {
         if !self.exists(group) {
             return Err(io::Error::other(format!("the cgroup {group} does not exist")));
         }
@@ -140,8 +141,8 @@ impl Cgroups {
     pub fn working_set_of_pods(&self) -> Option<u64> {
         let group = self.class_group(QosClass::Guaranteed);
         let (root, usage, inactive) = match self.version {
-            Version::V1 => (self.root.join("memory"), "memory.usage_in_bytes", "total_inactive_file "),
-            Version::V2 => (self.root.clone(), "memory.current", "inactive_file "),
+            CgroupVersion::V1 => (self.root.join("memory"), "memory.usage_in_bytes", "total_inactive_file "),
+            CgroupVersion::V2 => (self.root.clone(), "memory.current", "inactive_file "),
         };
         let read = |file: &str| fs::read_to_string(root.join(group.trim_start_matches('/')).join(file)).ok();
         let inactive: u64 = read("memory.stat")?.lines().find_map(|line| line.strip_prefix(inactive)?.parse().ok())?;
@@ -150,17 +151,17 @@ impl Cgroups {
 
     /// Creates the top-level groups.
     pub async fn setup(&self) -> io::Result<()> {
-        self.limit_pods(Limits::default()).await?;
+        self.limit_pods(CgroupLimits::default()).await?;
         // Pods that are already running have a weight, which stays until the next sum is set.
-        self.make(self.class_group(QosClass::Burstable), Limits::default()).await?;
-        let least = Limits { cpu_shares: Some(resources::cpu_shares(0)), ..Limits::default() };
+        self.make(self.class_group(QosClass::Burstable), CgroupLimits::default()).await?;
+        let least = CgroupLimits { cpu_shares: Some(resources::cpu_shares(0)), ..CgroupLimits::default() };
         self.make(self.class_group(QosClass::BestEffort), least).await
     }
 
     /// Sets the weight of all burstable pods together from the sum of their requests.
     pub fn set_burstable_request(&self, milli: i64) -> io::Result<()> {
         let group = self.class_group(QosClass::Burstable);
-        let shares = |milli| Limits { cpu_shares: Some(resources::cpu_shares(milli)), ..Limits::default() };
+        let shares = |milli| CgroupLimits { cpu_shares: Some(resources::cpu_shares(milli)), ..CgroupLimits::default() };
         let Some(slices) = self.systemd.clone() else {
             return self.make_files(&group, &shares(milli));
         };
@@ -194,7 +195,7 @@ impl Cgroups {
         // A pod that has no limit yet gets it last.
         let cpu_quota = old.cpu_quota.zip(new.cpu_quota).map(|(old, new)| old.max(new));
         let memory = old.memory.zip(new.memory).map(|(old, new)| old.max(new));
-        self.make(self.pod_parent(pod), Limits { cpu_quota, memory, pids, ..new }).await
+        self.make(self.pod_parent(pod), CgroupLimits { cpu_quota, memory, pids, ..new }).await
     }
 
     /// Removes a pod's group with the empty groups of its dead containers.
@@ -219,9 +220,11 @@ impl Cgroups {
             return;
         }
         let hierarchies = match self.version {
-            Version::V2 => vec![self.root.clone()],
+            CgroupVersion::V2 => vec![self.root.clone()],
             // runc has made the group in every hierarchy, not only in those with limits.
-            Version::V1 => fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| entry.path()).collect(),
+            CgroupVersion::V1 => {
+                fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+            }
         };
         for hierarchy in hierarchies {
             remove_tree(&hierarchy.join(group.trim_start_matches('/')));
@@ -232,8 +235,8 @@ impl Cgroups {
     fn paths(&self, group: &str) -> Vec<PathBuf> {
         let below = group.trim_start_matches('/');
         match self.version {
-            Version::V2 => vec![self.root.join(below)],
-            Version::V1 => self.controller_roots().into_iter().map(|root| root.join(below)).collect(),
+            CgroupVersion::V2 => vec![self.root.join(below)],
+            CgroupVersion::V1 => self.controller_roots().into_iter().map(|root| root.join(below)).collect(),
         }
     }
 
@@ -241,7 +244,7 @@ impl Cgroups {
         V1_CONTROLLERS.iter().map(|c| self.root.join(c)).filter(|p| p.is_dir()).collect()
     }
 
-    async fn make(&self, group: String, limits: Limits) -> io::Result<()> {
+    async fn make(&self, group: String, limits: CgroupLimits) -> io::Result<()> {
         let Some(slices) = self.systemd.clone() else {
             return self.make_files(&group, &limits);
         };
@@ -249,17 +252,17 @@ impl Cgroups {
         made.map_err(|error| io::Error::other(format!("systemd: {error}")))
     }
 
-    fn make_files(&self, group: &str, limits: &Limits) -> io::Result<()> {
+    fn make_files(&self, group: &str, limits: &CgroupLimits) -> io::Result<()> {
         for path in self.paths(group) {
             fs::create_dir_all(&path)?;
         }
         match self.version {
-            Version::V1 => self.write_v1(group, limits),
-            Version::V2 => self.write_v2(group, limits),
+            CgroupVersion::V1 => self.write_v1(group, limits),
+            CgroupVersion::V2 => self.write_v2(group, limits),
         }
     }
 
-    fn write_v1(&self, group: &str, limits: &Limits) -> io::Result<()> {
+    fn write_v1(&self, group: &str, limits: &CgroupLimits) -> io::Result<()> {
         let below = group.trim_start_matches('/');
         for (controller, file, value) in files::v1(limits) {
             let path = self.root.join(controller).join(below).join(file);
@@ -270,7 +273,7 @@ impl Cgroups {
         Ok(())
     }
 
-    fn write_v2(&self, group: &str, limits: &Limits) -> io::Result<()> {
+    fn write_v2(&self, group: &str, limits: &CgroupLimits) -> io::Result<()> {
         // A controller works in a group only if every group above enables it.
         let mut path = self.root.clone();
         for part in group.trim_start_matches('/').split('/') {
@@ -291,11 +294,11 @@ impl Cgroups {
 }
 
 /// The limits of the whole pod.
-fn pod_limits(pod: &Pod) -> Limits {
+fn pod_limits(pod: &Pod) -> CgroupLimits {
     let spec = pod.pod_spec();
     match pod.qos_class() {
-        QosClass::BestEffort => Limits { cpu_shares: Some(resources::cpu_shares(0)), ..Limits::default() },
-        _ => Limits {
+        QosClass::BestEffort => CgroupLimits { cpu_shares: Some(resources::cpu_shares(0)), ..CgroupLimits::default() },
+        _ => CgroupLimits {
             cpu_shares: Some(resources::cpu_shares(resources::pod_request_milli(spec, "cpu"))),
             cpu_quota: resources::pod_limit_milli(spec, "cpu").map(resources::cpu_quota),
             memory: resources::pod_limit_milli(spec, "memory").map(|m| m / 1000),
@@ -326,12 +329,12 @@ mod tests {
         let pod: Pod = serde_json::from_value(serde_json::json!({"metadata": {"uid": "a-b"},
             "spec": {"containers": [{"name": "c"}]}}))
         .expect("a pod");
-        assert_eq!(Cgroups::detect(false).pod_parent(&pod), "/kubepods/besteffort/poda-b");
-        let systemd = Cgroups::detect(true);
+        assert_eq!(CgroupManager::detect(false).pod_parent(&pod), "/kubepods/besteffort/poda-b");
+        let systemd = CgroupManager::detect(true);
         assert_eq!(systemd.pod_parent(&pod), "kubepods-besteffort-poda_b.slice");
         let directory = "kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-poda_b.slice";
         assert_eq!(
-            Cgroups { version: Version::V2, ..systemd.clone() }.pod_directories(&pod),
+            CgroupManager { version: CgroupVersion::V2, ..systemd.clone() }.pod_directories(&pod),
             [Path::new(ROOT).join(directory)]
         );
         assert_eq!(systemd.class_group(QosClass::Guaranteed), "kubepods.slice");
@@ -342,7 +345,8 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let groups = ["cpu", "freezer", "systemd"].map(|name| root.path().join(name).join("kubepods/burstable/podu"));
         groups.iter().for_each(|group| fs::create_dir_all(group.join("container")).expect("folders"));
-        Cgroups { root: root.path().to_owned(), version: Version::V1, ..Cgroups::detect(false) }.remove_orphan("u");
+        CgroupManager { root: root.path().to_owned(), version: CgroupVersion::V1, ..CgroupManager::detect(false) }
+            .remove_orphan("u");
         assert!(groups.iter().all(|group| !group.exists()));
     }
 }

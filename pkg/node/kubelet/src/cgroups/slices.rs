@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use zbus::{Connection, DynamicType, Variant};
 
 use super::files::cpu_weight;
-use super::{Limits, Version};
+use super::{CgroupLimits, CgroupVersion};
 use crate::bus::{self, SYSTEMD};
 
 /// systemd stores quotas in whole percents of a CPU.
@@ -17,30 +17,30 @@ const PERCENT_MICROS: u64 = 10_000;
 type Properties<'a> = Vec<(&'static str, Variant<'a>)>;
 
 #[derive(Debug)]
-pub struct Slices {
-    version: Version,
+pub struct SystemdSlices {
+    version: CgroupVersion,
     bus: Mutex<Option<Connection>>,
 }
 
 /// The right to change slices. Changes take turns, so the last one decides.
-pub struct Turn<'a> {
-    version: Version,
+pub struct SliceUpdateGuard<'a> {
+    version: CgroupVersion,
     bus: MutexGuard<'a, Option<Connection>>,
 }
 
-impl Slices {
-    pub fn new(version: Version) -> Self {
+impl SystemdSlices {
+    pub fn new(version: CgroupVersion) -> Self {
         Self { version, bus: Mutex::new(None) }
     }
 
-    pub async fn turn(&self) -> Turn<'_> {
-        Turn { version: self.version, bus: self.bus.lock().await }
+    pub async fn turn(&self) -> SliceUpdateGuard<'_> {
+        SliceUpdateGuard { version: self.version, bus: self.bus.lock().await }
     }
 }
 
-impl Turn<'_> {
+impl SliceUpdateGuard<'_> {
     /// Creates or updates a slice with these limits.
-    pub async fn set(mut self, slice: &str, limits: &Limits) -> zbus::Result<()> {
+    pub async fn set(mut self, slice: &str, limits: &CgroupLimits) -> zbus::Result<()> {
         let description = format!("Coracle pods: {}", slice.trim_end_matches(".slice"));
         // With the default dependencies systemd would stop the slice at shutdown before Coracle has stopped the pods.
         let mut all = vec![("Description", Variant::from(description)), ("DefaultDependencies", Variant::Bool(false))];
@@ -76,11 +76,11 @@ impl Turn<'_> {
 }
 
 /// The limits as properties of a systemd unit.
-fn properties(version: Version, limits: &Limits) -> Properties<'static> {
+fn properties(version: CgroupVersion, limits: &CgroupLimits) -> Properties<'static> {
     let number = |value: i64| Variant::U64(u64::try_from(value).unwrap_or(0));
     let (cpu, memory) = match version {
-        Version::V1 => (limits.cpu_shares.map(|v| ("CPUShares", number(v))), "MemoryLimit"),
-        Version::V2 => (limits.cpu_shares.map(|v| ("CPUWeight", number(cpu_weight(v)))), "MemoryMax"),
+        CgroupVersion::V1 => (limits.cpu_shares.map(|v| ("CPUShares", number(v))), "MemoryLimit"),
+        CgroupVersion::V2 => (limits.cpu_shares.map(|v| ("CPUWeight", number(cpu_weight(v)))), "MemoryMax"),
     };
     let mut all = vec![
         ("CPUAccounting", Variant::Bool(true)),
@@ -104,21 +104,29 @@ mod tests {
 
     #[test]
     fn limits_in_the_words_of_systemd() {
-        let limits =
-            Limits { cpu_shares: Some(1024), cpu_quota: Some((12_345, 100_000)), memory: Some(1 << 20), pids: Some(9) };
+        let limits = CgroupLimits {
+            cpu_shares: Some(1024),
+            cpu_quota: Some((12_345, 100_000)),
+            memory: Some(1 << 20),
+            pids: Some(9),
+        };
         let of = |version| properties(version, &limits).split_off(3);
         let common = [
             // 12.3 % of a CPU
             ("CPUQuotaPerSecUSec", Variant::U64(130_000)),
             ("CPUQuotaPeriodUSec", Variant::U64(100_000)),
         ];
-        let v2 = of(Version::V2);
+        let v2 = of(CgroupVersion::V2);
         assert_eq!(v2[0], ("CPUWeight", Variant::U64(39)));
         assert_eq!(v2[1..3], common);
         assert_eq!(v2[3..], [("MemoryMax", Variant::U64(1 << 20)), ("TasksMax", Variant::U64(9))]);
-        let v1 = of(Version::V1);
+        let v1 = of(CgroupVersion::V1);
         assert_eq!(v1[0], ("CPUShares", Variant::U64(1024)));
         assert_eq!(v1[3], ("MemoryLimit", Variant::U64(1 << 20)));
-        assert_eq!(properties(Version::V2, &Limits::default()).len(), 3, "what is not limited stays as it is");
+        assert_eq!(
+            properties(CgroupVersion::V2, &CgroupLimits::default()).len(),
+            3,
+            "what is not limited stays as it is"
+        );
     }
 }

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use kubelet_base::cpu_set::CpuSet;
 
 /// The CPUs of each socket, and the threads of each core.
-pub struct Topology {
+pub struct CpuTopology {
     sockets: BTreeSet<CpuSet>,
     cores: BTreeSet<CpuSet>,
 }
 
-impl Topology {
+impl CpuTopology {
     pub fn read() -> Self {
         let online = CpuSet::online();
         let groups = |file: &str| {
@@ -54,9 +54,9 @@ pub(super) mod tests {
     use super::*;
 
     /// Two sockets with two cores of two threads each.
-    pub fn two_sockets() -> Topology {
+    pub fn two_sockets() -> CpuTopology {
         let sets = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a set")).collect();
-        Topology { sockets: sets(&["0-1,4-5", "2-3,6-7"]), cores: sets(&["0,4", "1,5", "2,6", "3,7"]) }
+        CpuTopology { sockets: sets(&["0-1,4-5", "2-3,6-7"]), cores: sets(&["0,4", "1,5", "2,6", "3,7"]) }
     }
 
     #[test]

@@ -27,17 +27,17 @@ const REST: u32 = 20;
 
 /// Measures in the background, one round at a time.
 #[derive(Default)]
-pub struct Watch {
+pub struct DiskUsageMonitor {
     round: Option<AbortOnDropHandle<()>>,
 }
 
-impl Watch {
+impl DiskUsageMonitor {
     /// Starts a round, unless one is running or no pod has limits.
     pub fn look(&mut self, kubelet: &Arc<Kubelet>) {
         if self.round.as_ref().is_some_and(|round| !round.is_finished()) {
             return;
         }
-        let limited = |pod: &Arc<Pod>| !pod.is_deleting() && super::may_go(pod) && Limits::of(pod).is_some();
+        let limited = |pod: &Arc<Pod>| !pod.is_deleting() && super::may_go(pod) && StorageLimits::of(pod).is_some();
         let pods: Vec<Arc<Pod>> = kubelet.active_pods("").into_iter().filter(limited).collect();
         self.round = (!pods.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(round(kubelet.clone(), pods))));
     }
@@ -48,11 +48,11 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
     let mut layers = layers(&kubelet).await;
     let one_disk = has_one_disk(&kubelet).await;
     for pod in pods {
-        let Some(limits) = Limits::of(&pod) else { continue };
+        let Some(limits) = StorageLimits::of(&pod) else { continue };
         let directories = kubelet.directories().clone();
         let measured = pod.clone();
         let layers = layers.remove(pod.uid()).unwrap_or_default();
-        let measure = move || limits.exceeded(&Usage::measure(&directories, &measured, &limits, layers), one_disk);
+        let measure = move || limits.exceeded(&DiskUsage::measure(&directories, &measured, &limits, layers), one_disk);
         if let Ok(Some(message)) = tokio::task::spawn_blocking(measure).await {
             super::evict(&kubelet, &pod, PodFailure::new(super::EVICTED, message), GRACE);
         }
@@ -84,14 +84,14 @@ async fn has_one_disk(kubelet: &Arc<Kubelet>) -> bool {
 
 /// The limits of a pod, as quantities from its spec, which the messages quote.
 #[derive(Clone, Debug, PartialEq)]
-struct Limits {
+struct StorageLimits {
     /// By emptyDir volume.
     volumes: BTreeMap<String, Quantity>,
     containers: BTreeMap<String, Quantity>,
     pod: Option<Quantity>,
 }
 
-impl Limits {
+impl StorageLimits {
     /// `None` for a pod without limits.
     fn of(pod: &Pod) -> Option<Self> {
         let positive = |quantity: &Quantity| resources::whole(quantity) > 0;
@@ -109,7 +109,7 @@ impl Limits {
     }
 
     /// Upstream's message about the first exceeded limit.
-    fn exceeded(&self, used: &Usage, one_disk: bool) -> Option<String> {
+    fn exceeded(&self, used: &DiskUsage, one_disk: bool) -> Option<String> {
         let above = |used: u64, limit: &Quantity| i64::try_from(used).unwrap_or(i64::MAX) > resources::whole(limit);
         let show = resources::canonical;
         let volume =
@@ -137,15 +137,15 @@ fn is_on_disk(volume: &Volume) -> bool {
 
 /// Disk usage in bytes.
 #[derive(Clone, Debug, Default)]
-struct Usage {
+struct DiskUsage {
     volumes: BTreeMap<String, u64>,
     logs: BTreeMap<String, u64>,
     layers: BTreeMap<String, u64>,
 }
 
-impl Usage {
+impl DiskUsage {
     /// Items without a limit of their own are measured only if they count towards the pod's total.
-    fn measure(directories: &Directories, pod: &Pod, limits: &Limits, layers: BTreeMap<String, u64>) -> Self {
+    fn measure(directories: &Directories, pod: &Pod, limits: &StorageLimits, layers: BTreeMap<String, u64>) -> Self {
         let whole = limits.pod.is_some();
         let counts = |v: &&Volume| {
             let of_the_api = v.config_map.is_some() || v.downward_api.is_some();
@@ -207,10 +207,10 @@ mod tests {
 
     #[test]
     fn each_limit_has_its_text() {
-        let limits = Limits::of(&pod()).expect("limits");
+        let limits = StorageLimits::of(&pod()).expect("limits");
         let usage = |volumes: &[(&str, u64)], logs: &[(&str, u64)], layers: &[(&str, u64)]| {
             let mib = |list: &[(&str, u64)]| list.iter().map(|(name, size)| ((*name).to_owned(), size << 20)).collect();
-            Usage { volumes: mib(volumes), logs: mib(logs), layers: mib(layers) }
+            DiskUsage { volumes: mib(volumes), logs: mib(logs), layers: mib(layers) }
         };
         let whole = "Pod ephemeral local storage usage exceeds the total limit of containers 8Mi. ";
         let cases = [
@@ -234,7 +234,7 @@ mod tests {
             assert_eq!(limits.exceeded(&used, one_disk).as_deref(), expected, "{used:?}");
         }
         let free = json!({"spec": {"containers": [{"name": "a"}], "volumes": [{"name": "v", "emptyDir": {}}]}});
-        assert_eq!(Limits::of(&serde_json::from_value(free).expect("a pod")), None);
+        assert_eq!(StorageLimits::of(&serde_json::from_value(free).expect("a pod")), None);
     }
 
     #[test]
@@ -247,8 +247,8 @@ mod tests {
         std::fs::write(small.join("below/file"), vec![1; 2 << 20]).expect("written");
         std::fs::hard_link(small.join("below/file"), small.join("again")).expect("linked");
         std::os::unix::fs::symlink("/usr", small.join("usr")).expect("linked");
-        let limits = Limits::of(&pod).expect("limits");
-        let used = Usage::measure(&directories, &pod, &limits, BTreeMap::new());
+        let limits = StorageLimits::of(&pod).expect("limits");
+        let used = DiskUsage::measure(&directories, &pod, &limits, BTreeMap::new());
         assert!((2 << 20..3 << 20).contains(&used.total()), "{used:?}");
     }
 }

@@ -15,7 +15,7 @@ use super::{parse, rotate};
 
 /// The request's options.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct LogOptions {
     pub follow: bool,
     pub tail_lines: Option<usize>,
     pub since: Option<Timestamp>,
@@ -34,7 +34,7 @@ const LAST_LINES: Duration = Duration::from_millis(200);
 /// Sends the log in chunks until its end or, with `follow`, until `ended` reports the container's exit.
 pub async fn stream(
     path: PathBuf,
-    options: Options,
+    options: LogOptions,
     mut ended: watch::Receiver<bool>,
     out: mpsc::Sender<Result<Bytes, io::Error>>,
 ) {
@@ -45,13 +45,13 @@ pub async fn stream(
 
 async fn stream_inner(
     path: &Path,
-    options: &Options,
+    options: &LogOptions,
     ended: &mut watch::Receiver<bool>,
     out: &mpsc::Sender<Result<Bytes, io::Error>>,
 ) -> io::Result<()> {
-    let mut writer = Writer { options, left: options.limit_bytes, out };
+    let mut writer = LogWriter { options, left: options.limit_bytes, out };
     let watcher = if options.follow { Some(watcher(path)?) } else { None };
-    let mut part = Part::open(path, options.tail_lines)?;
+    let mut part = LogFileExtent::open(path, options.tail_lines)?;
     // The rotated parts come first, unless only the last lines are requested.
     if options.tail_lines.is_none() {
         for part in rotate::parts(path) {
@@ -93,14 +93,14 @@ fn open(path: &Path) -> io::Result<fs::File> {
 }
 
 /// The log at the time of the request. Only followers read what the container writes later.
-struct Part {
+struct LogFileExtent {
     /// Positioned at the first requested line.
     file: fs::File,
     /// The length at the time of the request.
     length: u64,
 }
 
-impl Part {
+impl LogFileExtent {
     fn open(path: &Path, tail_lines: Option<usize>) -> io::Result<Self> {
         let mut file = open(path)?;
         let end = file.metadata()?.len();
@@ -123,7 +123,7 @@ fn moved(file: &fs::File, path: &Path) -> bool {
 }
 
 /// Reads to the end of the file and sends complete lines. Returns false when the client needs no more.
-async fn read_on(file: &mut impl io::Read, pending: &mut Vec<u8>, writer: &mut Writer<'_>) -> io::Result<bool> {
+async fn read_on(file: &mut impl io::Read, pending: &mut Vec<u8>, writer: &mut LogWriter<'_>) -> io::Result<bool> {
     let mut chunk = vec![0u8; CHUNK];
     loop {
         let count = file.read(&mut chunk)?;
@@ -139,13 +139,13 @@ async fn read_on(file: &mut impl io::Read, pending: &mut Vec<u8>, writer: &mut W
     }
 }
 
-struct Writer<'a> {
-    options: &'a Options,
+struct LogWriter<'a> {
+    options: &'a LogOptions,
     left: Option<u64>,
     out: &'a mpsc::Sender<Result<Bytes, io::Error>>,
 }
 
-impl Writer<'_> {
+impl LogWriter<'_> {
     async fn whole_part(&mut self, path: &Path) -> io::Result<bool> {
         let file = fs::File::open(path)?;
         let mut text = Vec::new();
@@ -233,7 +233,7 @@ mod tests {
         (0..lines).map(|n| format!("2026-01-01T00:00:{n:02}.000000000Z stdout F line{n}\n")).collect()
     }
 
-    async fn read(path: &Path, options: Options) -> String {
+    async fn read(path: &Path, options: LogOptions) -> String {
         let (sender, mut receiver) = mpsc::channel(QUEUE);
         let (_ended, watch) = watch::channel(true);
         let task = tokio::spawn(stream(path.to_owned(), options, watch, sender));
@@ -250,19 +250,20 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("0.log");
         fs::write(&path, log(5)).expect("written");
-        fs::write(directory.path().join("0.log.20250101-000000"), "2025-01-01T00:00:00Z stderr F old\n").expect("written");
-        let base = Options::default();
+        fs::write(directory.path().join("0.log.20250101-000000"), "2025-01-01T00:00:00Z stderr F old\n")
+            .expect("written");
+        let base = LogOptions::default();
         assert_eq!(read(&path, base.clone()).await, "old\nline0\nline1\nline2\nline3\nline4\n");
-        assert_eq!(read(&path, Options { tail_lines: Some(2), ..base.clone() }).await, "line3\nline4\n");
-        assert_eq!(read(&path, Options { tail_lines: Some(0), ..base.clone() }).await, "");
+        assert_eq!(read(&path, LogOptions { tail_lines: Some(2), ..base.clone() }).await, "line3\nline4\n");
+        assert_eq!(read(&path, LogOptions { tail_lines: Some(0), ..base.clone() }).await, "");
         assert_eq!(
-            read(&path, Options { tail_lines: Some(9), limit_bytes: Some(8), ..base.clone() }).await,
+            read(&path, LogOptions { tail_lines: Some(9), limit_bytes: Some(8), ..base.clone() }).await,
             "line0\nli"
         );
         let since = "2026-01-01T00:00:04Z".parse().ok();
-        let since = Options { since, timestamps: true, ..base.clone() };
+        let since = LogOptions { since, timestamps: true, ..base.clone() };
         assert_eq!(read(&path, since).await, "2026-01-01T00:00:04.000000000Z line4\n");
-        assert_eq!(read(&path, Options { only_stderr: Some(true), ..base }).await, "old\n");
+        assert_eq!(read(&path, LogOptions { only_stderr: Some(true), ..base }).await, "old\n");
     }
 
     #[tokio::test]
@@ -275,12 +276,12 @@ mod tests {
         for (tail_lines, want) in
             [(Some(1), "line2\n"), (Some(2), "line1\nline2\n"), (Some(9), "line0\nline1\nline2\n"), (Some(0), "")]
         {
-            let mut part = Part::open(&path, tail_lines).expect("opened");
+            let mut part = LogFileExtent::open(&path, tail_lines).expect("opened");
             let before = fs::metadata(&path).expect("there").len();
             grows.write_all(b"2026-01-01T00:01:00Z stdout F more\n").expect("written");
             let (out, mut receiver) = mpsc::channel(QUEUE);
-            let options = Options { tail_lines, ..Options::default() };
-            let mut writer = Writer { options: &options, left: None, out: &out };
+            let options = LogOptions { tail_lines, ..LogOptions::default() };
+            let mut writer = LogWriter { options: &options, left: None, out: &out };
             read_on(&mut part.until_now(), &mut Vec::new(), &mut writer).await.expect("read");
             drop(out);
             let mut text = Vec::new();
@@ -291,7 +292,7 @@ mod tests {
             grows.set_len(before).expect("cut");
         }
         grows.write_all(b"2026-01-01T00:01:00Z stdout F half a li").expect("written");
-        let last = Options { tail_lines: Some(1), ..Options::default() };
+        let last = LogOptions { tail_lines: Some(1), ..LogOptions::default() };
         assert_eq!(read(&path, last).await, "line2\n", "a line that is not whole yet does not count");
     }
 
@@ -303,7 +304,7 @@ mod tests {
         fs::write(&path, log(1)).expect("written");
         let (sender, mut receiver) = mpsc::channel(QUEUE);
         let (ended, watch) = watch::channel(false);
-        let options = Options { follow: true, ..Options::default() };
+        let options = LogOptions { follow: true, ..LogOptions::default() };
         let task = tokio::spawn(stream(path.clone(), options, watch, sender));
         let mut next = async || {
             let piece = tokio::time::timeout(Duration::from_secs(5), receiver.recv()).await.expect("in time");

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 
 /// A parsed line, without its newline.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Line<'a> {
+pub struct LogLine<'a> {
     pub time: &'a str,
     pub stderr: bool,
     /// The runtime split a long line here; the next line continues it.
@@ -12,14 +12,14 @@ pub struct Line<'a> {
     pub text: &'a [u8],
 }
 
-impl Line<'_> {
+impl LogLine<'_> {
     pub fn timestamp(&self) -> Option<Timestamp> {
         self.time.parse().ok()
     }
 }
 
 /// `2016-10-06T00:17:09.669794202Z stdout F text`
-pub fn line(raw: &[u8]) -> Option<Line<'_>> {
+pub fn line(raw: &[u8]) -> Option<LogLine<'_>> {
     let raw = raw.strip_suffix(b"\n").unwrap_or(raw);
     let mut parts = raw.splitn(4, |b| *b == b' ');
     let time = std::str::from_utf8(parts.next()?).ok()?;
@@ -32,7 +32,7 @@ pub fn line(raw: &[u8]) -> Option<Line<'_>> {
     let text = parts.next().unwrap_or_default();
     // Further tags are reserved for future versions.
     let partial = tag.split(|b| *b == b':').next() == Some(b"P");
-    Some(Line { time, stderr, partial, text })
+    Some(LogLine { time, stderr, partial, text })
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 /// The resources in the server's copy of the node.
 #[derive(Default)]
-pub struct Advertised {
+pub struct AdvertisedResources {
     capacity: BTreeMap<String, Quantity>,
     allocatable: BTreeMap<String, Quantity>,
 }
 
-impl Advertised {
+impl AdvertisedResources {
     pub fn of(node: &Node) -> Self {
         let Some(status) = &node.status else { return Self::default() };
         Self {
@@ -46,7 +46,7 @@ mod tests {
             "allocatable": {"cpu": "1", "a.io/gone": "4", "a.io/same": "1", "a.io/grown": "2", "a.io/gpu": "1"},
         });
         let own = from_value(json!({"capacity": {"cpu": "2", "a.io/gpu": "2"}})).unwrap();
-        let corrections = Advertised::of(&from_value(json!({"status": status})).unwrap()).corrections(&own);
+        let corrections = AdvertisedResources::of(&from_value(json!({"status": status})).unwrap()).corrections(&own);
         assert_eq!(json!(corrections), json!({"a.io/new": "4", "a.io/gone": null, "a.io/grown": "3"}));
     }
 }

@@ -89,7 +89,7 @@ async fn set_owner(client: &client::Client, leases: &Api<Lease>, node: &str) -> 
 
 #[cfg(test)]
 mod tests {
-    use client::{Informers, Scope};
+    use client::{Informers, WatchScope};
     use component_base::Shutdown;
     use failover::suspicion::TAINT;
 
@@ -118,7 +118,7 @@ mod tests {
         let suspected = Arc::new(Notify::new());
         tokio::spawn(run(client.clone(), "n".into(), Timings::default(), Arc::default(), suspected.clone()));
         let first = seen.recv().await.unwrap();
-        let node = Informers::new(client, Shutdown::new()).get::<Node>(Scope::object("", "n"));
+        let node = Informers::new(client, Shutdown::new()).get::<Node>(WatchScope::object("", "n"));
         let _following = follow_suspicion(&node, suspected);
         assert_eq!(seen.recv().await, Some(first));
         assert!(seen.recv().await.unwrap() > first);

@@ -39,7 +39,7 @@ pub async fn run(client: &client::Client, kubelet: &Arc<Kubelet>) {
 async fn register(client: &client::Client, kubelet: &Arc<Kubelet>) -> Result<(), kube::Error> {
     let nodes: Api<Node> = Api::all(client.clone());
     let config = &kubelet.config;
-    let status = status::compute(kubelet, &status::Known::default()).await;
+    let status = status::compute(kubelet, &status::ReportedConditions::default()).await;
     let node = json!({
         "apiVersion": "v1",
         "kind": "Node",

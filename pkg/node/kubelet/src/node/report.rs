@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::advertised::Advertised;
-use super::status::{Known, compute};
+use super::advertised::AdvertisedResources;
+use super::status::{ReportedConditions, compute};
 use crate::kubelet::Kubelet;
 
 /// The interval until the node is ready, since everything waits for that.
@@ -28,29 +28,29 @@ const ECHO: Duration = Duration::from_secs(1);
 const OWNED: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
 /// The kubelet's part of the last status, as it was computed and in the form in which the server stored it.
-struct Written {
+struct WrittenNodeStatus {
     computed: api::NodeStatus,
     stored: api::NodeStatus,
     at: Instant,
 }
 
-struct Reporter {
+struct NodeStatusReporter {
     nodes: Api<api::Node>,
     kubelet: Arc<Kubelet>,
-    known: Known,
+    known: ReportedConditions,
     /// The resources that the server's copy had when it was last seen.
-    resources: Advertised,
+    resources: AdvertisedResources,
     /// `None` if the server may have something else.
-    written: Option<Written>,
+    written: Option<WrittenNodeStatus>,
 }
 
 /// Computes and sends the status until dropped. `doubt` is notified if the server's copy may have changed unseen.
 pub async fn run(client: client::Client, kubelet: Arc<Kubelet>, doubt: &Notify) {
-    let mut reporter = Reporter {
+    let mut reporter = NodeStatusReporter {
         nodes: Api::all(client.clone()),
         kubelet: kubelet.clone(),
-        known: Known::default(),
-        resources: Advertised::default(),
+        known: ReportedConditions::default(),
+        resources: AdvertisedResources::default(),
         written: None,
     };
     kubelet.events.node(Normal, "Starting", "Starting kubelet.");
@@ -89,12 +89,12 @@ pub async fn run(client: client::Client, kubelet: Arc<Kubelet>, doubt: &Notify) 
     }
 }
 
-impl Reporter {
+impl NodeStatusReporter {
     async fn report(&mut self) -> kube::Result<()> {
         let config = &self.kubelet.config;
         if self.written.is_none() {
             let node = in_time(self.nodes.get(&config.node_name)).await?;
-            self.resources = Advertised::of(&node);
+            self.resources = AdvertisedResources::of(&node);
             self.known.conditions = node.status.and_then(|status| status.conditions).unwrap_or_default();
         }
         let mut status = compute(&self.kubelet, &self.known).await;
@@ -114,8 +114,8 @@ impl Reporter {
         }
         let patch = Patch::Strategic(json!({"status": tree}));
         let node = in_time(self.nodes.patch_status(&config.node_name, &PatchParams::default(), &patch)).await?;
-        self.resources = Advertised::of(&node);
-        self.written = Some(Written { computed, stored: own_part(node.status.as_ref()), at: Instant::now() });
+        self.resources = AdvertisedResources::of(&node);
+        self.written = Some(WrittenNodeStatus { computed, stored: own_part(node.status.as_ref()), at: Instant::now() });
         let before = std::mem::replace(&mut self.known.conditions, status.conditions.unwrap_or_default());
         self.announce(ready(&before));
         Ok(())

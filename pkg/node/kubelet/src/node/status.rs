@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kubelet_base::machine::Resources;
+use kubelet_base::machine::NodeResources;
 use kubelet_base::names::NODE_IMAGES_MAX;
 
 use crate::eviction;
@@ -16,12 +16,12 @@ use crate::shutdown;
 
 /// The last reported conditions, for their transition times.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct ReportedConditions {
     pub conditions: Vec<api::NodeCondition>,
 }
 
 /// The complete current status.
-pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
+pub async fn compute(kubelet: &Arc<Kubelet>, known: &ReportedConditions) -> api::NodeStatus {
     let config = &kubelet.config;
     let machine = &kubelet.machine;
     // All at once, so that a runtime that hangs costs one timeout.
@@ -75,7 +75,7 @@ pub async fn compute(kubelet: &Arc<Kubelet>, known: &Known) -> api::NodeStatus {
 
 /// `devices` selects the number of a resource's devices that counts.
 fn quantities(
-    amount: Resources,
+    amount: NodeResources,
     kubelet: &Kubelet,
     devices: fn((String, usize, usize)) -> (String, usize),
 ) -> std::collections::BTreeMap<String, Quantity> {
@@ -135,7 +135,7 @@ type Verdict = (&'static str, bool, &'static str, String);
 
 fn conditions(
     kubelet: &Kubelet,
-    known: &Known,
+    known: &ReportedConditions,
     runtime: Result<v1::StatusResponse, cri::Error>,
     shortages: &[&str],
 ) -> Vec<api::NodeCondition> {
@@ -174,7 +174,7 @@ fn conditions(
     verdicts.into_iter().map(|verdict| condition(verdict, known, now)).collect()
 }
 
-fn condition((kind, on, reason, message): Verdict, known: &Known, now: Timestamp) -> api::NodeCondition {
+fn condition((kind, on, reason, message): Verdict, known: &ReportedConditions, now: Timestamp) -> api::NodeCondition {
     let status = if on { "True" } else { "False" };
     let before = known.conditions.iter().find(|c| c.type_ == kind && c.status == status);
     api::NodeCondition {
@@ -226,7 +226,8 @@ mod tests {
         for (hangs, expected, takes) in [(true, "False", cri::fake::TIMEOUT), (false, "True", Default::default())] {
             bench.fake.set_hanging(hangs);
             let begun = tokio::time::Instant::now();
-            let conditions = compute(&bench.kubelet, &Known::default()).await.conditions.expect("conditions");
+            let conditions =
+                compute(&bench.kubelet, &ReportedConditions::default()).await.conditions.expect("conditions");
             let ready = conditions.iter().find(|condition| condition.type_ == "Ready").expect("Ready");
             assert_eq!((ready.status.as_str(), begun.elapsed().as_secs()), (expected, takes.as_secs()));
         }

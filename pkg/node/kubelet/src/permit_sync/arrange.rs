@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use client::Client;
 use client::EventType::{Normal, Warning};
-use failover::permit::{Means, Record, Refusal, State, VOTERS_MIN, protocol};
-use guard::{Answer, Order, Request};
+use failover::permit::{FencingMethod, PermitRecord, PermitRefusal, PermitState, VOTERS_MIN, protocol};
+use guard::{FencingOrder, GuardVerdict, Request};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
@@ -16,15 +16,15 @@ use kubelet_base::failures::within;
 use kubelet_base::pod::PodExt as _;
 
 use crate::kubelet::Kubelet;
-use crate::permits::{Entry, Error, Permits, consent};
+use crate::permits::{Entry, Error, PermitManager, consent};
 
 /// The pod's worker waits meanwhile.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
-impl Permits {
+impl PermitManager {
     /// Whether the observed record and the guard agree with the wish.
     pub fn is_arranged(&self, kubelet: &Kubelet, pod: &Pod, wish: &Option<Entry>) -> bool {
-        let record = kubelet.own_node().and_then(|node| Record::of(&node.metadata));
+        let record = kubelet.own_node().and_then(|node| PermitRecord::of(&node.metadata));
         let Some(record) = record.filter(|record| record.boot == kubelet.machine.boot_id) else { return false };
         let covered_for = self.status(pod.uid()).map(|status| status.record);
         let wants_permit = matches!(wish, Some(Ok(_)));
@@ -59,16 +59,16 @@ impl Permits {
     }
 
     /// Reads the record, and writes one for this boot if there is none.
-    async fn granted_record(&self, kubelet: &Kubelet, client: &Client) -> Result<(ObjectMeta, Record), Error> {
+    async fn granted_record(&self, kubelet: &Kubelet, client: &Client) -> Result<(ObjectMeta, PermitRecord), Error> {
         let nodes: Api<Node> = Api::all(client.clone());
         let node = within(REQUEST_LIMIT, nodes.get_metadata(&kubelet.config.node_name)).await?.metadata;
-        let found = Record::of(&node);
+        let found = PermitRecord::of(&node);
         let boot = &kubelet.machine.boot_id;
         let seconds = u32::try_from(self.settings.duration.as_secs()).unwrap_or(u32::MAX);
         let record = match found.clone() {
-            Some(record) if record.state != State::Granted => return Err(Error::NoPermit),
-            Some(record) if record.boot == *boot => Record { seconds: seconds.max(record.seconds), ..record },
-            _ => Record::new(format!("{:016x}", rand::random::<u64>()), boot.clone(), seconds),
+            Some(record) if record.state != PermitState::Granted => return Err(Error::NoPermit),
+            Some(record) if record.boot == *boot => PermitRecord { seconds: seconds.max(record.seconds), ..record },
+            _ => PermitRecord::new(format!("{:016x}", rand::random::<u64>()), boot.clone(), seconds),
         };
         if found.as_ref() == Some(&record) {
             return Ok((node, record));
@@ -81,14 +81,14 @@ impl Permits {
         kubelet: &Kubelet,
         client: &Client,
         pod: &Pod,
-        record: &Record,
-        means: Means,
+        record: &PermitRecord,
+        means: FencingMethod,
     ) -> Result<Entry, Error> {
         // A permit stays while a server is replaced.
         if !record.pods.contains_key(pod.uid()) {
             match within(REQUEST_LIMIT, (self.settings.count_voters)(client.clone())).await? {
-                None => return Ok(Err(Refusal::OldServer)),
-                Some(voters) if voters < VOTERS_MIN => return Ok(Err(Refusal::FewVoters(voters))),
+                None => return Ok(Err(PermitRefusal::OldServer)),
+                Some(voters) if voters < VOTERS_MIN => return Ok(Err(PermitRefusal::FewVoters(voters))),
                 Some(_) => {}
             }
         }
@@ -99,7 +99,7 @@ impl Permits {
         }
         self.save_guard_settings(&kubelet.config.node_name)?;
         self.is_needed.cancel();
-        let order = Order {
+        let order = FencingOrder {
             name: pod.describe(),
             record: record.id.clone(),
             means,
@@ -109,26 +109,30 @@ impl Permits {
             devices: kubelet.directories().devices(pod.uid()),
         };
         match self.guard.ask(Request::Cover(pod.uid().to_owned(), order)).await? {
-            Answer::Refused(refusal) => Ok(Err(refusal)),
+            GuardVerdict::Refused(refusal) => Ok(Err(refusal)),
             answer => consent(answer).map(|()| Ok(means)),
         }
     }
 }
 
 /// Sets or removes the record, unless the Node has changed since it was read. Returns the Node's new metadata.
-pub(super) async fn write(client: &Client, node: &ObjectMeta, record: Option<&Record>) -> kube::Result<ObjectMeta> {
+pub(super) async fn write(
+    client: &Client,
+    node: &ObjectMeta,
+    record: Option<&PermitRecord>,
+) -> kube::Result<ObjectMeta> {
     let nodes: Api<Node> = Api::all(client.clone());
-    let patch = Patch::Merge(Record::patch(record, node));
+    let patch = Patch::Merge(PermitRecord::patch(record, node));
     let name = node.name.as_deref().unwrap_or_default();
     Ok(within(REQUEST_LIMIT, nodes.patch(name, &PatchParams::default(), &patch)).await?.metadata)
 }
 
-fn tell(kubelet: &Kubelet, pod: &Pod, record: &Record, entry: Option<&Entry>) {
+fn tell(kubelet: &Kubelet, pod: &Pod, record: &PermitRecord, entry: Option<&Entry>) {
     match entry {
         Some(Ok(means)) => {
             let backstop = match means {
-                Means::Network => "",
-                Means::Watchdog => ", and the watchdog resets the machine if that fails",
+                FencingMethod::Network => "",
+                FencingMethod::Watchdog => ", and the watchdog resets the machine if that fails",
             };
             let text = format!(
                 "The pod has a permit: its node stops it after {} s without a quorum of the servers{backstop}. It moves \
@@ -138,7 +142,7 @@ fn tell(kubelet: &Kubelet, pod: &Pod, record: &Record, entry: Option<&Entry>) {
             );
             kubelet.events.pod(pod, Normal, "PermitGranted", &text);
         }
-        Some(Err(refusal)) => kubelet.events.pod(pod, Warning, Refusal::REASON, &refusal.event()),
+        Some(Err(refusal)) => kubelet.events.pod(pod, Warning, PermitRefusal::REASON, &refusal.event()),
         None => {}
     }
 }

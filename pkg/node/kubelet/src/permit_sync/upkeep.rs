@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Change, Informer, Informers, Servers};
-use failover::permit::{self, Record, State};
+use client::{Informer, Informers, ObjectChange, ServerList};
+use failover::permit::{self, PermitRecord, PermitState};
 use guard::Request;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubelet_base::pod::PodExt as _;
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::arrange::write;
 use crate::kubelet::Kubelet;
-use crate::permits::{Error, Permits};
+use crate::permits::{Error, PermitManager};
 
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -29,8 +29,8 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     let _nodes = node.handle({
         let kubelet = kubelet.clone();
         let changed = changed.clone();
-        move |change: &Change<Node>| {
-            let state = |node: &Arc<Node>| (Record::of(&node.metadata), permit::is_disarmed(node));
+        move |change: &ObjectChange<Node>| {
+            let state = |node: &Arc<Node>| (PermitRecord::of(&node.metadata), permit::is_disarmed(node));
             if change.old.as_ref().map(state) != change.new.as_ref().map(state) {
                 kubelet.pods().iter().filter(|pod| permit::is_asked(pod)).for_each(|pod| kubelet.notify(pod.uid()));
                 changed.notify_one();
@@ -39,7 +39,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     });
     let _pods = pods.handle({
         let changed = changed.clone();
-        move |change: &Change<Pod>| {
+        move |change: &ObjectChange<Pod>| {
             if change.old.as_deref().is_some_and(permit::is_asked) {
                 changed.notify_one();
             }
@@ -54,10 +54,10 @@ pub async fn run(kubelet: Arc<Kubelet>) {
 }
 
 /// Gives the guard the current servers and CAs.
-async fn inform_guard(kubelet: &Kubelet, permits: &Permits, informers: &Informers) {
+async fn inform_guard(kubelet: &Kubelet, permits: &PermitManager, informers: &Informers) {
     permits.is_needed.cancelled().await;
     let access = &permits.settings.access;
-    let servers = Servers::new(&access.server, Some(permits.directory().servers()));
+    let servers = ServerList::new(&access.server, Some(permits.directory().servers()));
     let authorities = async {
         let mut changes = access.authorities.changes();
         loop {
@@ -72,7 +72,7 @@ async fn inform_guard(kubelet: &Kubelet, permits: &Permits, informers: &Informer
     let (Ok(()), ()) = tokio::join!(client::balanced::follow(servers, informers.clone()), authorities);
 }
 
-async fn wake_workers(kubelet: &Kubelet, permits: &Permits, changed: &Notify) {
+async fn wake_workers(kubelet: &Kubelet, permits: &PermitManager, changed: &Notify) {
     let mut pods = permits.guard.pods();
     let mut before = BTreeMap::new();
     loop {
@@ -87,7 +87,7 @@ async fn wake_workers(kubelet: &Kubelet, permits: &Permits, changed: &Notify) {
     }
 }
 
-async fn keep_tidy(kubelet: &Kubelet, permits: &Permits, pods: &Informer<Pod>, changed: &Notify) {
+async fn keep_tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<Pod>, changed: &Notify) {
     pods.synced().await;
     loop {
         match tidy(kubelet, permits, pods).await {
@@ -103,7 +103,7 @@ async fn keep_tidy(kubelet: &Kubelet, permits: &Permits, pods: &Informer<Pod>, c
 }
 
 /// Takes pods that have ended, or that were deleted while Coracle was away, from the guard and the record.
-async fn tidy(kubelet: &Kubelet, permits: &Permits, pods: &Informer<Pod>) -> Result<(), Error> {
+async fn tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<Pod>) -> Result<(), Error> {
     let _turn = permits.turn.lock().await;
     let bound = pods.store().list();
     let covered: Vec<String> = permits.guard.pods().borrow().keys().cloned().collect();
@@ -116,7 +116,9 @@ async fn tidy(kubelet: &Kubelet, permits: &Permits, pods: &Informer<Pod>) -> Res
         permits.guard.dismiss().await;
     }
     let (Some(client), Some(node)) = (&kubelet.config.client, kubelet.own_node()) else { return Ok(()) };
-    let Some(found) = Record::of(&node.metadata).filter(|record| record.state == State::Granted) else { return Ok(()) };
+    let Some(found) = PermitRecord::of(&node.metadata).filter(|record| record.state == PermitState::Granted) else {
+        return Ok(());
+    };
     let mut record = found.clone();
     record.retain(|uid| asking.contains(uid) || permits.status(uid).is_some());
     // A pod that is not listed yet needs the record for its first permit.

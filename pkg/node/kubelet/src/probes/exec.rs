@@ -6,7 +6,7 @@ use cri::RuntimeService;
 use k8s_openapi::api::core::v1::{Container, ExecAction};
 use kubelet_base::expansion::expand;
 
-use super::Attempt;
+use super::ProbeOutcome;
 
 /// The maximum length of the output in an Event.
 const OUTPUT_MAX: usize = 10 * 1024;
@@ -20,18 +20,18 @@ pub fn expanded(action: &ExecAction, container: &Container) -> Vec<String> {
     action.command.iter().flatten().map(|word| expand(word, literal)).collect()
 }
 
-pub async fn probe(runtime: &dyn RuntimeService, id: &str, command: Vec<String>, timeout: Duration) -> Attempt {
+pub async fn probe(runtime: &dyn RuntimeService, id: &str, command: Vec<String>, timeout: Duration) -> ProbeOutcome {
     let text = command.join(" ");
     match runtime.exec_sync(id, command, timeout).await {
-        Ok(output) if output.exit_code == 0 => Attempt::Success,
+        Ok(output) if output.exit_code == 0 => ProbeOutcome::Success,
         Ok(output) => {
             let all = [output.stdout, output.stderr].concat();
             let shown = all.get(..OUTPUT_MAX.min(all.len())).unwrap_or_default();
-            Attempt::Failure(String::from_utf8_lossy(shown).into_owned())
+            ProbeOutcome::Failure(String::from_utf8_lossy(shown).into_owned())
         }
         Err(error) if error.is_command_timeout() => {
-            Attempt::Failure(format!("command timed out: \"{text}\" timed out after {}s", timeout.as_secs()))
+            ProbeOutcome::Failure(format!("command timed out: \"{text}\" timed out after {}s", timeout.as_secs()))
         }
-        Err(error) => Attempt::Unknown(error.to_string()),
+        Err(error) => ProbeOutcome::Unknown(error.to_string()),
     }
 }

@@ -15,7 +15,7 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use url::{Position, Url};
 
-use super::{Attempt, UnknownPort, resolve_port};
+use super::{ProbeOutcome, UnknownPort, resolve_port};
 
 const BODY_MAX: usize = 10 * 1024;
 const HEADERS_MAX: usize = 1000;
@@ -25,7 +25,7 @@ const MOVED: [u16; 5] = [301, 302, 303, 307, 308];
 
 /// A GET request.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct ProbeRequest {
     pub tls: bool,
     pub host: String,
     pub port: u16,
@@ -33,7 +33,7 @@ pub struct Request {
     pub headers: Vec<(String, String)>,
 }
 
-pub struct Answer {
+pub struct ProbeResponse {
     status: u16,
     location: Option<String>,
     body: String,
@@ -74,7 +74,7 @@ enum RequestError {
     Http(#[from] hyper::Error),
 }
 
-impl Request {
+impl ProbeRequest {
     pub fn from_action(action: &HTTPGetAction, pod_ip: &str, ports: &[ContainerPort]) -> Result<Self, UnknownPort> {
         let port = resolve_port(&action.port, ports)?;
         let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(pod_ip);
@@ -129,19 +129,19 @@ fn without_origin(url: &str) -> &str {
     rest.find(['/', '?']).map_or("", |at| &rest[at..])
 }
 
-pub async fn probe(request: &Request, timeout: Duration) -> Attempt {
+pub async fn probe(request: &ProbeRequest, timeout: Duration) -> ProbeOutcome {
     match get(request, timeout).await {
-        Err(error) => Attempt::Failure(error.to_string()),
-        Ok(answer) if (200..300).contains(&answer.status) => Attempt::Success,
+        Err(error) => ProbeOutcome::Failure(error.to_string()),
+        Ok(answer) if (200..300).contains(&answer.status) => ProbeOutcome::Success,
         Ok(answer) if (300..400).contains(&answer.status) => {
-            Attempt::Warning(format!("Probe terminated redirects, Response body: {}", answer.body))
+            ProbeOutcome::Warning(format!("Probe terminated redirects, Response body: {}", answer.body))
         }
-        Ok(answer) => Attempt::Failure(format!("HTTP probe failed with statuscode: {}", answer.status)),
+        Ok(answer) => ProbeOutcome::Failure(format!("HTTP probe failed with statuscode: {}", answer.status)),
     }
 }
 
 /// Sends the request and reads the beginning of the response. Follows redirects to the same host.
-pub async fn get(request: &Request, timeout: Duration) -> Result<Answer, GetError> {
+pub async fn get(request: &ProbeRequest, timeout: Duration) -> Result<ProbeResponse, GetError> {
     let mut at = request.clone();
     let following = async {
         for _ in 0..REQUESTS_MAX {
@@ -158,7 +158,7 @@ pub async fn get(request: &Request, timeout: Duration) -> Result<Answer, GetErro
 }
 
 /// The next request after a redirect, unless it leads to another host.
-fn redirect(request: &Request, answer: &Answer) -> Option<Request> {
+fn redirect(request: &ProbeRequest, answer: &ProbeResponse) -> Option<ProbeRequest> {
     let location = answer.location.as_deref().filter(|_| MOVED.contains(&answer.status))?;
     let here = Url::parse(&request.url()).ok()?;
     let next = here.join(location).ok()?;
@@ -169,10 +169,10 @@ fn redirect(request: &Request, answer: &Answer) -> Option<Request> {
     };
     let path = next[Position::BeforePath..Position::AfterQuery].to_owned();
     let port = next.port_or_known_default()?;
-    (next.host() == here.host()).then(|| Request { tls, port, path, ..request.clone() })
+    (next.host() == here.host()).then(|| ProbeRequest { tls, port, path, ..request.clone() })
 }
 
-async fn get_once(request: &Request) -> Result<Answer, RequestError> {
+async fn get_once(request: &ProbeRequest) -> Result<ProbeResponse, RequestError> {
     let stream = TcpStream::connect((request.host.as_str(), request.port)).await;
     let stream = stream.map_err(|source| RequestError::Dial { address: request.authority(), source })?;
     if !request.tls {
@@ -184,7 +184,7 @@ async fn get_once(request: &Request) -> Result<Answer, RequestError> {
     exchange(stream, request).await
 }
 
-async fn exchange<S>(stream: S, request: &Request) -> Result<Answer, RequestError>
+async fn exchange<S>(stream: S, request: &ProbeRequest) -> Result<ProbeResponse, RequestError>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
 {
@@ -220,7 +220,7 @@ where
     let location = answer.headers().get(header::LOCATION).and_then(|l| l.to_str().ok()).map(str::to_owned);
     let body = beginning(answer.into_body()).await;
     drop(connection);
-    Ok(Answer { status, location, body })
+    Ok(ProbeResponse { status, location, body })
 }
 
 /// Reads the beginning of the body, so that the server can send it. A longer body is not an error.
@@ -287,12 +287,12 @@ mod tests {
         ];
         for (path, expected) in cases {
             let request =
-                Request { tls: false, host: "127.0.0.1".into(), port, path: path.into(), headers: Vec::new() };
+                ProbeRequest { tls: false, host: "127.0.0.1".into(), port, path: path.into(), headers: Vec::new() };
             let outcome = match probe(&request, Duration::from_secs(5)).await {
-                Attempt::Success => "success".to_owned(),
-                Attempt::Warning(text) => format!("warning: {text}"),
-                Attempt::Failure(text) => format!("failure: {text}"),
-                Attempt::Unknown(text) => format!("unknown: {text}"),
+                ProbeOutcome::Success => "success".to_owned(),
+                ProbeOutcome::Warning(text) => format!("warning: {text}"),
+                ProbeOutcome::Failure(text) => format!("failure: {text}"),
+                ProbeOutcome::Unknown(text) => format!("unknown: {text}"),
             };
             assert!(outcome.ends_with(expected), "{path}: {outcome}");
         }

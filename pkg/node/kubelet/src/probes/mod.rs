@@ -14,25 +14,25 @@ use client::EventType::Warning;
 use cri::RuntimeService;
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubelet_base::events::Events;
+use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::actions::{ProbeResults, Probed};
-use crate::runtime::{ContainerStatus, PodRuntimeStatus, State};
-use crate::status::manager::Statuses;
+use crate::actions::{LatestProbeResults, ProbeResults};
+use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus};
+use crate::status::manager::StatusManager;
 use crate::status::readiness;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum ProbeKind {
     Startup,
     Liveness,
     Readiness,
 }
 
-impl Kind {
+impl ProbeKind {
     const ALL: [Self; 3] = [Self::Startup, Self::Liveness, Self::Readiness];
 
     fn as_str(self) -> &'static str {
@@ -51,7 +51,7 @@ impl Kind {
         }
     }
 
-    fn slot(self, probed: &mut Probed) -> &mut Option<bool> {
+    fn slot(self, probed: &mut LatestProbeResults) -> &mut Option<bool> {
         match self {
             Self::Startup => &mut probed.startup,
             Self::Liveness => &mut probed.liveness,
@@ -64,26 +64,26 @@ impl Kind {
 struct PodProbes {
     results: ProbeResults,
     /// By container id, because each new instance of a container is probed from the start.
-    tasks: HashMap<(String, Kind), AbortOnDropHandle<()>>,
+    tasks: HashMap<(String, ProbeKind), AbortOnDropHandle<()>>,
     /// The pod is stopping, so probes that would restart a container are disabled.
     stopping: bool,
 }
 
 /// The probes of all pods.
-pub struct Probes {
+pub struct ProbeManager {
     runtime: Arc<dyn RuntimeService>,
-    statuses: Arc<Statuses>,
-    events: Events,
+    statuses: Arc<StatusManager>,
+    events: KubeletEventRecorder,
     /// The address for probing pods on the host network.
     node_ip: String,
     pods: Mutex<HashMap<String, PodProbes>>,
 }
 
-impl Probes {
+impl ProbeManager {
     pub fn new(
         runtime: Arc<dyn RuntimeService>,
-        statuses: Arc<Statuses>,
-        events: Events,
+        statuses: Arc<StatusManager>,
+        events: KubeletEventRecorder,
         node_ip: String,
     ) -> Arc<Self> {
         Arc::new(Self { runtime, statuses, events, node_ip, pods: Mutex::default() })
@@ -100,7 +100,7 @@ impl Probes {
 
     /// Runs probes for exactly the running containers. `changed` is notified when a result changes.
     pub fn sync(self: &Arc<Self>, pod: &Arc<Pod>, status: &PodRuntimeStatus, changed: &Arc<Notify>) {
-        let probed = |c: &&Container| Kind::ALL.iter().any(|kind| kind.of(c).is_some());
+        let probed = |c: &&Container| ProbeKind::ALL.iter().any(|kind| kind.of(c).is_some());
         let sidecars = pod.init_containers().iter().filter(|c| is_sidecar(c));
         let containers: Vec<&Container> = pod.containers().iter().chain(sidecars).filter(probed).collect();
         let mut pods = self.pods.lock();
@@ -108,11 +108,13 @@ impl Probes {
             return;
         }
         let of_pod = pods.entry(pod.uid().to_owned()).or_default();
-        let running = |id: &str| status.by_id(id).is_some_and(|c| c.state == State::Running);
+        let running = |id: &str| status.by_id(id).is_some_and(|c| c.state == ContainerRunState::Running);
         of_pod.tasks.retain(|(id, _), _| running(id));
         of_pod.results.retain(|id, _| status.by_id(id).is_some());
         for container in containers {
-            let Some(found) = status.find(&container.name).filter(|c| c.state == State::Running) else { continue };
+            let Some(found) = status.find(&container.name).filter(|c| c.state == ContainerRunState::Running) else {
+                continue;
+            };
             self.sync_container(pod, container, found, status, of_pod, changed);
         }
     }
@@ -128,18 +130,18 @@ impl Probes {
     ) {
         let known = of_pod.results.entry(found.id.clone()).or_insert_with(|| last_known(pod, container, found));
         let started = container.startup_probe.is_none() || known.startup == Some(true);
-        for kind in Kind::ALL {
+        for kind in ProbeKind::ALL {
             let Some(probe) = kind.of(container) else { continue };
             // The startup probe runs until the container has started; the others run after that.
-            let due = (kind == Kind::Startup) != started;
-            let wanted = due && !(of_pod.stopping && kind != Kind::Readiness);
+            let due = (kind == ProbeKind::Startup) != started;
+            let wanted = due && !(of_pod.stopping && kind != ProbeKind::Readiness);
             let key = (found.id.clone(), kind);
             if !wanted {
                 of_pod.tasks.remove(&key);
                 continue;
             }
             of_pod.tasks.entry(key).or_insert_with(|| {
-                let task = Task {
+                let task = ProbeWorker {
                     probes: self.clone(),
                     pod: pod.clone(),
                     container: container.clone(),
@@ -160,7 +162,7 @@ impl Probes {
     pub fn stop_restarting(&self, uid: &str) {
         if let Some(pod) = self.pods.lock().get_mut(uid) {
             pod.stopping = true;
-            pod.tasks.retain(|(_, kind), _| *kind == Kind::Readiness);
+            pod.tasks.retain(|(_, kind), _| *kind == ProbeKind::Readiness);
         }
     }
 
@@ -170,7 +172,7 @@ impl Probes {
 
     /// Stores a result; returns whether it is new. Readiness goes into the pod's status from here, because the worker may
     /// be waiting for the runtime.
-    fn set(&self, uid: &str, id: &str, kind: Kind, result: bool) -> bool {
+    fn set(&self, uid: &str, id: &str, kind: ProbeKind, result: bool) -> bool {
         let mut pods = self.pods.lock();
         let Some(of_pod) = pods.get_mut(uid) else {
             return false;
@@ -178,7 +180,7 @@ impl Probes {
         let slot = kind.slot(of_pod.results.entry(id.to_owned()).or_default());
         let changed = *slot != Some(result);
         *slot = Some(result);
-        if changed && kind == Kind::Readiness {
+        if changed && kind == ProbeKind::Readiness {
             self.statuses.amend(uid, |pod, status| readiness::set(pod, status, id, result, jiff::Timestamp::now()));
         }
         changed
@@ -187,7 +189,7 @@ impl Probes {
 
 /// After a restart of the kubelet, running containers keep their last reported state, so that they stay in their
 /// Services.
-fn last_known(pod: &Pod, container: &Container, found: &ContainerStatus) -> Probed {
+fn last_known(pod: &Pod, container: &Container, found: &ContainerStatus) -> LatestProbeResults {
     let statuses = pod
         .status
         .iter()
@@ -196,12 +198,12 @@ fn last_known(pod: &Pod, container: &Container, found: &ContainerStatus) -> Prob
         s.container_id.as_deref().is_some_and(|id| id.ends_with(&found.id)) && s.name == container.name
     };
     match statuses.filter(|s| !s.name.is_empty()).find(same) {
-        Some(status) => Probed {
+        Some(status) => LatestProbeResults {
             startup: status.started.filter(|started| *started),
             readiness: Some(status.ready).filter(|ready| *ready),
             liveness: None,
         },
-        None => Probed::default(),
+        None => LatestProbeResults::default(),
     }
 }
 
@@ -211,7 +213,7 @@ fn age(found: &ContainerStatus) -> Duration {
 }
 
 /// The result of one attempt.
-pub(crate) enum Attempt {
+pub(crate) enum ProbeOutcome {
     Success,
     /// A success with a warning.
     Warning(String),
@@ -220,18 +222,18 @@ pub(crate) enum Attempt {
     Unknown(String),
 }
 
-struct Task {
-    probes: Arc<Probes>,
+struct ProbeWorker {
+    probes: Arc<ProbeManager>,
     pod: Arc<Pod>,
     container: Container,
     probe: Probe,
-    kind: Kind,
+    kind: ProbeKind,
     id: String,
     ip: String,
     changed: Arc<Notify>,
 }
 
-impl Task {
+impl ProbeWorker {
     async fn run(self, age: Duration) {
         let seconds =
             |value: Option<i32>, default: u64| value.and_then(|v| u64::try_from(v).ok()).map_or(default, |v| v);
@@ -247,16 +249,16 @@ impl Task {
         loop {
             ticks.tick().await;
             let good = match self.attempt(timeout).await {
-                Attempt::Success => true,
-                Attempt::Warning(message) => {
+                ProbeOutcome::Success => true,
+                ProbeOutcome::Warning(message) => {
                     self.event("ProbeWarning", &format!("probe warning: {message}"));
                     true
                 }
-                Attempt::Failure(message) => {
+                ProbeOutcome::Failure(message) => {
                     self.event("Unhealthy", &format!("probe failed: {message}"));
                     false
                 }
-                Attempt::Unknown(message) => {
+                ProbeOutcome::Unknown(message) => {
                     self.event("Unhealthy", &format!("probe errored and resulted in unknown state: {message}"));
                     continue;
                 }
@@ -267,7 +269,7 @@ impl Task {
             }
             if self.probes.set(self.pod.uid(), &self.id, self.kind, good) {
                 self.changed.notify_one();
-                if !good && self.kind != Kind::Readiness || good && self.kind == Kind::Startup {
+                if !good && self.kind != ProbeKind::Readiness || good && self.kind == ProbeKind::Startup {
                     // The probe is finished: the container either has started or will be stopped.
                     return;
                 }
@@ -280,30 +282,30 @@ impl Task {
         self.probes.events.container(&self.pod, &self.container.name, Warning, reason, &text);
     }
 
-    async fn attempt(&self, timeout: Duration) -> Attempt {
+    async fn attempt(&self, timeout: Duration) -> ProbeOutcome {
         let ports = self.container.ports.as_deref().unwrap_or_default();
         if let Some(action) = &self.probe.exec {
             let command = exec::expanded(action, &self.container);
             return exec::probe(&*self.probes.runtime, &self.id, command, timeout).await;
         }
         if let Some(action) = &self.probe.http_get {
-            return match http::Request::from_action(action, &self.ip, ports) {
+            return match http::ProbeRequest::from_action(action, &self.ip, ports) {
                 Ok(request) => http::probe(&request, timeout).await,
-                Err(error) => Attempt::Unknown(error.to_string()),
+                Err(error) => ProbeOutcome::Unknown(error.to_string()),
             };
         }
         if let Some(action) = &self.probe.tcp_socket {
             let host = action.host.as_deref().filter(|h| !h.is_empty()).unwrap_or(&self.ip);
             return match resolve_port(&action.port, ports) {
                 Ok(port) => tcp::probe(host, port, timeout).await,
-                Err(error) => Attempt::Unknown(error.to_string()),
+                Err(error) => ProbeOutcome::Unknown(error.to_string()),
             };
         }
         if let Some(action) = &self.probe.grpc {
             let service = action.service.as_deref().unwrap_or_default();
             return grpc::probe(&self.ip, action.port, service, timeout).await;
         }
-        Attempt::Unknown(format!("missing probe handler for {}:{}", self.pod.describe(), self.container.name))
+        ProbeOutcome::Unknown(format!("missing probe handler for {}:{}", self.pod.describe(), self.container.name))
     }
 }
 

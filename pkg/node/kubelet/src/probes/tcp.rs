@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use super::Attempt;
+use super::ProbeOutcome;
 
-pub async fn probe(host: &str, port: u16, timeout: Duration) -> Attempt {
+pub async fn probe(host: &str, port: u16, timeout: Duration) -> ProbeOutcome {
     match tokio::time::timeout(timeout, TcpStream::connect((host, port))).await {
-        Ok(Ok(_)) => Attempt::Success,
-        Ok(Err(error)) => Attempt::Failure(format!("dial tcp {host}:{port}: {error}")),
-        Err(_) => Attempt::Failure(format!("dial tcp {host}:{port}: i/o timeout")),
+        Ok(Ok(_)) => ProbeOutcome::Success,
+        Ok(Err(error)) => ProbeOutcome::Failure(format!("dial tcp {host}:{port}: {error}")),
+        Err(_) => ProbeOutcome::Failure(format!("dial tcp {host}:{port}: i/o timeout")),
     }
 }

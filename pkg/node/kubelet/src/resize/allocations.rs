@@ -15,24 +15,24 @@ use crate::admission::fits;
 
 /// The reason why the node has not accepted a resize.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pending {
+pub struct ResizePendingReason {
     /// `Infeasible` if the node is too small, `Deferred` if other pods use the room.
     pub reason: &'static str,
     pub message: String,
 }
 
 #[derive(Default)]
-pub struct Allocations(Mutex<Table>);
+pub struct PodAllocations(Mutex<AllocationTable>);
 
 #[derive(Default)]
-struct Table {
+struct AllocationTable {
     /// A version of each pod with the resources that it may use, by UID.
     accepted: HashMap<String, Arc<Pod>>,
     /// Deferred resizes, oldest first.
     deferred: Vec<Arc<Pod>>,
 }
 
-impl Allocations {
+impl PodAllocations {
     /// Registers a pod that is new to this kubelet. `in_force` returns it with the resources that it has now.
     pub fn enter(&self, uid: &str, in_force: impl FnOnce() -> Pod) {
         self.0.lock().accepted.entry(uid.to_owned()).or_insert_with(|| Arc::new(in_force()));
@@ -65,11 +65,11 @@ impl Allocations {
     }
 
     /// Accepts the resources of the pod's spec if they fit beside the `active` pods, and no better resize does.
-    pub fn resize(&self, pod: &Arc<Pod>, active: &[Arc<Pod>], node: &NodeView) -> Result<(), Pending> {
+    pub fn resize(&self, pod: &Arc<Pod>, active: &[Arc<Pod>], node: &NodeView) -> Result<(), ResizePendingReason> {
         let mut table = self.0.lock();
         if let Err(failure) = fits(pod, &[], node) {
             table.deferred.retain(|other| other.uid() != pod.uid());
-            return Err(Pending { reason: "Infeasible", message: failure.message });
+            return Err(ResizePendingReason { reason: "Infeasible", message: failure.message });
         }
         match table.deferred.iter_mut().find(|other| other.uid() == pod.uid()) {
             Some(place) => *place = pod.clone(),
@@ -80,7 +80,7 @@ impl Allocations {
             let others: Vec<Arc<Pod>> = others.map(|other| table.accepted(other)).collect();
             if table.grows(pod) { fits(pod, &others, node).map_err(|failure| failure.message) } else { Ok(()) }
         };
-        let deferred = |message| Pending { reason: "Deferred", message };
+        let deferred = |message| ResizePendingReason { reason: "Deferred", message };
         room(pod).map_err(deferred)?;
         let best = table.deferred.iter().filter(|other| room(other).is_ok()).min_by_key(|other| table.rank(other));
         if best.is_some_and(|best| best.uid() != pod.uid()) {
@@ -91,7 +91,7 @@ impl Allocations {
     }
 }
 
-impl Table {
+impl AllocationTable {
     fn accept(&mut self, pod: &Arc<Pod>) {
         self.deferred.retain(|other| other.uid() != pod.uid());
         self.accepted.insert(pod.uid().to_owned(), pod.clone());
@@ -125,7 +125,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use kubelet_base::machine::Resources;
+    use kubelet_base::machine::NodeResources;
 
     fn pod(uid: &str, cpu: i32, priority: i32) -> Arc<Pod> {
         let container = json!({"name": "c", "resources": {"requests": {"cpu": cpu.to_string()}}});
@@ -135,9 +135,9 @@ mod tests {
 
     #[test]
     fn deferred_resizes_take_no_room_and_go_by_priority() {
-        let allocatable = Resources { cpu_milli: 10_000, memory: 0, ephemeral_storage: 0 };
+        let allocatable = NodeResources { cpu_milli: 10_000, memory: 0, ephemeral_storage: 0 };
         let node = NodeView { name: "n".into(), labels: [].into(), allocatable, max_pods: 10 };
-        let all = Allocations::default();
+        let all = PodAllocations::default();
         for pod in [pod("big", 6, 0), pod("low", 1, 0), pod("high", 1, 9)] {
             all.enter(pod.uid(), || (*pod).clone());
         }

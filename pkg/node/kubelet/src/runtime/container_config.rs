@@ -7,12 +7,12 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::expansion::expand;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
-use kubelet_devices::devices::Grant;
+use kubelet_devices::devices::DeviceGrant;
 
 use super::{sandbox, security};
 
 /// The inputs of a container's configuration, prepared by the caller.
-pub struct Ingredients<'a> {
+pub struct ContainerConfigInputs<'a> {
     pub pod: &'a Pod,
     pub container: &'a Container,
     pub restart_count: u32,
@@ -22,7 +22,7 @@ pub struct Ingredients<'a> {
     pub mounts: Vec<v1::Mount>,
     pub devices: Vec<v1::Device>,
     /// What the devices of plugins bring with them.
-    pub grant: Grant,
+    pub grant: DeviceGrant,
     /// The container whose processes an ephemeral container can see.
     pub target_id: String,
     /// The host file for the termination message.
@@ -43,7 +43,7 @@ pub fn container_hash(container: &Container) -> String {
 }
 
 /// Builds the configuration.
-pub fn container_config(what: Ingredients<'_>) -> v1::ContainerConfig {
+pub fn container_config(what: ContainerConfigInputs<'_>) -> v1::ContainerConfig {
     let pod = what.pod;
     let container = what.container;
     let lookup = |name: &str| what.environment.iter().rev().find(|(n, _)| n == name).map(|(_, v)| v.clone());
@@ -159,7 +159,7 @@ mod tests {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": {"containers": [
             {"name": "a", "command": ["$(X)", "$$(X)"], "args": ["$(Y)"]}]}}))
         .expect("a pod");
-        let config = container_config(Ingredients {
+        let config = container_config(ContainerConfigInputs {
             pod: &pod,
             container: &pod.containers()[0],
             restart_count: 3,
@@ -168,7 +168,7 @@ mod tests {
             environment: vec![("X".into(), "1".into())],
             mounts: Vec::new(),
             devices: Vec::new(),
-            grant: Grant::default(),
+            grant: DeviceGrant::default(),
             target_id: String::new(),
             termination_log: None,
             resources: v1::LinuxContainerResources::default(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use k8s_openapi::api::core::v1::{Container, EnvVar, EnvVarSource, FileKeySelector, Pod, Service};
 use kubelet_base::expansion::expand;
 use kubelet_base::fields::{self, NodeResources};
-use kubelet_base::objects::{ObjectError, Objects};
+use kubelet_base::objects::{ObjectError, PodObjects};
 use kubelet_base::pod::PodExt as _;
 use kubelet_volumes::volumes::Directories;
 
@@ -29,7 +29,7 @@ pub enum EnvError {
 }
 
 /// Facts about the pod that variables may refer to.
-pub struct Facts<'a> {
+pub struct DownwardApiFacts<'a> {
     pub pod: &'a Pod,
     pub pod_ips: &'a [String],
     pub host_ips: &'a [String],
@@ -42,10 +42,10 @@ pub struct Facts<'a> {
 /// Returns the variables in order: `envFrom`, then `env`, then the Service variables that are not set yet.
 pub async fn environment(
     container: &Container,
-    facts: &Facts<'_>,
-    objects: &Objects,
+    facts: &DownwardApiFacts<'_>,
+    objects: &PodObjects,
 ) -> Result<Vec<(String, String)>, EnvError> {
-    let mut result = Environment::default();
+    let mut result = ContainerEnvironment::default();
     let namespace = facts.pod.metadata.namespace.as_deref().unwrap_or_default();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
@@ -81,12 +81,12 @@ pub async fn environment(
 }
 
 #[derive(Default)]
-struct Environment {
+struct ContainerEnvironment {
     list: Vec<(String, String)>,
     index: HashMap<String, usize>,
 }
 
-impl Environment {
+impl ContainerEnvironment {
     fn set(&mut self, name: String, value: String) {
         match self.index.get(&name).and_then(|at| self.list.get_mut(*at)) {
             Some(slot) => slot.1 = value,
@@ -106,9 +106,9 @@ impl Environment {
 async fn value_of(
     variable: &EnvVar,
     container: &Container,
-    facts: &Facts<'_>,
-    objects: &Objects,
-    so_far: &Environment,
+    facts: &DownwardApiFacts<'_>,
+    objects: &PodObjects,
+    so_far: &ContainerEnvironment,
 ) -> Result<Option<String>, EnvError> {
     if let Some(source) = &variable.value_from {
         return from_source(source, container, facts, objects).await;
@@ -120,8 +120,8 @@ async fn value_of(
 async fn from_source(
     source: &EnvVarSource,
     container: &Container,
-    facts: &Facts<'_>,
-    objects: &Objects,
+    facts: &DownwardApiFacts<'_>,
+    objects: &PodObjects,
 ) -> Result<Option<String>, EnvError> {
     let namespace = facts.pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(field) = &source.field_ref {
@@ -146,7 +146,7 @@ async fn from_source(
     source.file_key_ref.as_ref().map_or(Ok(Some(String::new())), |reference| from_file(reference, facts))
 }
 
-fn from_file(reference: &FileKeySelector, facts: &Facts<'_>) -> Result<Option<String>, EnvError> {
+fn from_file(reference: &FileKeySelector, facts: &DownwardApiFacts<'_>) -> Result<Option<String>, EnvError> {
     let FileKeySelector { volume_name, path, key, optional } = reference;
     let mut volumes = facts.pod.pod_spec().volumes.iter().flatten();
     let volume = volumes.find(|volume| volume.name == *volume_name && volume.empty_dir.is_some());

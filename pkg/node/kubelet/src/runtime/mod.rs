@@ -15,7 +15,7 @@ use jiff::Timestamp;
 
 /// A container's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum ContainerRunState {
     Created,
     Running,
     Exited,
@@ -28,7 +28,7 @@ pub struct ContainerStatus {
     pub id: String,
     pub name: String,
     pub sandbox_id: String,
-    pub state: State,
+    pub state: ContainerRunState,
     pub restart_count: u32,
     /// See [`restarts`].
     pub round: u32,
@@ -75,7 +75,7 @@ impl PodRuntimeStatus {
 
     /// The last state of a container: the newest instance that has exited, not counting the current one.
     pub fn previous(&self, name: &str) -> Option<&ContainerStatus> {
-        self.containers.iter().filter(|c| c.name == name).skip(1).find(|c| c.state == State::Exited)
+        self.containers.iter().filter(|c| c.name == name).skip(1).find(|c| c.state == ContainerRunState::Exited)
     }
 
     pub fn ready_sandbox(&self) -> Option<&SandboxStatus> {
@@ -83,7 +83,7 @@ impl PodRuntimeStatus {
     }
 
     pub fn running(&self) -> impl Iterator<Item = &ContainerStatus> {
-        self.containers.iter().filter(|c| c.state == State::Running)
+        self.containers.iter().filter(|c| c.state == ContainerRunState::Running)
     }
 
     /// Whether nothing of the pod uses the node any more.

@@ -6,7 +6,7 @@ use cri::{RuntimeService, v1};
 use jiff::Timestamp;
 use kubelet_base::names;
 
-use super::{ContainerStatus, PodRuntimeStatus, SandboxStatus, State};
+use super::{ContainerRunState, ContainerStatus, PodRuntimeStatus, SandboxStatus};
 
 /// Returns everything that the runtime has of the pod with this uid. Exited containers never change, so those in
 /// `known` are not queried again.
@@ -29,7 +29,7 @@ pub async fn observe(
         }
     }
     for container in containers {
-        let before = known.by_id(&container.id).filter(|c| c.state == State::Exited);
+        let before = known.by_id(&container.id).filter(|c| c.state == ContainerRunState::Exited);
         let read = match before {
             Some(before) => Some(before.clone()),
             None => gone_is_none(runtime.container_status(&container.id).await)?
@@ -71,12 +71,12 @@ pub(crate) fn container_status(read: &v1::ContainerStatus, sandbox_id: &str) -> 
     let metadata = read.metadata.clone().unwrap_or_default();
     let annotation = |key: &str| read.annotations.get(key).cloned().unwrap_or_default();
     let state = match read.state() {
-        v1::ContainerState::ContainerCreated => State::Created,
-        v1::ContainerState::ContainerRunning => State::Running,
-        v1::ContainerState::ContainerExited => State::Exited,
-        v1::ContainerState::ContainerUnknown => State::Unknown,
+        v1::ContainerState::ContainerCreated => ContainerRunState::Created,
+        v1::ContainerState::ContainerRunning => ContainerRunState::Running,
+        v1::ContainerState::ContainerExited => ContainerRunState::Exited,
+        v1::ContainerState::ContainerUnknown => ContainerRunState::Unknown,
     };
-    let message = if state == State::Exited { termination_message(read) } else { String::new() };
+    let message = if state == ContainerRunState::Exited { termination_message(read) } else { String::new() };
     ContainerStatus {
         id: read.id.clone(),
         name: metadata.name,

@@ -6,7 +6,7 @@
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::pod::PodExt as _;
 
-use crate::runtime::{ContainerStatus, PodRuntimeStatus, State};
+use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus};
 
 /// The container's own restart policy, or else the pod's.
 pub fn policy<'a>(pod: &'a Pod, container: &'a Container) -> &'a str {
@@ -44,7 +44,7 @@ fn action(container: &Container, exit_code: i32) -> Option<&str> {
 pub fn round(pod: &Pod, status: &PodRuntimeStatus) -> u32 {
     let newest = status.containers.iter().map(|found| found.round).max().unwrap_or(0);
     let ends_round = |container: &Container| {
-        let exited = in_round(status, &container.name, newest).filter(|found| found.state == State::Exited);
+        let exited = in_round(status, &container.name, newest).filter(|found| found.state == ContainerRunState::Exited);
         exited.is_some_and(|found| action(container, found.exit_code) == Some("RestartAllContainers"))
     };
     newest + u32::from(pod.all_containers().any(ends_round))

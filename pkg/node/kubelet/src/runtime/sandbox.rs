@@ -64,7 +64,7 @@ pub fn sandbox_config(
     pod: &Pod,
     attempt: u32,
     config: &Config,
-    cgroups: &cgroups::Cgroups,
+    cgroups: &cgroups::CgroupManager,
     users: &v1::UserNamespace,
 ) -> v1::PodSandboxConfig {
     let mut labels = pod.labels().clone();

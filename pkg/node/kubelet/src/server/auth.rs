@@ -46,14 +46,14 @@ pub fn identity(clients: &pki::ClientVerifier, chain: &[CertificateDer<'_>]) -> 
 
 type Cache<K, V> = Mutex<HashMap<K, (Instant, V)>>;
 
-pub struct Auth {
+pub struct RequestAuth {
     client: Option<client::Client>,
     node: String,
     tokens: Cache<[u8; 32], Option<User>>,
     decisions: Cache<(User, &'static str, &'static str), Result<(), Forbidden>>,
 }
 
-impl Auth {
+impl RequestAuth {
     pub fn new(kubelet: &Arc<Kubelet>) -> Self {
         Self {
             client: kubelet.config.client.clone(),

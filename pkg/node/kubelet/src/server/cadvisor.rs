@@ -10,22 +10,22 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 
 use super::disk_io;
-use super::stats::{Sample, family, labels, seconds};
+use super::stats::{ContainerSample, family, labels, seconds};
 use crate::kubelet::Kubelet;
 
 const GROUPS: &str = "/sys/fs/cgroup";
 
 /// A container with its metrics.
-struct Shown<'a> {
-    sample: &'a Sample,
+struct MeasuredContainer<'a> {
+    sample: &'a ContainerSample,
     group: String,
     image: String,
-    kernel: Counters,
+    kernel: CgroupCounters,
 }
 
 /// The kernel's counters of a cgroup; `None` if not available.
 #[derive(Debug, Default, PartialEq)]
-struct Counters {
+struct CgroupCounters {
     cache: Option<u64>,
     swap: Option<u64>,
     periods: Option<u64>,
@@ -35,7 +35,7 @@ struct Counters {
 }
 
 /// Name, type, help, and the function that reads the value.
-type Family = (&'static str, &'static str, &'static str, fn(&Shown<'_>) -> Option<String>);
+type Family = (&'static str, &'static str, &'static str, fn(&MeasuredContainer<'_>) -> Option<String>);
 
 const FAMILIES: [Family; 9] = [
     ("container_cpu_usage_seconds_total", "counter", "Cumulative cpu time consumed in seconds.", |s| {
@@ -74,16 +74,16 @@ const NETWORK: [(&str, &str, usize); 6] = [
     ("container_network_transmit_packets_dropped_total", "Cumulative count of packets dropped while transmitting", 11),
 ];
 
-pub fn render<'a>(kubelet: &Arc<Kubelet>, samples: &'a [Sample]) -> String {
+pub fn render<'a>(kubelet: &Arc<Kubelet>, samples: &'a [ContainerSample]) -> String {
     let pods: HashMap<String, Arc<Pod>> = kubelet.pods().into_iter().map(|p| (p.uid().to_owned(), p)).collect();
-    let show = |sample: &'a Sample| {
+    let show = |sample: &'a ContainerSample| {
         let pod = pods.get(&sample.uid);
         let image = pod.and_then(|p| p.find_container(&sample.container)).and_then(|c| c.image).unwrap_or_default();
         let group = pod.map(|p| group(&kubelet.cgroups.pod_parent(p), &sample.id)).unwrap_or_default();
-        let kernel = Counters::read(Path::new(GROUPS), &group);
-        Shown { sample, group, image: apimachinery::image::normalize(&image).unwrap_or(image), kernel }
+        let kernel = CgroupCounters::read(Path::new(GROUPS), &group);
+        MeasuredContainer { sample, group, image: apimachinery::image::normalize(&image).unwrap_or(image), kernel }
     };
-    let shown: Vec<Shown<'_>> = samples.iter().map(show).collect();
+    let shown: Vec<MeasuredContainer<'_>> = samples.iter().map(show).collect();
     let mut out = String::new();
     for (name, kind, help, read) in FAMILIES {
         family(&mut out, name, kind, help);
@@ -104,16 +104,16 @@ pub fn render<'a>(kubelet: &Arc<Kubelet>, samples: &'a [Sample]) -> String {
         }
     }
     disks(&mut out, &shown);
-    let own_network = |s: &&Shown<'_>| pods.get(&s.sample.uid).is_some_and(|pod| !pod.host_network());
+    let own_network = |s: &&MeasuredContainer<'_>| pods.get(&s.sample.uid).is_some_and(|pod| !pod.host_network());
     network(&mut out, shown.iter().filter(own_network));
     out
 }
 
-fn disks(out: &mut String, shown: &[Shown<'_>]) {
+fn disks(out: &mut String, shown: &[MeasuredContainer<'_>]) {
     let all: Vec<_> = shown.iter().map(|s| (s, disk_io::read(Path::new(GROUPS), &s.group))).collect();
     for (column, (name, help)) in disk_io::FAMILIES.into_iter().enumerate() {
         family(out, name, "counter", help);
-        for (Shown { sample, group, image, .. }, devices) in &all {
+        for (MeasuredContainer { sample, group, image, .. }, devices) in &all {
             for (device, counts) in devices {
                 let all = [
                     ("container", sample.container.as_str()),
@@ -131,10 +131,10 @@ fn disks(out: &mut String, shown: &[Shown<'_>]) {
 }
 
 /// Network interfaces belong to the whole pod, so any of its processes will do.
-fn network<'a>(out: &mut String, shown: impl Iterator<Item = &'a Shown<'a>>) {
+fn network<'a>(out: &mut String, shown: impl Iterator<Item = &'a MeasuredContainer<'a>>) {
     let mut seen = HashSet::new();
     let one_a_pod = shown.filter(|s| s.kernel.pid.is_some() && seen.insert(&s.sample.uid));
-    let read = |s: &'a Shown<'a>| {
+    let read = |s: &'a MeasuredContainer<'a>| {
         let text = std::fs::read_to_string(format!("/proc/{}/net/dev", s.kernel.pid?)).ok()?;
         Some((s.sample, interfaces(&text)))
     };
@@ -161,7 +161,7 @@ fn interfaces(text: &str) -> Vec<(String, Vec<u64>)> {
     text.lines().filter_map(parse).collect()
 }
 
-impl Counters {
+impl CgroupCounters {
     /// Reads the group below `root`. Version 2 has one directory for all controllers, version 1 one for each.
     fn read(root: &Path, group: &str) -> Self {
         if group.is_empty() {
@@ -206,7 +206,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::server::stats::Stats;
+    use crate::server::stats::StatsProvider;
     use crate::worker::tests::Bench;
 
     #[tokio::test]
@@ -214,7 +214,7 @@ mod tests {
         let bench = Bench::new();
         bench.run("u1", json!({"containers": [{"name": "a", "image": "busybox:1"}]}));
         bench.until("running", |b| b.phase("u1") == "Running").await;
-        let samples = Stats::default().samples(&bench.kubelet).await;
+        let samples = StatsProvider::default().samples(&bench.kubelet).await;
         let metrics = render(&bench.kubelet, &samples);
         let own = group(&bench.kubelet.cgroups.pod_parent(&bench.kubelet.pods()[0]), "sandbox-0-a-0");
         let labels = format!("id=\"{own}\",image=\"busybox:1\",name=\"sandbox-0-a-0\",namespace=\"n\",pod=\"u1\"}}");
@@ -256,11 +256,11 @@ mod tests {
         write("new/c/cpu.stat", "usage_usec 9\nnr_periods 3\nnr_throttled 4\n");
         write("new/c/cgroup.procs", "5\n6\n");
         let expected =
-            || Counters { cache: Some(1), swap: Some(2), periods: Some(3), throttled: Some(4), pid: Some(5) };
+            || CgroupCounters { cache: Some(1), swap: Some(2), periods: Some(3), throttled: Some(4), pid: Some(5) };
         for group in ["/old/c", "/new/c"] {
-            assert_eq!(Counters::read(root.path(), group), expected(), "{group}");
+            assert_eq!(CgroupCounters::read(root.path(), group), expected(), "{group}");
         }
-        assert_eq!(Counters::read(root.path(), "/gone"), Counters::default());
+        assert_eq!(CgroupCounters::read(root.path(), "/gone"), CgroupCounters::default());
     }
 
     #[test]

@@ -15,8 +15,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
-use super::spdy::{self, Frame};
-use super::stream::Streams;
+use super::spdy::{self, SpdyFrame};
+use super::stream::RequestedStreams;
 use super::upgrade::{accept_websocket, bad_gateway, offered, open_spdy};
 
 const PROTOCOL: &str = "v5.channel.k8s.io";
@@ -35,7 +35,7 @@ pub fn is_wanted(headers: &HeaderMap) -> bool {
     offered(headers).iter().any(|protocol| protocol == PROTOCOL)
 }
 
-pub async fn serve(url: &str, streams: Streams, request: Request) -> Response {
+pub async fn serve(url: &str, streams: RequestedStreams, request: Request) -> Response {
     let mut server = match open_spdy(url, "v4.channel.k8s.io").await {
         Ok(server) => BufReader::new(server),
         Err(answer) => return *answer,
@@ -59,7 +59,7 @@ async fn open_streams(server: &mut (impl AsyncRead + AsyncWrite + Unpin), channe
     let streams = channels.iter().map(|channel| (stream_of(*channel), TYPES[usize::from(*channel)]));
     server.write_all(&spdy::open_streams(streams)?).await?;
     for _ in channels {
-        if spdy::read(server).await? != Frame::Reply {
+        if spdy::read(server).await? != SpdyFrame::Reply {
             return Err(io::Error::other("it refuses a stream"));
         }
     }
@@ -108,10 +108,10 @@ async fn pass_output(mut server: impl AsyncRead + Unpin, mut client: impl Sink<M
     let mut message: Vec<u8> = open.iter().copied().filter(|channel| *channel != STDIN).take(1).collect();
     while message.is_empty() || client.send(Message::binary(std::mem::take(&mut message))).await.is_ok() {
         match spdy::read(&mut server).await {
-            Ok(Frame::Data { stream, bytes }) if !bytes.is_empty() => {
+            Ok(SpdyFrame::Data { stream, bytes }) if !bytes.is_empty() => {
                 message = [&[(stream / 2) as u8], &bytes[..]].concat();
             }
-            Ok(Frame::End) | Err(_) => break,
+            Ok(SpdyFrame::End) | Err(_) => break,
             Ok(_) => {}
         }
     }

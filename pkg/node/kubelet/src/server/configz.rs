@@ -6,18 +6,18 @@ use std::time::Duration;
 use apimachinery::duration::format_go_duration;
 use serde_json::{Value, json};
 
-use crate::config::{Config, Reserved, Thresholds};
+use crate::config::{Config, EvictionThresholds, ReservedResources};
 
 fn duration(time: Duration) -> String {
     format_go_duration(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
 }
 
-fn thresholds(all: &Thresholds) -> BTreeMap<String, String> {
+fn thresholds(all: &EvictionThresholds) -> BTreeMap<String, String> {
     let text = all.to_string();
     text.split(',').filter_map(|one| one.split_once('<')).map(|(name, amount)| (name.into(), amount.into())).collect()
 }
 
-fn reserved(Reserved { resources, pids }: Reserved) -> BTreeMap<&'static str, String> {
+fn reserved(ReservedResources { resources, pids }: ReservedResources) -> BTreeMap<&'static str, String> {
     let amounts = [
         ("cpu", resources.cpu_milli, "m"),
         ("memory", resources.memory, ""),

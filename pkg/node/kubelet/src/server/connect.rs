@@ -10,13 +10,13 @@ use hyper_util::rt::TokioIo;
 use kubelet_base::pod::PodExt as _;
 use tokio::net::TcpStream;
 
-use super::context::Context;
+use super::context::ServerContext;
 use super::responses::text;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Forwards the connection if the address belongs to a pod of this node; no other address can be reached.
-pub async fn serve(context: &Context, mut request: Request) -> Response {
+pub async fn serve(context: &ServerContext, mut request: Request) -> Response {
     let target = request.uri().authority().and_then(|authority| authority.as_str().parse::<SocketAddr>().ok());
     let Some(target) = target else {
         return text(StatusCode::BAD_REQUEST, "CONNECT requires ADDRESS:PORT");
@@ -44,7 +44,7 @@ pub async fn serve(context: &Context, mut request: Request) -> Response {
 }
 
 /// Uses the last reported status. Pods on the host network have the node's address.
-fn is_of_a_pod(context: &Context, address: IpAddr) -> bool {
+fn is_of_a_pod(context: &ServerContext, address: IpAddr) -> bool {
     let kubelet = &context.kubelet;
     let has = |uid: &str| {
         let status = kubelet.statuses.get(uid);

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::auth::Auth;
-use super::stats::Stats;
+use super::auth::RequestAuth;
+use super::stats::StatsProvider;
 use crate::kubelet::Kubelet;
 
-pub struct Context {
+pub struct ServerContext {
     pub kubelet: Arc<Kubelet>,
-    pub auth: Auth,
-    pub stats: Stats,
+    pub auth: RequestAuth,
+    pub stats: StatsProvider,
 }

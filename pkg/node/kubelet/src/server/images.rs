@@ -3,10 +3,10 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, StatusCode};
-use kubelet_images::peers::{self, Offer};
+use kubelet_images::peers::{self, PeerOffer};
 
 use super::auth::User;
-use super::query::Query;
+use super::query::QueryParameters;
 use super::responses::{json, text};
 use crate::kubelet::Kubelet;
 
@@ -20,11 +20,11 @@ pub async fn serve<B>(kubelet: &Kubelet, peer: Option<User>, request: Request<B>
     if request.method != Method::GET {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is supported");
     }
-    let query = Query::parse(request.uri.query().unwrap_or_default());
+    let query = QueryParameters::parse(request.uri.query().unwrap_or_default());
     let proofs = request.headers.get(peers::PROOFS).and_then(|value| value.to_str().ok()).unwrap_or_default();
     match kubelet.images.offer(query.get("name").unwrap_or_default(), query.get("digest"), proofs).await {
-        Ok(Some(Offer::Image(image))) => json(&serde_json::json!(image)),
-        Ok(Some(Offer::Blob(chunks))) => Response::new(Body::from_stream(chunks)),
+        Ok(Some(PeerOffer::Image(image))) => json(&serde_json::json!(image)),
+        Ok(Some(PeerOffer::Blob(chunks))) => Response::new(Body::from_stream(chunks)),
         // The same for a private image, whose name is nobody's business either.
         Ok(None) => text(StatusCode::NOT_FOUND, "this node offers no such image"),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),

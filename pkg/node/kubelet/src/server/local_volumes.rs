@@ -20,8 +20,8 @@ use kubelet_volumes::volumes::mount_table::{is_mounted_anywhere, remove_tree};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use tokio::sync::Semaphore;
 
-use super::context::Context;
-use super::query::Query;
+use super::context::ServerContext;
+use super::query::QueryParameters;
 use super::responses::text;
 use crate::kubelet::Kubelet;
 
@@ -37,7 +37,7 @@ static REMOVAL: Semaphore = Semaphore::const_new(1);
 
 /// The reason why a request is refused.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum LocalVolumeError {
     #[error("{0:?} is not an absolute path of a directory for volumes")]
     Parent(String),
     #[error("{0:?} is not the name of a volume's directory")]
@@ -48,13 +48,13 @@ enum Refusal {
     Io(#[from] io::Error),
 }
 
-impl From<rustix::io::Errno> for Refusal {
+impl From<rustix::io::Errno> for LocalVolumeError {
     fn from(error: rustix::io::Errno) -> Self {
         Self::Io(error.into())
     }
 }
 
-pub async fn serve(context: &Context, method: &Method, directory: &[&str], query: &Query) -> Response {
+pub async fn serve(context: &ServerContext, method: &Method, directory: &[&str], query: &QueryParameters) -> Response {
     let parent = query.get("path").unwrap_or_default();
     let place = match VolumeDirectory::new(parent, directory) {
         Ok(place) => place,
@@ -71,12 +71,12 @@ pub async fn serve(context: &Context, method: &Method, directory: &[&str], query
     answer(outcome.map(drop))
 }
 
-fn answer(outcome: Result<(), Refusal>) -> Response {
+fn answer(outcome: Result<(), LocalVolumeError>) -> Response {
     let Err(refusal) = outcome else { return text(StatusCode::OK, "ok") };
     let status = match refusal {
-        Refusal::Parent(_) | Refusal::Name(_) => StatusCode::BAD_REQUEST,
-        Refusal::Mounted(_) => StatusCode::CONFLICT,
-        Refusal::Io(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        LocalVolumeError::Parent(_) | LocalVolumeError::Name(_) => StatusCode::BAD_REQUEST,
+        LocalVolumeError::Mounted(_) => StatusCode::CONFLICT,
+        LocalVolumeError::Io(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };
     text(status, &refusal.to_string())
 }
@@ -139,7 +139,7 @@ fn is_volume_name(directory: &[&str]) -> bool {
 }
 
 impl VolumeDirectory {
-    fn new(parent: &str, directory: &[&str]) -> Result<Self, Refusal> {
+    fn new(parent: &str, directory: &[&str]) -> Result<Self, LocalVolumeError> {
         let is_absolute =
             Path::new(parent).components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
         // Whitespace and backslashes are escaped in the kernel's mount tables, which are searched for this path.
@@ -150,16 +150,16 @@ impl VolumeDirectory {
             || !is_plain
             || Path::new(parent) == Path::new("/")
         {
-            return Err(Refusal::Parent(parent.to_owned()));
+            return Err(LocalVolumeError::Parent(parent.to_owned()));
         }
         if !is_volume_name(directory) {
-            return Err(Refusal::Name(directory.join("/")));
+            return Err(LocalVolumeError::Name(directory.join("/")));
         }
         Ok(Self { parent: parent.into(), directory: directory.iter().collect() })
     }
 
     /// Creates the directory, writable for everyone. An existing one is not changed.
-    fn make(&self) -> Result<(), Refusal> {
+    fn make(&self) -> Result<(), LocalVolumeError> {
         // Only root may access the parent directories.
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.parent)?;
         let mut at = open_parent(&self.parent)?;
@@ -183,7 +183,7 @@ impl VolumeDirectory {
 
     /// Renames the directory so that nobody can find it any more. Returns the record of the pending removal, if the directory
     /// existed.
-    fn retire(&self, records: &Path) -> Result<Option<PathBuf>, Refusal> {
+    fn retire(&self, records: &Path) -> Result<Option<PathBuf>, LocalVolumeError> {
         let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
         let (Some(above), Some(name)) = (self.directory.parent(), self.directory.file_name().map(Path::new)) else {
             return Ok(None);
@@ -211,7 +211,7 @@ impl VolumeDirectory {
             rustix::fs::renameat(&at, &hidden, &at, name)?;
             std::fs::remove_file(&record)?;
             is_used?;
-            return Err(Refusal::Mounted(self.parent.join(&self.directory)));
+            return Err(LocalVolumeError::Mounted(self.parent.join(&self.directory)));
         }
         Ok(Some(record))
     }
@@ -306,8 +306,8 @@ mod tests {
         symlink(&other, parent.join(VOLUME)).unwrap();
         for directory in [[VOLUME].as_slice(), &["default", "data"]] {
             let place = VolumeDirectory::new(parent.to_str().unwrap(), directory).unwrap();
-            assert!(matches!(place.make(), Err(Refusal::Io(_))), "{directory:?}");
-            assert!(matches!(place.retire(&records), Err(Refusal::Io(_))), "{directory:?}");
+            assert!(matches!(place.make(), Err(LocalVolumeError::Io(_))), "{directory:?}");
+            assert!(matches!(place.retire(&records), Err(LocalVolumeError::Io(_))), "{directory:?}");
         }
         assert!(other.join("data").exists());
     }

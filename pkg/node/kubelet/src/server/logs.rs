@@ -11,13 +11,19 @@ use kubelet_base::names::reason;
 use kubelet_base::pod::PodExt as _;
 use tokio::sync::{mpsc, watch};
 
-use super::context::Context;
-use super::query::Query;
+use super::context::ServerContext;
+use super::query::QueryParameters;
 use super::responses::{streamed, text};
-use crate::logs::follow::{Options, QUEUE, stream};
-use crate::runtime::{ContainerStatus, PodRuntimeStatus, State, observe};
+use crate::logs::follow::{LogOptions, QUEUE, stream};
+use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus, observe};
 
-pub async fn serve(context: &Arc<Context>, namespace: &str, pod: &str, container: &str, query: &Query) -> Response {
+pub async fn serve(
+    context: &Arc<ServerContext>,
+    namespace: &str,
+    pod: &str,
+    container: &str,
+    query: &QueryParameters,
+) -> Response {
     let options = match options(query) {
         Ok(options) => options,
         Err(error) => return text(StatusCode::BAD_REQUEST, &error.to_string()),
@@ -62,7 +68,7 @@ enum LogError {
     NotStarted { container: String, pod: String, why: String },
 }
 
-fn options(query: &Query) -> Result<Options, LogError> {
+fn options(query: &QueryParameters) -> Result<LogOptions, LogError> {
     let number = |name: &'static str| -> Result<Option<u64>, LogError> {
         match query.get(name).filter(|v| !v.is_empty()) {
             None => Ok(None),
@@ -74,7 +80,7 @@ fn options(query: &Query) -> Result<Options, LogError> {
         Some(value) => Some(value.parse::<Timestamp>().map_err(LogError::SinceTime)?),
         None => since_seconds.map(|seconds| Timestamp::now() - std::time::Duration::from_secs(seconds)),
     };
-    Ok(Options {
+    Ok(LogOptions {
         follow: query.flag(&["follow"]),
         tail_lines: number("tailLines")?.map(|n| usize::try_from(n).unwrap_or(usize::MAX)),
         since,
@@ -99,13 +105,15 @@ fn choose<'a>(
     let container = name.to_owned();
     let pod = pod.name().to_owned();
     if previous {
-        let ended = runtime.containers.iter().filter(|c| c.name == name && c.state == State::Exited);
+        let ended = runtime.containers.iter().filter(|c| c.name == name && c.state == ContainerRunState::Exited);
         // The newest exited instance, unless it is the latest one and has no successor yet.
-        let mut ended = ended.skip(usize::from(runtime.find(name).is_some_and(|c| c.state == State::Exited)));
-        let waiting_to_restart = runtime.find(name).filter(|c| c.state == State::Exited && is_waiting(status, name));
+        let mut ended =
+            ended.skip(usize::from(runtime.find(name).is_some_and(|c| c.state == ContainerRunState::Exited)));
+        let waiting_to_restart =
+            runtime.find(name).filter(|c| c.state == ContainerRunState::Exited && is_waiting(status, name));
         return ended.next().or(waiting_to_restart).ok_or(LogError::NoPrevious { container, pod });
     }
-    runtime.find(name).filter(|c| c.state != State::Created).ok_or_else(|| {
+    runtime.find(name).filter(|c| c.state != ContainerRunState::Created).ok_or_else(|| {
         let reason = waiting_reason(status, name).unwrap_or_else(|| reason::CONTAINER_CREATING.to_owned());
         let why = match reason.as_str() {
             reason::IMAGE_PULL => "image can't be pulled".to_owned(),
@@ -127,9 +135,9 @@ fn is_waiting(status: &PodStatus, name: &str) -> bool {
 }
 
 /// A receiver that becomes true when the container exits.
-fn watch_end(context: &Arc<Context>, container: &ContainerStatus) -> watch::Receiver<bool> {
-    let (sender, receiver) = watch::channel(container.state != State::Running);
-    if container.state == State::Running {
+fn watch_end(context: &Arc<ServerContext>, container: &ContainerStatus) -> watch::Receiver<bool> {
+    let (sender, receiver) = watch::channel(container.state != ContainerRunState::Running);
+    if container.state == ContainerRunState::Running {
         let kubelet = context.kubelet.clone();
         let id = container.id.clone();
         tokio::spawn(async move {

@@ -32,16 +32,16 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use component_base::http::{Activity, ConnectionSlots, Socket};
+use component_base::http::{ConnectionActivity, ConnectionSlots, WriteTimeoutSocket};
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 
-use self::context::Context;
+use self::context::ServerContext;
 use self::responses::text;
-use crate::config::Server;
+use crate::config::HttpsServerConfig;
 use crate::kubelet::Kubelet;
 
 /// The timeout of TLS handshakes.
@@ -69,14 +69,17 @@ pub async fn start(kubelet: &Arc<Kubelet>) -> Result<(), ListenError> {
         std::io::ErrorKind::AddrInUse => ListenError::PortInUse(server.port),
         _ => ListenError::Bind { address, source },
     })?;
-    let context =
-        Arc::new(Context { auth: auth::Auth::new(kubelet), stats: stats::Stats::default(), kubelet: kubelet.clone() });
+    let context = Arc::new(ServerContext {
+        auth: auth::RequestAuth::new(kubelet),
+        stats: stats::StatsProvider::default(),
+        kubelet: kubelet.clone(),
+    });
     kubelet.shutdown.spawn(accept(listener, server, context));
     local_volumes::resume(kubelet);
     Ok(())
 }
 
-async fn accept(listener: TcpListener, server: Server, context: Arc<Context>) {
+async fn accept(listener: TcpListener, server: HttpsServerConfig, context: Arc<ServerContext>) {
     let acceptor = tokio_rustls::TlsAcceptor::from(server.tls);
     let router = routes::router().with_state(context.clone());
     let slots = ConnectionSlots::new(CONNECTIONS_MAX);
@@ -103,12 +106,13 @@ async fn serve(
     stream: TcpStream,
     acceptor: tokio_rustls::TlsAcceptor,
     clients: pki::ClientVerifier,
-    context: Arc<Context>,
+    context: Arc<ServerContext>,
     router: Router,
-    activity: &Arc<Activity>,
+    activity: &Arc<ConnectionActivity>,
 ) {
     let _ = stream.set_nodelay(true);
-    let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(Socket::new(stream, activity.clone()))).await
+    let Ok(Ok(stream)) =
+        tokio::time::timeout(HANDSHAKE, acceptor.accept(WriteTimeoutSocket::new(stream, activity.clone()))).await
     else {
         return;
     };
@@ -132,7 +136,7 @@ async fn serve(
                 running.be_patient(takes_over || is_tunnel);
             }
             let answer = if is_head { answer.map(|_| Body::empty()) } else { answer };
-            Ok::<_, Infallible>(answer.map(|body| component_base::http::Answer::new(body, true, running)))
+            Ok::<_, Infallible>(answer.map(|body| component_base::http::TrackedBody::new(body, true, running)))
         }
     });
     let builder = auto::Builder::new(TokioExecutor::new());
@@ -146,7 +150,7 @@ async fn serve(
 }
 
 /// Authenticates, authorizes and routes one request.
-async fn handle(context: Arc<Context>, router: Router, peer: Option<auth::User>, request: Request) -> Response {
+async fn handle(context: Arc<ServerContext>, router: Router, peer: Option<auth::User>, request: Request) -> Response {
     if request.uri().path() == kubelet_images::peers::PATH {
         return images::serve(&context.kubelet, peer, request).await;
     }

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use http::{HeaderValue, StatusCode, header};
 use tokio::io::AsyncReadExt as _;
 
-use super::query::Query;
+use super::query::QueryParameters;
 use super::responses::{streamed, text};
 
 pub const DIRECTORY: &str = "/var/log";
 const CHUNK: usize = 32 << 10;
 
 /// Lists a directory below `root`, or sends a file. Links must stay below `root`.
-pub fn serve(root: &Path, parts: &[&str], query: &Query) -> Response {
+pub fn serve(root: &Path, parts: &[&str], query: &QueryParameters) -> Response {
     if query.get("query").is_some() {
         return text(StatusCode::NOT_IMPLEMENTED, "Coracle does not query the journal: use journalctl on the node");
     }
@@ -76,7 +76,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("a<b"), "line\n").expect("written");
         std::os::unix::fs::symlink("/etc", root.path().join("out")).expect("a link");
-        let get = |parts: &[&str]| serve(root.path(), parts, &Query::parse(""));
+        let get = |parts: &[&str]| serve(root.path(), parts, &QueryParameters::parse(""));
         let body = async |parts: &[&str]| get(parts).into_body().collect().await.expect("a body").to_bytes();
         assert_eq!(body(&["a<b"]).await, "line\n");
         assert!(String::from_utf8_lossy(&body(&[]).await).contains(">a&lt;b</a>"));

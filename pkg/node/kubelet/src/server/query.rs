@@ -17,9 +17,9 @@ pub struct ContainerPath {
 
 /// Decoded parameters like `a=1&b=2`, in order. Unlike in `axum::extract::Query`, a name can repeat.
 #[derive(Debug, Default)]
-pub struct Query(Vec<(String, String)>);
+pub struct QueryParameters(Vec<(String, String)>);
 
-impl Query {
+impl QueryParameters {
     pub fn parse(text: &str) -> Self {
         Self(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
@@ -38,7 +38,7 @@ impl Query {
     }
 }
 
-impl<S: Sync> FromRequestParts<S> for Query {
+impl<S: Sync> FromRequestParts<S> for QueryParameters {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn parameters_are_decoded() {
-        let query = Query::parse("command=sh&command=-c&command=echo+%2B%20%e4%bd&input=1&tty=false&bad=%zz");
+        let query = QueryParameters::parse("command=sh&command=-c&command=echo+%2B%20%e4%bd&input=1&tty=false&bad=%zz");
         assert_eq!(query.all("command").len(), 3);
         assert!(query.all("command")[2].starts_with("echo + "));
         assert!(query.flag(&["stdin", "input"]) && !query.flag(&["tty"]));

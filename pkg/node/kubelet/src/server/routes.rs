@@ -10,14 +10,14 @@ use axum::routing::{MethodRouter, any, get, post, put};
 use http::{Method, StatusCode, Uri};
 use tower::ServiceExt as _;
 
-use super::context::Context;
-use super::query::{ContainerPath, Query};
+use super::context::ServerContext;
+use super::query::{ContainerPath, QueryParameters};
 use super::responses::{json, metrics, text};
 use super::{cadvisor, configz, local_volumes, logs, node_logs, node_metrics, running_pods, stream};
 
-type ServerState = State<Arc<Context>>;
+type ServerState = State<Arc<ServerContext>>;
 
-fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<Context>>)> {
+fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<ServerContext>>)> {
     vec![
         (&["/healthz", "/healthz/ping", "/healthz/log", "/healthz/syncloop"], get("ok")),
         (&["/logs", "/logs/{*file}"], get(node_log)),
@@ -42,7 +42,7 @@ fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<Context>>)> {
     ]
 }
 
-pub fn router() -> Router<Arc<Context>> {
+pub fn router() -> Router<Arc<ServerContext>> {
     let mut router = Router::new();
     for (paths, handler) in routes() {
         for path in paths {
@@ -68,15 +68,15 @@ fn tail(uri: &Uri) -> Vec<&str> {
     uri.path().split('/').skip(2).collect()
 }
 
-async fn node_log(uri: Uri, query: Query) -> Response {
+async fn node_log(uri: Uri, query: QueryParameters) -> Response {
     node_logs::serve(node_logs::DIRECTORY.as_ref(), &tail(&uri), &query)
 }
 
-async fn container_log(state: ServerState, Path(path): Path<ContainerPath>, query: Query) -> Response {
+async fn container_log(state: ServerState, Path(path): Path<ContainerPath>, query: QueryParameters) -> Response {
     logs::serve(&state, &path.namespace, &path.pod, &path.container, &query).await
 }
 
-async fn local_volume(state: ServerState, method: Method, uri: Uri, query: Query) -> Response {
+async fn local_volume(state: ServerState, method: Method, uri: Uri, query: QueryParameters) -> Response {
     local_volumes::serve(&state, &method, &tail(&uri), &query).await
 }
 

@@ -18,7 +18,7 @@ const FLAG_FIN: u32 = 1 << 24;
 const LENGTH_MAX: u32 = FLAG_FIN - 1;
 
 #[derive(Debug, PartialEq)]
-pub enum Frame {
+pub enum SpdyFrame {
     /// The server has accepted a stream.
     Reply,
     Data {
@@ -30,15 +30,15 @@ pub enum Frame {
     Other,
 }
 
-pub async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
+pub async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<SpdyFrame> {
     let kind = from.read_u32().await?;
     let mut bytes = vec![0; (from.read_u32().await? & LENGTH_MAX) as usize];
     from.read_exact(&mut bytes).await?;
     Ok(match kind {
-        SYN_REPLY => Frame::Reply,
-        GOAWAY => Frame::End,
-        0x8000_0000.. => Frame::Other,
-        stream => Frame::Data { stream, bytes: bytes.into() },
+        SYN_REPLY => SpdyFrame::Reply,
+        GOAWAY => SpdyFrame::End,
+        0x8000_0000.. => SpdyFrame::Other,
+        stream => SpdyFrame::Data { stream, bytes: bytes.into() },
     })
 }
 

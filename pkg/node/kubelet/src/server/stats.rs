@@ -10,27 +10,27 @@ use jiff::Timestamp;
 use kubelet_base::machine::FileSystem;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
-use kubelet_volumes::volumes::Claimed;
+use kubelet_volumes::volumes::ClaimedVolume;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::kubelet::Kubelet;
 
 /// Remembers CPU counters, to compute the current usage.
-pub struct Stats {
+pub struct StatsProvider {
     /// Container id → (time in ns, CPU ns).
     before: Mutex<HashMap<String, (i64, u64)>>,
     /// The same for the whole node.
     node_before: Mutex<(Instant, u64)>,
 }
 
-impl Default for Stats {
+impl Default for StatsProvider {
     fn default() -> Self {
         Self { before: Mutex::default(), node_before: Mutex::new((Instant::now(), node().cpu_total)) }
     }
 }
 
-pub(super) struct Sample {
+pub(super) struct ContainerSample {
     pub id: String,
     pub namespace: String,
     pub pod: String,
@@ -47,7 +47,7 @@ pub(super) struct Sample {
     pub started: Option<Timestamp>,
 }
 
-struct Node {
+struct NodeSample {
     cpu_total: u64,
     memory_total: u64,
     memory_available: u64,
@@ -58,8 +58,8 @@ fn value(number: &Option<v1::UInt64Value>) -> u64 {
     number.as_ref().map_or(0, |v| v.value)
 }
 
-impl Stats {
-    pub(super) async fn samples(&self, kubelet: &Arc<Kubelet>) -> Vec<Sample> {
+impl StatsProvider {
+    pub(super) async fn samples(&self, kubelet: &Arc<Kubelet>) -> Vec<ContainerSample> {
         let stats = kubelet.runtime.list_container_stats().await.unwrap_or_default();
         let mut before = self.before.lock();
         let mut now_known = HashMap::new();
@@ -80,7 +80,7 @@ impl Stats {
                     rate(earlier, total, cpu.timestamp - at)
                 });
                 now_known.insert(attributes.id.clone(), (cpu.timestamp, total));
-                Some(Sample {
+                Some(ContainerSample {
                     id: attributes.id.clone(),
                     namespace: label(names::POD_NAMESPACE),
                     pod: label(names::POD_NAME),
@@ -112,7 +112,7 @@ impl Stats {
         let mut pods = Vec::new();
         for pod in kubelet.pods() {
             let status = kubelet.statuses.get(pod.uid());
-            let mine: Vec<&mut Sample> = samples.iter_mut().filter(|s| s.uid == pod.uid()).collect();
+            let mine: Vec<&mut ContainerSample> = samples.iter_mut().filter(|s| s.uid == pod.uid()).collect();
             let cpu: u64 = mine.iter().filter_map(|s| s.cpu_now).sum();
             let total: u64 = mine.iter().map(|s| s.cpu_total).sum();
             let working_set: u64 = mine.iter().map(|s| s.working_set).sum();
@@ -222,7 +222,7 @@ fn disk_summary(disk: &FileSystem, time: &str) -> Value {
         "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free)})
 }
 
-fn volume_summary(claimed: &Claimed, found: &FileSystem, time: &str) -> Value {
+fn volume_summary(claimed: &ClaimedVolume, found: &FileSystem, time: &str) -> Value {
     let mut summary = disk_summary(found, time);
     summary["name"] = claimed.volume.clone().into();
     summary["pvcRef"] = json!({"name": claimed.claim, "namespace": claimed.namespace});
@@ -234,7 +234,7 @@ type Family = (&'static str, &'static str, fn(&FileSystem) -> u64);
 
 /// The metrics used by alerts about full volumes. A claim used by several pods appears once.
 pub async fn volume_metrics(kubelet: &Kubelet) -> String {
-    let mut claims: Vec<(Claimed, FileSystem)> = kubelet.volumes.usage().await;
+    let mut claims: Vec<(ClaimedVolume, FileSystem)> = kubelet.volumes.usage().await;
     claims.sort_by(|(a, _), (b, _)| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
     claims.dedup_by(|(a, _), (b, _)| (&a.namespace, &a.claim) == (&b.namespace, &b.claim));
     const FAMILIES: [Family; 6] = [
@@ -257,7 +257,7 @@ pub async fn volume_metrics(kubelet: &Kubelet) -> String {
     out
 }
 
-fn container_summary(s: &mut Sample, time: &str) -> Value {
+fn container_summary(s: &mut ContainerSample, time: &str) -> Value {
     json!({
         "name": s.container,
         "startTime": s.started.map(apimachinery::time::format),
@@ -273,7 +273,7 @@ fn rate(before: u64, now: u64, nanoseconds: i64) -> Option<u64> {
     u64::try_from(u128::from(now.saturating_sub(before)) * 1_000_000_000 / passed).ok()
 }
 
-fn node() -> Node {
+fn node() -> NodeSample {
     let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let field = |name| u64::try_from(kubelet_base::machine::meminfo(&memory, name)).unwrap_or(0);
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
@@ -281,7 +281,7 @@ fn node() -> Node {
     let ticks: Vec<u64> = line.split_whitespace().skip(1).filter_map(|v| v.parse().ok()).collect();
     // All times except idle and I/O wait. A tick is 10 ms on all supported systems.
     let busy: u64 = ticks.iter().enumerate().filter(|(at, _)| *at != 3 && *at != 4 && *at < 8).map(|(_, v)| v).sum();
-    Node {
+    NodeSample {
         cpu_total: busy * 10_000_000,
         memory_total: field("MemTotal"),
         memory_available: field("MemAvailable"),

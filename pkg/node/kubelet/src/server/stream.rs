@@ -10,8 +10,8 @@ use http::StatusCode;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 
-use super::context::Context;
-use super::query::{ContainerPath, Query};
+use super::context::ServerContext;
+use super::query::{ContainerPath, QueryParameters};
 use super::responses::text;
 use super::{channels, tunnel, upgrade};
 use crate::runtime::{self, PodRuntimeStatus, observe};
@@ -19,10 +19,10 @@ use crate::runtime::{self, PodRuntimeStatus, observe};
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pod, and the id of its running container with this name.
-async fn running(context: &Context, path: &ContainerPath) -> Result<(Arc<Pod>, String), Box<Response>> {
+async fn running(context: &ServerContext, path: &ContainerPath) -> Result<(Arc<Pod>, String), Box<Response>> {
     let ContainerPath { namespace, pod, container } = path;
     let (found, runtime) = observed(context, namespace, pod).await?;
-    match runtime.find(container).filter(|c| c.state == runtime::State::Running) {
+    match runtime.find(container).filter(|c| c.state == runtime::ContainerRunState::Running) {
         Some(running) => Ok((found, running.id.clone())),
         None if found.find_container(container).is_none() => {
             Err(Box::new(text(StatusCode::NOT_FOUND, &format!("container {container} is not valid for pod {pod}"))))
@@ -35,7 +35,7 @@ async fn running(context: &Context, path: &ContainerPath) -> Result<(Arc<Pod>, S
 }
 
 async fn observed(
-    context: &Context,
+    context: &ServerContext,
     namespace: &str,
     pod: &str,
 ) -> Result<(Arc<Pod>, PodRuntimeStatus), Box<Response>> {
@@ -54,16 +54,16 @@ fn failed(error: &cri::Error) -> Response {
     text(StatusCode::INTERNAL_SERVER_ERROR, &error.message())
 }
 
-pub struct Streams {
+pub struct RequestedStreams {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
     pub tty: bool,
 }
 
-impl Streams {
+impl RequestedStreams {
     /// Accepts both the kubelet's own names of these parameters and the API's.
-    fn of(query: &Query) -> Result<Self, Box<Response>> {
+    fn of(query: &QueryParameters) -> Result<Self, Box<Response>> {
         let tty = query.flag(&["tty"]);
         let streams = Self {
             stdin: query.flag(&["input", "stdin"]),
@@ -81,13 +81,13 @@ impl Streams {
 }
 
 pub async fn exec(
-    State(context): State<Arc<Context>>,
+    State(context): State<Arc<ServerContext>>,
     Path(path): Path<ContainerPath>,
-    query: Query,
+    query: QueryParameters,
     request: Request,
 ) -> Response {
     let opened = async {
-        let streams = Streams::of(&query)?;
+        let streams = RequestedStreams::of(&query)?;
         let (_, container_id) = running(&context, &path).await?;
         let asked = v1::ExecRequest {
             container_id,
@@ -103,17 +103,17 @@ pub async fn exec(
 }
 
 pub async fn attach(
-    State(context): State<Arc<Context>>,
+    State(context): State<Arc<ServerContext>>,
     Path(path): Path<ContainerPath>,
-    query: Query,
+    query: QueryParameters,
     request: Request,
 ) -> Response {
     let opened = async {
-        let streams = Streams::of(&query)?;
+        let streams = RequestedStreams::of(&query)?;
         let (found, container_id) = running(&context, &path).await?;
         // The container decides whether it has a terminal, not the client.
         let tty = found.find_container(&path.container).and_then(|c| c.tty).unwrap_or(false);
-        let streams = Streams { stderr: streams.stderr && !tty, tty, ..streams };
+        let streams = RequestedStreams { stderr: streams.stderr && !tty, tty, ..streams };
         let asked = v1::AttachRequest {
             container_id,
             stdin: streams.stdin,
@@ -127,7 +127,7 @@ pub async fn attach(
 }
 
 /// Connects the client to the streams at the runtime's URL.
-async fn connect(opened: Result<(String, Streams), Box<Response>>, request: Request) -> Response {
+async fn connect(opened: Result<(String, RequestedStreams), Box<Response>>, request: Request) -> Response {
     match opened {
         Ok((url, streams)) if channels::is_wanted(request.headers()) => channels::serve(&url, streams, request).await,
         Ok((url, _)) => upgrade::pass_on(&url, request).await,
@@ -136,9 +136,9 @@ async fn connect(opened: Result<(String, Streams), Box<Response>>, request: Requ
 }
 
 pub async fn port_forward(
-    State(context): State<Arc<Context>>,
+    State(context): State<Arc<ServerContext>>,
     Path(path): Path<ContainerPath>,
-    query: Query,
+    query: QueryParameters,
     request: Request,
 ) -> Response {
     let opened = async {
@@ -162,7 +162,11 @@ pub async fn port_forward(
 }
 
 /// Runs a command without streaming and returns its output.
-pub async fn run(State(context): State<Arc<Context>>, Path(path): Path<ContainerPath>, query: Query) -> Response {
+pub async fn run(
+    State(context): State<Arc<ServerContext>>,
+    Path(path): Path<ContainerPath>,
+    query: QueryParameters,
+) -> Response {
     let command = query.get("cmd").unwrap_or_default().split(' ').map(str::to_owned).collect();
     let (_, id) = match running(&context, &path).await {
         Ok(found) => found,

@@ -48,8 +48,8 @@ pub async fn pass_on(url: &str, mut request: Request) -> Response {
     let method = request.method().clone();
     match open(url, method, headers).await {
         Err(error) => bad_gateway(&error),
-        Ok(Opened::Refused(answer)) => answer,
-        Ok(Opened::Upgraded(server, answer_headers)) => {
+        Ok(UpgradeOutcome::Refused(answer)) => answer,
+        Ok(UpgradeOutcome::Upgraded(server, answer_headers)) => {
             tokio::spawn(async move {
                 if let Ok(client) = client.await {
                     copy(TokioIo::new(client), TokioIo::new(server)).await;
@@ -73,7 +73,7 @@ fn forwarded(headers: &HeaderMap) -> HeaderMap {
     all
 }
 
-enum Opened {
+enum UpgradeOutcome {
     Upgraded(Upgraded, HeaderMap),
     Refused(Response),
 }
@@ -94,7 +94,7 @@ enum OpenError {
 }
 
 /// Sends an upgrade request to `url`.
-async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Opened, OpenError> {
+async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<UpgradeOutcome, OpenError> {
     let uri: Uri = url.parse().map_err(|source| OpenError::Url { url: url.to_owned(), source })?;
     let authority = uri.authority().ok_or(OpenError::NoHost)?.clone();
     let stream = TcpStream::connect((authority.host(), authority.port_u16().unwrap_or(80))).await?;
@@ -114,9 +114,9 @@ async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Ope
         let body = body.map(|b| b.to_bytes()).unwrap_or_default();
         let mut refusal = Response::new(body.into());
         *refusal.status_mut() = status;
-        return Ok(Opened::Refused(refusal));
+        return Ok(UpgradeOutcome::Refused(refusal));
     }
-    Ok(Opened::Upgraded(hyper::upgrade::on(answer).await?, headers))
+    Ok(UpgradeOutcome::Upgraded(hyper::upgrade::on(answer).await?, headers))
 }
 
 /// Opens a SPDY connection with this protocol to the streaming server, or returns the answer for the client.
@@ -125,8 +125,8 @@ pub async fn open_spdy(url: &str, protocol: &'static str) -> Result<TokioIo<Upgr
     headers.insert("x-stream-protocol-version", HeaderValue::from_static(protocol));
     match open(url, http::Method::POST, headers).await {
         Err(error) => Err(Box::new(bad_gateway(&error))),
-        Ok(Opened::Refused(answer)) => Err(Box::new(answer)),
-        Ok(Opened::Upgraded(server, _)) => Ok(TokioIo::new(server)),
+        Ok(UpgradeOutcome::Refused(answer)) => Err(Box::new(answer)),
+        Ok(UpgradeOutcome::Upgraded(server, _)) => Ok(TokioIo::new(server)),
     }
 }
 

@@ -8,23 +8,23 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use zbus::{Connection, MessageStream, OwnedFd, OwnedVariant};
 
-use super::Switch;
-use crate::bus::{self, Interface, SYSTEM, SYSTEMD};
+use super::NodeShutdownState;
+use crate::bus::{self, DbusInterface, SYSTEM, SYSTEMD};
 
 /// The configuration that raises logind's maximum delay from its default of 5 s.
 const DROP_IN: &str = "/etc/systemd/logind.conf.d/99-coracle.conf";
-const LOGIND: Interface = Interface {
+const LOGIND: DbusInterface = DbusInterface {
     service: "org.freedesktop.login1",
     path: "/org/freedesktop/login1",
     name: "org.freedesktop.login1.Manager",
 };
-const PROPERTIES: Interface = Interface { name: "org.freedesktop.DBus.Properties", ..LOGIND };
+const PROPERTIES: DbusInterface = DbusInterface { name: "org.freedesktop.DBus.Properties", ..LOGIND };
 /// The delay before reconnecting to logind.
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Sets `switch` when logind announces or cancels a shutdown, and delays the shutdown until the switch reports that all
 /// pods are stopped, or until logind's maximum delay is over. Runs until dropped; returns if there is no logind.
-pub async fn follow(switch: Switch, wanted: Duration) {
+pub async fn follow(switch: NodeShutdownState, wanted: Duration) {
     if !Path::new(SYSTEM).exists() {
         tracing::info!("D-Bus is not available; a machine shutdown is noticed only when it stops the service");
         return;
@@ -41,9 +41,14 @@ pub async fn follow(switch: Switch, wanted: Duration) {
 }
 
 /// Runs until the connection breaks.
-async fn follow_once(socket: &Path, drop_in: &Path, switch: &Switch, wanted: Duration) -> zbus::Result<Infallible> {
+async fn follow_once(
+    socket: &Path,
+    drop_in: &Path,
+    switch: &NodeShutdownState,
+    wanted: Duration,
+) -> zbus::Result<Infallible> {
     let bus = bus::connect(socket).await?;
-    let Interface { service, path, name } = LOGIND;
+    let DbusInterface { service, path, name } = LOGIND;
     // With the sender in the rule, no other program can announce a shutdown.
     let rule = format!("type='signal',sender='{service}',interface='{name}',member='PrepareForShutdown',path='{path}'");
     let mut announcements = MessageStream::for_match_rule(rule.as_str(), &bus, None).await?;
@@ -112,7 +117,7 @@ mod tests {
     use zbus::{Fd, Variant};
 
     use super::*;
-    use crate::shutdown::State;
+    use crate::shutdown::ShutdownPhase;
 
     /// A real D-Bus daemon that everyone may use.
     struct Daemon(Child);
@@ -206,7 +211,7 @@ mod tests {
         let socket = dir.path().join("bus");
         let drop_in = dir.path().join("conf.d/99.conf");
         let mut logind = Logind::connect(&socket).await;
-        let switch = Switch::default();
+        let switch = NodeShutdownState::default();
         let followed = switch.clone();
         let written = drop_in.clone();
         let follower =
@@ -216,13 +221,13 @@ mod tests {
         assert!(std::fs::read_to_string(&drop_in).expect("written").contains("InhibitDelayMaxSec=30"));
 
         logind.say(true).await;
-        switch.until(|state| state == State::GoingDown).await;
+        switch.until(|state| state == ShutdownPhase::GoingDown).await;
         assert!(lock.try_read(&mut [0]).is_err(), "the machine still waits");
         switch.mark_drained();
         assert!(is_released(&mut lock).await, "nothing holds it up any more");
 
         logind.say(false).await;
-        switch.until(|state| state == State::Up).await;
+        switch.until(|state| state == ShutdownPhase::Up).await;
         let mut lock = logind.serve_until_inhibit().await;
         follower.abort();
         assert!(is_released(&mut lock).await, "a follower that has stopped holds nothing");

@@ -1,6 +1,6 @@
 //! The state of a machine shutdown, in which pods are stopped in order.
 //!
-//! A shutdown is announced through a [`Switch`], either by [`logind`], which also delays the shutdown, or by the caller
+//! A shutdown is announced through a [`NodeShutdownState`], either by [`logind`], which also delays the shutdown, or by the caller
 //! of the kubelet. [`plan`] decides in which order pods stop (pure).
 
 pub(crate) mod logind;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-pub use plan::Grace;
+pub use plan::ShutdownGrace;
 
 /// The status reason of a pod that was stopped with the machine.
 pub const TERMINATED: &str = "Terminated";
@@ -18,7 +18,7 @@ pub const TERMINATED: &str = "Terminated";
 pub const NODE_MESSAGE: &str = "node is shutting down";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ShutdownPhase {
     Up,
     GoingDown,
     Drained,
@@ -26,21 +26,21 @@ enum State {
 
 /// Whether the machine is shutting down. Clones share the state.
 #[derive(Clone, Debug)]
-pub struct Switch(Arc<watch::Sender<State>>);
+pub struct NodeShutdownState(Arc<watch::Sender<ShutdownPhase>>);
 
-impl Default for Switch {
+impl Default for NodeShutdownState {
     fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(State::Up)))
+        Self(Arc::new(watch::Sender::new(ShutdownPhase::Up)))
     }
 }
 
-impl Switch {
+impl NodeShutdownState {
     /// Announces a shutdown, or cancels it.
     pub fn announce(&self, going_down: bool) {
         self.0.send_if_modified(|state| {
             let next = match (going_down, *state) {
-                (false, _) => State::Up,
-                (true, State::Up) => State::GoingDown,
+                (false, _) => ShutdownPhase::Up,
+                (true, ShutdownPhase::Up) => ShutdownPhase::GoingDown,
                 (true, later) => later,
             };
             std::mem::replace(state, next) != next
@@ -48,40 +48,40 @@ impl Switch {
     }
 
     pub fn is_going_down(&self) -> bool {
-        *self.0.borrow() != State::Up
+        *self.0.borrow() != ShutdownPhase::Up
     }
 
     /// Waits until all pods have stopped or used up their time.
     pub async fn drained(&self) {
-        self.until(|state| state == State::Drained).await;
+        self.until(|state| state == ShutdownPhase::Drained).await;
     }
 
     /// Waits until a shutdown is announced or cancelled.
     pub async fn turned(&self) {
         let before = self.is_going_down();
-        self.until(|state| (state != State::Up) != before).await;
+        self.until(|state| (state != ShutdownPhase::Up) != before).await;
     }
 
     pub(crate) async fn announced(&self) {
-        self.until(|state| state == State::GoingDown).await;
+        self.until(|state| state == ShutdownPhase::GoingDown).await;
     }
 
     pub(crate) async fn cancelled(&self) {
-        self.until(|state| state == State::Up).await;
+        self.until(|state| state == ShutdownPhase::Up).await;
     }
 
     /// Reports that the pods have stopped, unless the shutdown was cancelled meanwhile.
     pub(crate) fn mark_drained(&self) {
         self.0.send_if_modified(|state| {
-            let was = *state == State::GoingDown;
+            let was = *state == ShutdownPhase::GoingDown;
             if was {
-                *state = State::Drained;
+                *state = ShutdownPhase::Drained;
             }
             was
         });
     }
 
-    async fn until(&self, holds: impl Fn(State) -> bool) {
+    async fn until(&self, holds: impl Fn(ShutdownPhase) -> bool) {
         // Cannot fail: the sender lives as long as this.
         let _ = self.0.subscribe().wait_for(|state| holds(*state)).await;
     }
@@ -89,9 +89,9 @@ impl Switch {
 
 /// The settings for a machine shutdown.
 #[derive(Clone, Debug)]
-pub struct Settings {
-    pub grace: Grace,
-    pub switch: Switch,
+pub struct ShutdownSettings {
+    pub grace: ShutdownGrace,
+    pub switch: NodeShutdownState,
     /// Whether to delay the shutdown through logind. Otherwise only the switch announces it.
     pub logind: bool,
 }

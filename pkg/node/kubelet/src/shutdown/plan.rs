@@ -11,7 +11,7 @@ const CRITICAL: i32 = 2_000_000_000;
 
 /// The time that pods get during a shutdown. Upstream's `shutdownGracePeriod` and `shutdownGracePeriodCriticalPods`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grace {
+pub struct ShutdownGrace {
     /// For all pods together.
     pub total: Duration,
     /// The part that is reserved for critical pods, which stop last.
@@ -20,7 +20,7 @@ pub struct Grace {
 
 /// Pods that stop together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct ShutdownGroup {
     /// After this time the next group starts, even if some pods of this one are still running.
     pub limit: Duration,
     /// The uid and the grace period of each pod.
@@ -29,12 +29,12 @@ pub struct Group {
 
 /// Returns the groups in order. A pod's own grace period is limited by that of its group. A group without pods takes no
 /// time; the pods of a group without time are killed.
-pub fn groups(pods: &[Arc<Pod>], grace: Grace) -> Vec<Group> {
+pub fn groups(pods: &[Arc<Pod>], grace: ShutdownGrace) -> Vec<ShutdownGroup> {
     let critical: fn(&Pod) -> bool = |pod| pod.pod_spec().priority.unwrap_or(0) >= CRITICAL;
     let (last, first): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| critical(pod));
     let group = |pods: Vec<&Arc<Pod>>, limit: Duration| {
         let own = |pod: &Pod| Duration::from_secs(u64::try_from(pod.grace_period_seconds()).unwrap_or(0));
-        Group { limit, pods: pods.iter().map(|pod| (pod.uid().to_owned(), own(pod).min(limit))).collect() }
+        ShutdownGroup { limit, pods: pods.iter().map(|pod| (pod.uid().to_owned(), own(pod).min(limit))).collect() }
     };
     let groups = [group(first, grace.total.saturating_sub(grace.critical)), group(last, grace.critical)];
     groups.into_iter().filter(|group| !group.pods.is_empty()).collect()
@@ -112,7 +112,7 @@ mod tests {
             ("none is", &all[2..4], (10, 0), &[(10, &[("plain", 5)]), (0, &[("critical", 0)])]),
         ];
         for (name, pods, (total, critical), want) in cases {
-            let grace = Grace { total: Duration::from_secs(*total), critical: Duration::from_secs(*critical) };
+            let grace = ShutdownGrace { total: Duration::from_secs(*total), critical: Duration::from_secs(*critical) };
             let got = groups(pods, grace);
             let got: Vec<(u64, Vec<(&str, u64)>)> = got
                 .iter()

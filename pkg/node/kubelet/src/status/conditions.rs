@@ -6,9 +6,9 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
-use super::Inputs;
-use super::phase::{Phase, find, is_running, terminated_code};
-use crate::resize::Progress;
+use super::PodStatusInputs;
+use super::phase::{PodPhase, find, is_running, terminated_code};
+use crate::resize::ResizeProgress;
 
 pub const RESIZE_PENDING: &str = "PodResizePending";
 const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
@@ -36,14 +36,14 @@ fn good() -> Verdict {
 /// Returns all conditions in upstream's order: the kubelet's first, then those of others.
 pub fn compute(
     pod: &Pod,
-    phase: Phase,
+    phase: PodPhase,
     init: &[ContainerStatus],
     main: &[ContainerStatus],
-    inputs: &Inputs<'_>,
+    inputs: &PodStatusInputs<'_>,
 ) -> Vec<PodCondition> {
     let old: Vec<PodCondition> = inputs.old.conditions.clone().unwrap_or_default();
     // The final phase is reported before the sandbox has stopped, and nothing starts in it anymore.
-    let has_ended = matches!(phase, Phase::Succeeded | Phase::Failed);
+    let has_ended = matches!(phase, PodPhase::Succeeded | PodPhase::Failed);
     let sandbox = (inputs.runtime.ready_sandbox().is_some() && !has_ended, "", String::new());
     let containers = containers_ready(pod, phase, init, main);
     let ready = ready(pod, &containers, &current_conditions(pod, &old));
@@ -78,7 +78,7 @@ pub fn compute(
 pub fn follow_containers(pod: &Pod, status: &mut PodStatus, now: Timestamp) {
     let init = status.init_container_statuses.as_deref().unwrap_or_default();
     let containers =
-        containers_ready(pod, Phase::Running, init, status.container_statuses.as_deref().unwrap_or_default());
+        containers_ready(pod, PodPhase::Running, init, status.container_statuses.as_deref().unwrap_or_default());
     let all = status.conditions.as_deref_mut().unwrap_or_default();
     for (kind, verdict) in [("Ready", ready(pod, &containers, all)), ("ContainersReady", containers)] {
         if let Some(old) = all.iter_mut().find(|condition| condition.type_ == kind) {
@@ -87,14 +87,14 @@ pub fn follow_containers(pod: &Pod, status: &mut PodStatus, now: Timestamp) {
     }
 }
 
-fn resizing(resize: &Progress) -> impl Iterator<Item = (&'static str, Verdict)> {
+fn resizing(resize: &ResizeProgress) -> impl Iterator<Item = (&'static str, Verdict)> {
     let pending = resize.pending.as_ref().map(|why| (RESIZE_PENDING, (true, why.reason, why.message.clone())));
     let attempt = || resize.error.clone().map_or_else(good, |error| (true, "Error", error));
     pending.into_iter().chain(resize.is_under_way.then(|| (RESIZE_IN_PROGRESS, attempt())))
 }
 
 /// Whether all containers are being restarted; `None` if they never were.
-fn restarting(pod: &Pod, inputs: &Inputs<'_>) -> Option<Verdict> {
+fn restarting(pod: &Pod, inputs: &PodStatusInputs<'_>) -> Option<Verdict> {
     let round = crate::runtime::restarts::round(pod, inputs.runtime);
     if round == 0 {
         return None;
@@ -134,12 +134,12 @@ fn condition(
     }
 }
 
-fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[ContainerStatus]) -> Verdict {
+fn initialized(pod: &Pod, phase: PodPhase, init: &[ContainerStatus], main: &[ContainerStatus]) -> Verdict {
     let done = |c: &Container| {
         find(init, &c.name)
             .is_some_and(|s| if is_sidecar(c) { s.started == Some(true) } else { terminated_code(s) == Some(0) })
     };
-    if phase == Phase::Succeeded {
+    if phase == PodPhase::Succeeded {
         return (true, "PodCompleted", String::new());
     }
     let has_started = main.iter().any(|s| is_running(s) || terminated_code(s).is_some());
@@ -155,10 +155,10 @@ fn initialized(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[Contai
     (false, "ContainersNotInitialized", format!("containers with incomplete status: [{}]", incomplete.join(" ")))
 }
 
-fn containers_ready(pod: &Pod, phase: Phase, init: &[ContainerStatus], main: &[ContainerStatus]) -> Verdict {
+fn containers_ready(pod: &Pod, phase: PodPhase, init: &[ContainerStatus], main: &[ContainerStatus]) -> Verdict {
     match phase {
-        Phase::Succeeded => return (false, "PodCompleted", String::new()),
-        Phase::Failed => return (false, "PodFailed", String::new()),
+        PodPhase::Succeeded => return (false, "PodCompleted", String::new()),
+        PodPhase::Failed => return (false, "PodFailed", String::new()),
         _ => {}
     }
     let sidecars = pod.init_containers().iter().filter(|c| is_sidecar(c)).map(|c| (c, find(init, &c.name)));

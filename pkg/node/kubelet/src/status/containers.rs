@@ -5,15 +5,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubelet_base::names::{self, reason};
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
-use super::{Inputs, phase};
-use crate::actions::{Probed, should_restart};
-use crate::runtime::{ContainerStatus, State, restarts};
+use super::{PodStatusInputs, phase};
+use crate::actions::{LatestProbeResults, should_restart};
+use crate::runtime::{ContainerRunState, ContainerStatus, restarts};
 
 /// As if the container had been killed.
 const LOST_EXIT_CODE: i32 = 137;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ContainerKind {
     Init,
     Main,
     Ephemeral,
@@ -24,8 +24,8 @@ pub fn convert(
     pod: &api::Pod,
     containers: &[api::Container],
     old: Option<&[api::ContainerStatus]>,
-    inputs: &Inputs<'_>,
-    kind: Kind,
+    inputs: &PodStatusInputs<'_>,
+    kind: ContainerKind,
 ) -> Vec<api::ContainerStatus> {
     let round = restarts::round(pod, inputs.runtime);
     let one = |container: &api::Container| {
@@ -52,7 +52,7 @@ pub fn convert(
     };
     let mut statuses: Vec<api::ContainerStatus> = containers.iter().map(one).collect();
     let has_run = |s: &api::ContainerStatus| phase::terminated_code(s).is_some();
-    if inputs.finished && kind == Kind::Main && statuses.iter().any(has_run) {
+    if inputs.finished && kind == ContainerKind::Main && statuses.iter().any(has_run) {
         // Containers of a finished pod are no longer waiting.
         for status in statuses.iter_mut().filter(|s| !has_run(s)) {
             status.state = Some(lost(""));
@@ -62,12 +62,12 @@ pub fn convert(
 }
 
 /// The status of a container that exists in the runtime.
-fn existing(container: &api::Container, found: &ContainerStatus, inputs: &Inputs<'_>) -> api::ContainerStatus {
+fn existing(container: &api::Container, found: &ContainerStatus, inputs: &PodStatusInputs<'_>) -> api::ContainerStatus {
     let state = match found.state {
-        State::Running => running(found),
-        State::Created => waiting(reason::CONTAINER_CREATING, ""),
-        State::Exited => terminated(found),
-        State::Unknown => lost(&found.id),
+        ContainerRunState::Running => running(found),
+        ContainerRunState::Created => waiting(reason::CONTAINER_CREATING, ""),
+        ContainerRunState::Exited => terminated(found),
+        ContainerRunState::Unknown => lost(&found.id),
     };
     let last = inputs.runtime.previous(&container.name).map(terminated);
     api::ContainerStatus {
@@ -94,13 +94,13 @@ fn missing(
     pod: &api::Pod,
     container: &api::Container,
     old: Option<&api::ContainerStatus>,
-    inputs: &Inputs<'_>,
-    kind: Kind,
+    inputs: &PodStatusInputs<'_>,
+    kind: ContainerKind,
 ) -> api::ContainerStatus {
     if let Some(old) = old.filter(|o| phase::terminated_code(o).is_some()) {
         return old.clone();
     }
-    let initializing = kind != Kind::Ephemeral && !pod.init_containers().is_empty();
+    let initializing = kind != ContainerKind::Ephemeral && !pod.init_containers().is_empty();
     let why = if initializing { reason::POD_INITIALIZING } else { reason::CONTAINER_CREATING };
     let mut status = api::ContainerStatus {
         name: container.name.clone(),
@@ -132,16 +132,17 @@ fn show_why_it_waits(
     pod: &api::Pod,
     container: &api::Container,
     status: &mut api::ContainerStatus,
-    inputs: &Inputs<'_>,
-    kind: Kind,
+    inputs: &PodStatusInputs<'_>,
+    kind: ContainerKind,
     round: u32,
 ) {
     let found = inputs.runtime.find(&container.name);
-    if inputs.terminating || kind == Kind::Ephemeral && found.is_some() {
+    if inputs.terminating || kind == ContainerKind::Ephemeral && found.is_some() {
         return;
     }
-    let is_replaced = found.is_some_and(|found| found.round < round && found.state == State::Exited);
-    let finished_init = kind == Kind::Init && !is_sidecar(container) && phase::terminated_code(status) == Some(0);
+    let is_replaced = found.is_some_and(|found| found.round < round && found.state == ContainerRunState::Exited);
+    let finished_init =
+        kind == ContainerKind::Init && !is_sidecar(container) && phase::terminated_code(status) == Some(0);
     if !is_replaced && (finished_init || !should_restart(pod, container, found)) {
         return;
     }
@@ -156,15 +157,20 @@ fn show_why_it_waits(
     status.state = Some(state);
 }
 
-fn set_readiness(container: &api::Container, status: &mut api::ContainerStatus, inputs: &Inputs<'_>, kind: Kind) {
+fn set_readiness(
+    container: &api::Container,
+    status: &mut api::ContainerStatus,
+    inputs: &PodStatusInputs<'_>,
+    kind: ContainerKind,
+) {
     let id = status.container_id.as_deref().unwrap_or_default().trim_start_matches("containerd://");
     let probed = inputs.probes.get(id).copied().unwrap_or_default();
     let runs = phase::is_running(status);
     let started = runs && is_started(container, probed);
     status.started = Some(started);
     status.ready = match kind {
-        Kind::Ephemeral => false,
-        Kind::Init if !is_sidecar(container) => {
+        ContainerKind::Ephemeral => false,
+        ContainerKind::Init if !is_sidecar(container) => {
             status.started = Some(runs);
             phase::terminated_code(status) == Some(0)
         }
@@ -172,12 +178,12 @@ fn set_readiness(container: &api::Container, status: &mut api::ContainerStatus, 
     };
 }
 
-fn is_started(container: &api::Container, probed: Probed) -> bool {
+fn is_started(container: &api::Container, probed: LatestProbeResults) -> bool {
     container.startup_probe.is_none() || probed.startup == Some(true)
 }
 
 /// Reports the container's actual resources, for in-place resizing.
-fn set_resources(container: &api::Container, status: &mut api::ContainerStatus, inputs: &Inputs<'_>) {
+fn set_resources(container: &api::Container, status: &mut api::ContainerStatus, inputs: &PodStatusInputs<'_>) {
     let id = status.container_id.as_deref().unwrap_or_default().trim_start_matches("containerd://");
     let given = inputs.given.get(id).or(container.resources.as_ref());
     let Some(resources) = given.filter(|r| r.requests.is_some() || r.limits.is_some()) else {

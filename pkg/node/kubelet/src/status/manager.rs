@@ -35,28 +35,28 @@ const ECHO: Duration = Duration::from_secs(5);
 const CORRECTION: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
-struct Wanted {
+struct DesiredStatus {
     pod: Arc<Pod>,
     status: PodStatus,
     /// Counts the changes of the status.
     version: u64,
 }
 
-struct Entry {
-    wanted: watch::Sender<Wanted>,
+struct StatusEntry {
+    wanted: watch::Sender<DesiredStatus>,
     /// The last version for which there was nothing left to do.
     settled: watch::Receiver<u64>,
     _reporter: Option<AbortOnDropHandle<Option<()>>>,
 }
 
 /// The statuses of all pods on the node.
-pub struct Statuses {
+pub struct StatusManager {
     server: Option<(client::Client, Store<Pod>)>,
     shutdown: Shutdown,
-    entries: Mutex<HashMap<String, Entry>>,
+    entries: Mutex<HashMap<String, StatusEntry>>,
 }
 
-impl Statuses {
+impl StatusManager {
     /// `server` is a client with the watched pods of this node.
     pub fn new(server: Option<(client::Client, Store<Pod>)>, shutdown: Shutdown) -> Arc<Self> {
         Arc::new(Self { server, shutdown, entries: Mutex::default() })
@@ -68,21 +68,21 @@ impl Statuses {
         if let Some(entry) = entries.get(pod.uid()) {
             entry.wanted.send_if_modified(|wanted| {
                 let changed = wanted.status != status;
-                *wanted = Wanted { pod: pod.clone(), status, version: wanted.version + u64::from(changed) };
+                *wanted = DesiredStatus { pod: pod.clone(), status, version: wanted.version + u64::from(changed) };
                 changed
             });
             return;
         }
-        let (wanted, changes) = watch::channel(Wanted { pod: pod.clone(), status, version: 1 });
+        let (wanted, changes) = watch::channel(DesiredStatus { pod: pod.clone(), status, version: 1 });
         let (progress, settled) = watch::channel(0);
         let reporter = self.server.clone().map(|(client, watched)| {
-            let reporter = Reporter { api: Api::namespaced(client, pod.namespace()), watched, answer: None };
+            let reporter = PodStatusReporter { api: Api::namespaced(client, pod.namespace()), watched, answer: None };
             let shutdown = self.shutdown.clone();
             AbortOnDropHandle::new(
                 self.shutdown.spawn(async move { shutdown.race(reporter.run(changes, progress)).await }),
             )
         });
-        entries.insert(pod.uid().to_owned(), Entry { wanted, settled, _reporter: reporter });
+        entries.insert(pod.uid().to_owned(), StatusEntry { wanted, settled, _reporter: reporter });
     }
 
     /// Changes the last status, if there is one. `change` returns whether it did.
@@ -136,7 +136,7 @@ fn local_uid(observed: &Pod) -> &str {
 }
 
 /// What the server had after the last write.
-struct Answer {
+struct LastStatusResponse {
     pod: Arc<Pod>,
     /// The version of the status that was written.
     version: u64,
@@ -144,14 +144,14 @@ struct Answer {
 }
 
 /// Writes the status of one pod.
-struct Reporter {
+struct PodStatusReporter {
     api: Api<Pod>,
     watched: Store<Pod>,
-    answer: Option<Answer>,
+    answer: Option<LastStatusResponse>,
 }
 
-impl Reporter {
-    async fn run(mut self, mut changes: watch::Receiver<Wanted>, settled: watch::Sender<u64>) {
+impl PodStatusReporter {
+    async fn run(mut self, mut changes: watch::Receiver<DesiredStatus>, settled: watch::Sender<u64>) {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             let wanted = changes.borrow_and_update().clone();
@@ -172,15 +172,15 @@ impl Reporter {
         }
     }
 
-    fn watched(&self, wanted: &Wanted) -> Option<Arc<Pod>> {
+    fn watched(&self, wanted: &DesiredStatus) -> Option<Arc<Pod>> {
         self.watched.get(wanted.pod.namespace(), wanted.pod.name()).filter(|pod| local_uid(pod) == wanted.pod.uid())
     }
 
-    fn newer_than(&self, watched: &Pod) -> Option<&Answer> {
+    fn newer_than(&self, watched: &Pod) -> Option<&LastStatusResponse> {
         self.answer.as_ref().filter(|answer| revision(&answer.pod.metadata) > revision(&watched.metadata))
     }
 
-    async fn reconcile(&mut self, wanted: &Wanted) -> kube::Result<()> {
+    async fn reconcile(&mut self, wanted: &DesiredStatus) -> kube::Result<()> {
         // The pod is gone or not listed yet. Its arrival wakes this task.
         let Some(watched) = self.watched(wanted) else { return Ok(()) };
         let answer = self.newer_than(&watched).filter(|answer| answer.at.elapsed() < ECHO);
@@ -194,7 +194,7 @@ impl Reporter {
         }
     }
 
-    async fn write(&mut self, observed: &Pod, wanted: &Wanted) -> kube::Result<()> {
+    async fn write(&mut self, observed: &Pod, wanted: &DesiredStatus) -> kube::Result<()> {
         let written = self.answer.as_ref().filter(|answer| answer.version == wanted.version);
         // The server may store a status in another form. A second write would not change that.
         let is_stored = written.is_some_and(|answer| answer.pod.status == observed.status);
@@ -212,7 +212,7 @@ impl Reporter {
         }
         let mut pod = self.api.patch_status(observed.name(), &PatchParams::default(), &Patch::Strategic(body)).await?;
         (pod.spec, pod.metadata.managed_fields) = (None, None);
-        self.answer = Some(Answer { pod: Arc::new(pod), version: wanted.version, at: Instant::now() });
+        self.answer = Some(LastStatusResponse { pod: Arc::new(pod), version: wanted.version, at: Instant::now() });
         Ok(())
     }
 }

@@ -15,19 +15,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodIP, PodStatus, ResourceStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubelet_base::pod::{PodExt as _, as_container};
-use kubelet_base::reasons::{PodFailure, Waiting};
+use kubelet_base::reasons::{PodFailure, WaitingReason};
 
 use crate::actions::ProbeResults;
 use crate::runtime::PodRuntimeStatus;
 
 /// The inputs besides the pod.
-pub struct Inputs<'a> {
+pub struct PodStatusInputs<'a> {
     pub runtime: &'a PodRuntimeStatus,
     pub probes: &'a ProbeResults,
-    pub waiting: &'a HashMap<String, Waiting>,
+    pub waiting: &'a HashMap<String, WaitingReason>,
     /// The actual resources of running containers.
-    pub given: &'a crate::resize::Given,
-    pub resize: &'a crate::resize::Progress,
+    pub given: &'a crate::resize::ActuatedResources,
+    pub resize: &'a crate::resize::ResizeProgress,
     pub failure: Option<&'a PodFailure>,
     /// The node rejected the pod, so it never had any containers here.
     pub rejected: bool,
@@ -46,7 +46,7 @@ pub struct Inputs<'a> {
 }
 
 /// Computes the status of `pod`.
-pub fn generate(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
+pub fn generate(pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodStatus {
     let old = inputs.old;
     if inputs.rejected {
         return rejected(pod, inputs);
@@ -57,23 +57,28 @@ pub fn generate(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
         pod.init_containers(),
         old.init_container_statuses.as_deref(),
         inputs,
-        containers::Kind::Init,
+        containers::ContainerKind::Init,
     );
-    let statuses =
-        containers::convert(pod, pod.containers(), old.container_statuses.as_deref(), inputs, containers::Kind::Main);
+    let statuses = containers::convert(
+        pod,
+        pod.containers(),
+        old.container_statuses.as_deref(),
+        inputs,
+        containers::ContainerKind::Main,
+    );
     let ephemeral_statuses = containers::convert(
         pod,
         &ephemeral,
         old.ephemeral_container_statuses.as_deref(),
         inputs,
-        containers::Kind::Ephemeral,
+        containers::ContainerKind::Ephemeral,
     );
     let phase = match inputs.failure {
-        Some(_) => phase::Phase::Failed,
+        Some(_) => phase::PodPhase::Failed,
         None => final_phase(old, phase::compute(pod, &init_statuses, &statuses, inputs)),
     };
     let phase = match phase {
-        phase::Phase::Pending if inputs.finished => phase::Phase::Failed,
+        phase::PodPhase::Pending if inputs.finished => phase::PodPhase::Failed,
         phase => phase,
     };
     let (ips, host_ips) = addresses(pod, inputs);
@@ -105,9 +110,9 @@ pub fn generate(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
 }
 
 /// Only the failure, because there are no containers.
-fn rejected(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
+fn rejected(pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodStatus {
     PodStatus {
-        phase: Some(phase::Phase::Failed.as_str().to_owned()),
+        phase: Some(phase::PodPhase::Failed.as_str().to_owned()),
         reason: inputs.failure.map(|f| f.reason.clone()),
         message: inputs.failure.map(|f| f.message.clone()),
         start_time: inputs.old.start_time.clone().or(Some(Time(inputs.now))),
@@ -119,16 +124,16 @@ fn rejected(pod: &Pod, inputs: &Inputs<'_>) -> PodStatus {
 }
 
 /// A final phase never changes again.
-fn final_phase(old: &PodStatus, computed: phase::Phase) -> phase::Phase {
+fn final_phase(old: &PodStatus, computed: phase::PodPhase) -> phase::PodPhase {
     match old.phase.as_deref() {
-        Some("Failed") => phase::Phase::Failed,
-        Some("Succeeded") => phase::Phase::Succeeded,
+        Some("Failed") => phase::PodPhase::Failed,
+        Some("Succeeded") => phase::PodPhase::Succeeded,
         _ => computed,
     }
 }
 
 /// Returns (pod IPs, host IPs). The pod's addresses are still reported while it stops and afterwards.
-fn addresses(pod: &Pod, inputs: &Inputs<'_>) -> (Vec<String>, Vec<String>) {
+fn addresses(pod: &Pod, inputs: &PodStatusInputs<'_>) -> (Vec<String>, Vec<String>) {
     let host: Vec<String> = inputs.node_ips.iter().map(ToString::to_string).collect();
     if pod.host_network() {
         let started = !inputs.runtime.sandboxes.is_empty();

@@ -3,18 +3,18 @@
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
-use super::Inputs;
+use super::PodStatusInputs;
 use crate::runtime::restarts;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum PodPhase {
     Pending,
     Running,
     Succeeded,
     Failed,
 }
 
-impl Phase {
+impl PodPhase {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "Pending",
@@ -26,7 +26,7 @@ impl Phase {
 }
 
 #[derive(Default)]
-struct Count {
+struct ContainerCounts {
     running: usize,
     waiting: usize,
     stopped: usize,
@@ -37,39 +37,48 @@ struct Count {
 }
 
 /// Computes the phase from container statuses.
-pub fn compute(pod: &Pod, init: &[ContainerStatus], main: &[ContainerStatus], inputs: &Inputs<'_>) -> Phase {
+pub fn compute(
+    pod: &Pod,
+    init: &[ContainerStatus],
+    main: &[ContainerStatus],
+    inputs: &PodStatusInputs<'_>,
+) -> PodPhase {
     let initialized = main.iter().any(|s| has_run(s) || is_running(s));
     let (pending_init, failed_init) = count_init(pod, init, initialized);
     let count = count_main(pod, main);
     if failed_init {
-        return Phase::Failed;
+        return PodPhase::Failed;
     }
     if pending_init || count.waiting > 0 {
         return if inputs.terminating && initialized {
             terminal_or_running(pod, &count, init, inputs.finished)
         } else {
-            Phase::Pending
+            PodPhase::Pending
         };
     }
     if count.running > 0 && count.unknown == 0 {
-        return Phase::Running;
+        return PodPhase::Running;
     }
     if count.running == 0 && count.stopped > 0 && count.unknown == 0 {
         return terminal_or_running(pod, &count, init, inputs.finished);
     }
-    Phase::Pending
+    PodPhase::Pending
 }
 
 /// The phase of a pod whose containers have all stopped.
-fn terminal_or_running(pod: &Pod, count: &Count, init: &[ContainerStatus], finished: bool) -> Phase {
+fn terminal_or_running(pod: &Pod, count: &ContainerCounts, init: &[ContainerStatus], finished: bool) -> PodPhase {
     let sidecar_runs = |c: &Container| is_sidecar(c) && find(init, &c.name).is_some_and(is_running);
     if finished {
-        return if count.stopped > 0 && count.stopped == count.succeeded { Phase::Succeeded } else { Phase::Failed };
+        return if count.stopped > 0 && count.stopped == count.succeeded {
+            PodPhase::Succeeded
+        } else {
+            PodPhase::Failed
+        };
     }
     if count.restarting > 0 || count.running > 0 || pod.init_containers().iter().any(sidecar_runs) {
-        return Phase::Running;
+        return PodPhase::Running;
     }
-    if count.stopped == count.succeeded { Phase::Succeeded } else { Phase::Failed }
+    if count.stopped == count.succeeded { PodPhase::Succeeded } else { PodPhase::Failed }
 }
 
 /// Returns whether init containers are still pending, and whether one has failed for good.
@@ -92,8 +101,8 @@ fn count_init(pod: &Pod, statuses: &[ContainerStatus], initialized: bool) -> (bo
     (pending && !initialized, failed)
 }
 
-fn count_main(pod: &Pod, statuses: &[ContainerStatus]) -> Count {
-    let mut count = Count::default();
+fn count_main(pod: &Pod, statuses: &[ContainerStatus]) -> ContainerCounts {
+    let mut count = ContainerCounts::default();
     for container in pod.containers() {
         let Some(status) = find(statuses, &container.name) else {
             count.unknown += 1;

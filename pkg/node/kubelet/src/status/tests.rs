@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::actions::Probed;
-use crate::runtime::{ContainerStatus, SandboxStatus, State};
+use crate::actions::LatestProbeResults;
+use crate::runtime::{ContainerRunState, ContainerStatus, SandboxStatus};
 
 fn pod(spec: Value) -> Pod {
     serde_json::from_value(
@@ -17,9 +17,9 @@ fn pod(spec: Value) -> Pod {
 /// `running`, `0` (exit code) or `created`.
 fn container(name: &str, state: &str) -> ContainerStatus {
     let (state, exit_code) = match state {
-        "running" => (State::Running, 0),
-        "created" => (State::Created, 0),
-        code => (State::Exited, code.parse().expect("an exit code")),
+        "running" => (ContainerRunState::Running, 0),
+        "created" => (ContainerRunState::Created, 0),
+        code => (ContainerRunState::Exited, code.parse().expect("an exit code")),
     };
     ContainerStatus {
         id: format!("{name}-id"),
@@ -79,16 +79,16 @@ impl Case<'_> {
             containers: self.containers.iter().map(|(name, state)| container(name, state)).collect(),
         };
         let waiting = |(name, reason): &(&str, &str)| {
-            ((*name).to_owned(), Waiting { reason: (*reason).to_owned(), message: "m".into() })
+            ((*name).to_owned(), WaitingReason { reason: (*reason).to_owned(), message: "m".into() })
         };
         generate(
             &self.pod,
-            &Inputs {
+            &PodStatusInputs {
                 runtime: &runtime,
                 probes: &self.probes,
                 waiting: &self.waiting.iter().map(waiting).collect(),
-                given: &crate::resize::Given::default(),
-                resize: &crate::resize::Progress::default(),
+                given: &crate::resize::ActuatedResources::default(),
+                resize: &crate::resize::ResizeProgress::default(),
                 failure: None,
                 rejected: false,
                 node_ips: &[IpAddr::from([192, 0, 2, 1])],
@@ -194,10 +194,10 @@ fn probes_decide_on_readiness() {
     let probe = json!({"exec": {"command": ["x"]}});
     let spec = json!({"containers": [{"name": "a", "readinessProbe": probe, "startupProbe": probe}]});
     let cases = [
-        (Probed::default(), false, false),
-        (Probed { startup: Some(true), ..Probed::default() }, true, false),
-        (Probed { startup: Some(true), readiness: Some(true), liveness: None }, true, true),
-        (Probed { startup: Some(true), readiness: Some(false), liveness: None }, true, false),
+        (LatestProbeResults::default(), false, false),
+        (LatestProbeResults { startup: Some(true), ..LatestProbeResults::default() }, true, false),
+        (LatestProbeResults { startup: Some(true), readiness: Some(true), liveness: None }, true, true),
+        (LatestProbeResults { startup: Some(true), readiness: Some(false), liveness: None }, true, false),
     ];
     for (probed, started, ready) in cases {
         let probes = ProbeResults::from([("a-id".to_owned(), probed)]);

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use client::EventType::Warning;
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_base::events::Events;
+use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::objects::ObjectError;
 use kubelet_devices::claims::ClaimError;
-use kubelet_volumes::volumes::{Troubles, VolumeError};
+use kubelet_volumes::volumes::{PodVolumeErrors, VolumeError};
 
 use crate::lookup_error::LookupError;
 use crate::userns::UserNamespaceError;
@@ -35,7 +35,7 @@ pub enum SyncError {
         source: io::Error,
     },
     #[error("{0}")]
-    Volumes(Troubles),
+    Volumes(PodVolumeErrors),
     #[error("Failed to prepare dynamic resources: prepare dynamic resources: {0}")]
     Claims(#[from] ClaimError),
     #[error("Failed to create pod sandbox: {0}")]
@@ -56,7 +56,7 @@ pub enum SyncError {
 
 impl SyncError {
     /// Tells the pod's owner in Warning Events, with upstream's reasons.
-    pub fn record(&self, events: &Events, pod: &Pod) {
+    pub fn record(&self, events: &KubeletEventRecorder, pod: &Pod) {
         let reason = match self {
             Self::Volumes(troubles) => {
                 for message in troubles.0.iter().filter(|message| !message.is_early) {

@@ -12,13 +12,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::hooks;
 use crate::kubelet::Kubelet;
-use crate::runtime::{ContainerStatus, PodRuntimeStatus, State};
+use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus};
 
 /// The minimum time between the stop signal and the kill, even if the grace period is over.
 const GRACE_MIN: Duration = Duration::from_secs(2);
 
 /// A container to stop.
-pub struct Request<'a> {
+pub struct KillRequest<'a> {
     pub id: &'a str,
     pub name: &'a str,
     pub message: &'a str,
@@ -31,7 +31,7 @@ pub async fn kill_container(
     kubelet: &Arc<Kubelet>,
     pod: &Pod,
     pod_ips: &[String],
-    request: &Request<'_>,
+    request: &KillRequest<'_>,
     turn: impl Future<Output = ()>,
 ) {
     let seconds = u64::try_from(pod.grace_period_seconds()).unwrap_or(0);
@@ -61,7 +61,7 @@ async fn pre_stop(
     kubelet: &Arc<Kubelet>,
     pod: &Pod,
     pod_ips: &[String],
-    request: &Request<'_>,
+    request: &KillRequest<'_>,
     container: Option<&k8s_openapi::api::core::v1::Container>,
     hook: &LifecycleHandler,
     grace: Duration,
@@ -90,7 +90,7 @@ pub async fn kill_pod(
     status: &PodRuntimeStatus,
     grace: Option<Duration>,
 ) -> Result<(), cri::Error> {
-    let alive = |c: &&ContainerStatus| matches!(c.state, State::Running | State::Unknown);
+    let alive = |c: &&ContainerStatus| matches!(c.state, ContainerRunState::Running | ContainerRunState::Unknown);
     let running: Vec<&ContainerStatus> = status.containers.iter().filter(alive).collect();
     // The position of a sidecar among the init containers. Main and ephemeral containers have none and stop first.
     let place = |name: &str| pod.init_containers().iter().position(|c| c.name == name && is_sidecar(c));
@@ -114,7 +114,7 @@ pub async fn kill_pod(
         };
         let token = stopped.get(at).cloned().unwrap_or_default();
         async move {
-            let request = Request { id: &container.id, name: &container.name, message: "", grace };
+            let request = KillRequest { id: &container.id, name: &container.name, message: "", grace };
             kill_container(kubelet, pod, status.ips(), &request, turn).await;
             token.cancel();
         }

@@ -4,21 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use kubelet_base::objects::Objects;
+use kubelet_base::objects::PodObjects;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
-use kubelet_volumes::volumes::Part;
+use kubelet_volumes::volumes::TearDownScope;
 
 use super::error::SyncError;
 use super::kill;
-use super::{Desired, RETRY, RETRY_MAX, Worker};
+use super::{DesiredPod, PodWorker, RETRY, RETRY_MAX};
 use crate::gc;
 
-impl Worker {
+impl PodWorker {
     /// Stops all containers within the grace period. A shorter grace period takes effect immediately.
     pub(super) async fn terminate(&mut self) {
         drop(tokio::time::timeout(RETRY_MAX, self.starting.lock()).await);
-        self.resize = crate::resize::Progress::default();
+        self.resize = crate::resize::ResizeProgress::default();
         loop {
             let desired = self.desired.lock().clone();
             let pod = desired.pod.clone();
@@ -69,24 +69,24 @@ impl Worker {
         }
     }
 
-    fn take_failure(&mut self, desired: &Desired) {
+    fn take_failure(&mut self, desired: &DesiredPod) {
         if let Some((failure, _)) = desired.evict.as_ref().filter(|_| !desired.returns) {
             self.failure.get_or_insert_with(|| failure.clone());
         }
     }
 
-    fn report_unless_gone(&mut self, desired: &Desired, finished: bool) {
+    fn report_unless_gone(&mut self, desired: &DesiredPod, finished: bool) {
         if !desired.gone {
             self.report(&desired.pod, true, finished);
         }
     }
 
     /// Reports the results of readiness probes until the stop becomes more urgent.
-    async fn report_until_hurried(&mut self, before: &Desired) {
+    async fn report_until_hurried(&mut self, before: &DesiredPod) {
         loop {
             self.changed.notified().await;
             let now = self.desired.lock().clone();
-            let length = |d: &Desired| grace(d).map_or(d.pod.grace_period_seconds().unsigned_abs(), |g| g.as_secs());
+            let length = |d: &DesiredPod| grace(d).map_or(d.pod.grace_period_seconds().unsigned_abs(), |g| g.as_secs());
             if now.gone != before.gone || length(&now) < length(before) {
                 return;
             }
@@ -97,8 +97,8 @@ impl Worker {
     /// A pod that finished by itself keeps its containers and logs until it is deleted.
     pub(super) async fn wait_for_deletion(&mut self) {
         // No more containers will start, so the pod's objects need not be watched.
-        self.objects = Objects::new(None, None, self.changed.clone());
-        let mut released = self.release(Part::Shared).await;
+        self.objects = PodObjects::new(None, None, self.changed.clone());
+        let mut released = self.release(TearDownScope::Shared).await;
         loop {
             let desired = self.desired.lock().clone();
             if desired.gone {
@@ -108,7 +108,7 @@ impl Worker {
                 // The shutdown was cancelled, and nothing starts the pod again.
                 self.desired.lock().returns = false;
                 let pod = desired.pod.clone();
-                self.take_failure(&Desired { returns: false, ..desired });
+                self.take_failure(&DesiredPod { returns: false, ..desired });
                 self.report(&pod, true, true);
                 continue;
             }
@@ -116,7 +116,7 @@ impl Worker {
                 self.report(&desired.pod, true, true);
                 self.kubelet.statuses.flush(desired.pod.uid()).await;
                 // Once the pod disappears from the API, its volumes may be used elsewhere.
-                if self.release(Part::All).await && self.confirm_deletion(&desired.pod).await {
+                if self.release(TearDownScope::All).await && self.confirm_deletion(&desired.pod).await {
                     return;
                 }
                 let _ = tokio::time::timeout(RETRY, self.changed.notified()).await;
@@ -126,14 +126,14 @@ impl Worker {
                 self.changed.notified().await;
             } else {
                 let _ = tokio::time::timeout(RETRY_MAX, self.changed.notified()).await;
-                released = self.release(Part::Shared).await;
+                released = self.release(TearDownScope::Shared).await;
             }
         }
     }
 
     /// Releases the volumes and the cgroup. Returns false if volumes are still in use. A pod that is only finished
     /// keeps its scratch space until it is deleted.
-    async fn release(&mut self, part: Part) -> bool {
+    async fn release(&mut self, part: TearDownScope) -> bool {
         let pod = self.desired.lock().pod.clone();
         self.kubelet.tokens.forget(pod.uid());
         self.kubelet.images.forget(pod.uid());
@@ -183,7 +183,7 @@ impl Worker {
                 }
             }
         }
-        while !self.release(Part::All).await {
+        while !self.release(TearDownScope::All).await {
             tokio::time::sleep(RETRY).await;
         }
         self.kubelet.statuses.forget(pod.uid());
@@ -222,6 +222,6 @@ impl Worker {
 }
 
 /// The grace period that overrides the pod's own.
-fn grace(desired: &Desired) -> Option<Duration> {
+fn grace(desired: &DesiredPod) -> Option<Duration> {
     desired.evict.as_ref().map(|(_, grace)| *grace)
 }

@@ -6,35 +6,35 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::EventType::{Normal, Warning};
-use failover::permit::{self, Means, Refusal};
+use failover::permit::{self, FencingMethod, PermitRefusal};
 use guard::Request;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::objects::ObjectError;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
-use kubelet_volumes::volumes::{Part, VolumeError};
+use kubelet_volumes::volumes::{TearDownScope, VolumeError};
 
 use super::error::SyncError;
-use super::{Next, RETRY, Worker, kill};
-use crate::permits::{Entry, Error, Permits};
+use super::{PodWorker, RETRY, SyncOutcome, kill};
+use crate::permits::{Entry, Error, PermitManager};
 
 /// No event tells that a server has joined, or that a watchdog has become free.
 const ASK_AGAIN: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub struct Memory {
+pub struct PodPermitState {
     /// Why the servers or the guard gave no permit, and when. The record does not list the pod since then.
-    refused: Option<(Refusal, Instant)>,
+    refused: Option<(PermitRefusal, Instant)>,
     /// The record is known not to list the pod, so it may run without a server.
     is_unlisted: bool,
     /// The Event about the end of the permit is sent.
     has_ended: bool,
 }
 
-impl Worker {
+impl PodWorker {
     /// A sync that the end of the pod's permit interrupts.
-    pub(super) async fn guarded_sync(&mut self, pod: &Arc<Pod>) -> Result<Next, SyncError> {
+    pub(super) async fn guarded_sync(&mut self, pod: &Arc<Pod>) -> Result<SyncOutcome, SyncError> {
         let kubelet = self.kubelet.clone();
         let Some(permits) = &kubelet.permits else { return self.sync(pod).await };
         let ends = permits.until_it_ends(pod.uid());
@@ -49,7 +49,7 @@ impl Worker {
             outcome = self.sync(pod) => outcome,
             () = ends => {
                 self.changed.notify_one();
-                return Ok(Next::Wait);
+                return Ok(SyncOutcome::Wait);
             }
         };
         self.ask_guard(pod, Request::Settle).await?;
@@ -63,7 +63,7 @@ impl Worker {
             self.kubelet.events.pod(pod, Warning, "PermitEnded", text);
         }
         drop(self.starting.lock().await);
-        let released = self.tear_down_volumes(pod, Part::Shared).await;
+        let released = self.tear_down_volumes(pod, TearDownScope::Shared).await;
         self.ask_guard(pod, if released.is_ok() { Request::Release } else { Request::Settle }).await?;
         self.observe(pod).await?;
         if !self.runtime.is_stopped() {
@@ -75,7 +75,7 @@ impl Worker {
     }
 
     /// The volumes of a pod with a permit are flushed first.
-    pub(super) async fn tear_down_volumes(&mut self, pod: &Pod, part: Part) -> Result<(), VolumeError> {
+    pub(super) async fn tear_down_volumes(&mut self, pod: &Pod, part: TearDownScope) -> Result<(), VolumeError> {
         if self.kubelet.permits.as_ref().is_some_and(|permits| permits.status(pod.uid()).is_some()) {
             let volumes = self.kubelet.directories().volumes(pod.uid());
             let flushed = tokio::task::spawn_blocking(move || guard::flush(&volumes)).await;
@@ -131,7 +131,7 @@ impl Worker {
         // Such a pod has never been listed.
         self.permit.is_unlisted |= means.is_err();
         if means.is_ok() && self.kubelet.own_node().is_some_and(|node| permit::is_disarmed(&node)) {
-            return Ok(Some(Err(Refusal::Disarmed)));
+            return Ok(Some(Err(PermitRefusal::Disarmed)));
         }
         let recent = self.permit.refused.clone().filter(|(_, at)| at.elapsed() < ASK_AGAIN);
         let Some((refusal, at)) = recent else { return Ok(Some(means)) };
@@ -139,7 +139,7 @@ impl Worker {
         Ok(Some(Err(refusal)))
     }
 
-    async fn means(&self, pod: &Pod) -> Result<Result<Means, Refusal>, ObjectError> {
+    async fn means(&self, pod: &Pod) -> Result<Result<FencingMethod, PermitRefusal>, ObjectError> {
         let mut bound = HashMap::new();
         let volumes = pod.pod_spec().volumes.iter().flatten();
         for source in volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref()) {
@@ -152,7 +152,7 @@ impl Worker {
     }
 
     /// A failure changes nothing for a pod that runs.
-    async fn arrange(&mut self, permits: &Permits, pod: &Pod, wish: Option<Entry>) {
+    async fn arrange(&mut self, permits: &PermitManager, pod: &Pod, wish: Option<Entry>) {
         let wants_permit = matches!(wish, Some(Ok(_)));
         match permits.arrange(&self.kubelet, pod, wish).await {
             Ok(entry) => {

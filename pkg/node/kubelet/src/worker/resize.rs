@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
 
-use super::Worker;
-use crate::resize::{Change, Pending};
+use super::PodWorker;
+use crate::resize::{ContainerResize, ResizePendingReason};
 
 const OWN_CPUS: &str = "Resize is infeasible for Guaranteed Pods alongside CPU Manager policy \"static\"";
 
@@ -25,14 +25,14 @@ enum ResizeError {
     Runtime(#[from] cri::Error),
 }
 
-impl Worker {
+impl PodWorker {
     /// Asks the node for the resources of the spec. Returns the pod with those that it may use.
     pub(super) fn allocate(&mut self, pod: &Arc<Pod>) -> Arc<Pod> {
         let kubelet = self.kubelet.clone();
         kubelet.allocations.enter(pod.uid(), || self.given.in_force(pod, &self.runtime));
         let is_asked = kubelet.allocations.is_asked_to_resize(pod);
         let ask = || match kubelet.cpu_manager.differs(pod) {
-            true => Some(Pending { reason: "Infeasible", message: OWN_CPUS.to_owned() }),
+            true => Some(ResizePendingReason { reason: "Infeasible", message: OWN_CPUS.to_owned() }),
             false => kubelet.allocations.resize(pod, &kubelet.active_pods(""), &kubelet.node_view()).err(),
         };
         let pending = is_asked.then(ask).flatten();
@@ -70,8 +70,8 @@ impl Worker {
             return Vec::new();
         }
         let restarts = changes.into_iter().filter_map(|change| match change {
-            Change::Restart { id, name } => Some((id, name)),
-            Change::InPlace { .. } => None,
+            ContainerResize::Restart { id, name } => Some((id, name)),
+            ContainerResize::InPlace { .. } => None,
         });
         restarts.collect()
     }
@@ -97,12 +97,12 @@ impl Worker {
         self.wake_in(super::RETRY_MAX);
     }
 
-    async fn resize_in_place(&mut self, pod: &Arc<Pod>, changes: &[Change]) -> Result<(), ResizeError> {
+    async fn resize_in_place(&mut self, pod: &Arc<Pod>, changes: &[ContainerResize]) -> Result<(), ResizeError> {
         let before = self.given.in_force(pod, &self.runtime);
         self.check_memory(&before, pod, changes).await?;
         self.kubelet.cgroups.widen_pod(&before, pod, self.kubelet.config.pod_pids_max).await?;
         for change in changes {
-            let Change::InPlace { id, name } = change else { continue };
+            let ContainerResize::InPlace { id, name } = change else { continue };
             let Some(container) = pod.find_container(name) else { continue };
             let wanted = self.kubelet.container_resources(pod, &container);
             self.kubelet.runtime.update_container_resources(id, wanted).await?;
@@ -112,7 +112,7 @@ impl Worker {
     }
 
     /// Refuses to lower a limit below the memory in use, because the kernel would kill a process.
-    async fn check_memory(&self, before: &Pod, pod: &Pod, changes: &[Change]) -> Result<(), ResizeError> {
+    async fn check_memory(&self, before: &Pod, pod: &Pod, changes: &[ContainerResize]) -> Result<(), ResizeError> {
         let stats = self.kubelet.runtime.list_container_stats().await?;
         let usage = |id: &str| {
             let found = stats.iter().find(|stats| stats.attributes.as_ref().is_some_and(|of| of.id == id));
@@ -126,8 +126,8 @@ impl Worker {
         let mut staying: i64 = self.runtime.running().map(|found| usage(&found.id)).sum();
         for change in changes {
             match change {
-                Change::Restart { id, .. } => staying -= usage(id),
-                Change::InPlace { id, name } => {
+                ContainerResize::Restart { id, .. } => staying -= usage(id),
+                ContainerResize::InPlace { id, name } => {
                     let limit = |pod: &Pod| {
                         let limits = resources::effective_limits(pod.pod_spec(), &pod.find_container(name)?);
                         limits.get("memory").map(resources::whole)

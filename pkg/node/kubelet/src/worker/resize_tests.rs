@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::tests::Bench;
-use crate::kubelet::Source;
+use crate::kubelet::PodSource;
 
 fn spec(cpu: &str, policy: &str) -> Value {
     let policy = json!([{"resourceName": "cpu", "restartPolicy": policy}]);
@@ -17,7 +17,7 @@ fn spec(cpu: &str, policy: &str) -> Value {
 
 fn resize(bench: &Bench, pod: &Pod, spec: Value) {
     let spec = serde_json::from_value(spec).expect("a spec");
-    bench.kubelet.upsert(Arc::new(Pod { spec, ..pod.clone() }), Source::Static);
+    bench.kubelet.upsert(Arc::new(Pod { spec, ..pod.clone() }), PodSource::Static);
 }
 
 /// The resize conditions as `type/reason`.

@@ -12,13 +12,13 @@ use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod};
 use kubelet_base::backoff::go_duration;
 use kubelet_base::checkpoint::Checkpoint;
 use kubelet_base::names::reason;
-use kubelet_base::objects::Objects;
+use kubelet_base::objects::PodObjects;
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::reasons::Waiting;
+use kubelet_base::reasons::WaitingReason;
 use kubelet_devices::cdi::{self, CdiError};
 use kubelet_devices::claims::ClaimError;
 use kubelet_devices::devices::DeviceError;
-use kubelet_images::images::{Keyring, Outcome, Progress, PullObserver};
+use kubelet_images::images::{ImageOutcome, Keyring, PullObserver, PullProgress};
 use kubelet_volumes::volumes;
 use kubelet_volumes::volumes::{PodVolumes, VolumeError};
 
@@ -27,8 +27,8 @@ use crate::dns;
 use crate::hooks;
 use crate::kubelet::Kubelet;
 use crate::lookup_error::LookupError;
-use crate::runtime::container_config::{Ingredients, container_config, termination_path};
-use crate::runtime::{PodRuntimeStatus, State, env, security};
+use crate::runtime::container_config::{ContainerConfigInputs, container_config, termination_path};
+use crate::runtime::{ContainerRunState, PodRuntimeStatus, env, security};
 
 /// The reason why a container did not start.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub enum NotStarted {
     /// Its image is being pulled; the pod's worker will be notified.
     Pulling,
     Waiting {
-        why: Waiting,
+        why: WaitingReason,
         /// The delay before the next attempt; `None` to wait for the next change.
         retry_in: Option<Duration>,
     },
@@ -70,7 +70,7 @@ enum ConfigError {
 }
 
 fn waiting(reason: &str, message: impl Into<String>) -> NotStarted {
-    let why = Waiting { reason: reason.to_owned(), message: message.into() };
+    let why = WaitingReason { reason: reason.to_owned(), message: message.into() };
     NotStarted::Waiting { why, retry_in: Some(RETRY) }
 }
 
@@ -80,11 +80,11 @@ const RETRY: Duration = Duration::from_secs(10);
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The state of the pod during a start.
-pub struct Session<'a> {
+pub struct ContainerStarter<'a> {
     pub kubelet: &'a Arc<Kubelet>,
     pub pod: &'a Arc<Pod>,
     pub status: &'a PodRuntimeStatus,
-    pub objects: &'a Objects,
+    pub objects: &'a PodObjects,
     pub volumes: &'a PodVolumes,
     pub sandbox_id: &'a str,
     pub sandbox_config: &'a v1::PodSandboxConfig,
@@ -94,7 +94,7 @@ pub struct Session<'a> {
     pub starting: &'a Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Session<'_> {
+impl ContainerStarter<'_> {
     /// Starts or restarts `container`. Returns its new id.
     #[tracing::instrument(level = "debug", name = "start_container", skip_all, fields(container = container.name))]
     pub async fn start(&self, container: &Container) -> Result<String, NotStarted> {
@@ -107,7 +107,7 @@ impl Session<'_> {
         // A failing or slow disk does not keep a pod from starting.
         let _ = tokio::time::timeout(FLUSH_WAIT_MAX, self.flush(&image)).await;
         // Only now: an attempt that fails earlier, as on a full disk, is no crash.
-        if self.status.find(&container.name).is_some_and(|last| last.state == State::Exited) {
+        if self.status.find(&container.name).is_some_and(|last| last.state == ContainerRunState::Exited) {
             self.kubelet.crash_backoff.next(&backoff_key(self.pod, container), Timestamp::now());
         }
         if let Err(message) = self.run(&id).await {
@@ -153,7 +153,7 @@ impl Session<'_> {
 
     /// Delays the restart of a container that has just exited, longer each time.
     fn check_backoff(&self, container: &Container) -> Result<(), NotStarted> {
-        let Some(last) = self.status.find(&container.name).filter(|s| s.state == State::Exited) else {
+        let Some(last) = self.status.find(&container.name).filter(|s| s.state == ContainerRunState::Exited) else {
             return Ok(());
         };
         let key = backoff_key(self.pod, container);
@@ -166,7 +166,7 @@ impl Session<'_> {
                 format!("back-off {} restarting failed container={} pod={place}", go_duration(whole), container.name);
             let event = format!("Back-off restarting failed container {} in pod {place}", container.name);
             self.event(container, Warning, "BackOff", &event);
-            let why = Waiting { reason: reason::CRASH_LOOP.to_owned(), message };
+            let why = WaitingReason { reason: reason::CRASH_LOOP.to_owned(), message };
             return Err(NotStarted::Waiting { why, retry_in: Some(left) });
         }
         Ok(())
@@ -217,8 +217,8 @@ impl Session<'_> {
     }
 
     /// Requests an image according to its pull policy. Events are about `container`, or about the whole pod.
-    async fn ensure(&self, wanted: &Container, container: Option<String>) -> Outcome {
-        let observer: Arc<dyn PullObserver> = Arc::new(Observer {
+    async fn ensure(&self, wanted: &Container, container: Option<String>) -> ImageOutcome {
+        let observer: Arc<dyn PullObserver> = Arc::new(PullEventReporter {
             kubelet: self.kubelet.clone(),
             pod: self.pod.clone(),
             container,
@@ -257,11 +257,11 @@ impl Session<'_> {
     }
 
     /// Handles the result of requesting `image` for the container.
-    fn pulled(&self, container: &Container, image: &str, outcome: Outcome) -> Result<v1::Image, NotStarted> {
+    fn pulled(&self, container: &Container, image: &str, outcome: ImageOutcome) -> Result<v1::Image, NotStarted> {
         match outcome {
-            Outcome::Present(image) => Ok(image),
-            Outcome::Pulling => Err(NotStarted::Pulling),
-            Outcome::Failed(why) => {
+            ImageOutcome::Present(image) => Ok(image),
+            ImageOutcome::Pulling => Err(NotStarted::Pulling),
+            ImageOutcome::Failed(why) => {
                 let name = apimachinery::image::normalize(image);
                 let retry = name.and_then(|name| self.kubelet.images.retry_in(self.pod, &name));
                 self.event(container, Warning, "Failed", &format!("Error: {}", why.reason));
@@ -288,7 +288,7 @@ impl Session<'_> {
         // The pod may be older than the policy.
         self.kubelet.cpu_manager.assign(self.pod)?;
         let host_ips = self.kubelet.host_ips();
-        let facts = env::Facts {
+        let facts = env::DownwardApiFacts {
             pod: self.pod,
             pod_ips: self.pod_ips,
             host_ips: &host_ips,
@@ -310,7 +310,7 @@ impl Session<'_> {
             let devices = std::mem::take(&mut grant.cdi);
             grant.add(cdi::resolve(&devices, &cdi::DIRECTORIES.map(Path::new))?);
         }
-        Ok(container_config(Ingredients {
+        Ok(container_config(ContainerConfigInputs {
             pod: self.pod,
             container,
             restart_count,
@@ -405,7 +405,7 @@ impl Session<'_> {
         };
         tracing::warn!(pod = self.pod.describe(), container = container.name, %error, "postStart hook failed");
         self.event(container, Warning, "FailedPostStartHook", "PostStartHook failed");
-        let request = kill::Request { id, name: &container.name, message: "FailedPostStartHook", grace: None };
+        let request = kill::KillRequest { id, name: &container.name, message: "FailedPostStartHook", grace: None };
         kill::kill_container(self.kubelet, self.pod, self.pod_ips, &request, std::future::ready(())).await;
         Err(waiting(reason::POST_START, format!("PostStartHook failed: {error}")))
     }
@@ -416,7 +416,7 @@ pub fn backoff_key(pod: &Pod, container: &Container) -> String {
     format!("{}/{}/{}", pod.uid(), container.name, crate::runtime::container_config::container_hash(container))
 }
 
-struct Observer {
+struct PullEventReporter {
     kubelet: Arc<Kubelet>,
     pod: Arc<Pod>,
     /// `None` for an image that is mounted as a volume.
@@ -424,7 +424,7 @@ struct Observer {
     changed: Arc<tokio::sync::Notify>,
 }
 
-impl Observer {
+impl PullEventReporter {
     fn event(&self, kind: client::EventType, reason: &str, message: &str) {
         match &self.container {
             Some(container) => self.kubelet.events.container(&self.pod, container, kind, reason, message),
@@ -433,11 +433,11 @@ impl Observer {
     }
 }
 
-impl PullObserver for Observer {
+impl PullObserver for PullEventReporter {
     fn pulling(&self, image: &str) {
         self.event(Normal, "Pulling", &format!("Pulling image \"{image}\""));
     }
-    fn progressed(&self, image: &str, progress: &Progress) {
+    fn progressed(&self, image: &str, progress: &PullProgress) {
         self.event(Normal, "Pulling", &format!("Still pulling image \"{image}\": {progress}"));
     }
     fn wake(&self) {

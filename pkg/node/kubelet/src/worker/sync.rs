@@ -10,27 +10,27 @@ use guard::Request;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::names::reason;
 use kubelet_base::pod::{PodExt as _, as_container};
-use kubelet_base::reasons::{PodFailure, Waiting};
+use kubelet_base::reasons::{PodFailure, WaitingReason};
 use kubelet_volumes::volumes;
-use kubelet_volumes::volumes::Step;
+use kubelet_volumes::volumes::FailedStep;
 
 use super::error::{SandboxError, SyncError};
 use super::kill;
-use super::start::{NotStarted, Session, backoff_key};
-use super::{Next, Worker};
-use crate::actions::{Kill, KillReason, PodActions, compute_pod_actions};
+use super::start::{ContainerStarter, NotStarted, backoff_key};
+use super::{PodWorker, SyncOutcome};
+use crate::actions::{ContainerToKill, KillReason, PodActions, compute_pod_actions};
 use crate::admission;
 use crate::runtime::container_config::container_hash;
 use crate::runtime::sandbox;
 
-impl Worker {
+impl PodWorker {
     /// Observes, plans, acts, and observes again.
-    pub(super) async fn sync(&mut self, pod: &Arc<Pod>) -> Result<Next, SyncError> {
+    pub(super) async fn sync(&mut self, pod: &Arc<Pod>) -> Result<SyncOutcome, SyncError> {
         self.observe(pod).await?;
         if !self.admitted {
             if let Some(failure) = self.admit(pod).await? {
                 self.failure = Some(failure);
-                return Ok(Next::Stop);
+                return Ok(SyncOutcome::Stop);
             }
             self.admitted = true;
             self.objects.prefetch(pod);
@@ -39,7 +39,7 @@ impl Worker {
             let message = "Pod was active on the node longer than the specified deadline".to_owned();
             self.kubelet.events.pod(pod, Normal, reason::DEADLINE, &message);
             self.failure = Some(PodFailure::new(reason::DEADLINE, message));
-            return Ok(Next::Stop);
+            return Ok(SyncOutcome::Stop);
         }
         let pod = &self.allocate(pod);
         self.kubelet.probes.sync(pod, &self.runtime, &self.changed);
@@ -47,22 +47,22 @@ impl Worker {
         self.finish_resize(pod).await;
         self.report(pod, false, false);
         if self.is_finished() {
-            return Ok(Next::Stop);
+            return Ok(SyncOutcome::Stop);
         }
         if !self.may_run(pod).await? {
-            return Ok(Next::Wait);
+            return Ok(SyncOutcome::Wait);
         }
         let mut actions = self.plan(pod);
         for (id, name) in resized {
             actions.restart_for_resize(pod, id, name);
         }
         // Content that changes (tokens, ConfigMaps) is renewed even if there is nothing to start.
-        if let Next::Stop = self.prepare(pod).await? {
-            return Ok(Next::Stop);
+        if let SyncOutcome::Stop = self.prepare(pod).await? {
+            return Ok(SyncOutcome::Stop);
         }
         self.prepare_claims(pod).await?;
         if actions.is_empty() {
-            return Ok(Next::Wait);
+            return Ok(SyncOutcome::Wait);
         }
         let outcome = self.act(pod, &actions).await;
         self.observe(pod).await?;
@@ -72,13 +72,13 @@ impl Worker {
         self.report(pod, false, false);
         outcome?;
         if self.is_finished() {
-            return Ok(Next::Stop);
+            return Ok(SyncOutcome::Stop);
         }
         // Other containers may have waited for those that just started, and there is no event for a start.
         if self.plan(pod).goes_beyond(&actions) {
             self.changed.notify_one();
         }
-        Ok(Next::Wait)
+        Ok(SyncOutcome::Wait)
     }
 
     fn plan(&self, pod: &Pod) -> PodActions {
@@ -138,7 +138,7 @@ impl Worker {
     }
 
     /// Sets up the pod's directory, cgroup and volumes.
-    async fn prepare(&mut self, pod: &Arc<Pod>) -> Result<Next, SyncError> {
+    async fn prepare(&mut self, pod: &Arc<Pod>) -> Result<SyncOutcome, SyncError> {
         let kubelet = self.kubelet.clone();
         let path = kubelet.directories().pod(pod.uid());
         std::fs::create_dir_all(&path).map_err(|source| SyncError::Directory { path, source })?;
@@ -154,7 +154,7 @@ impl Worker {
         let pod_ips = self.pod_ips(pod);
         let given = kubelet.given(pod.uid());
         let node = || kubelet.known_node();
-        let context = volumes::Context {
+        let context = volumes::SetUpContext {
             pod,
             plugins: &kubelet.volumes,
             objects: &self.objects,
@@ -171,21 +171,21 @@ impl Worker {
                 if let Some(at) = renew_at {
                     self.wake_at_time(at);
                 }
-                Ok(Next::Wait)
+                Ok(SyncOutcome::Wait)
             }
             Err(error) if self.runtime.ready_sandbox().is_some() => {
                 // The pod keeps running with its current volumes, and a later change updates them.
                 tracing::debug!(pod = pod.describe(), %error, "cannot update volumes");
                 SyncError::Volumes(error).record(&kubelet.events, pod);
                 self.wake_in(super::RETRY_MAX);
-                Ok(Next::Wait)
+                Ok(SyncOutcome::Wait)
             }
-            Err(troubles) if troubles.0.iter().any(|message| message.step == Step::AttachmentLimit) => {
+            Err(troubles) if troubles.0.iter().any(|message| message.step == FailedStep::AttachmentLimit) => {
                 let message = format!("Node has reached its volume attachment limit, rejecting pod. {troubles}");
                 let failure = PodFailure::new("VolumeAttachmentLimitExceeded", message);
                 kubelet.events.pod(pod, Warning, &failure.reason, &failure.message);
                 self.failure = Some(failure);
-                Ok(Next::Stop)
+                Ok(SyncOutcome::Stop)
             }
             Err(troubles) => Err(SyncError::Volumes(troubles)),
         }
@@ -254,7 +254,7 @@ impl Worker {
         network.enter(pod, &addresses).await.map_err(SyncError::Network)
     }
 
-    async fn kill_one(&self, pod: &Pod, kill: &Kill) {
+    async fn kill_one(&self, pod: &Pod, kill: &ContainerToKill) {
         let container = pod.find_container(&kill.name);
         let probe_grace = container.and_then(|c| match kill.reason {
             KillReason::LivenessProbe => c.liveness_probe.and_then(|p| p.termination_grace_period_seconds),
@@ -267,7 +267,7 @@ impl Worker {
             // The restart is no crash, and must not wait for the delay of earlier ones.
             self.kubelet.crash_backoff.forget(&format!("{}/{}/", pod.uid(), kill.name));
         }
-        let request = kill::Request { id: &kill.id, name: &kill.name, message: &kill.message, grace };
+        let request = kill::KillRequest { id: &kill.id, name: &kill.name, message: &kill.message, grace };
         let turn = std::future::ready(());
         kill::kill_container(&self.kubelet, pod, self.runtime.ips(), &request, turn).await;
     }
@@ -302,7 +302,7 @@ impl Worker {
         let pod_ips = self.pod_ips(pod);
         let kubelet = self.kubelet.clone();
         for container in containers {
-            let session = Session {
+            let session = ContainerStarter {
                 kubelet: &kubelet,
                 pod,
                 status: &self.runtime,
@@ -330,7 +330,7 @@ impl Worker {
         }
     }
 
-    fn note_waiting(&mut self, pod: &Pod, container: &Container, why: Waiting) {
+    fn note_waiting(&mut self, pod: &Pod, container: &Container, why: WaitingReason) {
         tracing::debug!(
             pod = pod.describe(),
             container = container.name,

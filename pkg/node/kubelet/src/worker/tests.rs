@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::config::Config;
 use crate::kubelet::Kubelet;
-use crate::kubelet::Source;
+use crate::kubelet::PodSource;
 use crate::shutdown;
 
 pub(crate) struct Bench {
@@ -51,7 +51,7 @@ impl Bench {
         let pod = json!({"metadata": {"name": uid, "namespace": "n", "uid": uid, "annotations": {kubelet_base::names::CONFIG_SOURCE: "file"}},
             "spec": spec});
         let pod: Arc<Pod> = Arc::new(serde_json::from_value(pod).expect("a pod"));
-        self.kubelet.upsert(pod.clone(), Source::Static);
+        self.kubelet.upsert(pod.clone(), PodSource::Static);
         pod
     }
 
@@ -132,7 +132,7 @@ async fn a_pod_that_has_left_the_api_frees_its_resources_at_once() {
     let bench = Bench::new();
     let pod = json!({"metadata": {"name": "u", "namespace": "n", "uid": "u", "annotations": {kubelet_base::names::CONFIG_SOURCE: "file"}},
         "spec": {"containers": [container("a")]}, "status": {"startTime": "2026-01-01T00:00:00Z"}});
-    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod).expect("a pod")), Source::Static);
+    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod).expect("a pod")), PodSource::Static);
     bench.until("running", |b| b.phase("u") == "Running").await;
     assert_eq!(bench.kubelet.active_pods("").len(), 1);
     bench.kubelet.remove("u");
@@ -218,7 +218,7 @@ async fn a_pod_that_fills_the_disk_is_evicted() {
     let bench = Bench::configured(|config| config.eviction.hard = "".parse().expect("no thresholds"));
     let pod = json!({"metadata": {"name": "u9", "namespace": "n", "uid": "u9"}, "spec": {"containers": [
         {"name": "a", "image": "busybox:1", "resources": {"limits": {"ephemeral-storage": "1Mi"}}}]}});
-    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod).expect("a pod")), Source::Api);
+    bench.kubelet.upsert(Arc::new(serde_json::from_value(pod).expect("a pod")), PodSource::Api);
     let evictions = tokio::spawn(crate::eviction::run(bench.kubelet.clone(), Arc::default()));
     bench.until("running", |b| b.phase("u9") == "Running").await;
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -285,7 +285,7 @@ async fn a_running_pod_is_left_alone_after_our_restart() {
     let mut config = Config::for_tests();
     config.root_dir = root.path().to_owned();
     let again = crate::build(config, bench.fake.clone(), bench.fake.clone(), &bench.shutdown).expect("a kubelet");
-    again.upsert(pod, Source::Static);
+    again.upsert(pod, PodSource::Static);
     let running = |_: &Bench| again.statuses.get("u5").and_then(|s| s.phase).as_deref() == Some("Running");
     bench.until("seen", running).await;
     again.notify("u5");
@@ -326,7 +326,7 @@ async fn a_pod_that_was_given_everything_starts_with_no_server_in_reach() {
             let token = kubelet_volumes::volumes::tokens::file_of("u7/default//3600");
             kept.keep(if *name == "token" { &token } else { name }, value);
         }
-        bench.kubelet.upsert(pod("u7"), Source::Checkpoint);
+        bench.kubelet.upsert(pod("u7"), PodSource::Checkpoint);
         if missing.is_none() {
             bench.until("running", |b| b.phase("u7") == "Running").await;
             let token = bench.kubelet.directories().pod("u7").join("volumes/kubernetes.io~projected/api/token");
@@ -340,9 +340,9 @@ async fn a_pod_that_was_given_everything_starts_with_no_server_in_reach() {
 
 #[tokio::test]
 async fn pods_end_in_order_when_the_machine_goes_down_and_no_new_ones_come() {
-    let grace = shutdown::Grace { total: Duration::from_secs(20), critical: Duration::from_secs(10) };
-    let switch = shutdown::Switch::default();
-    let settings = shutdown::Settings { grace, switch: switch.clone(), logind: false };
+    let grace = shutdown::ShutdownGrace { total: Duration::from_secs(20), critical: Duration::from_secs(10) };
+    let switch = shutdown::NodeShutdownState::default();
+    let settings = shutdown::ShutdownSettings { grace, switch: switch.clone(), logind: false };
     let bench = Bench::configured(|config| config.node_shutdown = Some(settings));
     let pod = |uid: &str, priority: i32| -> Arc<Pod> {
         let set = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "s", "controller": true});
@@ -352,7 +352,7 @@ async fn pods_end_in_order_when_the_machine_goes_down_and_no_new_ones_come() {
         Arc::new(serde_json::from_value(pod).expect("a pod"))
     };
     for (uid, priority) in [("critical", 2_000_000_000), ("plain", 0), ("bare", 0)] {
-        bench.kubelet.upsert(pod(uid, priority), Source::Api);
+        bench.kubelet.upsert(pod(uid, priority), PodSource::Api);
         bench.until("running", |b| b.phase(uid) == "Running").await;
     }
     let loop_of_shutdown = tokio::spawn(crate::drain::run(bench.kubelet.clone()));
@@ -374,12 +374,12 @@ async fn pods_end_in_order_when_the_machine_goes_down_and_no_new_ones_come() {
         let disrupted = status.conditions.iter().flatten().find(|c| c.type_ == "DisruptionTarget");
         assert_eq!(disrupted.and_then(|c| c.reason.as_deref()), Some("TerminationByKubelet"), "{uid}");
     }
-    bench.kubelet.upsert(pod("late", 0), Source::Api);
+    bench.kubelet.upsert(pod("late", 0), PodSource::Api);
     let reason = |b: &Bench, uid: &str| b.kubelet.statuses.get(uid).and_then(|s| s.reason);
     bench.until("refused", |b| reason(b, "late").as_deref() == Some("NodeShutdown")).await;
 
     switch.announce(false);
-    bench.kubelet.upsert(pod("after", 0), Source::Api);
+    bench.kubelet.upsert(pod("after", 0), PodSource::Api);
     bench.until("running again", |b| b.phase("after") == "Running").await;
     bench.until("given up", |b| reason(b, "bare").as_deref() == Some("Terminated")).await;
     loop_of_shutdown.abort();

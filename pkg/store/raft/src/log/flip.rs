@@ -13,8 +13,10 @@ const SECTOR: usize = 512;
 pub(super) fn flipped_bit(content: &[u8], offset: usize, segment: u64, number: u64) -> Option<usize> {
     let header: &[u8; HEADER] = content.get(offset..offset + HEADER)?.try_into().ok()?;
     let at = match one_off(header)? {
-        Field::Magic(at) => whole(content, offset, claimed_length(header), segment, number).then_some(offset + at)?,
-        Field::Rest => find(content, offset, header, segment, number)?,
+        HeaderField::Magic(at) => {
+            whole(content, offset, claimed_length(header), segment, number).then_some(offset + at)?
+        }
+        HeaderField::Rest => find(content, offset, header, segment, number)?,
     };
     let frame = &content[offset..];
     let end = claimed_length(header).min(frame.len());
@@ -30,18 +32,18 @@ pub(super) fn flipped_bit(content: &[u8], offset: usize, segment: u64, number: u
     Some(at)
 }
 
-enum Field {
+enum HeaderField {
     /// The byte in which the bit is wrong.
     Magic(usize),
     Rest,
 }
 
 /// Whether the wrong bit is in the magic number or elsewhere; none if this is no frame at all.
-fn one_off(header: &[u8; HEADER]) -> Option<Field> {
+fn one_off(header: &[u8; HEADER]) -> Option<HeaderField> {
     let wrong = (&header[..4]).get_u32_le() ^ MAGIC;
     match wrong.count_ones() {
-        0 => Some(Field::Rest),
-        1 => Some(Field::Magic(wrong.trailing_zeros() as usize / 8)),
+        0 => Some(HeaderField::Rest),
+        1 => Some(HeaderField::Magic(wrong.trailing_zeros() as usize / 8)),
         _ => None,
     }
 }
@@ -107,14 +109,14 @@ fn step(byte: u32) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::frame::{FrameBuilder, Record};
+    use super::super::frame::{FrameBuilder, LogRecord};
     use super::*;
     use crate::types::{Command, Entry, LogId};
 
     fn frame(size: usize) -> Vec<u8> {
         let payload = openraft::EntryPayload::Normal(Command(vec![0x5a; size].into()));
         let mut builder = FrameBuilder::new(Vec::new());
-        builder.push(&Record::Entry(Entry { log_id: LogId::new_term_index(3, 9), payload }));
+        builder.push(&LogRecord::Entry(Entry { log_id: LogId::new_term_index(3, 9), payload }));
         builder.finish(5, 77)
     }
 
@@ -148,7 +150,7 @@ mod tests {
         body[440..].fill(0);
         body[599] = 1;
         let payload = openraft::EntryPayload::Normal(Command(body.into()));
-        builder.push(&Record::Entry(Entry { log_id: LogId::new_term_index(3, 9), payload }));
+        builder.push(&LogRecord::Entry(Entry { log_id: LogId::new_term_index(3, 9), payload }));
         let mut bytes = builder.finish(5, 77);
         let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         assert!(last > 512 && bytes[512..last].iter().all(|byte| *byte == 0));

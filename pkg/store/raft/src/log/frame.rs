@@ -19,7 +19,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 
 /// An event in the log.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Record {
+pub(super) enum LogRecord {
     /// The first record of each segment: a summary of the segments before it.
     Start { vote: Option<Vote>, purged: Option<LogId>, last: Option<LogId> },
     /// An entry was appended.
@@ -44,25 +44,25 @@ impl FrameBuilder {
         Self { bytes }
     }
 
-    pub(super) fn push(&mut self, record: &Record) {
+    pub(super) fn push(&mut self, record: &LogRecord) {
         let out = &mut self.bytes;
         match record {
-            Record::Start { vote, purged, last } => {
+            LogRecord::Start { vote, purged, last } => {
                 out.put_u8(1);
                 put_option(out, vote.as_ref(), put_vote);
                 put_option(out, purged.as_ref(), put_log_id);
                 put_option(out, last.as_ref(), put_log_id);
             }
-            Record::Entry(entry) => self.push_entry(entry),
-            Record::Vote(vote) => {
+            LogRecord::Entry(entry) => self.push_entry(entry),
+            LogRecord::Vote(vote) => {
                 out.put_u8(3);
                 put_vote(out, vote);
             }
-            Record::Truncate(log_id) => {
+            LogRecord::Truncate(log_id) => {
                 out.put_u8(4);
                 put_option(out, log_id.as_ref(), put_log_id);
             }
-            Record::Purge(log_id) => {
+            LogRecord::Purge(log_id) => {
                 out.put_u8(5);
                 put_log_id(out, log_id);
             }
@@ -97,7 +97,7 @@ impl FrameBuilder {
 }
 
 /// A valid frame that was read.
-pub(super) struct Frame {
+pub(super) struct LogFrame {
     pub(super) number: u64,
     /// Distance in bytes from its start to the start of the next frame.
     pub(super) size: usize,
@@ -105,7 +105,7 @@ pub(super) struct Frame {
 }
 
 /// The frame at `offset` of a segment's content, if it is valid.
-pub(super) fn frame_at(content: &Bytes, offset: usize, segment: u64) -> Option<Frame> {
+pub(super) fn frame_at(content: &Bytes, offset: usize, segment: u64) -> Option<LogFrame> {
     let mut header = content.get(offset..offset + HEADER)?;
     if header.get_u32_le() != MAGIC {
         return None;
@@ -122,7 +122,7 @@ pub(super) fn frame_at(content: &Bytes, offset: usize, segment: u64) -> Option<F
         return None;
     }
     let size = (HEADER + payload).next_multiple_of(ALIGNMENT);
-    Some(Frame { number, size, payload: content.slice(offset + HEADER..end) })
+    Some(LogFrame { number, size, payload: content.slice(offset + HEADER..end) })
 }
 
 /// The payload length according to a frame header.
@@ -131,7 +131,7 @@ pub(super) fn claimed_length(header: &[u8; HEADER]) -> usize {
 }
 
 /// Finds a valid frame of this segment that starts anywhere after `offset`.
-pub(super) fn any_frame_after(content: &Bytes, offset: usize, segment: u64) -> Option<Frame> {
+pub(super) fn any_frame_after(content: &Bytes, offset: usize, segment: u64) -> Option<LogFrame> {
     let magic = MAGIC.to_le_bytes();
     (offset.next_multiple_of(ALIGNMENT)..content.len())
         .step_by(ALIGNMENT)
@@ -140,19 +140,19 @@ pub(super) fn any_frame_after(content: &Bytes, offset: usize, segment: u64) -> O
 }
 
 /// The records of a frame; `None` if this version does not write such records.
-pub(super) fn records(mut payload: Bytes) -> Option<Vec<Record>> {
+pub(super) fn records(mut payload: Bytes) -> Option<Vec<LogRecord>> {
     let mut records = Vec::new();
     while payload.has_remaining() {
         records.push(match payload.get_u8() {
-            1 => Record::Start {
+            1 => LogRecord::Start {
                 vote: get_option(&mut payload, get_vote)?,
                 purged: get_option(&mut payload, get_log_id)?,
                 last: get_option(&mut payload, get_log_id)?,
             },
-            2 => Record::Entry(get_entry(&mut payload)?),
-            3 => Record::Vote(get_vote(&mut payload)?),
-            4 => Record::Truncate(get_option(&mut payload, get_log_id)?),
-            5 => Record::Purge(get_log_id(&mut payload)?),
+            2 => LogRecord::Entry(get_entry(&mut payload)?),
+            3 => LogRecord::Vote(get_vote(&mut payload)?),
+            4 => LogRecord::Truncate(get_option(&mut payload, get_log_id)?),
+            5 => LogRecord::Purge(get_log_id(&mut payload)?),
             _ => return None,
         });
     }
@@ -248,16 +248,16 @@ mod tests {
             payload: EntryPayload::Normal(Command(Bytes::from_static(bytes))),
         };
         let all = vec![
-            Record::Start {
+            LogRecord::Start {
                 vote: Some(Vote::new_committed(3, 7)),
                 purged: None,
                 last: Some(LogId::new_term_index(2, 9)),
             },
-            Record::Entry(entry(10, b"ten")),
-            Record::Entry(Entry { log_id: LogId::new_term_index(3, 11), payload: EntryPayload::Blank }),
-            Record::Vote(Vote::new(4, 8)),
-            Record::Truncate(None),
-            Record::Purge(LogId::new_term_index(3, 10)),
+            LogRecord::Entry(entry(10, b"ten")),
+            LogRecord::Entry(Entry { log_id: LogId::new_term_index(3, 11), payload: EntryPayload::Blank }),
+            LogRecord::Vote(Vote::new(4, 8)),
+            LogRecord::Truncate(None),
+            LogRecord::Purge(LogId::new_term_index(3, 10)),
         ];
         let mut builder = FrameBuilder::new(Vec::new());
         all.iter().for_each(|record| builder.push(record));

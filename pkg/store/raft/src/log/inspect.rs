@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::frame::Record;
+use super::frame::LogRecord;
 use super::recovery::walk;
 use super::segment;
 
 /// What a segment contains.
 #[derive(Debug, Default)]
-pub(crate) struct Contents {
+pub(crate) struct SegmentContents {
     pub(crate) frames: u64,
     pub(crate) entries: u64,
     /// Its last write was interrupted.
@@ -25,15 +25,15 @@ pub(crate) fn segment_id(name: &str) -> Option<u64> {
 }
 
 /// Checks a segment's content. `expected` is the number of its first frame, if known; `newest` marks the last segment.
-pub(crate) fn inspect(name: &str, content: &Bytes, expected: Option<u64>, newest: bool) -> Contents {
-    let Some(id) = segment_id(name) else { return Contents::default() };
+pub(crate) fn inspect(name: &str, content: &Bytes, expected: Option<u64>, newest: bool) -> SegmentContents {
+    let Some(id) = segment_id(name) else { return SegmentContents::default() };
     let mut frames = 0;
     let mut entries = 0;
     let walked = walk(content, id, expected, newest, |records, _| {
         frames += 1;
-        entries += records.iter().filter(|record| matches!(record, Record::Entry(_))).count() as u64;
+        entries += records.iter().filter(|record| matches!(record, LogRecord::Entry(_))).count() as u64;
     });
-    let mut contents = Contents { frames, entries, ..Contents::default() };
+    let mut contents = SegmentContents { frames, entries, ..SegmentContents::default() };
     match walked {
         Ok(walked) => (contents.torn, contents.next) = (walked.torn, walked.number),
         Err(found) => contents.problem = Some((found.offset as u64, found.to_string())),

@@ -5,19 +5,19 @@ use std::io;
 use openraft::entry::RaftEntry;
 use tokio::sync::oneshot;
 
-use super::frame::{FrameBuilder, Record};
-use super::{Segment, Shared, closed};
+use super::frame::{FrameBuilder, LogRecord};
+use super::{LogSegment, SharedLog, closed};
 use crate::types::{Entry, IoFlushed, LogId, Vote};
 
 /// Work for the writer, done in order.
-pub(super) enum Job {
+pub(super) enum WriterJob {
     Append(Vec<Entry>, IoFlushed),
     Vote(Vote, oneshot::Sender<io::Result<()>>),
     Truncate(Option<LogId>, oneshot::Sender<io::Result<()>>),
     Purge {
         log_id: LogId,
         /// Segments that are no longer needed.
-        unused: Vec<Segment>,
+        unused: Vec<LogSegment>,
         /// The log continues after entries that it never had.
         jump: bool,
     },
@@ -28,7 +28,7 @@ pub(super) enum Job {
     RemoveBefore(u64, oneshot::Sender<io::Result<()>>),
 }
 
-impl Job {
+impl WriterJob {
     /// Whether nobody waits for it, so that it can be written together with the next job.
     pub(super) fn is_lazy(&self) -> bool {
         matches!(self, Self::Purge { unused, jump: false, .. } if unused.is_empty())
@@ -42,37 +42,37 @@ impl Job {
     /// Reports that the job will not be done.
     pub(super) fn refuse(self) {
         match self {
-            Job::Append(_, callback) => callback.io_completed(Err(closed())),
-            Job::Vote(_, done) | Job::Truncate(_, done) | Job::RemoveBefore(_, done) => {
+            WriterJob::Append(_, callback) => callback.io_completed(Err(closed())),
+            WriterJob::Vote(_, done) | WriterJob::Truncate(_, done) | WriterJob::RemoveBefore(_, done) => {
                 let _ = done.send(Err(closed()));
             }
-            Job::BeginClean(done) => {
+            WriterJob::BeginClean(done) => {
                 let _ = done.send(Err(closed()));
             }
-            Job::Purge { .. } => {}
+            WriterJob::Purge { .. } => {}
         }
     }
 }
 
 /// What to do once a frame is on disk.
 #[derive(Default)]
-pub(super) struct Completions {
+pub(super) struct WriteCompletions {
     pub(super) flushed: Vec<IoFlushed>,
     pub(super) done: Vec<oneshot::Sender<io::Result<()>>>,
     /// First and last index of the frame's entries.
     pub(super) entries: Option<(u64, u64)>,
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
-    pub(super) unused: Vec<Segment>,
+    pub(super) unused: Vec<LogSegment>,
     /// Whether something in it has to be durable.
     pub(super) must_write: bool,
 }
 
 /// Adds a job's records to a frame and notes who waits for them.
-pub(super) fn add(job: Job, frame: &mut FrameBuilder, completions: &mut Completions, shared: &Shared) {
-    completions.must_write |= !matches!(job, Job::Purge { jump: false, .. });
+pub(super) fn add(job: WriterJob, frame: &mut FrameBuilder, completions: &mut WriteCompletions, shared: &SharedLog) {
+    completions.must_write |= !matches!(job, WriterJob::Purge { jump: false, .. });
     match job {
-        Job::Append(entries, callback) => {
+        WriterJob::Append(entries, callback) => {
             for entry in &entries {
                 frame.push_entry(entry);
                 let first = completions.entries.map_or(entry.index(), |(first, _)| first);
@@ -81,21 +81,21 @@ pub(super) fn add(job: Job, frame: &mut FrameBuilder, completions: &mut Completi
             }
             completions.flushed.push(callback);
         }
-        Job::Vote(vote, done) => {
-            frame.push(&Record::Vote(vote));
+        WriterJob::Vote(vote, done) => {
+            frame.push(&LogRecord::Vote(vote));
             completions.vote = Some(vote);
             completions.done.push(done);
         }
-        Job::Truncate(keep, done) => {
-            frame.push(&Record::Truncate(keep));
+        WriterJob::Truncate(keep, done) => {
+            frame.push(&LogRecord::Truncate(keep));
             shared.state.lock().truncate_after(keep);
             completions.done.push(done);
         }
-        Job::Purge { log_id, unused, .. } => {
-            frame.push(&Record::Purge(log_id));
+        WriterJob::Purge { log_id, unused, .. } => {
+            frame.push(&LogRecord::Purge(log_id));
             completions.unused.extend(unused);
         }
         // The writer does these between two frames.
-        Job::BeginClean(_) | Job::RemoveBefore(..) => job.refuse(),
+        WriterJob::BeginClean(_) | WriterJob::RemoveBefore(..) => job.refuse(),
     }
 }

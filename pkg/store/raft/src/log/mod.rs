@@ -33,12 +33,12 @@ use crate::disk::{Disk, DiskFile};
 use crate::types::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 
 pub(crate) use frame::{get_entry, put_entry};
-pub(crate) use inspect::{Contents, inspect, segment_id};
-use job::Job;
+pub(crate) use inspect::{SegmentContents, inspect, segment_id};
+use job::WriterJob;
 pub(crate) use recovery::LogDamage;
 pub use sync_times::SyncHistogram;
 use sync_times::SyncTimes;
-use writer::Writer;
+use writer::LogWriter;
 
 /// Sizes of the log.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl Default for LogConfig {
 
 /// Counters since startup.
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct LogCounters {
     pub(crate) fsyncs: AtomicU64,
     pub(crate) frames: AtomicU64,
     pub(crate) bytes: AtomicU64,
@@ -71,19 +71,19 @@ const MESSAGE_BYTES: usize = 512 << 10;
 /// A handle of the log; clones share it.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    shared: Arc<Shared>,
-    writer: Arc<Writer>,
+    shared: Arc<SharedLog>,
+    writer: Arc<LogWriter>,
 }
 
 /// State shared by readers and the writer.
-struct Shared {
-    state: Mutex<State>,
-    counters: Counters,
+struct SharedLog {
+    state: Mutex<InMemoryLog>,
+    counters: LogCounters,
     config: LogConfig,
 }
 
 #[derive(Default)]
-struct State {
+struct InMemoryLog {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
@@ -93,10 +93,10 @@ struct State {
     /// Entries up to this one are in segment files.
     flushed: Option<LogId>,
     /// In order; the last one is being written.
-    segments: Vec<Segment>,
+    segments: Vec<LogSegment>,
 }
 
-struct Segment {
+struct LogSegment {
     id: u64,
     file: Arc<dyn DiskFile>,
     frames: Vec<FrameIndex>,
@@ -110,7 +110,7 @@ struct FrameIndex {
     offset: u64,
 }
 
-impl Segment {
+impl LogSegment {
     fn last_index(&self) -> Option<u64> {
         self.frames.last().map(|frame| frame.last)
     }
@@ -124,7 +124,7 @@ fn weight(entry: &Entry) -> usize {
     }
 }
 
-impl State {
+impl InMemoryLog {
     fn push(&mut self, entry: Entry) {
         self.last = Some(entry.log_id());
         self.cache_bytes += weight(&entry);
@@ -170,7 +170,7 @@ impl State {
     }
 
     /// Forgets entries up to `log_id` and returns the segments that contained nothing else.
-    fn purge(&mut self, log_id: LogId) -> Vec<Segment> {
+    fn purge(&mut self, log_id: LogId) -> Vec<LogSegment> {
         if self.purged >= Some(log_id) {
             return Vec::new();
         }
@@ -196,12 +196,13 @@ impl LogStore {
     pub(crate) fn open(disk: Arc<dyn Disk>, config: LogConfig) -> Result<Self, LogDamage> {
         let recovered = recovery::recover(&*disk, &config)?;
         let position = recovered.position;
-        let shared = Arc::new(Shared { state: Mutex::new(recovered.state), counters: Counters::default(), config });
-        let writer = Writer::start(shared.clone(), disk, position).map_err(LogDamage::Io)?;
+        let shared =
+            Arc::new(SharedLog { state: Mutex::new(recovered.state), counters: LogCounters::default(), config });
+        let writer = LogWriter::start(shared.clone(), disk, position).map_err(LogDamage::Io)?;
         Ok(Self { shared, writer: Arc::new(writer) })
     }
 
-    pub(crate) fn counters(&self) -> &Counters {
+    pub(crate) fn counters(&self) -> &LogCounters {
         &self.shared.counters
     }
 
@@ -214,14 +215,14 @@ impl LogStore {
     /// number.
     pub(crate) async fn begin_clean_segment(&self) -> io::Result<u64> {
         let (done, begun) = oneshot::channel();
-        self.writer.queue(Job::BeginClean(done));
+        self.writer.queue(WriterJob::BeginClean(done));
         begun.await.unwrap_or_else(|_| Err(closed()))
     }
 
     /// Returns when the files of the segments before `segment` are gone for good. They must have been purged.
     pub(crate) async fn remove_before(&self, segment: u64) -> io::Result<()> {
         let (done, removed) = oneshot::channel();
-        self.writer.queue(Job::RemoveBefore(segment, done));
+        self.writer.queue(WriterJob::RemoveBefore(segment, done));
         removed.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -338,7 +339,7 @@ fn read_frame(file: &dyn DiskFile, segment: u64, index: FrameIndex) -> io::Resul
     Ok(records
         .into_iter()
         .filter_map(|record| match record {
-            frame::Record::Entry(entry) => Some(entry),
+            frame::LogRecord::Entry(entry) => Some(entry),
             _ => None,
         })
         .collect())
@@ -392,7 +393,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.shared.state.lock().vote = Some(*vote);
         let (done, saved) = oneshot::channel();
-        self.writer.queue(Job::Vote(*vote, done));
+        self.writer.queue(WriterJob::Vote(*vote, done));
         saved.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -408,14 +409,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 state.push(entry.clone());
             }
         }
-        self.writer.queue(Job::Append(entries, callback));
+        self.writer.queue(WriterJob::Append(entries, callback));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         // The writer keeps the order: this happens after what was queued before, and before what is queued later.
         let (done, truncated) = oneshot::channel();
-        self.writer.queue(Job::Truncate(last_log_id, done));
+        self.writer.queue(WriterJob::Truncate(last_log_id, done));
         truncated.await.unwrap_or_else(|_| Err(closed()))
     }
 
@@ -424,7 +425,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let jump = state.last < Some(log_id);
         let unused = state.purge(log_id);
         // Under the lock, so that the job is in the queue when others see that the segments are gone.
-        self.writer.queue(Job::Purge { log_id, unused, jump });
+        self.writer.queue(WriterJob::Purge { log_id, unused, jump });
         Ok(())
     }
 }
@@ -433,7 +434,7 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the log is closed")
 }
 
-impl Counters {
+impl LogCounters {
     fn add(counter: &AtomicU64, amount: u64) {
         counter.fetch_add(amount, Ordering::Relaxed);
     }

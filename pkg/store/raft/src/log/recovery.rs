@@ -15,8 +15,8 @@ use bytes::Bytes;
 use openraft::entry::RaftEntry;
 
 use super::flip::flipped_bit;
-use super::frame::{Record, any_frame_after, frame_at, records};
-use super::{FrameIndex, LogConfig, Segment, State, segment};
+use super::frame::{LogRecord, any_frame_after, frame_at, records};
+use super::{FrameIndex, InMemoryLog, LogConfig, LogSegment, segment};
 use crate::disk::{Disk, DiskFile, write_again};
 
 /// Why the log cannot be used.
@@ -30,14 +30,14 @@ pub(crate) enum LogDamage {
     Corrupt { file: String, detail: String },
 }
 
-pub(super) struct Recovered {
-    pub(super) state: State,
-    pub(super) position: Position,
+pub(super) struct RecoveredLog {
+    pub(super) state: InMemoryLog,
+    pub(super) position: WritePosition,
 }
 
 /// Where the next frame goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct WritePosition {
     /// Offset in the newest segment; `None` if a new segment has to be started.
     pub(super) offset: Option<u64>,
     /// Number of the next frame.
@@ -46,10 +46,10 @@ pub(super) struct Position {
     pub(super) next_segment: u64,
 }
 
-pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<Recovered, LogDamage> {
+pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<RecoveredLog, LogDamage> {
     let mut ids: Vec<u64> = disk.list()?.iter().filter_map(|name| segment::id_of(name)).collect();
     ids.sort_unstable();
-    let mut recovery = Recovery { state: State::default(), number: None, last: 0..0 };
+    let mut recovery = LogRecovery { state: InMemoryLog::default(), number: None, last: 0..0 };
     for (at, id) in ids.iter().enumerate() {
         let file = disk.open(&segment::name(*id), false)?;
         recovery.read(*id, file, at + 1 == ids.len())?;
@@ -69,20 +69,20 @@ pub(super) fn recover(disk: &dyn Disk, config: &LogConfig) -> Result<Recovered, 
     state.flushed = state.last;
     state.evict(config.cache_bytes);
     let offset = newest.map(|_| last.end);
-    Ok(Recovered { state, position: Position { offset, number, next_segment } })
+    Ok(RecoveredLog { state, position: WritePosition { offset, number, next_segment } })
 }
 
 /// Damage found in a segment.
 #[derive(Debug, thiserror::Error)]
 #[error("{detail}")]
-pub(crate) struct Found {
+pub(crate) struct SegmentDamage {
     pub(crate) offset: usize,
     detail: String,
 }
 
 /// The extent of a segment's valid frames.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Walked {
+pub(crate) struct ValidExtent {
     /// Offset of the last valid frame.
     pub(crate) last: usize,
     /// Offset of its end.
@@ -100,10 +100,10 @@ pub(super) fn walk(
     id: u64,
     expected: Option<u64>,
     newest: bool,
-    mut visit: impl FnMut(Vec<Record>, usize),
-) -> Result<Walked, Found> {
-    let mut walked = Walked { number: expected, ..Walked::default() };
-    let found = |offset, detail: String| Err(Found { offset, detail });
+    mut visit: impl FnMut(Vec<LogRecord>, usize),
+) -> Result<ValidExtent, SegmentDamage> {
+    let mut walked = ValidExtent { number: expected, ..ValidExtent::default() };
+    let found = |offset, detail: String| Err(SegmentDamage { offset, detail });
     while let Some(frame) = frame_at(content, walked.end, id) {
         if let Some(expected) = walked.number.filter(|expected| frame.number != *expected) {
             return found(walked.end, format!("found frame {} instead of frame {expected}", frame.number));
@@ -137,26 +137,26 @@ pub(super) fn walk(
     Ok(walked)
 }
 
-struct Recovery {
-    state: State,
+struct LogRecovery {
+    state: InMemoryLog,
     /// The expected number of the next frame; none accepts any number, for the first.
     number: Option<u64>,
     /// The range of the last frame in the last segment.
     last: Range<u64>,
 }
 
-impl Recovery {
+impl LogRecovery {
     fn read(&mut self, id: u64, file: Arc<dyn DiskFile>, newest: bool) -> Result<(), LogDamage> {
         let corrupt = |detail: String| LogDamage::Corrupt { file: segment::name(id), detail };
         let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         file.read_at(0, &mut content)?;
         let content = Bytes::from(content);
-        let mut segment = Segment { id, file, frames: Vec::new() };
+        let mut segment = LogSegment { id, file, frames: Vec::new() };
         let expected = self.number;
         let walked = walk(&content, id, expected, newest, |records, offset| {
             self.apply(records, &mut segment, offset as u64);
         });
-        let Walked { last, end: offset, number, .. } = walked.map_err(|found| corrupt(found.to_string()))?;
+        let ValidExtent { last, end: offset, number, .. } = walked.map_err(|found| corrupt(found.to_string()))?;
         self.number = number;
         if offset == 0 {
             return Ok(());
@@ -173,11 +173,11 @@ impl Recovery {
         Ok(())
     }
 
-    fn apply(&mut self, records: Vec<Record>, segment: &mut Segment, offset: u64) {
+    fn apply(&mut self, records: Vec<LogRecord>, segment: &mut LogSegment, offset: u64) {
         let state = &mut self.state;
         for record in records {
             match record {
-                Record::Start { vote, purged, last } => {
+                LogRecord::Start { vote, purged, last } => {
                     // Repeats the content of previous segments, if those still exist.
                     state.vote = vote.or(state.vote);
                     if state.segments.is_empty() {
@@ -185,7 +185,7 @@ impl Recovery {
                         state.last = last.max(purged);
                     }
                 }
-                Record::Entry(entry) => {
+                LogRecord::Entry(entry) => {
                     let index = entry.index();
                     match segment.frames.last_mut() {
                         Some(frame) if frame.offset == offset => frame.last = index,
@@ -193,8 +193,8 @@ impl Recovery {
                     }
                     state.push(entry);
                 }
-                Record::Vote(vote) => state.vote = Some(vote),
-                Record::Truncate(keep) => {
+                LogRecord::Vote(vote) => state.vote = Some(vote),
+                LogRecord::Truncate(keep) => {
                     // The segment being read is not in the state's list yet.
                     let keep_index = keep.map(|log_id| log_id.index());
                     segment.frames.retain(|frame| Some(frame.first) <= keep_index);
@@ -203,7 +203,7 @@ impl Recovery {
                     }
                     state.truncate_after(keep);
                 }
-                Record::Purge(log_id) => {
+                LogRecord::Purge(log_id) => {
                     // Only the writer gives up files; here they are just ignored.
                     let segments = std::mem::take(&mut state.segments);
                     state.purge(log_id);

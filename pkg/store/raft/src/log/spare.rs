@@ -7,23 +7,23 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::Segment;
+use super::LogSegment;
 use super::segment;
 use crate::disk::{Disk, DiskFile};
 
 /// Between two attempts while the disk is full.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
 
-pub(super) struct Spares {
+pub(super) struct SpareSegments {
     disk: Arc<dyn Disk>,
     /// Length of a segment.
     bytes: u64,
-    state: Mutex<State>,
+    state: Mutex<SpareSegmentState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct SpareSegmentState {
     ready: Option<Arc<dyn DiskFile>>,
     in_work: bool,
     failure: Option<io::Error>,
@@ -32,7 +32,7 @@ struct State {
     recycled_from: u64,
 }
 
-impl Spares {
+impl SpareSegments {
     pub(super) fn new(disk: Arc<dyn Disk>, bytes: u64) -> Arc<Self> {
         Arc::new(Self { disk, bytes, state: Mutex::default(), changed: Condvar::new() })
     }
@@ -74,7 +74,9 @@ impl Spares {
 
     /// Tries again if the last attempt failed a while ago.
     pub(super) fn retry(&self) {
-        let due = |state: &State| state.failure.is_some() && state.tried.is_none_or(|tried| tried.elapsed() >= RETRY);
+        let due = |state: &SpareSegmentState| {
+            state.failure.is_some() && state.tried.is_none_or(|tried| tried.elapsed() >= RETRY)
+        };
         if due(&self.state.lock()) {
             // The state keeps the error.
             let _ = self.make(self.bytes);
@@ -91,7 +93,7 @@ impl Spares {
     }
 
     /// Accepts unneeded segments: one becomes the spare, the others are removed.
-    pub(super) fn offer(&self, unused: Vec<Segment>) {
+    pub(super) fn offer(&self, unused: Vec<LogSegment>) {
         for segment in unused {
             let mut state = self.state.lock();
             let full = segment.file.len().is_ok_and(|length| length == self.bytes);

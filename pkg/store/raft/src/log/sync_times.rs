@@ -31,17 +31,17 @@ fn bound(bucket: usize) -> Option<Duration> {
 
 /// The writer's measurements.
 #[derive(Debug, Default)]
-pub(crate) struct SyncTimes(Mutex<State>);
+pub(crate) struct SyncTimes(Mutex<SyncTimeState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct SyncTimeState {
     histogram: SyncHistogram,
     longest: Duration,
     /// When the last slow sync ended, and the duration in the last warning.
     slow: Option<(Instant, Duration)>,
 }
 
-impl State {
+impl SyncTimeState {
     /// Returns whether the sync is worth a warning.
     fn record(&mut self, took: Duration, now: Instant) -> bool {
         let bucket = (0..).map_while(bound).take_while(|bound| took > *bound).count();
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_slow_disk_is_named_once_and_every_sync_is_counted() {
-        let mut state = State::default();
+        let mut state = SyncTimeState::default();
         let now = Instant::now();
         let warned = [1, 120, 2, 128, 60_000].map(|millis| state.record(Duration::from_millis(millis), now));
         assert_eq!(warned, [false, true, false, false, true]);

@@ -11,12 +11,12 @@ use component_base::backoff::Backoff;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
-use super::frame::{FrameBuilder, Record};
-use super::job::{Completions, Job, add};
-use super::recovery::Position;
+use super::frame::{FrameBuilder, LogRecord};
+use super::job::{WriteCompletions, WriterJob, add};
+use super::recovery::WritePosition;
 use super::segment::{self, SPARE};
-use super::spare::{self, Spares};
-use super::{Counters, FrameIndex, Segment, Shared, closed};
+use super::spare::{self, SpareSegments};
+use super::{FrameIndex, LogCounters, LogSegment, SharedLog, closed};
 use crate::disk::{Disk, DiskFile};
 use crate::types::Vote;
 
@@ -29,14 +29,14 @@ const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Handle of the writer thread.
-pub(super) struct Writer {
-    queue: Arc<Queue>,
-    spares: Arc<Spares>,
+pub(super) struct LogWriter {
+    queue: Arc<WriterQueue>,
+    spares: Arc<SpareSegments>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct WriterQueue {
     state: Mutex<QueueState>,
     changed: Condvar,
     /// Why writing currently fails.
@@ -49,20 +49,20 @@ struct Queue {
 
 #[derive(Default)]
 struct QueueState {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<WriterJob>,
     stop: bool,
 }
 
-impl Writer {
-    pub(super) fn start(shared: Arc<Shared>, disk: Arc<dyn Disk>, position: Position) -> io::Result<Self> {
-        let queue = Arc::new(Queue::default());
-        let spares = Spares::new(disk.clone(), shared.config.segment_bytes);
+impl LogWriter {
+    pub(super) fn start(shared: Arc<SharedLog>, disk: Arc<dyn Disk>, position: WritePosition) -> io::Result<Self> {
+        let queue = Arc::new(WriterQueue::default());
+        let spares = SpareSegments::new(disk.clone(), shared.config.segment_bytes);
         let (vote, newest) = {
             let state = shared.state.lock();
             (state.vote, state.segments.last().map(|segment| segment.file.clone()))
         };
         let capacity = newest.map_or(Ok(0), |file| file.len())?;
-        let mut run = Run {
+        let mut run = WriterThread {
             shared,
             disk,
             queue: queue.clone(),
@@ -78,7 +78,7 @@ impl Writer {
         Ok(Self { queue, spares, thread: Mutex::new(Some(thread)) })
     }
 
-    pub(super) fn queue(&self, job: Job) {
+    pub(super) fn queue(&self, job: WriterJob) {
         let mut state = self.queue.state.lock();
         if state.stop {
             drop(state);
@@ -126,7 +126,7 @@ impl Writer {
     }
 }
 
-impl Drop for Writer {
+impl Drop for LogWriter {
     fn drop(&mut self) {
         self.stop();
     }
@@ -144,12 +144,12 @@ fn go_first() {
     }
 }
 
-struct Run {
-    shared: Arc<Shared>,
+struct WriterThread {
+    shared: Arc<SharedLog>,
     disk: Arc<dyn Disk>,
-    queue: Arc<Queue>,
-    spares: Arc<Spares>,
-    position: Position,
+    queue: Arc<WriterQueue>,
+    spares: Arc<SpareSegments>,
+    position: WritePosition,
     /// Length of the current segment.
     capacity: u64,
     /// The newest vote on disk. The shared one may be ahead of entries that are still queued before it.
@@ -159,7 +159,7 @@ struct Run {
     buffer: Vec<u8>,
 }
 
-impl Run {
+impl WriterThread {
     fn run(&mut self) {
         go_first();
         if self.position.offset.is_some() {
@@ -170,19 +170,19 @@ impl Run {
         // recovered: retrying each queued job could leave a vote without the entries before it, or entries after a gap.
         while self.next_jobs().is_some_and(|jobs| self.write_all(jobs)) {}
         let rest = std::mem::take(&mut self.queue.state.lock().jobs);
-        rest.into_iter().for_each(Job::refuse);
+        rest.into_iter().for_each(WriterJob::refuse);
     }
 
     /// Returns false if the log is closed before everything was written.
-    fn write_all(&mut self, mut jobs: VecDeque<Job>) -> bool {
+    fn write_all(&mut self, mut jobs: VecDeque<WriterJob>) -> bool {
         while let Some(job) = jobs.pop_front() {
             match job {
-                Job::BeginClean(done) => drop(done.send(self.begin_clean_segment())),
-                Job::RemoveBefore(id, done) => drop(done.send(segment::remove_before(&*self.disk, id))),
+                WriterJob::BeginClean(done) => drop(done.send(self.begin_clean_segment())),
+                WriterJob::RemoveBefore(id, done) => drop(done.send(segment::remove_before(&*self.disk, id))),
                 job => {
                     jobs.push_front(job);
                     if !self.write_some(&mut jobs) {
-                        jobs.into_iter().for_each(Job::refuse);
+                        jobs.into_iter().for_each(WriterJob::refuse);
                         return false;
                     }
                 }
@@ -204,12 +204,12 @@ impl Run {
     }
 
     /// Waits for jobs; `None` when none are left and the log is closed.
-    fn next_jobs(&mut self) -> Option<VecDeque<Job>> {
+    fn next_jobs(&mut self) -> Option<VecDeque<WriterJob>> {
         loop {
             self.spares.retry();
             let has_spare = self.spares.is_ready();
             let mut state = self.queue.state.lock();
-            if !state.jobs.iter().all(Job::is_lazy) {
+            if !state.jobs.iter().all(WriterJob::is_lazy) {
                 return Some(std::mem::take(&mut state.jobs));
             }
             if state.stop {
@@ -225,12 +225,12 @@ impl Run {
     }
 
     /// Writes the first jobs as one frame. Returns false if the log is closed before it could be written.
-    fn write_some(&mut self, jobs: &mut VecDeque<Job>) -> bool {
+    fn write_some(&mut self, jobs: &mut VecDeque<WriterJob>) -> bool {
         let mut frame = FrameBuilder::new(std::mem::take(&mut self.buffer));
-        let mut completions = Completions::default();
+        let mut completions = WriteCompletions::default();
         while let Some(job) = jobs.pop_front() {
             // A truncation starts a new frame, because the entries of a frame must be one ascending run.
-            if job.is_between_frames() || matches!(job, Job::Truncate(..)) && completions.entries.is_some() {
+            if job.is_between_frames() || matches!(job, WriterJob::Truncate(..)) && completions.entries.is_some() {
                 jobs.push_front(job);
                 break;
             }
@@ -261,7 +261,7 @@ impl Run {
         true
     }
 
-    fn complete(&mut self, completions: Completions, offset: u64) {
+    fn complete(&mut self, completions: WriteCompletions, offset: u64) {
         self.vote = completions.vote.or(self.vote);
         {
             let mut state = self.shared.state.lock();
@@ -300,7 +300,7 @@ impl Run {
                 }
                 Err(error) => error,
             };
-            Counters::add(&self.shared.counters.failures, 1);
+            LogCounters::add(&self.shared.counters.failures, 1);
             if self.queue.failure.send_replace(Some((error.kind(), error.to_string()))).is_none() {
                 tracing::error!(%error, "cannot write the log; refusing writes until that works again");
             }
@@ -330,9 +330,9 @@ impl Run {
         self.shared.counters.sync_times.record(begun.elapsed());
         self.position.offset = Some(offset + bytes.len() as u64);
         self.position.number += 1;
-        Counters::add(&self.shared.counters.fsyncs, 1);
-        Counters::add(&self.shared.counters.frames, 1);
-        Counters::add(&self.shared.counters.bytes, bytes.len() as u64);
+        LogCounters::add(&self.shared.counters.fsyncs, 1);
+        LogCounters::add(&self.shared.counters.frames, 1);
+        LogCounters::add(&self.shared.counters.bytes, bytes.len() as u64);
         Ok(offset)
     }
 
@@ -351,19 +351,19 @@ impl Run {
         let start = {
             let state = self.shared.state.lock();
             // Entries that are queued but not written are not included.
-            Record::Start { vote: self.vote, purged: state.purged, last: state.flushed }
+            LogRecord::Start { vote: self.vote, purged: state.purged, last: state.flushed }
         };
         let mut frame = FrameBuilder::new(Vec::new());
         frame.push(&start);
         let bytes = frame.finish(id, self.position.number);
         file.write_at(0, &bytes)?;
         file.sync_data()?;
-        Counters::add(&self.shared.counters.fsyncs, 1);
+        LogCounters::add(&self.shared.counters.fsyncs, 1);
         self.begun = None;
         self.capacity = file.len()?;
         self.position.number += 1;
         self.position.offset = Some(bytes.len() as u64);
-        self.shared.state.lock().segments.push(Segment { id, file, frames: Vec::new() });
+        self.shared.state.lock().segments.push(LogSegment { id, file, frames: Vec::new() });
         self.spares.prepare_aside();
         Ok(())
     }

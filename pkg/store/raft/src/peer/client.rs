@@ -18,17 +18,17 @@ use openraft::raft::{
 };
 use tokio::time::timeout;
 
-use super::links::{Link, Links};
+use super::links::{PeerLink, PeerLinks};
 use super::{snapshot, wire};
+use crate::integrity_state::IntegrityState;
 use crate::timing::Timeouts;
 use crate::types::{PeerNode, Snapshot, TypeConfig, Vote};
-use crate::watchman::Watchman;
 
 /// Connects to members. In a group of one there are no links and every peer is unreachable, which does not matter.
 #[derive(Clone)]
 pub(crate) struct Peers {
-    pub(crate) links: Option<Arc<Links>>,
-    pub(crate) watchman: Arc<Watchman>,
+    pub(crate) links: Option<Arc<PeerLinks>>,
+    pub(crate) integrity_state: Arc<IntegrityState>,
     pub(crate) timeouts: Arc<Timeouts>,
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct Peers {
 /// change.
 pub(crate) struct Peer {
     id: u64,
-    links: Option<Arc<Links>>,
-    watchman: Arc<Watchman>,
+    links: Option<Arc<PeerLinks>>,
+    integrity_state: Arc<IntegrityState>,
     timeouts: Arc<Timeouts>,
     /// How many entries the member has confirmed through this value.
     confirmed: Arc<AtomicU64>,
@@ -49,7 +49,7 @@ fn unreachable(error: &io::Error) -> Unreachable<TypeConfig> {
     Unreachable::new(error)
 }
 
-fn warn_of_lost_entries(link: &Link, confirmed: &AtomicU64, result: &StreamAppendResult<TypeConfig>) {
+fn warn_of_lost_entries(link: &PeerLink, confirmed: &AtomicU64, result: &StreamAppendResult<TypeConfig>) {
     match result {
         Ok(last) => confirmed.store(last.map_or(0, |last| last.index() + 1), Ordering::Relaxed),
         Err(StreamAppendError::Conflict(missing)) if missing.index() < confirmed.swap(0, Ordering::Relaxed) => {
@@ -63,7 +63,7 @@ fn warn_of_lost_entries(link: &Link, confirmed: &AtomicU64, result: &StreamAppen
 }
 
 impl Peer {
-    fn link(&self) -> io::Result<Arc<Link>> {
+    fn link(&self) -> io::Result<Arc<PeerLink>> {
         let none = || {
             let text = format!("this server has no connection to member {:016x}", self.id);
             io::Error::new(io::ErrorKind::NotConnected, text)
@@ -128,7 +128,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
         Peer {
             id: target,
             links: self.links.clone(),
-            watchman: self.watchman.clone(),
+            integrity_state: self.integrity_state.clone(),
             timeouts: self.timeouts.clone(),
             confirmed: Arc::default(),
         }
@@ -190,7 +190,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        if !self.watchman.is_trusted() {
+        if !self.integrity_state.is_trusted() {
             let why = io::Error::other("the state of this server is wrong and must not be copied");
             return Err(unreachable(&why).into());
         }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic::{Code, Status, Streaming};
 
-use super::links::{Client, Link};
+use super::links::{Client, PeerLink};
 use super::{proto, wire};
 use crate::ProposeError;
 use crate::batch::{Answer, Proposal};
@@ -19,13 +19,13 @@ use crate::errors::{not_sent, refused_before};
 const CALLS: usize = 2;
 
 /// Sends a transaction to the leader at the other end of the link. The leader has `limit` to answer.
-pub(crate) fn propose(link: &Arc<Link>, transaction: Bytes, limit: Duration) -> oneshot::Receiver<Answer> {
+pub(crate) fn propose(link: &Arc<PeerLink>, transaction: Bytes, limit: Duration) -> oneshot::Receiver<Answer> {
     let leader = link.clone();
     link.writes.propose(transaction, CALLS, move |batch| send(leader.clone(), batch, limit))
 }
 
 /// Sends writes and passes every answer on when it arrives.
-pub(crate) async fn send(link: Arc<Link>, batch: Vec<Proposal>, limit: Duration) {
+pub(crate) async fn send(link: Arc<PeerLink>, batch: Vec<Proposal>, limit: Duration) {
     let (transactions, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (p.transaction, p.done)).unzip();
     let mut replies = match ask(&link, transactions, limit).await {
         Ok(replies) => replies,
@@ -41,14 +41,14 @@ pub(crate) async fn send(link: Arc<Link>, batch: Vec<Proposal>, limit: Duration)
 }
 
 /// The leader's answers, in the order of the writes.
-enum Replies {
+enum ForwardedReplies {
     Arriving(Streaming<proto::ProposeReply>),
     /// From an earlier version; empty after a missing reply.
     Complete(std::vec::IntoIter<Answer>),
 }
 
-impl Replies {
-    async fn next(&mut self, link: &Link, limit: Duration) -> Answer {
+impl ForwardedReplies {
+    async fn next(&mut self, link: &PeerLink, limit: Duration) -> Answer {
         let arriving = match self {
             Self::Arriving(arriving) => arriving,
             Self::Complete(answers) => return answers.next().unwrap_or(Err(ProposeError::Timeout)),
@@ -64,15 +64,19 @@ impl Replies {
     }
 }
 
-async fn ask(link: &Arc<Link>, transactions: Vec<Bytes>, limit: Duration) -> Result<Replies, ProposeError> {
+async fn ask(
+    link: &Arc<PeerLink>,
+    transactions: Vec<Bytes>,
+    limit: Duration,
+) -> Result<ForwardedReplies, ProposeError> {
     let mut client = link.client().await.map_err(not_sent)?;
     let request = link.request(proto::ProposeManyRequest { transactions: transactions.clone() });
     // From here on the leader may have received them.
     match timeout(limit, client.propose_many(request)).await {
-        Ok(Ok(replies)) => Ok(Replies::Arriving(replies.into_inner())),
+        Ok(Ok(replies)) => Ok(ForwardedReplies::Arriving(replies.into_inner())),
         Ok(Err(status)) if status.code() == Code::Unimplemented => {
             let answers = transactions.into_iter().map(|one| ask_alone(link, client.clone(), one, limit));
-            Ok(Replies::Complete(join_all(answers).await.into_iter()))
+            Ok(ForwardedReplies::Complete(join_all(answers).await.into_iter()))
         }
         Ok(Err(status)) => Err(failed(link, &status)),
         Err(_) => Err(ProposeError::Timeout),
@@ -80,7 +84,7 @@ async fn ask(link: &Arc<Link>, transactions: Vec<Bytes>, limit: Duration) -> Res
 }
 
 /// Sends one transaction to a leader of an earlier version.
-async fn ask_alone(link: &Link, mut client: Client, transaction: Bytes, limit: Duration) -> Answer {
+async fn ask_alone(link: &PeerLink, mut client: Client, transaction: Bytes, limit: Duration) -> Answer {
     match timeout(limit, client.propose(link.request(proto::ProposeRequest { transaction }))).await {
         Ok(Ok(reply)) => wire::read_propose_reply(reply.into_inner()),
         Ok(Err(status)) => Err(failed(link, &status)),
@@ -88,7 +92,7 @@ async fn ask_alone(link: &Link, mut client: Client, transaction: Bytes, limit: D
     }
 }
 
-fn failed(link: &Link, status: &Status) -> ProposeError {
+fn failed(link: &PeerLink, status: &Status) -> ProposeError {
     let error = link.failed(status);
     if refused_before(status) { not_sent(error) } else { ProposeError::Timeout }
 }

@@ -25,14 +25,14 @@ use tonic::body::Body;
 use tonic::metadata::MetadataValue;
 
 use super::proto::peer_client::PeerClient;
-use super::watchdog::{PING_INTERVAL, Watchdog};
+use super::watchdog::{PING_INTERVAL, ReadTimeoutStream};
 use super::{
     CLUSTER, CONNECTION_WINDOW, FROM, LISTED, MESSAGE_BYTES_MAX, PEER_SERVER_NAME, REMOVED, REPLACED, STREAM_WINDOW,
     TO, wire,
 };
-use crate::batch::Batches;
-use crate::identity::Identity;
-use crate::rounds::Rounds;
+use crate::batch::ProposalBatches;
+use crate::identity::MemberIdentity;
+use crate::rounds::CoalescedRequests;
 use crate::timing::Timeouts;
 use crate::types::PeerNode;
 
@@ -42,38 +42,38 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) type Client = PeerClient<Channel>;
+pub(crate) type Client = PeerClient<GrpcChannel>;
 
 /// A bidirectional byte stream.
-pub(crate) trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait PeerStream: AsyncRead + AsyncWrite + Unpin + Send {}
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> PeerStream for T {}
 
 /// Opens connections to members. Tests use it to inject faults.
-pub(crate) trait Dial: Send + Sync + 'static {
-    fn dial(&self, to: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
+pub(crate) trait PeerDialer: Send + Sync + 'static {
+    fn dial(&self, to: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>>;
 }
 
 /// TCP.
-pub(crate) struct Tcp;
+pub(crate) struct TcpDialer;
 
-impl Dial for Tcp {
-    fn dial(&self, _: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+impl PeerDialer for TcpDialer {
+    fn dial(&self, _: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
         let address = address.to_owned();
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             // Messages are small, and somebody waits for each.
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn Io>)
+            Ok(Box::new(stream) as Box<dyn PeerStream>)
         })
     }
 }
 
 /// An HTTP/2 connection with the interface that generated clients expect.
 #[derive(Clone)]
-pub(crate) struct Channel(SendRequest<Body>);
+pub(crate) struct GrpcChannel(SendRequest<Body>);
 
-impl tower::Service<http::Request<Body>> for Channel {
+impl tower::Service<http::Request<Body>> for GrpcChannel {
     type Response = http::Response<hyper::body::Incoming>;
     type Error = hyper::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, hyper::Error>> + Send>>;
@@ -88,19 +88,19 @@ impl tower::Service<http::Request<Body>> for Channel {
 }
 
 /// The connections to all peers.
-pub(crate) struct Links {
-    dial: Arc<dyn Dial>,
+pub(crate) struct PeerLinks {
+    dial: Arc<dyn PeerDialer>,
     tls: TlsConnector,
-    identity: Arc<Identity>,
+    identity: Arc<MemberIdentity>,
     timeouts: Arc<Timeouts>,
-    links: Mutex<HashMap<u64, Arc<Link>>>,
+    links: Mutex<HashMap<u64, Arc<PeerLink>>>,
 }
 
-impl Links {
+impl PeerLinks {
     pub(crate) fn new(
         client: &rustls::ClientConfig,
-        dial: Arc<dyn Dial>,
-        identity: Arc<Identity>,
+        dial: Arc<dyn PeerDialer>,
+        identity: Arc<MemberIdentity>,
         timeouts: Arc<Timeouts>,
     ) -> Arc<Self> {
         let mut tls = client.clone();
@@ -109,12 +109,12 @@ impl Links {
     }
 
     /// The link to a member at an address. If the address has changed, this is a new link.
-    pub(crate) fn get(self: &Arc<Self>, id: u64, address: &str) -> Arc<Link> {
+    pub(crate) fn get(self: &Arc<Self>, id: u64, address: &str) -> Arc<PeerLink> {
         let mut links = self.links.lock();
         if let Some(link) = links.get(&id).filter(|link| link.address == address) {
             return link.clone();
         }
-        let link = Link {
+        let link = PeerLink {
             id,
             address: address.to_owned(),
             links: self.clone(),
@@ -129,7 +129,7 @@ impl Links {
     }
 
     /// The link to a member, whatever its address.
-    pub(crate) fn find(&self, id: u64) -> Option<Arc<Link>> {
+    pub(crate) fn find(&self, id: u64) -> Option<Arc<PeerLink>> {
         self.links.lock().get(&id).cloned()
     }
 
@@ -176,30 +176,30 @@ impl Links {
 }
 
 /// The connection to one peer.
-pub(crate) struct Link {
+pub(crate) struct PeerLink {
     pub(crate) id: u64,
     pub(super) address: String,
     /// Whether the last attempt to connect failed.
     failing: AtomicBool,
-    links: Arc<Links>,
+    links: Arc<PeerLinks>,
     /// Writes on their way to this peer.
-    pub(crate) writes: Arc<Batches>,
+    pub(crate) writes: Arc<ProposalBatches>,
     /// The heartbeats for reads; one is on its way at a time.
-    pub(crate) heartbeats: Arc<Rounds>,
+    pub(crate) heartbeats: Arc<CoalescedRequests>,
     /// Locked while connecting, so that only one connection is opened.
-    state: Arc<tokio::sync::Mutex<State>>,
+    state: Arc<tokio::sync::Mutex<LinkState>>,
 }
 
 #[derive(Default)]
-struct State {
-    channel: Option<Channel>,
+struct LinkState {
+    channel: Option<GrpcChannel>,
     /// The last attempt to connect, if it failed.
-    failure: Option<Failure>,
+    failure: Option<ConnectFailure>,
 }
 
-impl State {
+impl LinkState {
     /// The result of the last attempt to connect; none if it is time for another.
-    fn outcome(&self) -> Option<io::Result<&Channel>> {
+    fn outcome(&self) -> Option<io::Result<&GrpcChannel>> {
         if let Some(channel) = self.channel.as_ref().filter(|channel| !channel.0.is_closed()) {
             return Some(Ok(channel));
         }
@@ -208,13 +208,13 @@ impl State {
     }
 }
 
-struct Failure {
+struct ConnectFailure {
     text: String,
     backoff: Backoff,
     until: Instant,
 }
 
-impl Link {
+impl PeerLink {
     /// A client on the shared connection, which is opened if necessary. If this fails, nothing was sent.
     pub(crate) async fn client(self: &Arc<Self>) -> io::Result<Client> {
         let connected = timeout(self.links.timeouts.election(), self.wait_for_client()).await;
@@ -232,7 +232,7 @@ impl Link {
         connecting.await.map_err(io::Error::other)?
     }
 
-    async fn reconnect(&self, state: &mut State) -> io::Result<Client> {
+    async fn reconnect(&self, state: &mut LinkState) -> io::Result<Client> {
         let connected = self.connect().await;
         match (&connected, self.failing.swap(connected.is_err(), Ordering::Relaxed)) {
             (Err(error), false) => tracing::warn!(address = self.address, %error, "cannot connect to another server"),
@@ -250,7 +250,7 @@ impl Link {
                     state.failure.take().map_or(Backoff::new(RETRY_FIRST, RETRY_MAX), |last| last.backoff);
                 let text = format!("cannot reach member {:016x} at {}: {error}", self.id, self.address);
                 state.failure =
-                    Some(Failure { text: text.clone(), until: Instant::now() + backoff.next_delay(), backoff });
+                    Some(ConnectFailure { text: text.clone(), until: Instant::now() + backoff.next_delay(), backoff });
                 Err(io::Error::new(error.kind(), text))
             }
         }
@@ -262,7 +262,7 @@ impl Link {
     }
 
     /// Opens a plain connection, which the peer's kernel accepts or refuses.
-    pub(crate) async fn dial(&self) -> io::Result<Box<dyn Io>> {
+    pub(crate) async fn dial(&self) -> io::Result<Box<dyn PeerStream>> {
         if self.address.is_empty() {
             return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "its address is not known"));
         }
@@ -271,7 +271,7 @@ impl Link {
         timeout(limit, self.links.dial.dial(self.id, &self.address)).await.map_err(late)?
     }
 
-    async fn connect(&self) -> io::Result<Channel> {
+    async fn connect(&self) -> io::Result<GrpcChannel> {
         let timeouts = &self.links.timeouts;
         let limit = timeouts.limits.election_timeout_max;
         let begun = Instant::now();
@@ -282,7 +282,7 @@ impl Link {
         let stream = timeout(limit, self.links.tls.connect(name, stream)).await.map_err(late)??;
         // Both steps take a round trip. The longer one may include the end of an outage.
         timeouts.observe(dialed.min(begun.elapsed() - dialed));
-        let stream = Watchdog::new(stream, timeouts.clone());
+        let stream = ReadTimeoutStream::new(stream, timeouts.clone());
         let mut builder = Builder::new(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -299,7 +299,7 @@ impl Link {
                 tracing::debug!(%error, member = format!("{id:016x}"), "a connection broke");
             }
         });
-        Ok(Channel(sender))
+        Ok(GrpcChannel(sender))
     }
 
     /// A request whose metadata name the sender, the recipient, their cluster, and the newest membership that includes
@@ -333,7 +333,7 @@ impl Link {
     }
 }
 
-fn client(channel: Channel) -> Client {
+fn client(channel: GrpcChannel) -> Client {
     PeerClient::with_origin(channel, Uri::from_static("https://coracle-peer"))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -1,6 +1,6 @@
 //! Communication between the members of a group: gRPC over TLS, with certificates on both sides.
 //!
-//! [`Links`] holds one connection to each peer. It stays open, and is reopened after a failure with
+//! [`PeerLinks`] holds one connection to each peer. It stays open, and is reopened after a failure with
 //! growing delays. HTTP/2 multiplexes everything: entries go in one long stream with its own flow control; heartbeats,
 //! votes and forwarded writes are separate calls. If the log no longer reaches back to what a member needs, the state
 //! is sent over a second connection, so that it does not delay heartbeats. The stream windows limit how much can queue
@@ -23,8 +23,8 @@ use tokio::net::TcpListener;
 
 pub(crate) use client::Peers;
 #[cfg(test)]
-pub(crate) use links::Io;
-pub(crate) use links::{Dial, Link, Links, Tcp};
+pub(crate) use links::PeerStream;
+pub(crate) use links::{PeerDialer, PeerLink, PeerLinks, TcpDialer};
 
 /// Generated from `api/peer/v1/peer.proto`.
 #[allow(clippy::all, rust_2018_idioms, missing_docs)]

@@ -15,9 +15,9 @@ use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::links::{Client, Link};
+use super::links::{Client, PeerLink};
 use super::{proto, wire};
-use crate::checkpoint::Meta;
+use crate::checkpoint::CheckpointMeta;
 use crate::directory::unlikely_twice;
 use crate::types::{Snapshot, SnapshotMeta, TypeConfig, Vote};
 
@@ -35,11 +35,11 @@ pub(crate) const KEEP: Duration = Duration::from_secs(60);
 
 /// Sends a state and returns when it is installed. `find` returns the link to the member, whose address may change.
 pub(crate) async fn send(
-    find: impl Fn() -> io::Result<Arc<Link>>,
+    find: impl Fn() -> io::Result<Arc<PeerLink>>,
     vote: Vote,
     snapshot: Snapshot,
 ) -> io::Result<SnapshotResponse<TypeConfig>> {
-    let outgoing = Outgoing::new(vote, snapshot)?;
+    let outgoing = OutgoingSnapshot::new(vote, snapshot)?;
     let mut there = 0;
     let mut moved = Instant::now();
     let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX);
@@ -62,7 +62,11 @@ pub(crate) async fn send(
     }
 }
 
-async fn attempt(link: &Arc<Link>, outgoing: &Outgoing, there: &mut u64) -> io::Result<SnapshotResponse<TypeConfig>> {
+async fn attempt(
+    link: &Arc<PeerLink>,
+    outgoing: &OutgoingSnapshot,
+    there: &mut u64,
+) -> io::Result<SnapshotResponse<TypeConfig>> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
     let mut client: Client = link.bulk_client().await?;
     let question = link.request(proto::SnapshotProgressRequest { id: outgoing.header.id });
@@ -76,27 +80,27 @@ async fn attempt(link: &Arc<Link>, outgoing: &Outgoing, there: &mut u64) -> io::
 }
 
 /// A state being sent.
-struct Outgoing {
+struct OutgoingSnapshot {
     header: proto::SnapshotHeader,
     state: mvcc::Snapshot,
     /// The chunks produced so far.
-    made: Arc<Mutex<Vec<Made>>>,
+    made: Arc<Mutex<Vec<SentChunk>>>,
 }
 
 /// What is remembered of a chunk.
 #[derive(Clone)]
-struct Made {
+struct SentChunk {
     last_key: Bytes,
     records: u64,
     checksum: u32,
 }
 
-impl Outgoing {
+impl OutgoingSnapshot {
     fn new(vote: Vote, snapshot: Snapshot) -> io::Result<Self> {
         let state = snapshot.snapshot;
         let revision = state.revision().get();
         let SnapshotMeta { last_log_id, last_membership } = snapshot.meta;
-        let meta = Meta { applied: last_log_id, membership: last_membership, revision };
+        let meta = CheckpointMeta { applied: last_log_id, membership: last_membership, revision };
         let header = proto::SnapshotHeader {
             id: unlikely_twice(),
             vote: Some(wire::vote(&vote)),
@@ -138,7 +142,7 @@ impl Outgoing {
 }
 
 /// The chunk after a key; none after the last.
-fn make(state: &mvcc::Snapshot, after: Option<&[u8]>) -> Option<(Bytes, Made)> {
+fn make(state: &mvcc::Snapshot, after: Option<&[u8]>) -> Option<(Bytes, SentChunk)> {
     let mut out = Vec::new();
     let mut value = Vec::new();
     let mut last = None;
@@ -158,7 +162,7 @@ fn make(state: &mvcc::Snapshot, after: Option<&[u8]>) -> Option<(Bytes, Made)> {
     }
     let last_key = last?.key_bytes();
     let checksum = crc32fast::hash(&out);
-    Some((out.into(), Made { last_key, records, checksum }))
+    Some((out.into(), SentChunk { last_key, records, checksum }))
 }
 
 fn header_checksum(header: &proto::SnapshotHeader) -> u32 {
@@ -168,7 +172,7 @@ fn header_checksum(header: &proto::SnapshotHeader) -> u32 {
     hasher.finalize()
 }
 
-fn end(made: &[Made], header: &proto::SnapshotHeader, state: &mvcc::Snapshot) -> proto::SnapshotEnd {
+fn end(made: &[SentChunk], header: &proto::SnapshotHeader, state: &mvcc::Snapshot) -> proto::SnapshotEnd {
     let mut all = crc32fast::Hasher::new();
     made.iter().for_each(|chunk| all.update(&chunk.checksum.to_le_bytes()));
     proto::SnapshotEnd {
@@ -182,16 +186,16 @@ fn end(made: &[Made], header: &proto::SnapshotHeader, state: &mvcc::Snapshot) ->
 
 /// A state being received, one at a time.
 #[derive(Clone, Default)]
-pub(crate) struct Incoming(Arc<Mutex<Slot>>);
+pub(crate) struct IncomingSnapshot(Arc<Mutex<SnapshotSlot>>);
 
 #[derive(Default)]
-struct Slot {
-    state: Option<Partial>,
+struct SnapshotSlot {
+    state: Option<PartialSnapshot>,
     /// Incremented with each attempt, so that late messages of earlier ones are rejected.
     attempt: u64,
 }
 
-struct Partial {
+struct PartialSnapshot {
     from: u64,
     header: proto::SnapshotHeader,
     chunks: u64,
@@ -202,14 +206,14 @@ struct Partial {
 }
 
 /// One call that delivers chunks.
-pub(crate) struct Receiving {
-    incoming: Incoming,
+pub(crate) struct ChunkReceiver {
+    incoming: IncomingSnapshot,
     attempt: u64,
 }
 
 /// Why a chunk was rejected. Earlier chunks are kept.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum RefusedChunk {
     #[error("a newer attempt to send the state has replaced this one")]
     Superseded,
     #[error("got chunk {0} instead of {1}")]
@@ -220,7 +224,7 @@ pub(crate) enum Refused {
     Incomplete,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// How many chunks of a state have arrived.
     pub(crate) fn progress(&self, from: u64, id: u64) -> u64 {
         let mut slot = self.0.lock();
@@ -230,11 +234,11 @@ impl Incoming {
     }
 
     /// Starts a call with the header of its first message.
-    pub(crate) fn begin(&self, from: u64, header: proto::SnapshotHeader) -> Receiving {
+    pub(crate) fn begin(&self, from: u64, header: proto::SnapshotHeader) -> ChunkReceiver {
         let mut slot = self.0.lock();
         slot.attempt += 1;
         if !slot.state.as_ref().is_some_and(|state| state.is(from, header.id)) {
-            slot.state = Some(Partial {
+            slot.state = Some(PartialSnapshot {
                 from,
                 header,
                 chunks: 0,
@@ -244,7 +248,7 @@ impl Incoming {
                 touched: Instant::now(),
             });
         }
-        Receiving { incoming: self.clone(), attempt: slot.attempt }
+        ChunkReceiver { incoming: self.clone(), attempt: slot.attempt }
     }
 
     /// Drops an incomplete state that no sender has resumed.
@@ -256,14 +260,14 @@ impl Incoming {
     }
 }
 
-impl Receiving {
+impl ChunkReceiver {
     /// Processes a message. After the last one, returns the whole state and its leader's vote.
-    pub(crate) fn take(&self, message: &proto::SnapshotChunk) -> Result<Option<(Vote, Snapshot)>, Refused> {
+    pub(crate) fn take(&self, message: &proto::SnapshotChunk) -> Result<Option<(Vote, Snapshot)>, RefusedChunk> {
         let mut slot = self.incoming.0.lock();
         if slot.attempt != self.attempt {
-            return Err(Refused::Superseded);
+            return Err(RefusedChunk::Superseded);
         }
-        let state = slot.state.as_mut().ok_or(Refused::Superseded)?;
+        let state = slot.state.as_mut().ok_or(RefusedChunk::Superseded)?;
         if !message.records.is_empty() {
             state.add(message)?;
         }
@@ -273,25 +277,25 @@ impl Receiving {
             && end.checksum == state.checksums.clone().finalize()
             && end.header_checksum.is_none_or(|sum| sum == header_checksum(&state.header));
         // Whether complete or not, nothing can be added to it.
-        let state = slot.state.take().filter(|_| whole).ok_or(Refused::Incomplete)?;
-        let (vote, snapshot) = state.finish().ok_or(Refused::Incomplete)?;
-        match mvcc::Digest::from_bytes(&end.digest) {
-            Some(digest) if digest != snapshot.snapshot.digest() => Err(Refused::Incomplete),
+        let state = slot.state.take().filter(|_| whole).ok_or(RefusedChunk::Incomplete)?;
+        let (vote, snapshot) = state.finish().ok_or(RefusedChunk::Incomplete)?;
+        match mvcc::StateDigest::from_bytes(&end.digest) {
+            Some(digest) if digest != snapshot.snapshot.digest() => Err(RefusedChunk::Incomplete),
             _ => Ok(Some((vote, snapshot))),
         }
     }
 }
 
-impl Partial {
+impl PartialSnapshot {
     fn is(&self, from: u64, id: u64) -> bool {
         self.from == from && self.header.id == id
     }
 
-    fn add(&mut self, message: &proto::SnapshotChunk) -> Result<(), Refused> {
+    fn add(&mut self, message: &proto::SnapshotChunk) -> Result<(), RefusedChunk> {
         if message.number != self.chunks {
-            return Err(Refused::OutOfOrder(message.number, self.chunks));
+            return Err(RefusedChunk::OutOfOrder(message.number, self.chunks));
         }
-        let damaged = || Refused::Damaged(message.number);
+        let damaged = || RefusedChunk::Damaged(message.number);
         if crc32fast::hash(&message.records) != message.checksum {
             return Err(damaged());
         }
@@ -311,7 +315,7 @@ impl Partial {
     }
 
     fn finish(self) -> Option<(Vote, Snapshot)> {
-        let meta: Meta = postcard::from_bytes(&self.header.meta).ok()?;
+        let meta: CheckpointMeta = postcard::from_bytes(&self.header.meta).ok()?;
         let vote = wire::read_vote(self.header.vote).ok()?;
         let snapshot = self.builder.finish(self.header.revision);
         let meta = SnapshotMeta { last_log_id: meta.applied, last_membership: meta.membership };
@@ -331,16 +335,19 @@ mod tests {
     use super::*;
     use crate::tests::create;
 
-    fn outgoing(keys: usize) -> Outgoing {
-        let store = mvcc::Store::new(mvcc::Limits::default());
+    fn outgoing(keys: usize) -> OutgoingSnapshot {
+        let store = mvcc::Store::new(mvcc::HistoryLimits::default());
         for number in 0..keys {
             store.apply(&create(&format!("/k/{number:03}"), 10_000), Instant::now());
         }
-        Outgoing::new(Vote::new_committed(3, 1), Snapshot { meta: SnapshotMeta::default(), snapshot: store.snapshot() })
-            .unwrap()
+        OutgoingSnapshot::new(
+            Vote::new_committed(3, 1),
+            Snapshot { meta: SnapshotMeta::default(), snapshot: store.snapshot() },
+        )
+        .unwrap()
     }
 
-    fn messages(outgoing: &Outgoing, from: u64) -> Vec<proto::SnapshotChunk> {
+    fn messages(outgoing: &OutgoingSnapshot, from: u64) -> Vec<proto::SnapshotChunk> {
         futures::executor::block_on(outgoing.chunks_from(from).collect())
     }
 
@@ -352,7 +359,7 @@ mod tests {
     fn a_state_arrives_whole_however_often_the_connection_breaks() {
         for keys in [0, 1, 26, 27, 100] {
             let outgoing = outgoing(keys);
-            let incoming = Incoming::default();
+            let incoming = IncomingSnapshot::default();
             let mut arrived = None;
             for _ in 0..100 {
                 let from = incoming.progress(1, outgoing.header.id);
@@ -377,26 +384,26 @@ mod tests {
     fn damage_and_gaps_are_refused_and_what_came_before_stays() {
         let outgoing = outgoing(100);
         let all = messages(&outgoing, 0);
-        let incoming = Incoming::default();
+        let incoming = IncomingSnapshot::default();
         let receiving = incoming.begin(1, header(&all[0]));
         assert!(matches!(receiving.take(&all[0]), Ok(None)));
         let mut bad = all[1].clone();
         let mut bytes = bad.records.to_vec();
         bytes[77] ^= 1;
         bad.records = bytes.into();
-        assert!(matches!(receiving.take(&bad), Err(Refused::Damaged(1))));
-        assert!(matches!(receiving.take(&all[2]), Err(Refused::OutOfOrder(2, 1))));
+        assert!(matches!(receiving.take(&bad), Err(RefusedChunk::Damaged(1))));
+        assert!(matches!(receiving.take(&all[2]), Err(RefusedChunk::OutOfOrder(2, 1))));
         assert_eq!(incoming.progress(1, outgoing.header.id), 1);
         assert_eq!(incoming.progress(2, outgoing.header.id), 0, "another sender sends another state");
         assert!(
-            matches!(receiving.take(&all[1]), Err(Refused::Superseded)),
+            matches!(receiving.take(&all[1]), Err(RefusedChunk::Superseded)),
             "another attempt has resumed the transfer"
         );
         // A header altered in transit, and another state with valid checksums.
         for spoil in [
             (|header, _| header.revision += 1) as fn(&mut proto::SnapshotHeader, &mut proto::SnapshotEnd),
             |header, _| header.meta = vec![0; header.meta.len()].into(),
-            |_, end| end.digest = mvcc::Digest::of([1, 2, 3], b"").to_bytes().to_vec().into(),
+            |_, end| end.digest = mvcc::StateDigest::of([1, 2, 3], b"").to_bytes().to_vec().into(),
         ] {
             let mut all = messages(&outgoing, 0);
             let mut first = header(&all[0]);
@@ -407,12 +414,12 @@ mod tests {
             let receiving = incoming.begin(1, first);
             let (last, before) = all.split_last().unwrap();
             before.iter().for_each(|message| assert!(matches!(receiving.take(message), Ok(None))));
-            assert!(matches!(receiving.take(last), Err(Refused::Incomplete)));
+            assert!(matches!(receiving.take(last), Err(RefusedChunk::Incomplete)));
         }
         let receiving = incoming.begin(1, header(&all[0]));
         assert!(matches!(receiving.take(&all[0]), Ok(None)));
         // An end with something missing.
         let receiving = incoming.begin(1, header(&all[0]));
-        assert!(matches!(receiving.take(all.last().unwrap()), Err(Refused::Incomplete)));
+        assert!(matches!(receiving.take(all.last().unwrap()), Err(RefusedChunk::Incomplete)));
     }
 }

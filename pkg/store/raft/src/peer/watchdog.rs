@@ -15,7 +15,7 @@ use crate::timing::Timeouts;
 pub(super) const PING_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A stream whose reads fail if nothing arrives within two election timeouts of a ping.
-pub(super) struct Watchdog<S> {
+pub(super) struct ReadTimeoutStream<S> {
     stream: S,
     timeouts: Arc<Timeouts>,
     tick: Pin<Box<Sleep>>,
@@ -23,13 +23,13 @@ pub(super) struct Watchdog<S> {
     ticks: u32,
 }
 
-impl<S> Watchdog<S> {
+impl<S> ReadTimeoutStream<S> {
     pub(super) fn new(stream: S, timeouts: Arc<Timeouts>) -> Self {
         Self { stream, timeouts, tick: Box::pin(sleep(PING_INTERVAL)), ticks: 0 }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watchdog<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ReadTimeoutStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -50,7 +50,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watchdog<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watchdog<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ReadTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

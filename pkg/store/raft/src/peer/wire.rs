@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use mvcc::{Digest, Outcome};
+use mvcc::{StateDigest, TransactionOutcome};
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest};
 
 use super::{Member, proto};
 use crate::ProposeError;
 use crate::batch::Answer;
+use crate::integrity_state::StateReport;
 use crate::log::{get_entry, put_entry};
 use crate::types::{LogId, TypeConfig, Vote};
-use crate::watchman::StateReport;
 
 type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
@@ -19,10 +19,10 @@ type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 /// A message that this version does not send.
 #[derive(Debug, thiserror::Error)]
 #[error("a message without {0}")]
-pub(crate) struct Incomplete(&'static str);
+pub(crate) struct IncompleteMessage(&'static str);
 
-impl From<Incomplete> for tonic::Status {
-    fn from(error: Incomplete) -> Self {
+impl From<IncompleteMessage> for tonic::Status {
+    fn from(error: IncompleteMessage) -> Self {
         tonic::Status::invalid_argument(error.to_string())
     }
 }
@@ -49,8 +49,8 @@ pub(crate) fn vote(vote: &Vote) -> proto::Vote {
     proto::Vote { term: vote.leader_id.term, member: vote.leader_id.voted_for, committed: vote.committed }
 }
 
-pub(crate) fn read_vote(vote: Option<proto::Vote>) -> Result<Vote, Incomplete> {
-    let vote = vote.ok_or(Incomplete("a vote"))?;
+pub(crate) fn read_vote(vote: Option<proto::Vote>) -> Result<Vote, IncompleteMessage> {
+    let vote = vote.ok_or(IncompleteMessage("a vote"))?;
     let new = if vote.committed { Vote::new_committed } else { Vote::new };
     Ok(new(vote.term, vote.member))
 }
@@ -70,11 +70,11 @@ pub(crate) fn append_request(request: &AppendEntriesRequest<TypeConfig>) -> prot
 
 pub(crate) fn read_append_request(
     request: proto::AppendRequest,
-) -> Result<AppendEntriesRequest<TypeConfig>, Incomplete> {
+) -> Result<AppendEntriesRequest<TypeConfig>, IncompleteMessage> {
     let mut entries = Vec::new();
     let mut rest = request.entries;
     while !rest.is_empty() {
-        entries.push(get_entry(&mut rest).ok_or(Incomplete("whole entries"))?);
+        entries.push(get_entry(&mut rest).ok_or(IncompleteMessage("whole entries"))?);
     }
     Ok(AppendEntriesRequest {
         vote: read_vote(request.vote)?,
@@ -94,9 +94,11 @@ pub(crate) fn append_reply(result: &StreamAppendResult<TypeConfig>) -> proto::Ap
     proto::AppendReply { result: Some(result) }
 }
 
-pub(crate) fn read_append_reply(reply: proto::AppendReply) -> Result<StreamAppendResult<TypeConfig>, Incomplete> {
+pub(crate) fn read_append_reply(
+    reply: proto::AppendReply,
+) -> Result<StreamAppendResult<TypeConfig>, IncompleteMessage> {
     use proto::append_reply::Result as Reply;
-    Ok(match reply.result.ok_or(Incomplete("a result"))? {
+    Ok(match reply.result.ok_or(IncompleteMessage("a result"))? {
         Reply::Matched(matched) => Ok(matched.last.map(read_log_id)),
         Reply::Conflict(id) => Err(StreamAppendError::Conflict(read_log_id(id))),
         Reply::Higher(vote) => Err(StreamAppendError::HigherVote(read_vote(Some(vote))?)),
@@ -113,7 +115,7 @@ pub(crate) fn vote_request(request: &VoteRequest, pre: bool) -> proto::VoteReque
 }
 
 /// The request, and whether it is only a pre-vote.
-pub(crate) fn read_vote_request(request: proto::VoteRequest) -> Result<(VoteRequest, bool), Incomplete> {
+pub(crate) fn read_vote_request(request: proto::VoteRequest) -> Result<(VoteRequest, bool), IncompleteMessage> {
     let mut read = VoteRequest::new(read_vote(request.vote)?, request.last.map(read_log_id));
     read.leadership_transfer = request.transfer;
     Ok((read, request.pre))
@@ -127,7 +129,7 @@ pub(crate) fn vote_reply(reply: &VoteResponse) -> proto::VoteReply {
     }
 }
 
-pub(crate) fn read_vote_reply(reply: proto::VoteReply) -> Result<VoteResponse, Incomplete> {
+pub(crate) fn read_vote_reply(reply: proto::VoteReply) -> Result<VoteResponse, IncompleteMessage> {
     Ok(VoteResponse::new(read_vote(reply.vote)?, reply.last.map(read_log_id), reply.granted))
 }
 
@@ -141,7 +143,7 @@ pub(crate) fn transfer_request(request: &TransferLeaderRequest<TypeConfig>) -> p
 
 pub(crate) fn read_transfer_request(
     request: proto::TransferRequest,
-) -> Result<TransferLeaderRequest<TypeConfig>, Incomplete> {
+) -> Result<TransferLeaderRequest<TypeConfig>, IncompleteMessage> {
     Ok(TransferLeaderRequest::new(read_vote(request.from)?, request.to, request.last.map(read_log_id)))
 }
 
@@ -243,7 +245,7 @@ pub(crate) fn read_state(reply: proto::StateReply) -> StateReport {
         checkpoint_failures: reply.checkpoint_failures,
         quota_bytes: reply.quota_bytes,
         quota_alarm: reply.quota_alarm,
-        digest: Digest::from_bytes(&reply.digest),
+        digest: StateDigest::from_bytes(&reply.digest),
         behind: reply.behind,
         disk_problem: reply.disk_problem,
         unready: reply.unready,
@@ -261,6 +263,6 @@ pub(crate) fn stopped<E: std::error::Error>(error: RaftError<TypeConfig, E>) -> 
 pub(crate) fn read_propose_reply(reply: proto::ProposeReply) -> Answer {
     match reply.refusal {
         Some(refusal) => Err(read_refusal(refusal)),
-        None => Ok((reply.index, Outcome::decode(reply.outcome).map_err(|_| ProposeError::Timeout)?)),
+        None => Ok((reply.index, TransactionOutcome::decode(reply.outcome).map_err(|_| ProposeError::Timeout)?)),
     }
 }

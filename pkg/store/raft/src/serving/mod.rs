@@ -18,7 +18,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::peer::proto::peer_server::PeerServer;
 use crate::peer::{CONNECTION_WINDOW, MESSAGE_BYTES_MAX, PeerConfig, STREAM_WINDOW};
-pub(crate) use service::Service;
+pub(crate) use service::PeerService;
 
 /// Limit of concurrent connections: a group is small, and each member has only a few.
 const CONNECTIONS_MAX: usize = 128;
@@ -32,10 +32,10 @@ const PING_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Serves until it is closed.
-pub(crate) struct Server(Mutex<Option<JoinHandle<()>>>);
+pub(crate) struct PeerListener(Mutex<Option<JoinHandle<()>>>);
 
-impl Server {
-    pub(crate) fn start(config: &PeerConfig, service: Service) -> Self {
+impl PeerListener {
+    pub(crate) fn start(config: &PeerConfig, service: PeerService) -> Self {
         let mut tls = (*config.server).clone();
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let acceptor = TlsAcceptor::from(Arc::new(tls));
@@ -53,7 +53,7 @@ impl Server {
     }
 }
 
-async fn accept(listener: Arc<TcpListener>, acceptor: TlsAcceptor, service: Service) {
+async fn accept(listener: Arc<TcpListener>, acceptor: TlsAcceptor, service: PeerService) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     // Aborted together with this task.
     let mut connections = JoinSet::new();
@@ -78,7 +78,7 @@ async fn accept(listener: Arc<TcpListener>, acceptor: TlsAcceptor, service: Serv
     }
 }
 
-async fn serve(stream: TcpStream, acceptor: TlsAcceptor, service: Service) {
+async fn serve(stream: TcpStream, acceptor: TlsAcceptor, service: PeerService) {
     let from = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
     // Messages are small, and somebody waits for each. If this fails they are only slower.
     let _ = stream.set_nodelay(true);

@@ -14,11 +14,11 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::complete::complete;
-use crate::core::Core;
+use crate::core::MemberCore;
 use crate::errors::ProposeError;
-use crate::members::Change;
+use crate::members::MembershipChange;
 use crate::peer::proto::peer_server::Peer;
-use crate::peer::snapshot::{Incoming, KEEP};
+use crate::peer::snapshot::{IncomingSnapshot, KEEP};
 use crate::peer::{CLUSTER, FROM, LISTED, Member, REMOVED, REPLACED, TO, proto, wire};
 use crate::types::LogId;
 use crate::types::PeerNode;
@@ -28,28 +28,28 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server side of the peer protocol.
 #[derive(Clone)]
-pub(crate) struct Service {
-    core: Arc<Core>,
-    incoming: Incoming,
+pub(crate) struct PeerService {
+    core: Arc<MemberCore>,
+    incoming: IncomingSnapshot,
 }
 
 /// The kind of a request, which determines who may send it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum For {
+enum PeerRequestKind {
     /// From a leader to its followers. A leader is recognized by its term, even if this member does not know it yet.
     Following,
     /// Only members may send it.
     Member,
 }
 
-impl Service {
-    pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core, incoming: Incoming::default() }
+impl PeerService {
+    pub(crate) fn new(core: Arc<MemberCore>) -> Self {
+        Self { core, incoming: IncomingSnapshot::default() }
     }
 
     /// Checks that a request is meant for this member, comes from its cluster, and that the sender still belongs to it.
     /// Returns the sender.
-    fn admit<T>(&self, request: &Request<T>, what: For) -> Result<u64, Status> {
+    fn admit<T>(&self, request: &Request<T>, what: PeerRequestKind) -> Result<u64, Status> {
         let number = |key: &str| {
             let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
             text.and_then(|text| u64::from_str_radix(text, 16).ok())
@@ -75,7 +75,7 @@ impl Service {
         // A joiner accepts the first cluster that adds it; only its members have certificates of the peers' CA.
         let own = match identity.cluster() {
             Some(own) => own,
-            None if cluster == 0 || what != For::Following => {
+            None if cluster == 0 || what != PeerRequestKind::Following => {
                 return Err(Status::failed_precondition("this server does not belong to a cluster yet"));
             }
             None => identity.adopt(cluster).map_err(|error| Status::unavailable(error.to_string()))?,
@@ -86,7 +86,7 @@ impl Service {
                 "this server belongs to cluster {own:016x}, the other to cluster {cluster:016x}"
             )));
         }
-        if what == For::Member {
+        if what == PeerRequestKind::Member {
             self.refuse_who_left(from, listed)?;
         }
         if let Some(links) = &self.core.links {
@@ -160,7 +160,7 @@ fn marked(why: String, mark: &'static str, value: &str) -> Status {
 }
 
 #[tonic::async_trait]
-impl Peer for Service {
+impl Peer for PeerService {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<proto::AppendReply, Status>> + Send>>;
     type ProposeManyStream = Pin<Box<dyn Stream<Item = Result<proto::ProposeReply, Status>> + Send>>;
 
@@ -168,7 +168,7 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.admit(&request, For::Following)?;
+        self.admit(&request, PeerRequestKind::Following)?;
         // An unreadable message ends the stream, like a broken connection.
         let requests = request.into_inner().map(|message| {
             let message = message.map_err(|status| io::Error::other(status.to_string()))?;
@@ -194,7 +194,7 @@ impl Peer for Service {
     }
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         let (request, pre) = wire::read_vote_request(request.into_inner())?;
         let asking = complete(self.core.clone().answer_vote(request, pre));
         Ok(Response::new(wire::vote_reply(&asking.await.map_err(wire::stopped)?)))
@@ -204,7 +204,7 @@ impl Peer for Service {
         &self,
         request: Request<proto::TransferRequest>,
     ) -> Result<Response<proto::TransferReply>, Status> {
-        self.admit(&request, For::Following)?;
+        self.admit(&request, PeerRequestKind::Following)?;
         let request = wire::read_transfer_request(request.into_inner())?;
         if *request.from_leader() == self.core.vote() {
             let to = self.core.name_of(*request.to_node_id());
@@ -222,7 +222,7 @@ impl Peer for Service {
         &self,
         request: Request<proto::SnapshotProgressRequest>,
     ) -> Result<Response<proto::SnapshotProgressReply>, Status> {
-        let from = self.admit(&request, For::Following)?;
+        let from = self.admit(&request, PeerRequestKind::Following)?;
         let chunks = self.incoming.progress(from, request.get_ref().id);
         Ok(Response::new(proto::SnapshotProgressReply { chunks }))
     }
@@ -231,7 +231,7 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<proto::SnapshotChunk>>,
     ) -> Result<Response<proto::SnapshotReply>, Status> {
-        let from = self.admit(&request, For::Following)?;
+        let from = self.admit(&request, PeerRequestKind::Following)?;
         let received = self.receive(from, request.into_inner()).await;
         if let Err(error) = &received {
             tracing::warn!(error = error.message(), from = format!("{from:016x}"), "received an incomplete state");
@@ -245,7 +245,7 @@ impl Peer for Service {
     }
 
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeReply>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         Ok(Response::new(self.write(request.into_inner().transaction).await))
     }
 
@@ -253,7 +253,7 @@ impl Peer for Service {
         &self,
         request: Request<proto::ProposeManyRequest>,
     ) -> Result<Response<Self::ProposeManyStream>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         let write = |transaction| {
             let service = self.clone();
             async move { Ok(service.write(transaction).await) }
@@ -266,7 +266,7 @@ impl Peer for Service {
         &self,
         request: Request<proto::ReadIndexRequest>,
     ) -> Result<Response<proto::ReadIndexReply>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         let asked = async {
             self.only_leader()?;
             self.core.leader_read_index().await
@@ -279,12 +279,12 @@ impl Peer for Service {
 
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeReply>, Status> {
         use proto::change_request::Change as Sent;
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         let change = match request.into_inner().change {
             Some(Sent::Add(proto::Addition { id, name, address, non_voting })) => {
-                Change::Add { id, node: PeerNode { name, address, non_voting } }
+                MembershipChange::Add { id, node: PeerNode { name, address, non_voting } }
             }
-            Some(Sent::Remove(id)) => Change::Remove { id },
+            Some(Sent::Remove(id)) => MembershipChange::Remove { id },
             None => return Err(Status::invalid_argument("empty change")),
         };
         let done = async {
@@ -296,13 +296,13 @@ impl Peer for Service {
     }
 
     async fn state(&self, request: Request<proto::StateRequest>) -> Result<Response<proto::StateReply>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         let proto::StateRequest { index, revision } = request.into_inner();
         Ok(Response::new(wire::state(self.core.report_at(index, revision).await)))
     }
 
     async fn ask(&self, request: Request<proto::Message>) -> Result<Response<proto::Message>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         let body = self
             .core
             .answer(request.into_inner().body)
@@ -312,7 +312,7 @@ impl Peer for Service {
     }
 
     async fn members(&self, request: Request<proto::MembersRequest>) -> Result<Response<proto::MembersReply>, Status> {
-        self.admit(&request, For::Member)?;
+        self.admit(&request, PeerRequestKind::Member)?;
         Ok(Response::new(match self.only_leader() {
             Ok(()) => {
                 let members: Vec<Member> = self.core.members_here();

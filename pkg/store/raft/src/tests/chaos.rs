@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use histories::register::{Action, Operation, check};
-use mvcc::{Outcome, Precondition, Record, Transaction};
+use mvcc::{Precondition, Record, Transaction, TransactionOutcome};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -96,10 +96,10 @@ async fn write(shared: &Shared, node: &Node, number: u64, swap: bool) -> Option<
     }
     transaction.operations.push(put(key(number), value));
     match node.propose(&transaction).await {
-        Ok(Outcome::Committed(_)) => Some((action, true)),
+        Ok(TransactionOutcome::Committed(_)) => Some((action, true)),
         // The conflict shows the current value, which counts as a read.
-        Ok(Outcome::Conflict { current, .. }) => Some((Action::Read(value_of(current.as_ref())), true)),
-        Ok(Outcome::Malformed(error)) => panic!("{error}"),
+        Ok(TransactionOutcome::Conflict { current, .. }) => Some((Action::Read(value_of(current.as_ref())), true)),
+        Ok(TransactionOutcome::Malformed(error)) => panic!("{error}"),
         Err(ProposeError::Timeout | ProposeError::Stopped(_)) => Some((action, false)),
         Err(_) => None,
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mvcc::Outcome;
+use mvcc::TransactionOutcome;
 use openraft::async_runtime::WatchReceiver;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::net::{FaultyDial, Net};
 use super::sim_disk::SimDisk;
 use super::{create, small_config};
-use crate::caretaker::Patience;
-use crate::identity::Identity;
-use crate::node::Parts;
+use crate::identity::MemberIdentity;
+use crate::membership_reconciler::LearnerTimeouts;
+use crate::node::NodeParts;
 use crate::{Config, Node, PEER_SERVER_NAME, PeerConfig, ProposeError};
 
 /// Nothing that a test waits for takes longer than this, even on a busy machine.
@@ -32,19 +32,19 @@ pub(super) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
 
 /// Certificates for members.
 pub(super) struct Certificates {
-    authority: pki::Authority,
+    authority: pki::CertificateAuthority,
 }
 
 impl Certificates {
     pub(super) fn new() -> Self {
-        Self { authority: pki::Authority::generate("peers").unwrap() }
+        Self { authority: pki::CertificateAuthority::generate("peers").unwrap() }
     }
 
     pub(super) fn config(&self, name: &str, listener: TcpListener) -> PeerConfig {
         let roots = pki::tls::roots([self.authority.cert()]).unwrap();
         let sans = pki::Sans { hostnames: vec![PEER_SERVER_NAME.to_owned()], ..pki::Sans::default() };
-        let serving = pki::Identity::new(&self.authority.issue_server(name, &[], &sans).unwrap()).unwrap();
-        let own = pki::Identity::new(&self.authority.issue_client(name, &[]).unwrap()).unwrap();
+        let serving = pki::TlsIdentity::new(&self.authority.issue_server(name, &[], &sans).unwrap()).unwrap();
+        let own = pki::TlsIdentity::new(&self.authority.issue_client(name, &[]).unwrap()).unwrap();
         let server = pki::tls::server_config(&serving, roots.clone()).unwrap();
         let client = pki::tls::client_config(roots, Some(&own)).unwrap();
         PeerConfig {
@@ -68,7 +68,7 @@ pub(super) struct Cluster {
     pub(super) keep_addresses: bool,
     pub(super) certificates: Arc<Certificates>,
     pub(super) config: Config,
-    pub(super) patience: Patience,
+    pub(super) patience: LearnerTimeouts,
 }
 
 pub(super) fn name(id: u64) -> String {
@@ -91,7 +91,7 @@ impl Cluster {
             keep_addresses: false,
             certificates: Arc::new(Certificates::new()),
             config,
-            patience: Patience::default(),
+            patience: LearnerTimeouts::default(),
         }
     }
 
@@ -128,9 +128,9 @@ impl Cluster {
         let peers = self.certificates.config(&name(id), listener);
         self.addresses.insert(id, peers.advertise.clone());
         let config = Config { peers: Some(peers), join: id > 1, ..self.config.clone() };
-        let identity = Arc::new(Identity::new(id, (id == 1 || !new).then_some(self.cluster_id), None));
+        let identity = Arc::new(MemberIdentity::new(id, (id == 1 || !new).then_some(self.cluster_id), None));
         let dial = Arc::new(FaultyDial { net: self.net.clone(), from: id });
-        let parts = Parts { disk, identity, directory: None, dial, patience: self.patience };
+        let parts = NodeParts { disk, identity, directory: None, dial, patience: self.patience };
         let node = Arc::new(Node::start(config, parts).await.unwrap());
         self.nodes.insert(id, node.clone());
         node
@@ -218,9 +218,9 @@ pub(super) async fn written(node: &Node, key: &str) -> u64 {
     let mut may_have_happened = false;
     loop {
         match node.propose(&create(key, 300)).await {
-            Ok(Outcome::Committed(events)) => return events[0].revision().get(),
+            Ok(TransactionOutcome::Committed(events)) => return events[0].revision().get(),
             // Nobody else writes this key.
-            Ok(Outcome::Conflict { current: Some(current), .. }) if may_have_happened => {
+            Ok(TransactionOutcome::Conflict { current: Some(current), .. }) if may_have_happened => {
                 return current.mod_revision().get();
             }
             Err(ProposeError::NoQuorum(_)) if Instant::now() < until => {}

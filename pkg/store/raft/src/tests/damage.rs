@@ -5,24 +5,24 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use mvcc::{Digest, Record, Store};
+use mvcc::{Record, StateDigest, Store};
 
 use super::create;
 use super::sim_disk::{Random, SimDisk};
-use crate::checkpoint::{Changes, Checkpoint, Meta, Steps};
+use crate::checkpoint::{Changes, CheckpointMeta, LoadedCheckpoint, WriteStatistics};
 use crate::disk::Disk;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::types::{LogId, StoredMembership};
 
 const FILE: &str = "state.redb";
 
-pub(super) fn meta(store: &Store) -> Meta {
+pub(super) fn meta(store: &Store) -> CheckpointMeta {
     let applied = Some(LogId::new_term_index(3, 77));
-    Meta { applied, membership: StoredMembership::default(), revision: store.revision().get() }
+    CheckpointMeta { applied, membership: StoredMembership::default(), revision: store.revision().get() }
 }
 
 fn filled(count: usize, size: usize) -> Arc<Store> {
-    let store = Store::new(mvcc::Limits::default());
+    let store = Store::new(mvcc::HistoryLimits::default());
     for number in 0..count {
         store.apply(&create(&format!("/k/{number:05}"), size), Instant::now());
     }
@@ -31,7 +31,7 @@ fn filled(count: usize, size: usize) -> Arc<Store> {
 
 /// Writes a whole checkpoint and then changes it.
 fn written(disk: &Arc<SimDisk>, store: &Store) {
-    let checkpoint = Checkpoint::open(disk.clone()).unwrap();
+    let checkpoint = LoadedCheckpoint::open(disk.clone()).unwrap();
     checkpoint.replace(&meta(store), &store.snapshot()).unwrap();
     let mut changes = Changes::new();
     for number in [3, 5, 900] {
@@ -47,10 +47,10 @@ fn written(disk: &Arc<SimDisk>, store: &Store) {
 }
 
 /// The digest of what a start finds, or why it refuses.
-pub(super) fn start(disk: &Arc<SimDisk>) -> Result<(Digest, u64), String> {
-    let store = Store::new(mvcc::Limits::default());
-    let checkpoint = Checkpoint::open(disk.clone()).map_err(|error| error.to_string())?;
-    let machine = Machine::open(store.clone(), checkpoint, u64::MAX).map_err(|error| error.to_string())?;
+pub(super) fn start(disk: &Arc<SimDisk>) -> Result<(StateDigest, u64), String> {
+    let store = Store::new(mvcc::HistoryLimits::default());
+    let checkpoint = LoadedCheckpoint::open(disk.clone()).map_err(|error| error.to_string())?;
+    let machine = StateMachine::open(store.clone(), checkpoint, u64::MAX).map_err(|error| error.to_string())?;
     let applied = machine.applied().map_or(0, |applied| applied.index());
     machine.close();
     Ok((store.snapshot().digest(), applied))
@@ -100,16 +100,16 @@ fn every_flipped_byte_of_a_checkpoint_is_found_or_of_no_consequence() {
 #[test]
 fn a_whole_state_is_written_in_steps_of_few_records() {
     for (count, size, steps) in [
-        (0, 10, Steps { count: 1, records_max: 0 }),
-        (1024, 10, Steps { count: 1, records_max: 1024 }),
-        (1025, 10, Steps { count: 2, records_max: 1024 }),
-        (5000, 10, Steps { count: 5, records_max: 1024 }),
+        (0, 10, WriteStatistics { count: 1, records_max: 0 }),
+        (1024, 10, WriteStatistics { count: 1, records_max: 1024 }),
+        (1025, 10, WriteStatistics { count: 2, records_max: 1024 }),
+        (5000, 10, WriteStatistics { count: 5, records_max: 1024 }),
         // With large records a step holds fewer: 4 MiB each.
-        (10, 1 << 20, Steps { count: 3, records_max: 4 }),
+        (10, 1 << 20, WriteStatistics { count: 3, records_max: 4 }),
     ] {
         let disk = SimDisk::new();
         let store = filled(count, size);
-        let checkpoint = Checkpoint::open(disk.clone()).unwrap();
+        let checkpoint = LoadedCheckpoint::open(disk.clone()).unwrap();
         let made = checkpoint.replace(&meta(&store), &store.snapshot()).unwrap();
         assert_eq!(made, steps, "{count} records of {size} bytes");
         checkpoint.close();
@@ -122,7 +122,7 @@ fn a_whole_state_is_written_in_steps_of_few_records() {
 fn a_new_file_gives_the_space_of_what_was_deleted_back() {
     let disk = SimDisk::new();
     let store = filled(2000, 2000);
-    let checkpoint = Checkpoint::open(disk.clone()).unwrap();
+    let checkpoint = LoadedCheckpoint::open(disk.clone()).unwrap();
     checkpoint.replace(&meta(&store), &store.snapshot()).unwrap();
     let full = checkpoint.size();
     let small = filled(10, 100);
@@ -138,7 +138,7 @@ fn a_checkpoint_of_the_version_without_digests_is_read_and_written_anew() {
     let expected = Ok((store.snapshot().digest(), 77));
     assert_eq!(start(&disk), expected);
     let value = |disk: &Arc<SimDisk>| {
-        let checkpoint = Checkpoint::open(disk.clone()).unwrap();
+        let checkpoint = LoadedCheckpoint::open(disk.clone()).unwrap();
         checkpoint.load().unwrap().unsealed
     };
     assert!(!value(&disk), "it has digests after the first start");

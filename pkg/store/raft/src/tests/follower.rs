@@ -18,9 +18,9 @@ use openraft::{EntryPayload, RaftLogReader};
 use super::sim_disk::{Random, SimDisk};
 use super::{create, small_config};
 use crate::OpenError;
-use crate::disk::{Bug, Disk};
+use crate::disk::{Disk, InjectedBug};
 use crate::log::LogStore;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::start::load;
 use crate::types::{Command, Entry, LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, Vote};
 
@@ -70,7 +70,7 @@ fn payload(index: u64) -> EntryPayload<Command, u64, PeerNode> {
 
 impl History {
     fn new() -> Self {
-        let store = Store::new(mvcc::Limits::default());
+        let store = Store::new(mvcc::HistoryLimits::default());
         let mut history = Self { entries: Vec::new(), moments: Vec::new(), states: Vec::new() };
         let mut membership = StoredMembership::default();
         for index in 0..LENGTH {
@@ -175,13 +175,13 @@ fn vote(term: u64) -> Vote {
 
 struct Member {
     log: LogStore,
-    machine: Machine,
+    machine: StateMachine,
 }
 
 impl Member {
     fn open(disk: &Arc<SimDisk>) -> Result<Self, OpenError> {
         let disk: Arc<dyn Disk> = disk.clone();
-        let (log, machine) = load(&small_config(), &disk, Store::new(mvcc::Limits::default()))?;
+        let (log, machine) = load(&small_config(), &disk, Store::new(mvcc::HistoryLimits::default()))?;
         Ok(Self { log, machine })
     }
 
@@ -327,7 +327,7 @@ async fn live(disk: &Arc<SimDisk>, life: &[Step], history: &History, known: &mut
 
 /// Cuts the power at each operation of the life, and again somewhere in the next one. Returns all findings; with a
 /// planted bug, stops at the expected one.
-async fn crash_everywhere(planted: Option<(Bug, &str)>, seed: u64) -> Vec<String> {
+async fn crash_everywhere(planted: Option<(InjectedBug, &str)>, seed: u64) -> Vec<String> {
     let bug = planted.map(|(bug, _)| bug);
     let history = History::new();
     let mut random = Random(seed);
@@ -371,7 +371,7 @@ async fn a_follower_keeps_what_it_promised_wherever_power_is_lost() {
 }
 
 /// Checks that a planted bug is found and described correctly.
-async fn is_found(bug: Bug, expected: &str) {
+async fn is_found(bug: InjectedBug, expected: &str) {
     let found = crash_everywhere(Some((bug, expected)), 7).await;
     assert!(found.iter().any(|what| what.contains(expected)), "{found:#?}");
 }
@@ -379,10 +379,10 @@ async fn is_found(bug: Bug, expected: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_applied_index_that_is_saved_apart_from_the_state_is_found() {
     // The seal of the state already reveals it at startup.
-    is_found(Bug::AppliedApart, "do not match those written with the applied index").await;
+    is_found(InjectedBug::AppliedApart, "do not match those written with the applied index").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_that_is_taken_over_without_its_members_is_found() {
-    is_found(Bug::MembersLeftOut, "the state is not that of entry 40").await;
+    is_found(InjectedBug::MembersLeftOut, "the state is not that of entry 40").await;
 }

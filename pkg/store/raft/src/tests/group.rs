@@ -54,7 +54,7 @@ async fn every_member_takes_writes_and_shows_them_at_once() {
     // A conflict shows the current value on every member.
     for id in 1..=3 {
         let outcome = cluster.nodes[&id].propose(&create("/k/7", 10)).await.unwrap();
-        let mvcc::Outcome::Conflict { precondition: 0, current: Some(current) } = outcome else {
+        let mvcc::TransactionOutcome::Conflict { precondition: 0, current: Some(current) } = outcome else {
             panic!("{outcome:?}")
         };
         assert_eq!(current.key(), b"/k/7");
@@ -79,9 +79,11 @@ async fn writes_that_come_together_each_get_their_own_answer() {
     for writer in writers {
         let (outcome, key, taken) = writer.await.unwrap();
         match outcome.unwrap() {
-            mvcc::Outcome::Committed(events) => assert_eq!((events[0].key(), taken), (key.as_bytes(), false)),
-            mvcc::Outcome::Conflict { .. } => assert!(taken, "{key}"),
-            malformed @ mvcc::Outcome::Malformed(_) => panic!("{malformed:?}"),
+            mvcc::TransactionOutcome::Committed(events) => {
+                assert_eq!((events[0].key(), taken), (key.as_bytes(), false))
+            }
+            mvcc::TransactionOutcome::Conflict { .. } => assert!(taken, "{key}"),
+            malformed @ mvcc::TransactionOutcome::Malformed(_) => panic!("{malformed:?}"),
         }
     }
     cluster.stop().await;
@@ -153,7 +155,7 @@ async fn a_leader_cut_off_is_replaced_and_what_it_took_alone_is_gone() {
     eventually("the old leader follows", || cluster.nodes[&old].leader().is_some_and(|leader| leader != old)).await;
     let lost = lost.await.unwrap();
     assert!(
-        matches!(lost, Err(ProposeError::Timeout) | Ok(mvcc::Outcome::Committed(_))),
+        matches!(lost, Err(ProposeError::Timeout) | Ok(mvcc::TransactionOutcome::Committed(_))),
         "a write that may have happened must not count as refused: {lost:?}"
     );
     cluster.settle().await;

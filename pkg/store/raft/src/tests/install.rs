@@ -8,19 +8,19 @@ use openraft::storage::RaftStateMachine;
 
 use super::create;
 use super::sim_disk::{Random, SimDisk};
-use crate::checkpoint::Checkpoint;
-use crate::machine::Machine;
+use crate::checkpoint::LoadedCheckpoint;
+use crate::machine::StateMachine;
 use crate::types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership};
 
 /// Must all belong to the same moment: the applied index, the members, the revision and the keys.
 type Moment = (Option<u64>, usize, u64, usize);
 
-fn open(disk: &Arc<SimDisk>) -> Machine {
-    let store = mvcc::Store::new(mvcc::Limits::default());
-    Machine::open(store, Checkpoint::open(disk.clone()).unwrap(), u64::MAX).unwrap()
+fn open(disk: &Arc<SimDisk>) -> StateMachine {
+    let store = mvcc::Store::new(mvcc::HistoryLimits::default());
+    StateMachine::open(store, LoadedCheckpoint::open(disk.clone()).unwrap(), u64::MAX).unwrap()
 }
 
-fn moment(machine: &Machine) -> Moment {
+fn moment(machine: &StateMachine) -> Moment {
     let store = machine.store();
     let applied = machine.applied().map(|log_id| log_id.index());
     (applied, machine.members(), store.revision().get(), store.snapshot().len())
@@ -28,7 +28,7 @@ fn moment(machine: &Machine) -> Moment {
 
 /// The state of a group with this many members after this many writes.
 fn state(members: u64, writes: u64) -> (SnapshotMeta, mvcc::Snapshot) {
-    let store = mvcc::Store::new(mvcc::Limits::default());
+    let store = mvcc::Store::new(mvcc::HistoryLimits::default());
     for number in 0..writes {
         store.apply(&create(&format!("/{members}/{number}"), 2000), Instant::now());
     }
@@ -40,7 +40,7 @@ fn state(members: u64, writes: u64) -> (SnapshotMeta, mvcc::Snapshot) {
     (meta, store.snapshot())
 }
 
-async fn install(machine: &mut Machine, (meta, snapshot): &(SnapshotMeta, mvcc::Snapshot)) -> std::io::Result<()> {
+async fn install(machine: &mut StateMachine, (meta, snapshot): &(SnapshotMeta, mvcc::Snapshot)) -> std::io::Result<()> {
     machine.install_snapshot(meta, snapshot.clone()).await
 }
 

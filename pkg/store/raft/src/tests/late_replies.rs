@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mvcc::Outcome;
+use mvcc::TransactionOutcome;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::oneshot;
 
@@ -72,7 +72,7 @@ async fn a_forwarded_write_never_gets_the_outcome_of_another() {
     assert_eq!(one.await.unwrap().err(), Some(ProposeError::Timeout));
     cluster.disks.values().for_each(|disk| disk.stall(false));
     match two.await.unwrap() {
-        Ok((_, Outcome::Committed(events))) => assert_eq!(events[0].record.key_bytes(), "/two"),
+        Ok((_, TransactionOutcome::Committed(events))) => assert_eq!(events[0].record.key_bytes(), "/two"),
         other => assert_eq!(other.err(), Some(ProposeError::Timeout)),
     }
     cluster.stop().await;

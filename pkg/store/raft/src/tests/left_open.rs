@@ -9,14 +9,14 @@ use mvcc::Store;
 use super::create;
 use super::damage::{meta, start};
 use super::sim_disk::{Random, SimDisk};
-use crate::checkpoint::{Changes, Checkpoint, CheckpointError};
+use crate::checkpoint::{Changes, CheckpointError, LoadedCheckpoint};
 use crate::disk::Disk;
 
 /// Adds records to the existing ones, like a process that has just started. Tries twice for each.
 fn add(disk: &Arc<SimDisk>, name: &str) -> Result<Arc<Store>, CheckpointError> {
-    let checkpoint = Checkpoint::open(disk.clone())?;
+    let checkpoint = LoadedCheckpoint::open(disk.clone())?;
     let found = checkpoint.load()?;
-    let store = Store::new(mvcc::Limits::default());
+    let store = Store::new(mvcc::HistoryLimits::default());
     store.restore(found.meta.revision, found.records);
     for place in [90, 10, 150, 50] {
         let key = format!("/k/{place:05}/{name}");

@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::cluster::{Cluster, SOON, eventually, name};
 use super::{change, create};
 use crate::ProposeError;
-use crate::caretaker::{Patience, transfer};
-use crate::members::Change;
+use crate::members::MembershipChange;
+use crate::membership_reconciler::{LearnerTimeouts, transfer};
 use crate::types::PeerNode;
 
 fn refused(result: Result<(), ProposeError>) -> String {
@@ -115,7 +115,7 @@ async fn a_member_that_saw_itself_leave_needs_nobody_to_tell_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joiner_that_was_let_go_may_try_again() {
     let mut cluster = Cluster::new();
-    cluster.patience = Patience { silent: Duration::from_millis(500), total: SOON };
+    cluster.patience = LearnerTimeouts { silent: Duration::from_millis(500), total: SOON };
     cluster.grow_to(2).await;
     cluster.start(3).await;
     cluster.net.split(&[3], &[1, 2]);
@@ -155,9 +155,10 @@ async fn a_leader_that_was_removed_changes_the_members_no_more() {
     cluster.start(4).await;
     let core = cluster.nodes[&gone].core().clone();
     let address = cluster.addresses[&4].clone();
-    core.change_here(Change::Remove { id: gone }).await.unwrap();
-    let late =
-        core.change_here(Change::Add { id: 4, node: PeerNode { name: name(4), address, non_voting: false } }).await;
+    core.change_here(MembershipChange::Remove { id: gone }).await.unwrap();
+    let late = core
+        .change_here(MembershipChange::Add { id: 4, node: PeerNode { name: name(4), address, non_voting: false } })
+        .await;
     assert!(matches!(late, Err(ProposeError::NotLeader { .. })), "{late:?}");
     cluster.kill(gone).await;
     cluster.join(4).await;
@@ -211,7 +212,7 @@ async fn a_dead_member_gives_its_name_to_a_new_one_and_a_live_one_does_not() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_joiner_that_dies_is_let_go_by_itself() {
     let mut cluster = Cluster::new();
-    cluster.patience = Patience { silent: Duration::from_secs(1), total: SOON };
+    cluster.patience = LearnerTimeouts { silent: Duration::from_secs(1), total: SOON };
     cluster.grow_to(3).await;
     // Nothing listens there; the connection is refused.
     cluster.nodes[&2].add_member(9, "n9", "127.0.0.1:1").await.unwrap();

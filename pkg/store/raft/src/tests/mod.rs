@@ -30,7 +30,7 @@ mod verify;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mvcc::{Event, Operation, Outcome, Precondition, Transaction};
+use mvcc::{Event, Operation, Precondition, Transaction, TransactionOutcome};
 
 use crate::{Config, Node, ProposeError};
 
@@ -60,7 +60,7 @@ fn put(key: Bytes, size: usize) -> Operation {
 /// Proposes a transaction and expects one change.
 async fn change(node: &Node, transaction: &Transaction) -> Result<Arc<Event>, ProposeError> {
     match node.propose(transaction).await? {
-        Outcome::Committed(events) => Ok(events.into_iter().next().expect("one event")),
+        TransactionOutcome::Committed(events) => Ok(events.into_iter().next().expect("one event")),
         other => panic!("{other:?}"),
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::peer::{Dial, Io};
+use crate::peer::{PeerDialer, PeerStream};
 
 /// The connections between members.
 #[derive(Default)]
@@ -132,8 +132,8 @@ pub(super) struct FaultyDial {
     pub(super) from: u64,
 }
 
-impl Dial for FaultyDial {
-    fn dial(&self, to: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
+impl PeerDialer for FaultyDial {
+    fn dial(&self, to: u64, address: &str) -> BoxFuture<'static, io::Result<Box<dyn PeerStream>>> {
         let net = self.net.clone();
         let from = self.from;
         let address = address.to_owned();
@@ -141,7 +141,7 @@ impl Dial for FaultyDial {
             std::future::poll_fn(|context| net.poll(from, to, context)).await?;
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(Faulty { stream, net, from, to }) as Box<dyn Io>)
+            Ok(Box::new(Faulty { stream, net, from, to }) as Box<dyn PeerStream>)
         })
     }
 }

@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 
 use super::cluster::{Cluster, SOON, eventually, name};
 use super::{change, create};
-use crate::offline::{self, Other, Owner};
+use crate::offline::{self, PeerMember, StoreOwner};
 use crate::{Config, Node, OpenError};
 
 const EARLIER: u64 = 0xbeef;
@@ -60,14 +60,14 @@ fn keys(state: &mvcc::Snapshot) -> Vec<String> {
 
 /// A store with a few keys, in a state of its own.
 fn some_state() -> mvcc::Snapshot {
-    let store = mvcc::Store::new(mvcc::Limits::default());
+    let store = mvcc::Store::new(mvcc::HistoryLimits::default());
     for number in 0..100 {
         store.apply(&create(&format!("/k/{number:03}"), 1000), std::time::Instant::now());
     }
     store.snapshot()
 }
 
-fn make(path: &Path) -> (mvcc::Snapshot, Owner) {
+fn make(path: &Path) -> (mvcc::Snapshot, StoreOwner) {
     let state = some_state().moved_on(LATER, &["/k/007"]);
     let owner = offline::create(path, &state, vec![EARLIER]).unwrap();
     (state, owner)
@@ -135,7 +135,7 @@ async fn one_of_several_is_revived_and_those_of_before_are_told() {
 
     let found = offline::read(&directories.path(1)).unwrap();
     assert_eq!((found.owner.cluster, found.learner), (cluster, false));
-    assert_eq!(found.others, [Other { name: name(2), address: second.clone() }]);
+    assert_eq!(found.others, [PeerMember { name: name(2), address: second.clone() }]);
     assert_eq!(keys(&found.state).len(), 50, "acknowledged data exist");
     let new = directories.root.path().join("new");
     let state = found.state.moved_on(LATER, &[] as &[&str]);

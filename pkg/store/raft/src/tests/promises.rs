@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use mvcc::{Event, Outcome, Watcher};
+use mvcc::{Event, TransactionOutcome, Watcher};
 use tokio::time::timeout;
 
 use super::cluster::{Cluster, SOON};
@@ -72,7 +72,7 @@ impl Follower {
 async fn write(node: &Arc<Node>, key: &str, acknowledges: Acknowledges) -> bool {
     let transaction = create(key, 200);
     if acknowledges == Acknowledges::WhenApplied {
-        return matches!(node.propose(&transaction).await, Ok(Outcome::Committed(_)));
+        return matches!(node.propose(&transaction).await, Ok(TransactionOutcome::Committed(_)));
     }
     let before = node.core().log.last_log_id();
     let proposing = node.clone();
@@ -84,7 +84,7 @@ async fn write(node: &Arc<Node>, key: &str, acknowledges: Acknowledges) -> bool 
     };
     tokio::select! {
         () = taken => true,
-        answer = proposed => matches!(answer, Ok(Ok(Outcome::Committed(_)))),
+        answer = proposed => matches!(answer, Ok(Ok(TransactionOutcome::Committed(_)))),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 
-use crate::disk::{Bug, Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, InjectedBug};
 
 const SECTOR: usize = 512;
 /// Files grow in blocks of this size, or to the end of a write.
@@ -19,7 +19,7 @@ pub(super) struct SimDisk {
     inner: Arc<Mutex<Inner>>,
     power: watch::Sender<bool>,
     stall: Arc<Stall>,
-    planted: Option<Bug>,
+    planted: Option<InjectedBug>,
 }
 
 /// While set, syncs wait.
@@ -84,11 +84,11 @@ impl SimDisk {
     }
 
     /// A disk whose users have a bug.
-    pub(super) fn planted(bug: Option<Bug>) -> Arc<Self> {
+    pub(super) fn planted(bug: Option<InjectedBug>) -> Arc<Self> {
         Self::with(Inner::default(), bug)
     }
 
-    fn with(inner: Inner, planted: Option<Bug>) -> Arc<Self> {
+    fn with(inner: Inner, planted: Option<InjectedBug>) -> Arc<Self> {
         let power = watch::Sender::new(true);
         Arc::new(Self { inner: Arc::new(Mutex::new(inner)), power, stall: Arc::default(), planted })
     }
@@ -268,7 +268,7 @@ impl Inner {
 }
 
 impl Disk for SimDisk {
-    fn bug(&self) -> Option<Bug> {
+    fn bug(&self) -> Option<InjectedBug> {
         self.planted
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::sim_disk::Random;
 use super::{change, create, small_config};
-use crate::{Config, Node, OpenError, Problem, Verified, verify};
+use crate::{Config, FileProblem, Node, OpenError, VerifiedFile, verify};
 
 async fn filled(path: &Path) -> Node {
     let node = Node::open(Config { data_dir: path.to_owned(), ..small_config() }).await.unwrap();
@@ -15,7 +15,7 @@ async fn filled(path: &Path) -> Node {
     node
 }
 
-fn problems(found: &[Verified]) -> Vec<(&str, &Problem)> {
+fn problems(found: &[VerifiedFile]) -> Vec<(&str, &FileProblem)> {
     found.iter().flat_map(|file| file.problems.iter().map(|problem| (&*file.file, problem))).collect()
 }
 

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::FutureExt;
 use serde_json::json;
 use storage::{
-    At, Attributes, Change, Companion, ListOptions, NewObject, Outcome, StorageError, StoredObject, UpdateError,
+    CompanionWrite, ListOptions, ListRevision, NewObject, SelectorAttributes, StorageError, StoredObject, UpdateChange,
+    UpdateError, UpdateOutcome,
 };
 
 use crate::common::{PODS, assert_stamped, create, delete, key, pod, put, store, store_with};
 
 fn page(after: Option<String>, revision: u64, limit: usize) -> ListOptions {
-    ListOptions { at: At::Exact(revision), after, limit, predicate: None }
+    ListOptions { at: ListRevision::Exact(revision), after, limit, predicate: None }
 }
 
 #[tokio::test]
@@ -61,13 +62,13 @@ async fn update_sees_the_newest_and_runs_again_after_a_conflict() {
                     put(inner, "a", "other").await;
                 }
                 let seen = current.attributes().label("app").unwrap_or_default().to_owned();
-                Ok(Change::Put(pod("a", &format!("{seen}+1"))))
+                Ok(UpdateChange::Put(pod("a", &format!("{seen}+1"))))
             }
             .boxed()
         })
         .await
         .unwrap();
-    let Outcome::Put(written) = outcome else { panic!("{outcome:?}") };
+    let UpdateOutcome::Put(written) = outcome else { panic!("{outcome:?}") };
     assert_eq!(calls.load(Ordering::Relaxed), 2);
     assert_eq!(written.attributes().label("app"), Some("other+1"), "nothing is overwritten unseen");
     assert_stamped(&written);
@@ -80,7 +81,7 @@ async fn what_is_written_together_is_written_in_one_step_or_not_at_all() {
     let label = |name: &str| store.get(&key(name)).map(|object| object.attributes().label("app").unwrap().to_owned());
     let stale = create(&store, "other", "0").await;
     put(&store, "other", "1").await;
-    let with = |seen: &StoredObject| vec![Companion::Replace { seen: seen.clone(), object: pod("other", "2") }];
+    let with = |seen: &StoredObject| vec![CompanionWrite::Replace { seen: seen.clone(), object: pod("other", "2") }];
     assert!(store.create_with(&key("a"), pod("a", "x"), with(&stale)).await.unwrap().is_none());
     assert_eq!((label("a"), label("other").as_deref()), (None, Some("1")));
     let seen = store.get(&key("other")).unwrap();
@@ -94,13 +95,15 @@ async fn what_is_written_together_is_written_in_one_step_or_not_at_all() {
 #[tokio::test]
 async fn companions_come_and_go_with_an_object() {
     let store = store().await;
-    let new = || vec![Companion::Create { key: key("other"), object: pod("other", "0") }];
+    let new = || vec![CompanionWrite::Create { key: key("other"), object: pod("other", "0") }];
     assert!(store.create_with(&key("a"), pod("a", "x"), new()).await.unwrap().is_some());
     assert!(store.create_with(&key("b"), pod("b", "x"), new()).await.unwrap().is_none(), "the key is taken");
     let seen = store.get(&key("other")).unwrap();
-    let both = |_| std::future::ready(Ok(Change::DeleteWith(vec![Companion::Delete { seen: seen.clone() }]))).boxed();
+    let both = |_| {
+        std::future::ready(Ok(UpdateChange::DeleteWith(vec![CompanionWrite::Delete { seen: seen.clone() }]))).boxed()
+    };
     let outcome = store.guaranteed_update::<(), _>(&key("a"), both).await.unwrap();
-    assert!(matches!(outcome, Outcome::Deleted(object) if object.key() == key("a")));
+    assert!(matches!(outcome, UpdateOutcome::Deleted(object) if object.key() == key("a")));
     assert_eq!(store.count(PODS), 0);
 }
 
@@ -116,12 +119,13 @@ async fn an_update_runs_again_when_what_it_writes_beside_the_object_has_changed(
         .guaranteed_update::<(), _>(&key("a"), |_| {
             calls += 1;
             let seen = std::mem::replace(&mut seen, inner.get(&key("other")).unwrap());
-            let change = Change::PutWith(pod("a", "y"), vec![Companion::Replace { seen, object: pod("other", "2") }]);
+            let change =
+                UpdateChange::PutWith(pod("a", "y"), vec![CompanionWrite::Replace { seen, object: pod("other", "2") }]);
             async move { Ok(change) }.boxed()
         })
         .await
         .unwrap();
-    assert!(matches!(outcome, Outcome::Put(_)));
+    assert!(matches!(outcome, UpdateOutcome::Put(_)));
     assert_eq!(calls, 2);
     assert_eq!(store.get(&key("other")).unwrap().attributes().label("app"), Some("2"));
 }
@@ -138,7 +142,7 @@ async fn concurrent_updates_are_all_counted() {
                     async move {
                         let current = current.unwrap();
                         let count: u64 = current.attributes().label("app").unwrap().parse().unwrap();
-                        Ok::<_, ()>(Change::Put(pod("a", &(count + 1).to_string())))
+                        Ok::<_, ()>(UpdateChange::Put(pod("a", &(count + 1).to_string())))
                     }
                     .boxed()
                 };
@@ -155,7 +159,7 @@ async fn an_update_that_changes_nothing_writes_nothing() {
     let store = store().await;
     let created = create(&store, "a", "x").await;
     let before = store.statistics().fsyncs;
-    for change in [Change::Keep, Change::Put(pod("a", "x"))] {
+    for change in [UpdateChange::Keep, UpdateChange::Put(pod("a", "x"))] {
         let outcome = store
             .guaranteed_update::<(), _>(&key("a"), |_| {
                 let change = change.clone();
@@ -163,12 +167,13 @@ async fn an_update_that_changes_nothing_writes_nothing() {
             })
             .await
             .unwrap();
-        assert!(matches!(&outcome, Outcome::Unchanged(Some(object)) if object.revision() == created.revision()));
+        assert!(matches!(&outcome, UpdateOutcome::Unchanged(Some(object)) if object.revision() == created.revision()));
     }
     assert_eq!(store.revision(), created.revision());
     assert_eq!(store.statistics().fsyncs, before);
-    let missing = store.guaranteed_update::<(), _>(&key("b"), |_| async { Ok(Change::Delete) }.boxed()).await.unwrap();
-    assert!(matches!(missing, Outcome::Unchanged(None)));
+    let missing =
+        store.guaranteed_update::<(), _>(&key("b"), |_| async { Ok(UpdateChange::Delete) }.boxed()).await.unwrap();
+    assert!(matches!(missing, UpdateOutcome::Unchanged(None)));
 }
 
 #[tokio::test]
@@ -181,7 +186,7 @@ async fn preconditions_are_the_callers_and_a_refusal_changes_nothing() {
         .guaranteed_update(&key("a"), |current| {
             async move {
                 match current {
-                    Some(current) if current.revision() == stale => Ok(Change::Delete),
+                    Some(current) if current.revision() == stale => Ok(UpdateChange::Delete),
                     _ => Err("the object has been modified"),
                 }
             }
@@ -220,13 +225,13 @@ async fn an_update_may_create_and_finds_a_key_that_came_meanwhile() {
                 } else {
                     assert_eq!(current.unwrap().attributes().label("app"), Some("other"));
                 }
-                Ok(Change::Put(pod("a", "mine")))
+                Ok(UpdateChange::Put(pod("a", "mine")))
             }
             .boxed()
         })
         .await
         .unwrap();
-    assert!(matches!(outcome, Outcome::Put(object) if object.attributes().label("app") == Some("mine")));
+    assert!(matches!(outcome, UpdateOutcome::Put(object) if object.attributes().label("app") == Some("mine")));
 }
 
 #[tokio::test]
@@ -300,7 +305,8 @@ async fn any_revision_that_is_not_compacted_can_be_listed() {
         }
     }
     for (revision, expected) in states.iter().rev().chain(&states) {
-        let list = store.list(PODS, &ListOptions { at: At::Exact(*revision), ..ListOptions::default() }).unwrap();
+        let list =
+            store.list(PODS, &ListOptions { at: ListRevision::Exact(*revision), ..ListOptions::default() }).unwrap();
         let names: Vec<_> = list.items.iter().map(|item| item.key().rsplit('/').next().unwrap().to_owned()).collect();
         assert_eq!((&names, list.revision.get()), (expected, *revision));
     }
@@ -315,7 +321,7 @@ async fn what_does_not_exist_yet_or_any_more_is_an_error() {
         put(&store, "a", &number.to_string()).await;
     }
     let future = store.revision().get() + 1;
-    for at in [At::Exact(future), At::NotOlderThan(future)] {
+    for at in [ListRevision::Exact(future), ListRevision::NotOlderThan(future)] {
         let error = store.list(PODS, &ListOptions { at, ..ListOptions::default() }).unwrap_err();
         assert!(matches!(error, StorageError::TooLarge { requested, .. } if requested == future), "{error}");
     }
@@ -328,7 +334,11 @@ async fn what_does_not_exist_yet_or_any_more_is_an_error() {
     assert!(store.watch(PODS, future).is_ok());
     // "Not older than" accepts the newest state.
     assert_eq!(
-        store.list(PODS, &ListOptions { at: At::NotOlderThan(old), ..ListOptions::default() }).unwrap().items.len(),
+        store
+            .list(PODS, &ListOptions { at: ListRevision::NotOlderThan(old), ..ListOptions::default() })
+            .unwrap()
+            .items
+            .len(),
         1
     );
 }
@@ -361,7 +371,7 @@ async fn a_predicate_fills_pages_with_what_is_wanted() {
         assert!(page.items.len() <= 2 && page.remaining.is_none());
         names.extend(page.items.iter().map(|item| item.key().rsplit('/').next().unwrap().to_owned()));
         let Some(next) = page.next else { break };
-        options = ListOptions { at: At::Exact(page.revision.get()), after: Some(next), ..options };
+        options = ListOptions { at: ListRevision::Exact(page.revision.get()), after: Some(next), ..options };
     }
     assert_eq!(names, ["p1", "p3", "p5", "p7", "p9"]);
 }
@@ -371,7 +381,7 @@ async fn large_objects_are_refused_and_the_largest_is_kept() {
     let store = store().await;
     let sized = |bytes: usize| {
         let tree = json!({"data": "x".repeat(bytes), "metadata": {"name": "big"}});
-        NewObject::encode(&tree, Attributes::default())
+        NewObject::encode(&tree, SelectorAttributes::default())
     };
     let error = store.create(&key("big"), sized(2 << 20)).await.unwrap_err();
     assert!(matches!(error, StorageError::ObjectTooLarge { limit, .. } if limit == 3 << 19), "{error}");
@@ -405,7 +415,7 @@ async fn everything_is_there_after_a_restart_and_revisions_go_on() {
     let again = storage::Storage::open(storage::Config::new(test.directory.path().join("db"))).await.unwrap();
     let after = again.list(PODS, &ListOptions::default()).unwrap();
     assert_eq!(after.revision, before.revision);
-    let bodies = |page: &storage::Page| page.items.iter().map(|item| item.body().clone()).collect::<Vec<_>>();
+    let bodies = |page: &storage::StoredPage| page.items.iter().map(|item| item.body().clone()).collect::<Vec<_>>();
     assert_eq!(bodies(&after), bodies(&before));
     assert_eq!(after.items[3].attributes(), before.items[3].attributes());
     let next = again.create(&key("next"), pod("next", "x")).await.unwrap();

@@ -1,7 +1,7 @@
 //! Three servers with one store: what each of them guarantees while it is behind the others.
 
 use futures::{FutureExt, StreamExt};
-use storage::{At, Change, ListOptions, Outcome, StorageError, UpdateError};
+use storage::{ListOptions, ListRevision, StorageError, UpdateChange, UpdateError, UpdateOutcome};
 use tokio::time::timeout;
 
 use crate::common::{PODS, create, key, pod, put};
@@ -18,7 +18,7 @@ async fn a_server_that_is_behind_refuses_nothing_for_what_is_old() {
 
     // While the door is closed it still has the old versions of both.
     door.open.send_replace(false);
-    leader.guaranteed_update::<(), _>(&key("gone"), |_| async { Ok(Change::Delete) }.boxed()).await.unwrap();
+    leader.guaranteed_update::<(), _>(&key("gone"), |_| async { Ok(UpdateChange::Delete) }.boxed()).await.unwrap();
     assert!(behind.get(&key("gone")).is_some());
     let created = held_up(door, behind.create(&key("gone"), pod("gone", "b"))).await.unwrap();
     assert_eq!(behind.get(&key("gone")).unwrap().revision(), created.revision());
@@ -31,12 +31,12 @@ async fn a_server_that_is_behind_refuses_nothing_for_what_is_old() {
     // A client that has seen the newest version wants to change exactly that one.
     let only_newest = |current: Option<storage::StoredObject>| {
         let current = current.unwrap().revision().get();
-        async move { if current == newest { Ok(Change::Put(pod("changed", "c"))) } else { Err(current) } }.boxed()
+        async move { if current == newest { Ok(UpdateChange::Put(pod("changed", "c"))) } else { Err(current) } }.boxed()
     };
     let changed = key("changed");
     let updating = behind.guaranteed_update::<u64, _>(&changed, only_newest);
     let updated = held_up(door, updating).await;
-    assert!(matches!(updated, Ok(Outcome::Put(_))), "{updated:?}");
+    assert!(matches!(updated, Ok(UpdateOutcome::Put(_))), "{updated:?}");
     // A refusal that is based on the newest version stays.
     let refused = behind.guaranteed_update::<u64, _>(&changed, only_newest).await;
     assert!(matches!(refused, Err(UpdateError::Refused(current)) if current > newest), "{refused:?}");
@@ -53,7 +53,7 @@ async fn reads_wait_for_the_newest_or_take_what_is_there() {
     let newest = create(leader, "b", "a").await.revision();
     let old = behind.list(PODS, &ListOptions::default()).unwrap();
     assert_eq!(old.items.len(), 1, "the local state can be read immediately");
-    let ahead = ListOptions { at: At::NotOlderThan(newest.get()), ..ListOptions::default() };
+    let ahead = ListOptions { at: ListRevision::NotOlderThan(newest.get()), ..ListOptions::default() };
     assert!(matches!(behind.list(PODS, &ahead), Err(StorageError::TooLarge { .. })));
     held_up(door, behind.read_barrier()).await.unwrap();
     assert_eq!(behind.list(PODS, &ahead).unwrap().items.len(), 2);

@@ -61,7 +61,7 @@ pub struct Servers {
 
 impl Servers {
     pub async fn three() -> Self {
-        let authority = pki::Authority::generate("peers").unwrap();
+        let authority = pki::CertificateAuthority::generate("peers").unwrap();
         let mut servers = Self { stores: Vec::new(), doors: Vec::new(), _directories: Vec::new() };
         for number in 0..3 {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -69,8 +69,8 @@ impl Servers {
             let name = format!("server{number}");
             let roots = pki::tls::roots([authority.cert()]).unwrap();
             let sans = pki::Sans { hostnames: vec![PEER_SERVER_NAME.to_owned()], ..pki::Sans::default() };
-            let serving = pki::Identity::new(&authority.issue_server(&name, &[], &sans).unwrap()).unwrap();
-            let own = pki::Identity::new(&authority.issue_client(&name, &[]).unwrap()).unwrap();
+            let serving = pki::TlsIdentity::new(&authority.issue_server(&name, &[], &sans).unwrap()).unwrap();
+            let own = pki::TlsIdentity::new(&authority.issue_client(&name, &[]).unwrap()).unwrap();
             let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
             let mut config = Config::new(directory.path().join("db"));
             config.join = number > 0;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::{FutureExt, StreamExt};
 use proptest::prelude::*;
-use storage::{Change, EventKind, ListOptions, Storage, WatchEnd};
+use storage::{EventKind, ListOptions, Storage, UpdateChange, WatchEnd};
 
 use crate::common::{PODS, assert_stamped, create, delete, key, next, pod, put, short, store, store_with};
 
@@ -170,7 +170,11 @@ async fn replay(steps: Vec<(u8, u8)>, from: usize) {
             for (name, action) in steps {
                 let name = format!("p{name}");
                 let change = move |_| {
-                    let change = if action == 0 { Change::Delete } else { Change::Put(pod("p", &action.to_string())) };
+                    let change = if action == 0 {
+                        UpdateChange::Delete
+                    } else {
+                        UpdateChange::Put(pod("p", &action.to_string()))
+                    };
                     async move { Ok::<_, ()>(change) }.boxed()
                 };
                 store.guaranteed_update(&key(&name), change).await.unwrap();

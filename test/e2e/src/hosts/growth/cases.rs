@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use anyhow::Context as _;
-use schema::fill::{Filler, Shape};
+use schema::fill::{FillShape, ObjectGenerator};
 use serde_json::{Map, Value};
 
 /// Patches, selectors and expression languages.
@@ -57,17 +57,18 @@ pub fn written() -> anyhow::Result<Vec<Case>> {
 }
 
 /// A dry run for each list, map and string of each kind. A field that several kinds share appears once.
-pub fn of_kinds(random: &mut Filler) -> Vec<Case> {
+pub fn of_kinds(random: &mut ObjectGenerator) -> Vec<Case> {
     let mut cases = Vec::new();
     let mut seen = HashSet::new();
     for (group, version, kind, root) in schema::roots() {
-        let is_served = |row: &&apis::resource::Row| row.versions[0] == version && row.verbs.contains("create");
+        let is_served = |row: &&apis::resource::ResourceRow| row.versions[0] == version && row.verbs.contains("create");
         let Some(row) = apis::by_kind(group, kind).filter(is_served) else { continue };
         let base = if group.is_empty() { "/api".to_owned() } else { format!("/apis/{group}") };
         let namespace = if row.namespaced { "/namespaces/default" } else { "" };
         let path = format!("{base}/{version}{namespace}/{}?dryRun=All", row.plural);
         for _ in 0..OBJECTS_PER_KIND {
-            let mut object = Filler::new(random.number(), Shape::Canonical).object(group, version, kind, root);
+            let mut object =
+                ObjectGenerator::new(random.number(), FillShape::Canonical).object(group, version, kind, root);
             object["metadata"]["name"] = "grown".into();
             if let Some(all) = object["metadata"].as_object_mut() {
                 all.retain(|key, _| key != "namespace" && key != "resourceVersion");

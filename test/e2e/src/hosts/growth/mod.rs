@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use http_body_util::BodyExt as _;
-use schema::fill::{Filler, Shape};
+use schema::fill::{FillShape, ObjectGenerator};
 
 pub use self::cases::Case;
 use self::cases::expand;
@@ -25,7 +25,7 @@ const SAMPLE: usize = 25;
 /// All cases: the written ones, and `sample` random fields of kinds, or all of them.
 pub fn cases(sample: Option<usize>) -> anyhow::Result<Vec<Case>> {
     let seed = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(29);
-    let mut random = Filler::new(seed, Shape::Canonical);
+    let mut random = ObjectGenerator::new(seed, FillShape::Canonical);
     let mut fields = cases::of_kinds(&mut random);
     println!("SEED={seed}: {} fields of kinds", fields.len());
     if let Some(sample) = sample {

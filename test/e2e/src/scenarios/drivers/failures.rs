@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::ensure;
 
-use super::{Driver, DIRECTORY, LIMIT, NAME, claim, pod, ready};
+use super::{DIRECTORY, Driver, LIMIT, NAME, claim, pod, ready};
 use crate::kubectl::{Kubectl, eventually};
 
 /// A volume that was never staged is not unstaged. One that cannot be unstaged does not keep its pod.

@@ -15,25 +15,25 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::{Attributes, Authorizer, Operation, Permission, Plugin, Reader};
+use crate::{Attributes, Authorizer, ObjectReader, Operation, PermissionCheck, Plugin};
 
 pub struct NodeRestriction {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     authorizer: Arc<dyn Authorizer>,
 }
 
 /// A request of a node, with what the rules need.
-struct Request<'a> {
+struct NodeRequest<'a> {
     a: &'a Attributes<'a>,
     node: &'a str,
     new: Option<&'a Value>,
     old: Option<&'a Value>,
-    reader: &'a dyn Reader,
+    reader: &'a dyn ObjectReader,
     authorizer: &'a dyn Authorizer,
 }
 
 impl NodeRestriction {
-    pub fn new(reader: Arc<dyn Reader>, authorizer: Arc<dyn Authorizer>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { reader, authorizer }
     }
 }
@@ -43,7 +43,7 @@ fn node_of(user: &UserInfo) -> Option<&str> {
     user.name.strip_prefix("system:node:").filter(|_| user.in_group("system:nodes"))
 }
 
-impl Request<'_> {
+impl NodeRequest<'_> {
     fn refuse<T>(&self, why: impl std::fmt::Display) -> ApiResult<T> {
         Err(self.a.forbidden(self.new.or(self.old), why))
     }
@@ -156,7 +156,7 @@ impl Request<'_> {
     /// ServiceAccount as its name.
     fn may(&self, verb: &str, resource: &str, account: &str) -> bool {
         let Attributes { user, group, namespace, .. } = *self.a;
-        self.authorizer.is_allowed(&Permission {
+        self.authorizer.is_allowed(&PermissionCheck {
             user,
             verb,
             group,
@@ -180,7 +180,7 @@ impl Plugin for NodeRestriction {
         }
         let reader = &*self.reader;
         let authorizer = &*self.authorizer;
-        Request { a, node, new: object, old, reader, authorizer }.check()
+        NodeRequest { a, node, new: object, old, reader, authorizer }.check()
     }
 }
 

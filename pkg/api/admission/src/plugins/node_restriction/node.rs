@@ -6,7 +6,7 @@ use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::Request;
+use super::NodeRequest;
 use crate::Operation;
 
 /// Labels in Kubernetes' own domains that a kubelet may set.
@@ -27,7 +27,7 @@ const KUBELET_LABELS: &[&str] = &[
 /// Domains in which a kubelet may set any label.
 const KUBELET_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 
-pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
+pub(super) fn check(request: &NodeRequest<'_>) -> ApiResult<()> {
     let a = request.a;
     let node = request.node;
     let empty = Value::Null;

@@ -6,11 +6,11 @@ use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::Request;
+use super::NodeRequest;
 use crate::Operation;
 use crate::plugins::MIRROR_ANNOTATION;
 
-pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
+pub(super) fn check(request: &NodeRequest<'_>) -> ApiResult<()> {
     let node = request.node;
     match request.a.operation {
         Operation::Create => match request.new {
@@ -32,14 +32,14 @@ pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
 }
 
 /// The stored pod.
-fn existing(request: &Request<'_>) -> ApiResult<Arc<Value>> {
+fn existing(request: &NodeRequest<'_>) -> ApiResult<Arc<Value>> {
     match request.old {
         Some(old) => Ok(Arc::new(old.clone())),
         None => request.get("pods", request.a.namespace, request.name()),
     }
 }
 
-fn check_create(request: &Request<'_>, pod: &Value) -> ApiResult<()> {
+fn check_create(request: &NodeRequest<'_>, pod: &Value) -> ApiResult<()> {
     let node = request.node;
     let refuse = |why: String| request.refuse(why);
     if !pod.annotations().is_some_and(|a| a.contains_key(MIRROR_ANNOTATION)) {
@@ -92,7 +92,7 @@ fn check_create(request: &Request<'_>, pod: &Value) -> ApiResult<()> {
     Ok(())
 }
 
-fn check_owner(request: &Request<'_>, pod: &Value) -> ApiResult<()> {
+fn check_owner(request: &NodeRequest<'_>, pod: &Value) -> ApiResult<()> {
     let node = request.node;
     let owner = match pod.array_at("metadata/ownerReferences") {
         [] => {
@@ -166,7 +166,7 @@ fn references(pod: &Value) -> (bool, bool) {
     (secrets, config_maps)
 }
 
-pub(super) fn check_status(request: &Request<'_>) -> ApiResult<()> {
+pub(super) fn check_status(request: &NodeRequest<'_>) -> ApiResult<()> {
     let node = request.node;
     let (Operation::Update, Some(new), Some(old)) = (request.a.operation, request.new, request.old) else {
         return request.refuse(format!("unexpected operation {:?}", request.a.operation.name()));
@@ -190,7 +190,7 @@ pub(super) fn check_status(request: &Request<'_>) -> ApiResult<()> {
     Ok(())
 }
 
-pub(super) fn check_eviction(request: &Request<'_>) -> ApiResult<()> {
+pub(super) fn check_eviction(request: &NodeRequest<'_>) -> ApiResult<()> {
     if request.a.operation != Operation::Create {
         return request.refuse(format!("unexpected operation {}", request.a.operation.name()));
     }

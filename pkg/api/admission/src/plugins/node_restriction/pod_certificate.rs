@@ -4,11 +4,11 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult};
 use serde_json::Value;
 
-use super::Request;
+use super::NodeRequest;
 use crate::Operation;
 use crate::plugins::MIRROR_ANNOTATION;
 
-pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
+pub(super) fn check(request: &NodeRequest<'_>) -> ApiResult<()> {
     let a = request.a;
     let node = request.node;
     let (Operation::Create, Some(new)) = (a.operation, request.new) else {

@@ -5,10 +5,10 @@ use apimachinery::GroupResource;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::Request;
+use super::NodeRequest;
 use crate::Operation;
 
-pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
+pub(super) fn check(request: &NodeRequest<'_>) -> ApiResult<()> {
     let Some(new) = request.new.filter(|_| request.a.operation == Operation::Create) else { return Ok(()) };
     let bound = |field: &str| new.str_at(&format!("spec/boundObjectRef/{field}")).to_owned();
     let name = bound("name");
@@ -33,7 +33,7 @@ pub(super) fn check(request: &Request<'_>) -> ApiResult<()> {
 }
 
 /// Refuses audiences that no volume of the pod requests.
-fn check_audience(request: &Request<'_>, new: &Value, pod: &Value) -> ApiResult<()> {
+fn check_audience(request: &NodeRequest<'_>, new: &Value, pod: &Value) -> ApiResult<()> {
     let audience = match new.array_at("spec/audiences") {
         [] => "",
         [one] => one.as_str().unwrap_or(""),
@@ -55,7 +55,7 @@ fn projects(pod: &Value, audience: &str) -> bool {
 }
 
 /// CSI drivers get tokens of the pods whose volumes they mount.
-fn driver_wants(request: &Request<'_>, pod: &Value, audience: &str) -> bool {
+fn driver_wants(request: &NodeRequest<'_>, pod: &Value, audience: &str) -> bool {
     let drivers = GroupResource::new("storage.k8s.io", "csidrivers");
     let mut names: Vec<String> = Vec::new();
     for volume in pod.array_at("spec/volumes") {

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::level::Version;
+use super::level::PodSecurityVersion;
 use super::visit::{
-    Finding, Pod, added_capabilities, bad_containers, containers, context, finding, is_true, plural, quoted, text,
+    CheckedPod, Finding, added_capabilities, bad_containers, containers, context, finding, is_true, plural, quoted,
+    text,
 };
 
-pub fn host_namespaces(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn host_namespaces(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let set: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]
         .into_iter()
         .filter(|field| is_true(pod.spec.get(field)))
@@ -19,7 +20,7 @@ pub fn host_namespaces(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     if set.is_empty() { None } else { finding("host namespaces", set.join(", ")) }
 }
 
-pub fn privileged(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn privileged(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let bad = bad_containers(pod, |c| is_true(context(c, "privileged")));
     if bad.is_empty() {
         return None;
@@ -44,7 +45,7 @@ const BASELINE_CAPABILITIES: &[&str] = &[
     "SYS_CHROOT",
 ];
 
-pub fn baseline_capabilities(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn baseline_capabilities(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let bad = bad_containers(pod, |c| !added_capabilities(c, BASELINE_CAPABILITIES).is_empty());
     let extra: BTreeSet<&str> =
         pod.containers().flat_map(|(_, c)| added_capabilities(c, BASELINE_CAPABILITIES)).collect();
@@ -57,7 +58,7 @@ pub fn baseline_capabilities(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("non-default capabilities", detail)
 }
 
-pub fn host_path_volumes(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn host_path_volumes(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let has = |v: &&Value| v.get("hostPath").is_some_and(|h| !h.is_null());
     let bad: Vec<&str> = pod.volumes().iter().filter(has).map(|v| v.str_at("name")).collect();
     if bad.is_empty() {
@@ -66,7 +67,7 @@ pub fn host_path_volumes(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("hostPath volumes", format!("{} {}", plural("volume", "volumes", bad.len()), quoted(&bad)))
 }
 
-pub fn host_ports(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn host_ports(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let ports_of = |container: &Value| -> Vec<i64> {
         container.array_at("ports").iter().filter_map(|p| p.i64_at("hostPort")).filter(|p| *p != 0).collect()
     };
@@ -82,7 +83,7 @@ pub fn host_ports(pod: &Pod<'_>, _: Version) -> Option<Finding> {
 }
 
 /// Probes and hooks must not connect to another host than the pod's own.
-pub fn host_probes_and_lifecycle(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn host_probes_and_lifecycle(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     const HANDLERS: &[&str] =
         &["livenessProbe", "readinessProbe", "startupProbe", "lifecycle/postStart", "lifecycle/preStop"];
     let hosts = |container: &'_ Value| -> BTreeSet<String> {
@@ -100,7 +101,7 @@ pub fn host_probes_and_lifecycle(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("probe or lifecycle host", format!("{} {uses} {noun} {}", containers(&bad), quoted(&all)))
 }
 
-pub fn apparmor(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn apparmor(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     const PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
     let allowed_annotation = |p: &str| p.is_empty() || p == "runtime/default" || p.starts_with("localhost/");
     let mut bad: BTreeSet<String> = BTreeSet::new();
@@ -133,7 +134,7 @@ pub fn apparmor(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     if details.is_empty() { None } else { finding(reason, details.join(" and ")) }
 }
 
-pub fn proc_mount(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn proc_mount(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let of = |c| text(context(c, "procMount"));
     let bad = bad_containers(pod, |c| !matches!(of(c), "" | "Default"));
     if bad.is_empty() {
@@ -145,7 +146,7 @@ pub fn proc_mount(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("procMount", format!("{} must not set securityContext.procMount to {}", containers(&bad), quoted(&kinds)))
 }
 
-pub fn seccomp_baseline(pod: &Pod<'_>, version: Version) -> Option<Finding> {
+pub fn seccomp_baseline(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Finding> {
     // Until 1.19 the profiles were annotations, which are ignored now.
     if !version.at_least(19) {
         return None;
@@ -173,7 +174,7 @@ pub fn seccomp_baseline(pod: &Pod<'_>, version: Version) -> Option<Finding> {
     finding("seccompProfile", detail)
 }
 
-pub fn selinux(pod: &Pod<'_>, version: Version) -> Option<Finding> {
+pub fn selinux(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Finding> {
     let allowed = |t: &str| {
         matches!(t, "" | "container_t" | "container_init_t" | "container_kvm_t")
             || version.at_least(31) && t == "container_engine_t"
@@ -226,14 +227,14 @@ const SAFE_SYSCTLS: &[(&str, u32)] = &[
     ("net.ipv4.tcp_wmem", 32),
 ];
 
-pub fn sysctls(pod: &Pod<'_>, version: Version) -> Option<Finding> {
+pub fn sysctls(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Finding> {
     let safe = |name: &str| SAFE_SYSCTLS.iter().any(|(known, since)| *known == name && version.at_least(*since));
     let set = pod.spec.array_at("securityContext/sysctls").iter().map(|s| s.str_at("name"));
     let bad: Vec<&str> = set.filter(|name| !safe(name)).collect();
     if bad.is_empty() { None } else { finding("forbidden sysctls", bad.join(", ")) }
 }
 
-pub fn windows_host_process(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn windows_host_process(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let bad = bad_containers(pod, |c| is_true(context(c, "windowsOptions/hostProcess")));
     let mut setters = Vec::new();
     if is_true(pod.context("windowsOptions/hostProcess")) {

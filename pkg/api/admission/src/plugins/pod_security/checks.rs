@@ -5,41 +5,41 @@
 //! ignore the field: root in the pod is root on their node. The relaxation would require proof that the cluster has no
 //! such agent.
 
-use super::level::{Level, LevelVersion, Version};
-use super::visit::{Finding, Pod};
+use super::level::{LevelVersion, PodSecurityLevel, PodSecurityVersion};
+use super::visit::{CheckedPod, Finding};
 use super::{baseline, restricted};
 
 /// A check, the level that it belongs to, and the minor version that introduced it.
-struct Check {
-    level: Level,
+struct PodSecurityCheck {
+    level: PodSecurityLevel,
     since: u32,
-    run: fn(&Pod<'_>, Version) -> Option<Finding>,
+    run: fn(&CheckedPod<'_>, PodSecurityVersion) -> Option<Finding>,
 }
 
-const CHECKS: &[Check] = &[
-    Check { level: Level::Baseline, since: 0, run: baseline::apparmor },
-    Check { level: Level::Baseline, since: 0, run: baseline::baseline_capabilities },
-    Check { level: Level::Baseline, since: 0, run: baseline::host_namespaces },
-    Check { level: Level::Baseline, since: 0, run: baseline::host_path_volumes },
-    Check { level: Level::Baseline, since: 0, run: baseline::host_ports },
-    Check { level: Level::Baseline, since: 34, run: baseline::host_probes_and_lifecycle },
-    Check { level: Level::Baseline, since: 0, run: baseline::privileged },
-    Check { level: Level::Baseline, since: 0, run: baseline::proc_mount },
-    Check { level: Level::Baseline, since: 0, run: baseline::seccomp_baseline },
-    Check { level: Level::Baseline, since: 0, run: baseline::selinux },
-    Check { level: Level::Baseline, since: 0, run: baseline::sysctls },
-    Check { level: Level::Baseline, since: 0, run: baseline::windows_host_process },
-    Check { level: Level::Restricted, since: 8, run: restricted::allow_privilege_escalation },
-    Check { level: Level::Restricted, since: 22, run: restricted::restricted_capabilities },
-    Check { level: Level::Restricted, since: 0, run: restricted::restricted_volumes },
-    Check { level: Level::Restricted, since: 0, run: restricted::run_as_non_root },
-    Check { level: Level::Restricted, since: 23, run: restricted::run_as_user },
-    Check { level: Level::Restricted, since: 19, run: restricted::seccomp_restricted },
+const CHECKS: &[PodSecurityCheck] = &[
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::apparmor },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::baseline_capabilities },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::host_namespaces },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::host_path_volumes },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::host_ports },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 34, run: baseline::host_probes_and_lifecycle },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::privileged },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::proc_mount },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::seccomp_baseline },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::selinux },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::sysctls },
+    PodSecurityCheck { level: PodSecurityLevel::Baseline, since: 0, run: baseline::windows_host_process },
+    PodSecurityCheck { level: PodSecurityLevel::Restricted, since: 8, run: restricted::allow_privilege_escalation },
+    PodSecurityCheck { level: PodSecurityLevel::Restricted, since: 22, run: restricted::restricted_capabilities },
+    PodSecurityCheck { level: PodSecurityLevel::Restricted, since: 0, run: restricted::restricted_volumes },
+    PodSecurityCheck { level: PodSecurityLevel::Restricted, since: 0, run: restricted::run_as_non_root },
+    PodSecurityCheck { level: PodSecurityLevel::Restricted, since: 23, run: restricted::run_as_user },
+    PodSecurityCheck { level: PodSecurityLevel::Restricted, since: 19, run: restricted::seccomp_restricted },
 ];
 
 /// Returns all violations of `wanted` as one text; `None` if there are none.
-pub fn violations(pod: &Pod<'_>, wanted: LevelVersion) -> Option<String> {
-    let applies = |check: &&Check| wanted.level >= check.level && wanted.version.at_least(check.since);
+pub fn violations(pod: &CheckedPod<'_>, wanted: LevelVersion) -> Option<String> {
+    let applies = |check: &&PodSecurityCheck| wanted.level >= check.level && wanted.version.at_least(check.since);
     let findings: Vec<String> = CHECKS
         .iter()
         .filter(applies)

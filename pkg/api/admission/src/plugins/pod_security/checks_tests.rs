@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn judge(pod: &Value, level: Level, version: Version) -> Option<String> {
+fn judge(pod: &Value, level: PodSecurityLevel, version: PodSecurityVersion) -> Option<String> {
     let metadata = pod.get("metadata").unwrap_or(&Value::Null);
-    let parts = Pod { metadata, spec: &pod["spec"] };
+    let parts = CheckedPod { metadata, spec: &pod["spec"] };
     violations(&parts, LevelVersion { level, version })
 }
 
@@ -37,12 +37,12 @@ fn with(path: &str, value: Value) -> Value {
 
 #[test]
 fn a_good_pod_meets_all_standards() {
-    assert_eq!(judge(&good(), Level::Restricted, Version::Latest), None);
+    assert_eq!(judge(&good(), PodSecurityLevel::Restricted, PodSecurityVersion::Latest), None);
 }
 
 #[test]
 fn each_violation_has_upstreams_text() {
-    use Level::{Baseline, Restricted};
+    use PodSecurityLevel::{Baseline, Restricted};
     let cases = [
         (Baseline, with("/hostNetwork", json!(true)), "host namespaces (hostNetwork=true)"),
         (Baseline, with("/hostPID", json!(true)), "host namespaces (hostPID=true)"),
@@ -158,14 +158,15 @@ fn each_violation_has_upstreams_text() {
         ),
     ];
     for (level, pod, want) in cases {
-        assert_eq!(judge(&pod, level, Version::Latest).as_deref(), Some(want));
-        assert_eq!(judge(&pod, Level::Privileged, Version::Latest), None);
+        assert_eq!(judge(&pod, level, PodSecurityVersion::Latest).as_deref(), Some(want));
+        assert_eq!(judge(&pod, PodSecurityLevel::Privileged, PodSecurityVersion::Latest), None);
         if level == Baseline {
             assert!(
-                judge(&pod, Restricted, Version::Latest).is_some_and(|t| t.contains(want.split(" (").next().unwrap()))
+                judge(&pod, Restricted, PodSecurityVersion::Latest)
+                    .is_some_and(|t| t.contains(want.split(" (").next().unwrap()))
             );
         } else {
-            assert_eq!(judge(&pod, Baseline, Version::Latest), None);
+            assert_eq!(judge(&pod, Baseline, PodSecurityVersion::Latest), None);
         }
     }
 }
@@ -173,27 +174,27 @@ fn each_violation_has_upstreams_text() {
 #[test]
 fn older_versions_require_less() {
     let keepalive = with("securityContext/sysctls", json!([{"name": "net.ipv4.tcp_keepalive_time"}]));
-    assert!(judge(&keepalive, Level::Baseline, Version::Minor(28)).is_some());
-    assert!(judge(&keepalive, Level::Baseline, Version::Minor(29)).is_none());
+    assert!(judge(&keepalive, PodSecurityLevel::Baseline, PodSecurityVersion::Minor(28)).is_some());
+    assert!(judge(&keepalive, PodSecurityLevel::Baseline, PodSecurityVersion::Minor(29)).is_none());
     let root = with("securityContext/runAsUser", json!(0));
-    assert!(judge(&root, Level::Restricted, Version::Minor(22)).is_none());
+    assert!(judge(&root, PodSecurityLevel::Restricted, PodSecurityVersion::Minor(22)).is_none());
     let mut windows = with("/os", json!({"name": "windows"}));
     windows["spec"]["containers"][0]["securityContext"] = json!({});
-    assert!(judge(&windows, Level::Restricted, Version::Minor(24)).is_some());
-    assert!(judge(&windows, Level::Restricted, Version::Minor(25)).is_none());
+    assert!(judge(&windows, PodSecurityLevel::Restricted, PodSecurityVersion::Minor(24)).is_some());
+    assert!(judge(&windows, PodSecurityLevel::Restricted, PodSecurityVersion::Minor(25)).is_none());
 }
 
 /// The cluster may have nodes that ignore `hostUsers`, where root in the pod is root on the node.
 #[test]
 fn host_users_false_relaxes_nothing() {
     let relaxed_upstream = [
-        (Level::Baseline, "containers/0/securityContext/procMount", json!("Unmasked")),
-        (Level::Restricted, "securityContext/runAsNonRoot", json!(false)),
-        (Level::Restricted, "containers/0/securityContext/runAsUser", json!(0)),
+        (PodSecurityLevel::Baseline, "containers/0/securityContext/procMount", json!("Unmasked")),
+        (PodSecurityLevel::Restricted, "securityContext/runAsNonRoot", json!(false)),
+        (PodSecurityLevel::Restricted, "containers/0/securityContext/runAsUser", json!(0)),
     ];
     for (level, path, value) in relaxed_upstream {
         let mut pod = with(path, value);
-        for version in [Version::Minor(35), Version::Latest] {
+        for version in [PodSecurityVersion::Minor(35), PodSecurityVersion::Latest] {
             pod["spec"]["hostUsers"] = json!(true);
             let refusal = judge(&pod, level, version);
             assert!(refusal.is_some(), "{path}");

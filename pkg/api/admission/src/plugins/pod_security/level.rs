@@ -11,13 +11,13 @@ const AUDIT: [&str; 2] = ["pod-security.kubernetes.io/audit", "pod-security.kube
 const WARN: [&str; 2] = ["pod-security.kubernetes.io/warn", "pod-security.kubernetes.io/warn-version"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum PodSecurityLevel {
     Privileged,
     Baseline,
     Restricted,
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for PodSecurityLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Privileged => "privileged",
@@ -29,12 +29,12 @@ impl fmt::Display for Level {
 
 /// The minor version of Kubernetes whose standard applies; `Latest` is the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Version {
+pub enum PodSecurityVersion {
     Minor(u32),
     Latest,
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for PodSecurityVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Minor(minor) => write!(f, "v1.{minor}"),
@@ -43,7 +43,7 @@ impl fmt::Display for Version {
     }
 }
 
-impl Version {
+impl PodSecurityVersion {
     pub fn at_least(self, minor: u32) -> bool {
         self >= Self::Minor(minor)
     }
@@ -60,8 +60,8 @@ impl Version {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelVersion {
-    pub level: Level,
-    pub version: Version,
+    pub level: PodSecurityLevel,
+    pub version: PodSecurityVersion,
 }
 
 impl fmt::Display for LevelVersion {
@@ -72,20 +72,20 @@ impl fmt::Display for LevelVersion {
 
 /// The settings of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Policy {
+pub struct NamespacePolicy {
     pub enforce: LevelVersion,
     pub audit: LevelVersion,
     pub warn: LevelVersion,
 }
 
-impl Default for Policy {
+impl Default for NamespacePolicy {
     fn default() -> Self {
-        let open = LevelVersion { level: Level::Privileged, version: Version::Latest };
+        let open = LevelVersion { level: PodSecurityLevel::Privileged, version: PodSecurityVersion::Latest };
         Self { enforce: open, audit: open, warn: open }
     }
 }
 
-impl Policy {
+impl NamespacePolicy {
     /// Overrides these defaults by labels. An invalid `enforce` level counts as the strictest, an invalid version as the latest; both are
     /// reported as (label, value, error).
     pub fn with(self, labels: Option<&Map<String, Value>>) -> (Self, Vec<(String, String, String)>) {
@@ -100,21 +100,21 @@ impl Policy {
         {
             if let Some(text) = label(level) {
                 target.level = match text {
-                    "privileged" => Level::Privileged,
-                    "baseline" => Level::Baseline,
-                    "restricted" => Level::Restricted,
+                    "privileged" => PodSecurityLevel::Privileged,
+                    "baseline" => PodSecurityLevel::Baseline,
+                    "restricted" => PodSecurityLevel::Restricted,
                     _ => {
                         let what = "must be one of privileged, baseline, restricted";
                         errors.push((level.to_owned(), text.to_owned(), what.to_owned()));
                         // A misspelled warning or audit level must neither refuse pods nor flood clients with warnings.
-                        if level == ENFORCE[0] { Level::Restricted } else { Level::Privileged }
+                        if level == ENFORCE[0] { PodSecurityLevel::Restricted } else { PodSecurityLevel::Privileged }
                     }
                 };
             }
             if let Some(text) = label(version) {
-                target.version = Version::parse(text).unwrap_or_else(|| {
+                target.version = PodSecurityVersion::parse(text).unwrap_or_else(|| {
                     errors.push((version.to_owned(), text.to_owned(), "must be \"latest\" or \"v1.x\"".to_owned()));
-                    Version::Latest
+                    PodSecurityVersion::Latest
                 });
             }
         }
@@ -134,9 +134,9 @@ mod tests {
 
     #[test]
     fn labels_are_read() {
-        let of = |labels: Value| Policy::default().with(labels.as_object());
+        let of = |labels: Value| NamespacePolicy::default().with(labels.as_object());
         let (policy, errors) = of(json!({}));
-        assert_eq!((policy, errors.len()), (Policy::default(), 0));
+        assert_eq!((policy, errors.len()), (NamespacePolicy::default(), 0));
         let (policy, _) = of(
             json!({"pod-security.kubernetes.io/enforce": "baseline", "pod-security.kubernetes.io/enforce-version": "v1.24"}),
         );
@@ -144,9 +144,12 @@ mod tests {
         assert_eq!(policy.warn.to_string(), "baseline:v1.24");
         let (policy, errors) =
             of(json!({"pod-security.kubernetes.io/enforce": "bogus", "pod-security.kubernetes.io/warn": "bogus"}));
-        assert_eq!((policy.enforce.level, policy.warn.level, errors.len()), (Level::Restricted, Level::Privileged, 2));
+        assert_eq!(
+            (policy.enforce.level, policy.warn.level, errors.len()),
+            (PodSecurityLevel::Restricted, PodSecurityLevel::Privileged, 2)
+        );
         for bad in ["v1.01", "1.2", "v1.x", "v2.0", ""] {
-            assert_eq!(Version::parse(bad), None, "{bad}");
+            assert_eq!(PodSecurityVersion::parse(bad), None, "{bad}");
         }
     }
 }

@@ -8,22 +8,22 @@ use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use serde_json::Value;
 
 use super::checks::violations;
-use super::level::{Level, PREFIX, Policy};
+use super::level::{NamespacePolicy, PREFIX, PodSecurityLevel};
 use super::settings::PodSecuritySettings;
-use super::visit::Pod;
-use crate::{Attributes, Operation, Plugin, Reader};
+use super::visit::CheckedPod;
+use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 /// Updates through other subresources cannot change security fields and are not checked again.
 const JUDGED_SUBRESOURCES: &[&str] = &["", "ephemeralcontainers", "resize"];
 
 pub struct PodSecurity {
-    reader: Arc<dyn Reader>,
+    reader: Arc<dyn ObjectReader>,
     namespaces: GroupResource,
     settings: PodSecuritySettings,
 }
 
 impl PodSecurity {
-    pub fn new(reader: Arc<dyn Reader>) -> Self {
+    pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self { reader, namespaces: GroupResource::new("", "namespaces"), settings: PodSecuritySettings::default() }
     }
 
@@ -38,7 +38,7 @@ impl PodSecurity {
         reason.inspect(|reason| a.annotate(format_args!("{PREFIX}exempt"), || (*reason).to_owned())).is_some()
     }
 
-    fn policy(&self, namespace: &str) -> Policy {
+    fn policy(&self, namespace: &str) -> NamespacePolicy {
         let found = self.reader.get(&self.namespaces, "", namespace);
         self.settings.defaults.with(found.as_ref().and_then(|namespace| namespace.labels())).0
     }
@@ -48,7 +48,8 @@ impl PodSecurity {
             return Ok(());
         }
         let policy = self.policy(a.namespace);
-        let is_open = [policy.enforce, policy.audit, policy.warn].iter().all(|mode| mode.level == Level::Privileged);
+        let is_open =
+            [policy.enforce, policy.audit, policy.warn].iter().all(|mode| mode.level == PodSecurityLevel::Privileged);
         if !is_open && a.operation == Operation::Update && old.is_some_and(|old| !is_significant(pod, old)) {
             return Ok(());
         }
@@ -63,7 +64,7 @@ impl PodSecurity {
         Ok(())
     }
 
-    fn warn(&self, a: &Attributes<'_>, pod: &Pod<'_>, policy: &Policy) {
+    fn warn(&self, a: &Attributes<'_>, pod: &CheckedPod<'_>, policy: &NamespacePolicy) {
         if let Some(found) = violations(pod, policy.warn) {
             (a.warn)(format!("would violate PodSecurity {:?}: {found}", policy.warn.to_string()));
         }
@@ -79,7 +80,7 @@ impl PodSecurity {
                 errors.into_iter().map(|(key, value, what)| Error::invalid(&labels.key(&key), value, what)).collect();
             return Err(ApiError::invalid(&GroupVersionKind::new("", "v1", "Namespace"), new.name(), &errors));
         }
-        let stricter = policy.enforce != old_policy.enforce && policy.enforce.level > Level::Privileged;
+        let stricter = policy.enforce != old_policy.enforce && policy.enforce.level > PodSecurityLevel::Privileged;
         if a.operation == Operation::Update && stricter && self.settings.exemptions.reason(new.name(), "", "").is_none()
         {
             self.warn_of_existing(a, new.name(), &policy);
@@ -87,7 +88,7 @@ impl PodSecurity {
         Ok(())
     }
 
-    fn warn_of_existing(&self, a: &Attributes<'_>, namespace: &str, policy: &Policy) {
+    fn warn_of_existing(&self, a: &Attributes<'_>, namespace: &str, policy: &NamespacePolicy) {
         let mut lines: Vec<(String, String)> = Vec::new();
         for pod in self.reader.list(&GroupResource::new("", "pods"), namespace) {
             if let Some(found) = violations(&parts(&pod, &pod), policy.enforce) {
@@ -113,15 +114,15 @@ impl PodSecurity {
     }
 }
 
-fn audit(a: &Attributes<'_>, pod: &Pod<'_>, policy: &Policy) {
+fn audit(a: &Attributes<'_>, pod: &CheckedPod<'_>, policy: &NamespacePolicy) {
     if let Some(found) = a.annotations.and_then(|_| violations(pod, policy.audit)) {
         let text = || format!("would violate PodSecurity {:?}: {found}", policy.audit.to_string());
         a.annotate(format_args!("{PREFIX}audit-violations"), text);
     }
 }
 
-fn parts<'a>(metadata_of: &'a Value, spec_of: &'a Value) -> Pod<'a> {
-    Pod {
+fn parts<'a>(metadata_of: &'a Value, spec_of: &'a Value) -> CheckedPod<'a> {
+    CheckedPod {
         metadata: metadata_of.get("metadata").unwrap_or(&Value::Null),
         spec: spec_of.get("spec").unwrap_or(&Value::Null),
     }

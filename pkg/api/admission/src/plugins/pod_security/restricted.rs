@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::level::Version;
+use super::level::PodSecurityVersion;
 use super::visit::{
-    Finding, Pod, added_capabilities, bad_containers, containers, context, finding, plural, quoted, text,
+    CheckedPod, Finding, added_capabilities, bad_containers, containers, context, finding, plural, quoted, text,
 };
 
-pub fn allow_privilege_escalation(pod: &Pod<'_>, version: Version) -> Option<Finding> {
+pub fn allow_privilege_escalation(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Finding> {
     if version.at_least(25) && pod.is_windows() {
         return None;
     }
@@ -22,7 +22,7 @@ pub fn allow_privilege_escalation(pod: &Pod<'_>, version: Version) -> Option<Fin
     finding("allowPrivilegeEscalation != false", detail)
 }
 
-pub fn restricted_capabilities(pod: &Pod<'_>, version: Version) -> Option<Finding> {
+pub fn restricted_capabilities(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Finding> {
     if version.at_least(25) && pod.is_windows() {
         return None;
     }
@@ -56,7 +56,7 @@ const RESTRICTED_VOLUMES: &[&str] = &[
     "secret",
 ];
 
-pub fn restricted_volumes(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn restricted_volumes(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let source = |volume: &'_ Value| -> Option<String> {
         let fields = volume.as_object()?.iter().filter(|(key, value)| *key != "name" && !value.is_null());
         // A volume without a source is an emptyDir.
@@ -85,7 +85,7 @@ pub fn restricted_volumes(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("restricted volume types", detail)
 }
 
-pub fn run_as_non_root(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn run_as_non_root(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let of_pod = pod.context("runAsNonRoot").and_then(Value::as_bool);
     let of = |c| context(c, "runAsNonRoot").and_then(Value::as_bool);
     let explicit = bad_containers(pod, |c| of(c) == Some(false));
@@ -108,7 +108,7 @@ pub fn run_as_non_root(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("runAsNonRoot != true", detail)
 }
 
-pub fn run_as_user(pod: &Pod<'_>, _: Version) -> Option<Finding> {
+pub fn run_as_user(pod: &CheckedPod<'_>, _: PodSecurityVersion) -> Option<Finding> {
     let is_root = |v: Option<&Value>| v.and_then(Value::as_i64) == Some(0);
     let mut setters = Vec::new();
     if is_root(pod.context("runAsUser")) {
@@ -124,7 +124,7 @@ pub fn run_as_user(pod: &Pod<'_>, _: Version) -> Option<Finding> {
     finding("runAsUser=0", format!("{} must not set runAsUser=0", setters.join(" and ")))
 }
 
-pub fn seccomp_restricted(pod: &Pod<'_>, version: Version) -> Option<Finding> {
+pub fn seccomp_restricted(pod: &CheckedPod<'_>, version: PodSecurityVersion) -> Option<Finding> {
     if version.at_least(25) && pod.is_windows() {
         return None;
     }

@@ -5,33 +5,33 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::level::{PREFIX, Policy};
+use super::level::{NamespacePolicy, PREFIX};
 
 const MODES: [&str; 6] = ["enforce", "enforce-version", "audit", "audit-version", "warn", "warn-version"];
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(try_from = "File")]
+#[serde(try_from = "PodSecurityFile")]
 pub struct PodSecuritySettings {
-    pub(super) defaults: Policy,
-    pub(super) exemptions: Exemptions,
+    pub(super) defaults: NamespacePolicy,
+    pub(super) exemptions: PodSecurityExemptions,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct File {
+struct PodSecurityFile {
     defaults: BTreeMap<String, String>,
-    exemptions: Exemptions,
+    exemptions: PodSecurityExemptions,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Exemptions {
+pub(super) struct PodSecurityExemptions {
     usernames: Vec<String>,
     runtime_classes: Vec<String>,
     namespaces: Vec<String>,
 }
 
-impl Exemptions {
+impl PodSecurityExemptions {
     /// The first exemption that applies, by its name in audit events.
     pub fn reason(&self, namespace: &str, user: &str, runtime_class: &str) -> Option<&'static str> {
         let all = [
@@ -44,24 +44,24 @@ impl Exemptions {
     }
 }
 
-impl TryFrom<File> for PodSecuritySettings {
+impl TryFrom<PodSecurityFile> for PodSecuritySettings {
     type Error = String;
 
-    fn try_from(File { defaults, exemptions }: File) -> Result<Self, String> {
+    fn try_from(PodSecurityFile { defaults, exemptions }: PodSecurityFile) -> Result<Self, String> {
         if let Some(unknown) = defaults.keys().find(|mode| !MODES.contains(&mode.as_str())) {
             return Err(format!("defaults.{unknown}: unknown field, expected one of {}", MODES.join(", ")));
         }
         let labels: Map<String, Value> =
             defaults.into_iter().map(|(mode, value)| (format!("{PREFIX}{mode}"), value.into())).collect();
         // One at a time: unlike a label, the default for `enforce` does not imply one for `warn`.
-        let mut defaults = Policy::default();
+        let mut defaults = NamespacePolicy::default();
         for label in labels {
             let is_enforce = label.0.ends_with("/enforce");
             let (read, errors) = defaults.with(Some(&Map::from_iter([label])));
             if let Some((label, value, why)) = errors.first() {
                 return Err(format!("defaults.{}: Invalid value: {value:?}: {why}", label.trim_start_matches(PREFIX)));
             }
-            defaults = Policy { warn: if is_enforce { defaults.warn } else { read.warn }, ..read };
+            defaults = NamespacePolicy { warn: if is_enforce { defaults.warn } else { read.warn }, ..read };
         }
         Ok(Self { defaults, exemptions })
     }

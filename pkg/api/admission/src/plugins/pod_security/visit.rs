@@ -4,12 +4,12 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 /// The checked metadata and spec, of a pod or a template.
-pub struct Pod<'a> {
+pub struct CheckedPod<'a> {
     pub metadata: &'a Value,
     pub spec: &'a Value,
 }
 
-impl<'a> Pod<'a> {
+impl<'a> CheckedPod<'a> {
     /// Every container with its name.
     pub fn containers(&self) -> impl Iterator<Item = (&'a str, &'a Value)> + use<'a> {
         let spec = self.spec;
@@ -74,7 +74,7 @@ pub fn is_true(value: Option<&Value>) -> bool {
 }
 
 /// Names of the containers for which `bad` is true.
-pub fn bad_containers<'a>(pod: &Pod<'a>, bad: impl Fn(&'a Value) -> bool) -> Vec<&'a str> {
+pub fn bad_containers<'a>(pod: &CheckedPod<'a>, bad: impl Fn(&'a Value) -> bool) -> Vec<&'a str> {
     pod.containers().filter(|(_, container)| bad(container)).map(|(name, _)| name).collect()
 }
 

@@ -12,14 +12,14 @@ use apimachinery::{ApiResult, GroupResource, GroupVersionKind};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::Kinds;
+use super::KindResolver;
 use crate::testing::{Allow, World, ask};
 use crate::{Attributes, Operation};
 
 /// ConfigMaps and Namespaces can be parameters.
 struct TwoKinds;
 
-impl Kinds for TwoKinds {
+impl KindResolver for TwoKinds {
     fn resource_of(&self, kind: &GroupVersionKind) -> Option<(GroupResource, bool)> {
         match kind.kind.as_str() {
             "ConfigMap" => Some((GroupResource::new("", "configmaps"), true)),

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{TwoKinds, allow, config_map, requested, told, world};
 use crate::policy::MutatingPolicies;
-use crate::{Extension as _, Reinvocation};
+use crate::{DynamicPlugin as _, ReinvocationState};
 
 fn apply(expression: &str) -> Value {
     json!({ "patchType": "ApplyConfiguration", "applyConfiguration": { "expression": expression } })
@@ -19,7 +19,7 @@ fn change(policy: &Value) -> Result<Value, String> {
     let world = world("MutatingAdmissionPolicy", policy, &json!({}));
     let policies = MutatingPolicies::new(world, allow(), Arc::new(TwoKinds));
     let mut object = config_map();
-    let mut pass = Reinvocation::default();
+    let mut pass = ReinvocationState::default();
     let (result, _) =
         requested(|a| futures::executor::block_on(policies.mutate(a, Some(&mut object), None, &mut pass)));
     told(result).map(|changed| {
@@ -109,7 +109,7 @@ fn policies_are_reinvoked_after_later_changes() {
         let world = world("MutatingAdmissionPolicy", &policy, &json!({}));
         let policies = MutatingPolicies::new(world, allow(), Arc::new(TwoKinds));
         let mut object = config_map();
-        let mut pass = Reinvocation::default();
+        let mut pass = ReinvocationState::default();
         requested(|a| {
             futures::executor::block_on(async {
                 policies.mutate(a, Some(&mut object), None, &mut pass).await.expect("a change");

@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::{TwoKinds, allow, config_map, requested, told, world};
-use crate::Extension as _;
+use crate::DynamicPlugin as _;
 use crate::policy::ValidatingPolicies;
 
 /// Validates a ConfigMap; returns the error and the warnings.

@@ -257,7 +257,7 @@ async fn a_deletion_cannot_be_changed() {
     });
     let webhooks = webhooks(&server, [configuration("Mutating", "c", &[hook("a.b.c", &json!({}))])]);
     let delete = ask(Operation::Delete, "", "configmaps").named("m");
-    let error = webhooks.mutate(&delete.attributes(), None, Some(&map()), &mut Reinvocation::default()).await;
+    let error = webhooks.mutate(&delete.attributes(), None, Some(&map()), &mut ReinvocationState::default()).await;
     let why = "Internal error occurred: admission webhook \"a.b.c\" attempted to modify the object, which is not supported \
                for this operation";
     assert_eq!(error.unwrap_err().message(), why);

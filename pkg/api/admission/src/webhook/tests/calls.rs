@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use apimachinery::{GroupVersionKind, GroupVersionResource, UserInfo};
 
 use super::*;
-use crate::{Served, Versions};
+use crate::{ServedEndpoint, VersionConverter};
 
 #[tokio::test]
 async fn a_review_has_all_fields_of_upstreams() {
@@ -59,7 +59,7 @@ async fn webhooks_are_called_in_order_and_reinvoked_on_request() {
         configuration("Mutating", "b", &[hook("3", &again), hook("idle", &again)]),
         configuration("Mutating", "a", &[hook("1", &again), hook("2", &json!({}))]),
     ];
-    let chain = crate::Chain::new(crate::Config {
+    let chain = crate::Chain::new(crate::ChainConfig {
         reader: World::new([json!({"kind": "Namespace", "metadata": {"name": "ns"}})]),
         authorizer: Arc::new(Allow(&[])),
         settings: Default::default(),
@@ -106,9 +106,9 @@ fn renamed(object: &Value, from: &str, to: &str, version: &str) -> Value {
 }
 
 #[async_trait]
-impl Versions for TwoVersions {
-    fn served(&self) -> Vec<Served> {
-        let one = |version: &str| Served {
+impl VersionConverter for TwoVersions {
+    fn served(&self) -> Vec<ServedEndpoint> {
+        let one = |version: &str| ServedEndpoint {
             resource: GroupVersionResource::new("", version, "configmaps"),
             kind: GroupVersionKind::new("", version, "ConfigMap"),
         };
@@ -154,7 +154,7 @@ async fn validating_webhooks_are_called_concurrently() {
     // Each waits for the other.
     struct Both(tokio::sync::Barrier);
     #[async_trait]
-    impl Caller for Both {
+    impl WebhookCaller for Both {
         async fn post(&self, _: &Value, body: Vec<u8>, _: u64) -> Result<Vec<u8>, crate::webhook::CallError> {
             self.0.wait().await;
             let review: Value = serde_json::from_slice(&body).unwrap();
@@ -163,7 +163,7 @@ async fn validating_webhooks_are_called_concurrently() {
     }
     let hooks = [hook("a.b.c", &json!({})), hook("b.b.c", &json!({}))];
     let world = World::new([configuration("Validating", "c", &hooks)]);
-    let webhooks = Webhooks::new(world, Arc::new(Allow(&[])), Arc::new(Both(tokio::sync::Barrier::new(2))));
+    let webhooks = WebhookDispatcher::new(world, Arc::new(Allow(&[])), Arc::new(Both(tokio::sync::Barrier::new(2))));
     webhooks.validate(&create().attributes(), Some(&map()), None).await.unwrap();
 }
 

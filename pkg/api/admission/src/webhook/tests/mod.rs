@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::*;
 use crate::testing::{Allow, Ask, World, ask};
-use crate::{Attributes, Extension as _, Operation, Reinvocation};
+use crate::{Attributes, DynamicPlugin as _, Operation, ReinvocationState};
 
 type Answering = dyn Fn(&str, &Value) -> Result<Vec<u8>, String> + Send + Sync;
 
@@ -36,7 +36,7 @@ impl Server {
 }
 
 #[async_trait]
-impl Caller for Server {
+impl WebhookCaller for Server {
     async fn post(&self, client_config: &Value, body: Vec<u8>, seconds: u64) -> Result<Vec<u8>, super::CallError> {
         assert_eq!(seconds, 3);
         let url = client_config["url"].as_str().unwrap().to_owned();
@@ -61,8 +61,8 @@ fn configuration(kind: &str, name: &str, hooks: &[Value]) -> Value {
     json!({"kind": format!("{kind}WebhookConfiguration"), "metadata": {"name": name}, "webhooks": hooks})
 }
 
-fn webhooks(server: &Arc<Server>, configurations: impl IntoIterator<Item = Value>) -> Webhooks {
-    Webhooks::new(World::new(configurations), Arc::new(Allow(&[])), server.clone())
+fn webhooks(server: &Arc<Server>, configurations: impl IntoIterator<Item = Value>) -> WebhookDispatcher {
+    WebhookDispatcher::new(World::new(configurations), Arc::new(Allow(&[])), server.clone())
 }
 
 fn map() -> Value {
@@ -73,8 +73,8 @@ fn create() -> Ask {
     ask(Operation::Create, "", "configmaps").named("m")
 }
 
-async fn mutate(webhooks: &Webhooks, a: &Attributes<'_>, object: &mut Value) -> ApiResult<bool> {
-    webhooks.mutate(a, Some(object), None, &mut Reinvocation::default()).await
+async fn mutate(webhooks: &WebhookDispatcher, a: &Attributes<'_>, object: &mut Value) -> ApiResult<bool> {
+    webhooks.mutate(a, Some(object), None, &mut ReinvocationState::default()).await
 }
 
 fn encoded(patch: &Value) -> Value {

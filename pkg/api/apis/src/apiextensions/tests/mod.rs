@@ -16,7 +16,7 @@ fn definition() -> Value {
     } })
 }
 
-fn definitions() -> &'static crate::resource::Row {
+fn definitions() -> &'static crate::resource::ResourceRow {
     row("apiextensions.k8s.io", "customresourcedefinitions")
 }
 

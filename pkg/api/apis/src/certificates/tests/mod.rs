@@ -97,7 +97,7 @@ fn request_rules() {
 #[test]
 fn only_approvers_approve() {
     let rows = row(GROUP, "certificatesigningrequests");
-    let ca = pki::Authority::generate("ca").unwrap();
+    let ca = pki::CertificateAuthority::generate("ca").unwrap();
     let issued = |pem: &str| format!("status.certificate = {}", base64(pem));
     let bundle = issued(&ca.cert_pem());
     let key = issued("-----BEGIN KEY-----\nAQI=\n-----END KEY-----\n");
@@ -150,7 +150,7 @@ fn only_approvers_approve() {
     check_status(rows, &approved(), status);
     let mut done = approved();
     done["status"]["certificate"] = json!(base64(ca.cert_pem()));
-    let again = issued(&pki::Authority::generate("ca").unwrap().cert_pem());
+    let again = issued(&pki::CertificateAuthority::generate("ca").unwrap().cert_pem());
     let want = "status.certificate: Forbidden: updates may not modify existing certificate content";
     check_status(rows, &done, &[(&again, &[want])]);
 
@@ -185,7 +185,7 @@ fn who_asks_is_what_the_server_saw() {
 #[test]
 fn bundle_rules() {
     let rows = row(GROUP, "clustertrustbundles");
-    let ca = pki::Authority::generate("ca").unwrap();
+    let ca = pki::CertificateAuthority::generate("ca").unwrap();
     let leaf = ca.issue_client("ann", &[]).unwrap().cert_pem();
     let base = json!({ "metadata": { "name": "a.example:b:c" },
         "spec": { "signerName": "a.example/b", "trustBundle": ca.cert_pem() } });

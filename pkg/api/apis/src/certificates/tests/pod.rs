@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use pki::inspect::CertificateFacts;
-use pki::{Authority, KeyPair, Sans, SignerName, parse_csr};
+use pki::{CertificateAuthority, KeyPair, Sans, SignerName, parse_csr};
 use serde_json::{Value, json};
 
 use super::{CSR, base64};
@@ -167,7 +167,7 @@ fn status_errors(object: &Value, changes: &str, now: i64) -> Vec<String> {
 
 #[test]
 fn an_issued_chain_fits_the_request() {
-    let ca = Authority::generate("ca").unwrap();
+    let ca = CertificateAuthority::generate("ca").unwrap();
     let subject = parse_csr(CSR.as_bytes()).unwrap();
     let chain = ca.sign_csr(SignerName::KubeApiserverClient, &subject, &["client auth"], None).unwrap();
     let (good, facts) = answered(&chain);
@@ -234,7 +234,7 @@ fn hosts_of_an_issued_certificate_have_names() {
     let asked = asked.unwrap();
     let usages = ["server auth", "digital signature"];
     let subject = parse_csr(asked.as_bytes()).unwrap();
-    let ca = Authority::generate("ca").unwrap();
+    let ca = CertificateAuthority::generate("ca").unwrap();
     let chain = ca.sign_csr(SignerName::KubeletServing, &subject, &usages, None).unwrap();
     let (mut object, facts) = answered(&chain);
     object["spec"]["stubPKCS10Request"] = json!(base64(pki::inspect::pem_blocks(&asked).remove(0).der));

@@ -11,28 +11,28 @@ use serde_json::{Map, Value, json};
 use crate::addresses::cidr_warning;
 use crate::cells::{age, or_none};
 use crate::quantity::canonical_quantities;
-use crate::resource::{Column, Functions, Row, Subresource, Verbs};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn, Verbs};
 use crate::strategy::{keep_all_but_status, keep_status, spec_changed};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
-pub const NODE: Row = Row {
+pub const NODE: ResourceRow = ResourceRow {
     short_names: &["no"],
     columns: &[
-        Column::NAME,
-        Column::text("Status", "Whether it is ready, and whether pods may be scheduled to it."),
-        Column::text("Roles", "Roles, from its labels."),
-        Column::AGE,
-        Column::text("Version", "Version of its kubelet."),
-        Column::text("Internal-IP", "First address inside the cluster.").wide(),
-        Column::text("External-IP", "First address outside the cluster.").wide(),
-        Column::text("OS-Image", "Operating system.").wide(),
-        Column::text("Kernel-Version", "Kernel.").wide(),
-        Column::text("Container-Runtime", "Container runtime and its version.").wide(),
+        TableColumn::NAME,
+        TableColumn::text("Status", "Whether it is ready, and whether pods may be scheduled to it."),
+        TableColumn::text("Roles", "Roles, from its labels."),
+        TableColumn::AGE,
+        TableColumn::text("Version", "Version of its kubelet."),
+        TableColumn::text("Internal-IP", "First address inside the cluster.").wide(),
+        TableColumn::text("External-IP", "First address outside the cluster.").wide(),
+        TableColumn::text("OS-Image", "Operating system.").wide(),
+        TableColumn::text("Kernel-Version", "Kernel.").wide(),
+        TableColumn::text("Container-Runtime", "Container runtime and its version.").wide(),
     ],
     cells,
     selectable: &[("spec.unschedulable", |o| o.field("spec").flag("unschedulable").to_string())],
     subresources: &[Subresource::core("proxy", "NodeProxyOptions", super::PROXY), Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         // A kubelet registers its node together with its status.
         prepare_for_create: drop_config,
@@ -49,20 +49,20 @@ pub const NODE: Row = Row {
         validate_status_update: rules::changed_status,
         warnings,
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::cluster("", "v1", "nodes", "node", "Node")
+    ..ResourceRow::cluster("", "v1", "nodes", "node", "Node")
 };
 
-pub const COMPONENT_STATUS: Row = Row {
+pub const COMPONENT_STATUS: ResourceRow = ResourceRow {
     short_names: &["cs"],
     verbs: Verbs::READ,
     virtual_resource: true,
     columns: &[
-        Column::NAME,
-        Column::text("Status", "Whether the component responds."),
-        Column::text("Message", "Message of the component."),
-        Column::text("Error", "Error of the component."),
+        TableColumn::NAME,
+        TableColumn::text("Status", "Whether the component responds."),
+        TableColumn::text("Message", "Message of the component."),
+        TableColumn::text("Error", "Error of the component."),
     ],
     cells: |o, _| {
         let healthy = o.list("conditions").iter().find(|c| c.text("type") == "Healthy");
@@ -74,7 +74,7 @@ pub const COMPONENT_STATUS: Row = Row {
         };
         vec![o.name().into(), status.into(), healthy.text("message").into(), healthy.text("error").into()]
     },
-    ..Row::cluster("", "v1", "componentstatuses", "componentstatus", "ComponentStatus")
+    ..ResourceRow::cluster("", "v1", "componentstatuses", "componentstatus", "ComponentStatus")
 };
 
 fn default(node: &mut Object) {

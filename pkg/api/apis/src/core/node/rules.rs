@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::check;
 use crate::podspec::{affinity, resources};
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 const TAINTS: &str = "scheduler.alpha.kubernetes.io/taints";
 const AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";

@@ -3,7 +3,7 @@
 use apimachinery::Object;
 use serde_json::{Map, Value, json};
 
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 pub fn merge(pod: &mut Object) {
     let spec = pod.field("spec");

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::podspec::CONTAINER_LISTS;
 use crate::podspec::annotations::{APP_ARMOR, annotated_app_armor};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 /// Gives containers without a profile the one in their annotation, if that is valid and differs from the pod's.
 pub fn fill_fields(pod: &mut Object) {
@@ -23,7 +23,7 @@ pub fn fill_fields(pod: &mut Object) {
     }
 }
 
-fn profile(annotations: &impl Tree, container: &Value, spec: &impl Tree) -> Option<Value> {
+fn profile(annotations: &impl JsonFields, container: &Value, spec: &impl JsonFields) -> Option<Value> {
     if container.field("securityContext").has("appArmorProfile") {
         return None;
     }

@@ -4,23 +4,23 @@ use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
 
 use crate::cells::{age, or_none, since};
-use crate::resource::Column;
-use crate::tree::Tree;
+use crate::resource::TableColumn;
+use crate::tree::JsonFields;
 
-pub const COLUMNS: &[Column] = &[
-    Column::NAME,
-    Column::text("Ready", "Ready containers, and their total number."),
-    Column::text("Status", "State of the pod."),
-    Column::text("Restarts", "Restarts of its containers, and how long ago the last one was."),
-    Column::AGE,
-    Column::text("IP", "Address of the pod.").wide(),
-    Column::text("Node", "Node that the pod is bound to.").wide(),
-    Column::text("Nominated Node", "Node on which preemption makes room for the pod.").wide(),
-    Column::text("Readiness Gates", "Readiness gates that are met, and their total number.").wide(),
+pub const COLUMNS: &[TableColumn] = &[
+    TableColumn::NAME,
+    TableColumn::text("Ready", "Ready containers, and their total number."),
+    TableColumn::text("Status", "State of the pod."),
+    TableColumn::text("Restarts", "Restarts of its containers, and how long ago the last one was."),
+    TableColumn::AGE,
+    TableColumn::text("IP", "Address of the pod.").wide(),
+    TableColumn::text("Node", "Node that the pod is bound to.").wide(),
+    TableColumn::text("Nominated Node", "Node on which preemption makes room for the pod.").wide(),
+    TableColumn::text("Readiness Gates", "Readiness gates that are met, and their total number.").wide(),
 ];
 
 pub fn cells(pod: &Object, now: i64) -> Vec<Value> {
-    let view = View::of(pod);
+    let view = ContainerSummary::of(pod);
     let spec = pod.field("spec");
     let status = pod.field("status");
     let restarts = match view.last_restart {
@@ -56,7 +56,7 @@ fn condition_is_true(status: &Value, kind: &str) -> bool {
 }
 
 /// Values collected from the containers.
-struct View<'a> {
+struct ContainerSummary<'a> {
     reason: String,
     ready: usize,
     total: usize,
@@ -64,7 +64,7 @@ struct View<'a> {
     last_restart: &'a str,
 }
 
-impl<'a> View<'a> {
+impl<'a> ContainerSummary<'a> {
     fn of(pod: &'a Object) -> Self {
         let spec = pod.field("spec");
         let status = pod.field("status");

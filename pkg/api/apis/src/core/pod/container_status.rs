@@ -6,7 +6,7 @@ use apimachinery::field::{Error, ErrorList, Path};
 use serde_json::Value;
 
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Lists of statuses, and the corresponding lists in the spec.
 const LISTS: [(&str, &str); 3] = [

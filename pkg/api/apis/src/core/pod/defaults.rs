@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use crate::podspec::default_pod_spec;
 use crate::podspec::defaults::drop_init_annotations;
 use crate::podspec::resources::{HUGE_PAGES, aggregate, is_overcommit_allowed, is_pod_level};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 pub fn default(pod: &mut Object) {
     if let Some(metadata) = object_mut(pod).sub("metadata") {

@@ -18,10 +18,10 @@ use serde_json::json;
 use crate::podspec::annotations::{self, MIRROR};
 use crate::podspec::container::trimmed_image;
 use crate::podspec::volume::tokens_need_account;
-use crate::podspec::{Scope, validate_pod_spec};
-use crate::resource::{Functions, Row, SelectableField, Subresource, SubresourceUpdate, Verbs};
+use crate::podspec::{PodSpecScope, validate_pod_spec};
+use crate::resource::{KindFunctions, ResourceRow, SelectableField, Subresource, SubresourceUpdate, Verbs};
 use crate::strategy::keep_status;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// The fields that `resize` changes.
 const RESIZED: &[Pattern] = &[
@@ -32,7 +32,7 @@ const RESIZED: &[Pattern] = &[
     &["spec", "resources"],
 ];
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["po"],
     categories: &["all"],
@@ -70,7 +70,7 @@ pub const ROW: Row = Row {
         ),
         Subresource::STATUS.without(&[&["spec"], &["metadata", "deletionTimestamp"], &["metadata", "ownerReferences"]]),
     ],
-    strategy: Functions {
+    strategy: KindFunctions {
         default: defaults::default,
         prepare_for_create,
         prepare_for_update: keep_status,
@@ -80,9 +80,9 @@ pub const ROW: Row = Row {
         validate_status_update: status::validate,
         grace_period_seconds: Some(grace_period_seconds),
         warnings: crate::podspec::warnings::pod_warnings,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced("", "v1", "pods", "pod", "Pod")
+    ..ResourceRow::namespaced("", "v1", "pods", "pod", "Pod")
 };
 
 const SELECTABLE: &[SelectableField] = &[
@@ -140,7 +140,7 @@ fn validate_common(pod: &Object) -> ErrorList {
     if !annotations.is_null() {
         annotations::validate(&mut errors, &annotations_path(), annotations, spec);
     }
-    let scope = Scope { is_pod: true, pod_name: pod.name(), is_mirror: annotations.has(MIRROR) };
+    let scope = PodSpecScope { is_pod: true, pod_name: pod.name(), is_mirror: annotations.has(MIRROR) };
     validate_pod_spec(&mut errors, &at, spec, scope);
     tokens_need_account(&mut errors, &at, spec);
     for list in ["containers", "initContainers"] {

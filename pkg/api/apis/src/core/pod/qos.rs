@@ -5,14 +5,14 @@ use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
 use crate::quantity;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 const COUNTED: [&str; 2] = ["cpu", "memory"];
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn class(pod: &Object) -> &'static str {
     let spec = pod.field("spec");
-    let mut sums = Sums { every_limit: true, ..Sums::default() };
+    let mut sums = QosResourceTotals { every_limit: true, ..QosResourceTotals::default() };
     if spec.field("resources").as_object().is_some_and(|r| !r.is_empty()) {
         sums.add(spec.field("resources"));
     } else {
@@ -26,14 +26,14 @@ pub fn class(pod: &Object) -> &'static str {
 type Amounts = [Quantity; COUNTED.len()];
 
 #[derive(Default)]
-struct Sums {
+struct QosResourceTotals {
     requests: Amounts,
     limits: Amounts,
     /// Whether every container limits both CPU and memory.
     every_limit: bool,
 }
 
-impl Sums {
+impl QosResourceTotals {
     fn add(&mut self, resources: &Value) {
         let requests = positive(resources, "requests");
         let limits = positive(resources, "limits");

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::{qos, validate_common};
 use crate::check;
 use crate::podspec::annotations::MIRROR;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 /// Keeps only the resources and resize policies of `new`.
 pub fn prepare(new: &mut Object, old: &Object) {

@@ -16,7 +16,7 @@ use crate::check;
 use crate::podspec::annotations;
 use crate::podspec::resources::is_native;
 use crate::strategy::{keep_all_but_status, keep_nested};
-use crate::tree::{Fill, Tree};
+use crate::tree::{FillFields, JsonFields};
 
 /// Keeps the spec, the owners, and the QoS class, which never changes.
 pub fn prepare(new: &mut Object, old: &Object) {

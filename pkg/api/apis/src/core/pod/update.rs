@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{annotations_path, validate_common};
 use crate::podspec::affinity::validate_tolerations;
 use crate::podspec::annotations::{self, MIRROR};
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
     `spec.tolerations` (only additions to existing tolerations),\

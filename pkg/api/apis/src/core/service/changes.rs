@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::update::needs_health_port;
 use super::validate::{balancer_class, check_service, contradictions, is_headless};
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 pub fn update(new: &Object, old: &Object) -> ErrorList {
     let mut errors = ErrorList::new();

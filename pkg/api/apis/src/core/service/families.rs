@@ -10,10 +10,10 @@ use serde_json::{Map, Value};
 
 use super::validate::{self, contradictions};
 use crate::addresses::sloppy_ip;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 /// Whether it has no address and no selector, so that somebody else creates the endpoints.
-fn is_by_hand(spec: &impl Tree) -> bool {
+fn is_by_hand(spec: &impl JsonFields) -> bool {
     spec.text("clusterIP") == "None" && spec.field("selector").as_object().is_none_or(Map::is_empty)
 }
 

@@ -11,24 +11,24 @@ use serde_json::{Map, Value, json};
 
 use crate::addresses::{cidr_warning, ip_warning};
 use crate::cells::{age, labels_cell, or_none};
-use crate::resource::{Column, Functions, Row, Subresource};
+use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};
 use crate::strategy::label_name;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 pub use families::settle as settle_families;
 
-pub const ROW: Row = Row {
+pub const ROW: ResourceRow = ResourceRow {
     answers_deleted: true,
     short_names: &["svc"],
     categories: &["all"],
     columns: &[
-        Column::NAME,
-        Column::text("Type", "How the service can be reached."),
-        Column::text("Cluster-IP", "Address inside the cluster."),
-        Column::text("External-IP", "Addresses outside the cluster."),
-        Column::text("Port(s)", "Ports, and the node's ports behind the colon."),
-        Column::AGE,
-        Column::text("Selector", "Labels of the pods behind it.").wide(),
+        TableColumn::NAME,
+        TableColumn::text("Type", "How the service can be reached."),
+        TableColumn::text("Cluster-IP", "Address inside the cluster."),
+        TableColumn::text("External-IP", "Addresses outside the cluster."),
+        TableColumn::text("Port(s)", "Ports, and the node's ports behind the colon."),
+        TableColumn::AGE,
+        TableColumn::text("Selector", "Labels of the pods behind it.").wide(),
     ],
     cells,
     selectable: &[
@@ -36,7 +36,7 @@ pub const ROW: Row = Row {
         ("spec.type", |o| o.str_at("spec/type").to_owned()),
     ],
     subresources: &[Subresource::core("proxy", "ServiceProxyOptions", super::PROXY), Subresource::STATUS],
-    strategy: Functions {
+    strategy: KindFunctions {
         default,
         prepare_for_create,
         prepare_for_update: update::prepare,
@@ -46,9 +46,9 @@ pub const ROW: Row = Row {
         validate_name: label_name,
         warnings,
         generation_changed: None,
-        ..Functions::SPEC_STATUS
+        ..KindFunctions::SPEC_STATUS
     },
-    ..Row::namespaced("", "v1", "services", "service", "Service")
+    ..ResourceRow::namespaced("", "v1", "services", "service", "Service")
 };
 
 /// How long a client is sent to the same pod: three hours.

@@ -7,7 +7,7 @@ use apimachinery::Object;
 use serde_json::{Map, Value};
 
 use crate::strategy::keep_status;
-use crate::tree::{Fill, Tree, spec_mut};
+use crate::tree::{FillFields, JsonFields, spec_mut};
 
 pub fn prepare(new: &mut Object, old: &Object) {
     keep_status(new, old);
@@ -22,7 +22,7 @@ fn needs_cluster_ip(kind: &str) -> bool {
     matches!(kind, "ClusterIP" | "NodePort" | "LoadBalancer")
 }
 
-fn needs_node_ports(spec: &impl Tree) -> bool {
+fn needs_node_ports(spec: &impl JsonFields) -> bool {
     match spec.text("type") {
         "NodePort" => true,
         "LoadBalancer" => spec.field("allocateLoadBalancerNodePorts") != &Value::Bool(false),
@@ -30,7 +30,7 @@ fn needs_node_ports(spec: &impl Tree) -> bool {
     }
 }
 
-pub fn needs_health_port(spec: &impl Tree) -> bool {
+pub fn needs_health_port(spec: &impl JsonFields) -> bool {
     spec.text("type") == "LoadBalancer" && spec.text("externalTrafficPolicy") == "Local"
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::update::needs_health_port;
 use crate::addresses::{legacy_cidr, legacy_ip, sloppy_ip};
 use crate::check;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 const TYPES: &[&str] = &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
@@ -390,7 +390,7 @@ pub fn status_update(new: &Object, old: &Object) -> ErrorList {
 }
 
 /// The addresses that do not match the family at the same index: index, address, family.
-pub fn contradictions(spec: &impl Tree) -> impl Iterator<Item = (usize, &str, &str)> {
+pub fn contradictions(spec: &impl JsonFields) -> impl Iterator<Item = (usize, &str, &str)> {
     let pairs = spec.texts("clusterIPs").zip(spec.texts("ipFamilies")).enumerate();
     let pairs = pairs.map(|(i, (ip, family))| (i, ip, family));
     pairs.filter(|(_, ip, family)| {

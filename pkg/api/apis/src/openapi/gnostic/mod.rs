@@ -8,9 +8,9 @@ use serde_json::{Map, Value};
 
 /// A message being written.
 #[derive(Default)]
-pub struct Message(pub Vec<u8>);
+pub struct GnosticMessage(pub Vec<u8>);
 
-impl Message {
+impl GnosticMessage {
     fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push((value as u8 & 0x7f) | 0x80);
@@ -25,7 +25,7 @@ impl Message {
         self.0.extend_from_slice(bytes);
     }
 
-    pub fn message(&mut self, field: u64, message: Message) {
+    pub fn message(&mut self, field: u64, message: GnosticMessage) {
         self.bytes(field, &message.0);
     }
 
@@ -72,9 +72,9 @@ impl Message {
     }
 
     /// `NamedX { name = 1, value = 2 }` for each entry.
-    pub fn named(&mut self, field: u64, map: &Value, write: impl Fn(&Value) -> Message) {
+    pub fn named(&mut self, field: u64, map: &Value, write: impl Fn(&Value) -> GnosticMessage) {
         for (name, value) in map.as_object().into_iter().flatten() {
-            let mut entry = Message::default();
+            let mut entry = GnosticMessage::default();
             entry.bytes(1, name.as_bytes());
             entry.message(2, write(value));
             self.message(field, entry);
@@ -89,15 +89,15 @@ impl Message {
 }
 
 /// Wraps a message as the only field of another.
-pub fn wrap(field: u64, inner: Message) -> Message {
-    let mut outer = Message::default();
+pub fn wrap(field: u64, inner: GnosticMessage) -> GnosticMessage {
+    let mut outer = GnosticMessage::default();
     outer.message(field, inner);
     outer
 }
 
 /// Any value as YAML, of which JSON is a subset.
-pub fn any(value: &Value) -> Message {
-    let mut message = Message::default();
+pub fn any(value: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.bytes(2, format!("{value}\n").as_bytes());
     message
 }

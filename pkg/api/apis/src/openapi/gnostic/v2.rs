@@ -2,26 +2,26 @@
 
 use serde_json::Value;
 
-use super::{Message, any, wrap};
+use super::{GnosticMessage, any, wrap};
 
 pub fn encode(document: &Value) -> Vec<u8> {
-    let mut message = Message::default();
+    let mut message = GnosticMessage::default();
     message.text(1, &document["swagger"]);
-    let mut info = Message::default();
+    let mut info = GnosticMessage::default();
     info.texts_of(&document["info"], &[(1, "title"), (2, "version")]);
     message.message(2, info);
-    let mut paths = Message::default();
+    let mut paths = GnosticMessage::default();
     paths.named(2, &document["paths"], path_item);
     message.message(8, paths);
-    let mut definitions = Message::default();
+    let mut definitions = GnosticMessage::default();
     definitions.named(1, &document["definitions"], schema);
     message.message(9, definitions);
-    let mut required = Message::default();
-    required.named(1, &document["security"][0], |_| Message::default());
+    let mut required = GnosticMessage::default();
+    required.named(1, &document["security"][0], |_| GnosticMessage::default());
     message.message(12, required);
-    let mut security = Message::default();
+    let mut security = GnosticMessage::default();
     security.named(1, &document["securityDefinitions"], |key| {
-        let mut api_key = Message::default();
+        let mut api_key = GnosticMessage::default();
         api_key.texts_of(key, &[(1, "type"), (2, "name"), (3, "in"), (4, "description")]);
         wrap(2, api_key)
     });
@@ -29,23 +29,23 @@ pub fn encode(document: &Value) -> Vec<u8> {
     message.0
 }
 
-fn path_item(item: &Value) -> Message {
-    let mut message = Message::default();
+fn path_item(item: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.operations(2, item, operation);
     parameters(&mut message, 9, &item["parameters"]);
     message
 }
 
-fn operation(operation: &Value) -> Message {
-    let mut message = Message::default();
+fn operation(operation: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.texts(1, &operation["tags"]);
     message.texts_of(operation, &[(3, "description"), (5, "operationId")]);
     message.texts(6, &operation["produces"]);
     message.texts(7, &operation["consumes"]);
     parameters(&mut message, 8, &operation["parameters"]);
-    let mut responses = Message::default();
+    let mut responses = GnosticMessage::default();
     responses.named(1, &operation["responses"], |response| {
-        let mut inner = Message::default();
+        let mut inner = GnosticMessage::default();
         inner.text(1, &response["description"]);
         if response["schema"].is_object() {
             inner.message(2, wrap(1, schema(&response["schema"])));
@@ -58,7 +58,7 @@ fn operation(operation: &Value) -> Message {
     message
 }
 
-fn parameters(message: &mut Message, field: u64, list: &Value) {
+fn parameters(message: &mut GnosticMessage, field: u64, list: &Value) {
     for item in list.as_array().into_iter().flatten() {
         let parameter = match item["in"].as_str() {
             Some("body") => wrap(1, body_parameter(item)),
@@ -69,8 +69,8 @@ fn parameters(message: &mut Message, field: u64, list: &Value) {
     }
 }
 
-fn body_parameter(item: &Value) -> Message {
-    let mut message = Message::default();
+fn body_parameter(item: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.text(1, &item["description"]);
     message.text(2, &item["name"]);
     message.text(3, &item["in"]);
@@ -79,8 +79,8 @@ fn body_parameter(item: &Value) -> Message {
     message
 }
 
-fn simple_parameter(item: &Value, type_field: u64, unique_field: u64) -> Message {
-    let mut message = Message::default();
+fn simple_parameter(item: &Value, type_field: u64, unique_field: u64) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.flag(1, &item["required"]);
     message.text(2, &item["in"]);
     message.text(3, &item["description"]);
@@ -90,8 +90,8 @@ fn simple_parameter(item: &Value, type_field: u64, unique_field: u64) -> Message
     message
 }
 
-fn schema(schema_value: &Value) -> Message {
-    let mut message = Message::default();
+fn schema(schema_value: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.text(1, &schema_value["$ref"]);
     message.text(2, &schema_value["format"]);
     message.text(4, &schema_value["description"]);
@@ -103,7 +103,7 @@ fn schema(schema_value: &Value) -> Message {
         message.message(21, wrap(1, schema(&schema_value["additionalProperties"])));
     }
     if schema_value["type"].is_string() {
-        let mut types = Message::default();
+        let mut types = GnosticMessage::default();
         types.text(1, &schema_value["type"]);
         message.message(22, types);
     }
@@ -111,7 +111,7 @@ fn schema(schema_value: &Value) -> Message {
         message.message(23, wrap(1, schema(&schema_value["items"])));
     }
     if schema_value["properties"].is_object() {
-        let mut properties = Message::default();
+        let mut properties = GnosticMessage::default();
         properties.named(1, &schema_value["properties"], schema);
         message.message(25, properties);
     }

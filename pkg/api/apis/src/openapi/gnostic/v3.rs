@@ -2,23 +2,23 @@
 
 use serde_json::Value;
 
-use super::{Message, any, wrap};
+use super::{GnosticMessage, any, wrap};
 
 pub fn encode(document: &Value) -> Vec<u8> {
-    let mut message = Message::default();
+    let mut message = GnosticMessage::default();
     message.text(1, &document["openapi"]);
-    let mut info = Message::default();
+    let mut info = GnosticMessage::default();
     info.texts_of(&document["info"], &[(1, "title"), (6, "version")]);
     message.message(2, info);
-    let mut paths = Message::default();
+    let mut paths = GnosticMessage::default();
     paths.named(1, &document["paths"], path_item);
     message.message(4, paths);
-    let mut schemas = Message::default();
+    let mut schemas = GnosticMessage::default();
     schemas.named(1, &document["components"]["schemas"], schema_or_reference);
     let mut components = wrap(1, schemas);
-    let mut security = Message::default();
+    let mut security = GnosticMessage::default();
     security.named(1, &document["components"]["securitySchemes"], |scheme| {
-        let mut inner = Message::default();
+        let mut inner = GnosticMessage::default();
         inner.texts_of(scheme, &[(1, "type"), (2, "description"), (3, "name"), (4, "in")]);
         wrap(1, inner)
     });
@@ -27,27 +27,27 @@ pub fn encode(document: &Value) -> Vec<u8> {
     message.0
 }
 
-fn path_item(item: &Value) -> Message {
-    let mut message = Message::default();
+fn path_item(item: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.operations(4, item, operation);
     parameters(&mut message, 13, &item["parameters"]);
     message
 }
 
-fn operation(operation: &Value) -> Message {
-    let mut message = Message::default();
+fn operation(operation: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.texts(1, &operation["tags"]);
     message.texts_of(operation, &[(3, "description"), (5, "operationId")]);
     parameters(&mut message, 6, &operation["parameters"]);
     if operation["requestBody"].is_object() {
-        let mut body = Message::default();
+        let mut body = GnosticMessage::default();
         body.message(2, media_types(&operation["requestBody"]["content"]));
         body.flag(3, &operation["requestBody"]["required"]);
         message.message(7, wrap(1, body));
     }
-    let mut responses = Message::default();
+    let mut responses = GnosticMessage::default();
     responses.named(2, &operation["responses"], |response| {
-        let mut inner = Message::default();
+        let mut inner = GnosticMessage::default();
         inner.text(1, &response["description"]);
         if response["content"].is_object() {
             inner.message(3, media_types(&response["content"]));
@@ -60,15 +60,15 @@ fn operation(operation: &Value) -> Message {
     message
 }
 
-fn media_types(content: &Value) -> Message {
-    let mut message = Message::default();
+fn media_types(content: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.named(1, content, |media| wrap(1, schema_or_reference(&media["schema"])));
     message
 }
 
-fn parameters(message: &mut Message, field: u64, list: &Value) {
+fn parameters(message: &mut GnosticMessage, field: u64, list: &Value) {
     for item in list.as_array().into_iter().flatten() {
-        let mut parameter = Message::default();
+        let mut parameter = GnosticMessage::default();
         parameter.texts_of(item, &[(1, "name"), (2, "in"), (3, "description")]);
         parameter.flag(4, &item["required"]);
         parameter.message(10, schema_or_reference(&item["schema"]));
@@ -76,17 +76,17 @@ fn parameters(message: &mut Message, field: u64, list: &Value) {
     }
 }
 
-fn schema_or_reference(schema_value: &Value) -> Message {
+fn schema_or_reference(schema_value: &Value) -> GnosticMessage {
     if schema_value["$ref"].is_string() {
-        let mut reference = Message::default();
+        let mut reference = GnosticMessage::default();
         reference.text(1, &schema_value["$ref"]);
         return wrap(2, reference);
     }
     wrap(1, schema(schema_value))
 }
 
-fn schema(schema_value: &Value) -> Message {
-    let mut message = Message::default();
+fn schema(schema_value: &Value) -> GnosticMessage {
+    let mut message = GnosticMessage::default();
     message.flag(1, &schema_value["nullable"]);
     message.flag(20, &schema_value["uniqueItems"]);
     message.texts(23, &schema_value["required"]);
@@ -100,7 +100,7 @@ fn schema(schema_value: &Value) -> Message {
         message.message(30, wrap(1, schema_or_reference(&schema_value["items"])));
     }
     if schema_value["properties"].is_object() {
-        let mut properties = Message::default();
+        let mut properties = GnosticMessage::default();
         properties.named(1, &schema_value["properties"], schema_or_reference);
         message.message(31, properties);
     }
@@ -117,8 +117,8 @@ fn schema(schema_value: &Value) -> Message {
 }
 
 /// A default that is a number, a boolean or a text; the format supports no others.
-fn default(value: &Value) -> Option<Message> {
-    let mut message = Message::default();
+fn default(value: &Value) -> Option<GnosticMessage> {
+    let mut message = GnosticMessage::default();
     match value {
         Value::Number(number) => message.double(1, number.as_f64()?),
         Value::Bool(truth) => message.truth(2, *truth),

@@ -8,15 +8,15 @@ use serde_json::Value;
 use crate::podspec::annotations::{APP_ARMOR, SECCOMP_CONTAINER, SECCOMP_POD, app_armor_profile};
 use crate::podspec::fields::{Container, PodSpec};
 use crate::quantity;
-use crate::tree::{Tree, items, text};
+use crate::tree::{JsonFields, items, text};
 
 /// The annotations that belong to a pod spec.
-pub struct Annotated<'a> {
+pub struct PodAnnotations<'a> {
     pub annotations: &'a Value,
     owner_at: &'a Path,
 }
 
-impl<'a> Annotated<'a> {
+impl<'a> PodAnnotations<'a> {
     /// The annotations of `owner`, a pod or a pod template at `owner_at`.
     pub fn of(owner_at: &'a Path, owner: &'a Value) -> Self {
         Self { annotations: owner.field("metadata").field("annotations"), owner_at }
@@ -49,9 +49,9 @@ impl<'a> Annotated<'a> {
     }
 }
 
-pub fn warnings(warnings: &mut Vec<String>, at: &Path, spec: &PodSpec<'_>, annotated: &Annotated<'_>) {
+pub fn warnings(warnings: &mut Vec<String>, at: &Path, spec: &PodSpec<'_>, annotated: &PodAnnotations<'_>) {
     annotated.check(warnings, SECCOMP_POD, spec.security_context, "seccompProfile", "non-functional in v1.27+");
-    let mut ports = Ports { spec_at: at, seen: BTreeMap::new(), warnings: Vec::new() };
+    let mut ports = PodPorts { spec_at: at, seen: BTreeMap::new(), warnings: Vec::new() };
     for (list, containers) in spec.container_lists() {
         for (i, container) in items(containers).iter().enumerate() {
             let at = || at.child(list).index(i);
@@ -70,7 +70,7 @@ pub fn warnings(warnings: &mut Vec<String>, at: &Path, spec: &PodSpec<'_>, annot
             }
             duplicate_env(warnings, at, items(container.env));
             for (index, port) in items(container.ports).iter().enumerate() {
-                ports.add(Port { list, container: i, index, port });
+                ports.add(PortOfContainer { list, container: i, index, port });
             }
         }
     }
@@ -78,7 +78,7 @@ pub fn warnings(warnings: &mut Vec<String>, at: &Path, spec: &PodSpec<'_>, annot
 }
 
 /// Warns about profiles of a container in annotations.
-fn profiles(warnings: &mut Vec<String>, spec: &PodSpec<'_>, container: &Container<'_>, annotated: &Annotated<'_>) {
+fn profiles(warnings: &mut Vec<String>, spec: &PodSpec<'_>, container: &Container<'_>, annotated: &PodAnnotations<'_>) {
     if !annotated.annotations.is_object() {
         return;
     }
@@ -109,14 +109,14 @@ fn duplicate_env(warnings: &mut Vec<String>, at: impl Fn() -> Path, list: &[Valu
 }
 
 /// A port with its container.
-struct Port<'a> {
+struct PortOfContainer<'a> {
     list: &'static str,
     container: usize,
     index: usize,
     port: &'a Value,
 }
 
-impl<'a> Port<'a> {
+impl<'a> PortOfContainer<'a> {
     fn path(&self, spec_at: &Path) -> Path {
         spec_at.child(self.list).index(self.container).child("ports").index(self.index)
     }
@@ -128,14 +128,14 @@ impl<'a> Port<'a> {
 }
 
 /// Ports of all containers of a pod, which share one network.
-struct Ports<'a> {
+struct PodPorts<'a> {
     spec_at: &'a Path,
-    seen: BTreeMap<(i64, &'a str), Vec<Port<'a>>>,
+    seen: BTreeMap<(i64, &'a str), Vec<PortOfContainer<'a>>>,
     warnings: Vec<String>,
 }
 
-impl<'a> Ports<'a> {
-    fn add(&mut self, port: Port<'a>) {
+impl<'a> PodPorts<'a> {
+    fn add(&mut self, port: PortOfContainer<'a>) {
         let number = port.port.int("containerPort").unwrap_or(0);
         let protocol = port.port.text("protocol");
         let host = port.host();

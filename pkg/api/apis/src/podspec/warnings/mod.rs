@@ -15,7 +15,7 @@ pub use volumes::source_warnings;
 use super::fields::PodSpec;
 use crate::addresses::ip_warning;
 use crate::quantity;
-use crate::tree::{Tree, items};
+use crate::tree::{JsonFields, items};
 
 /// Warnings about a new pod. Updates have none, because few fields can change.
 pub fn pod_warnings(pod: &Object, old: Option<&Object>) -> Vec<String> {
@@ -87,7 +87,7 @@ const OLD_ANNOTATIONS: &[(&str, &str, &str)] = &[
 
 /// Warnings about a pod, or about a pod template at `at`.
 fn meta_and_spec(warnings: &mut Vec<String>, at: &Path, template: &Value) {
-    let annotated = containers::Annotated::of(at, template);
+    let annotated = containers::PodAnnotations::of(at, template);
     let at = at.child("spec");
     let spec = &PodSpec::of(template.field("spec"));
     labels_of_nodes(warnings, &at, spec);

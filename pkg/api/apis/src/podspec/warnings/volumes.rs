@@ -6,7 +6,7 @@ use apimachinery::field::Path;
 use serde_json::Value;
 
 use crate::claim;
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 /// Deprecated sources: the field, its name in the path, and the warning.
 const OLD_SOURCES: &[(&str, &str, &str)] = &[
@@ -48,13 +48,13 @@ pub fn source_warnings(warnings: &mut Vec<String>, at: impl Fn() -> Path, volume
 }
 
 /// A path that a source creates in a volume.
-struct File<'a> {
+struct VolumeFile<'a> {
     path: &'a str,
     /// The source within a projected volume.
-    source: Option<Source<'a>>,
+    source: Option<VolumeFileSource<'a>>,
 }
 
-impl fmt::Display for File<'_> {
+impl fmt::Display for VolumeFile<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.path)?;
         self.source.as_ref().map_or(Ok(()), |source| write!(f, " ({source})"))
@@ -63,12 +63,12 @@ impl fmt::Display for File<'_> {
 
 /// The source of files.
 #[derive(Clone, Copy)]
-struct Source<'a> {
+struct VolumeFileSource<'a> {
     kind: &'static str,
     name: Option<&'a str>,
 }
 
-impl<'a> Source<'a> {
+impl<'a> VolumeFileSource<'a> {
     const fn of(kind: &'static str) -> Self {
         Self { kind, name: None }
     }
@@ -78,7 +78,7 @@ impl<'a> Source<'a> {
     }
 }
 
-impl fmt::Display for Source<'_> {
+impl fmt::Display for VolumeFileSource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind)?;
         self.name.map_or(Ok(()), |name| write!(f, " {name:?}"))
@@ -107,15 +107,15 @@ fn overlapping_paths(warnings: &mut Vec<String>, volume: &Value) {
 }
 
 /// The type of the volume, and its files. Warns if a projected source is empty.
-fn files<'a>(warnings: &mut Vec<String>, volume: &'a Value) -> (Source<'a>, Vec<File<'a>>) {
+fn files<'a>(warnings: &mut Vec<String>, volume: &'a Value) -> (VolumeFileSource<'a>, Vec<VolumeFile<'a>>) {
     let plain = |source: &'a Value| paths(source.list("items"), None).collect();
     for (field, kind, name) in [("configMap", "ConfigMap", "name"), ("secret", "Secret", "secretName")] {
         if let source @ Value::Object(_) = volume.field(field) {
-            return (Source::named(kind, source.text(name)), plain(source));
+            return (VolumeFileSource::named(kind, source.text(name)), plain(source));
         }
     }
     if volume.has("downwardAPI") {
-        return (Source::of("DownwardAPI"), plain(volume.field("downwardAPI")));
+        return (VolumeFileSource::of("DownwardAPI"), plain(volume.field("downwardAPI")));
     }
     let mut files = Vec::new();
     for source in volume.field("projected").list("sources") {
@@ -125,24 +125,27 @@ fn files<'a>(warnings: &mut Vec<String>, volume: &'a Value) -> (Source<'a>, Vec<
         }
         projected_files(&mut files, source);
     }
-    (Source::of("Projected"), files)
+    (VolumeFileSource::of("Projected"), files)
 }
 
-fn projected_files<'a>(files: &mut Vec<File<'a>>, source: &'a Value) {
+fn projected_files<'a>(files: &mut Vec<VolumeFile<'a>>, source: &'a Value) {
     for (field, kind) in [("configMap", "ConfigMap"), ("secret", "Secret")] {
         let part = source.field(field);
-        files.extend(paths(part.list("items"), Some(Source::named(kind, part.text("name")))));
+        files.extend(paths(part.list("items"), Some(VolumeFileSource::named(kind, part.text("name")))));
     }
-    files.extend(paths(source.field("downwardAPI").list("items"), Some(Source::of("DownwardAPI"))));
+    files.extend(paths(source.field("downwardAPI").list("items"), Some(VolumeFileSource::of("DownwardAPI"))));
     let token = source.field("serviceAccountToken");
     if token.is_object() {
-        files.push(File { path: trimmed(token.text("path")), source: Some(Source::of("ServiceAccountToken")) });
+        files.push(VolumeFile {
+            path: trimmed(token.text("path")),
+            source: Some(VolumeFileSource::of("ServiceAccountToken")),
+        });
     }
     let bundle = source.field("clusterTrustBundle");
     if bundle.is_object() {
         let name = if bundle.has("name") { bundle.text("name") } else { bundle.text("signerName") };
-        let source = Some(Source::named("ClusterTrustBundle", name));
-        files.push(File { path: trimmed(bundle.text("path")), source });
+        let source = Some(VolumeFileSource::named("ClusterTrustBundle", name));
+        files.push(VolumeFile { path: trimmed(bundle.text("path")), source });
     }
     let certificate = source.field("podCertificate");
     for (field, kind) in [
@@ -152,13 +155,13 @@ fn projected_files<'a>(files: &mut Vec<File<'a>>, source: &'a Value) {
     ] {
         let path = trimmed(certificate.text(field));
         if !path.is_empty() {
-            files.push(File { path, source: Some(Source::of(kind)) });
+            files.push(VolumeFile { path, source: Some(VolumeFileSource::of(kind)) });
         }
     }
 }
 
-fn paths<'a>(items: &'a [Value], source: Option<Source<'a>>) -> impl Iterator<Item = File<'a>> {
-    items.iter().map(move |item| File { path: trimmed(item.text("path")), source })
+fn paths<'a>(items: &'a [Value], source: Option<VolumeFileSource<'a>>) -> impl Iterator<Item = VolumeFile<'a>> {
+    items.iter().map(move |item| VolumeFile { path: trimmed(item.text("path")), source })
 }
 
 fn trimmed(path: &str) -> &str {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Map, Value, json};
 
-use super::Remote;
+use super::RemoteApi;
 use super::priorities::{group_priority, is_built_in};
 
-type Remotes = [Arc<Remote>];
+type Remotes = [Arc<RemoteApi>];
 
 /// The groups of `remotes`, each with its versions, preferred first.
-fn groups(remotes: &Remotes) -> Vec<(&str, Vec<&Remote>)> {
-    let mut groups: Vec<(&str, Vec<&Remote>)> = Vec::new();
+fn groups(remotes: &Remotes) -> Vec<(&str, Vec<&RemoteApi>)> {
+    let mut groups: Vec<(&str, Vec<&RemoteApi>)> = Vec::new();
     for remote in remotes {
         match groups.iter_mut().find(|(name, _)| *name == remote.group) {
             Some((_, versions)) => versions.push(remote),
@@ -25,11 +25,11 @@ fn groups(remotes: &Remotes) -> Vec<(&str, Vec<&Remote>)> {
     groups
 }
 
-fn plain_version(remote: &Remote) -> Value {
+fn plain_version(remote: &RemoteApi) -> Value {
     json!({ "groupVersion": format!("{}/{}", remote.group, remote.version), "version": remote.version })
 }
 
-fn item_version(remote: &Remote) -> Value {
+fn item_version(remote: &RemoteApi) -> Value {
     let mut version =
         json!({ "version": remote.version, "freshness": if remote.available { "Current" } else { "Stale" } });
     if !remote.resources.is_null() {
@@ -43,7 +43,7 @@ fn merge(
     list: &mut Vec<Value>,
     remotes: &Remotes,
     name_at: &str,
-    version: fn(&Remote) -> Value,
+    version: fn(&RemoteApi) -> Value,
     new: fn(&str, Vec<Value>) -> Value,
 ) {
     for (name, versions) in groups(remotes) {
@@ -119,7 +119,7 @@ pub fn with_documents(index: &Value, remotes: &Remotes) -> Value {
 }
 
 /// The key of its document in the OpenAPI index.
-pub fn document_key(remote: &Remote) -> String {
+pub fn document_key(remote: &RemoteApi) -> String {
     format!("apis/{}/{}", remote.group, remote.version)
 }
 
@@ -165,7 +165,7 @@ pub fn resources_of(list: &Value) -> Value {
 mod tests {
     use super::*;
 
-    fn remote(group: &str, version: &str, priority: i64, available: bool) -> Arc<Remote> {
+    fn remote(group: &str, version: &str, priority: i64, available: bool) -> Arc<RemoteApi> {
         let object = json!({
             "metadata": { "name": format!("{version}.{group}") },
             "spec": {
@@ -180,7 +180,7 @@ mod tests {
                 { "name": "foos/scale", "singularName": "", "namespaced": true, "kind": "Scale", "group": "autoscaling", "version": "v1", "verbs": ["get"] },
             ],
         });
-        Arc::new(Remote { available, resources: resources_of(&list), ..Remote::of(&object).unwrap() })
+        Arc::new(RemoteApi { available, resources: resources_of(&list), ..RemoteApi::of(&object).unwrap() })
     }
 
     #[test]

@@ -17,22 +17,22 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::outbound::{Destination, Outbound, Trust};
+use crate::outbound::{HttpsDestination, OutboundClient, ServerTrust};
 
 pub use discovery::{document_key, group, resources_of, with_documents, with_groups, with_items};
-pub use openapi::Foreign;
+pub use openapi::AggregatedOpenApiSpec;
 pub use priorities::{CUSTOM_GROUP_PRIORITY, group_priority, version_priority};
 
 /// The API servers behind APIServices.
-pub struct Aggregation {
-    pub outbound: Arc<Outbound>,
-    remotes: ArcSwap<Vec<Arc<Remote>>>,
+pub struct AggregatedApis {
+    pub outbound: Arc<OutboundClient>,
+    remotes: ArcSwap<Vec<Arc<RemoteApi>>>,
     published: watch::Sender<()>,
 }
 
 /// A group version behind a Service.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Remote {
+pub struct RemoteApi {
     /// The name of the APIService: `v1.example.com`.
     pub name: String,
     pub group: String,
@@ -41,25 +41,25 @@ pub struct Remote {
     pub version_priority: i64,
     /// `{ namespace, name, port }`.
     pub service: Value,
-    pub trust: Trust,
+    pub trust: ServerTrust,
     pub available: bool,
     /// The resources in the form of aggregated discovery; null if they are unknown.
     pub resources: Value,
     /// The URL of its OpenAPI v3 document, with a hash; empty if there is none.
     pub document: String,
     /// The part of its OpenAPI v2 document about this group version.
-    pub foreign: Option<Arc<Foreign>>,
+    pub foreign: Option<Arc<AggregatedOpenApiSpec>>,
 }
 
-impl Remote {
+impl RemoteApi {
     /// Parses an APIService; `None` if it refers to this server.
     pub fn of(object: &Value) -> Option<Self> {
         let spec = object.get("spec")?;
         let service = spec.get("service").filter(|service| !service.is_null())?;
         let trust = if spec.get("insecureSkipTLSVerify").and_then(Value::as_bool) == Some(true) {
-            Trust::Anyone
+            ServerTrust::Anyone
         } else {
-            Trust::Authorities(STANDARD.decode(spec.str_at("caBundle")).unwrap_or_default())
+            ServerTrust::Authorities(STANDARD.decode(spec.str_at("caBundle")).unwrap_or_default())
         };
         Some(Self {
             name: object.name().to_owned(),
@@ -86,8 +86,8 @@ impl Remote {
         self.service.is_null()
     }
 
-    pub fn place(&self) -> Destination {
-        Destination::of_service(&self.service)
+    pub fn place(&self) -> HttpsDestination {
+        HttpsDestination::of_service(&self.service)
     }
 
     /// The path of its discovery document.
@@ -100,7 +100,7 @@ impl Remote {
 pub const USAGE_RESOURCES: [(&str, &str, bool); 2] = [("nodes", "NodeMetrics", false), ("pods", "PodMetrics", true)];
 
 /// This server's own `metrics.k8s.io`, until another server registers it.
-fn usage() -> Remote {
+fn usage() -> RemoteApi {
     let group = "metrics.k8s.io";
     let version = "v1beta1";
     let resources = USAGE_RESOURCES.map(|(name, kind, namespaced)| {
@@ -109,7 +109,7 @@ fn usage() -> Remote {
             "scope": if namespaced { "Namespaced" } else { "Cluster" }, "singularResource": "", "verbs": ["get", "list"],
         })
     });
-    Remote {
+    RemoteApi {
         name: format!("{version}.{group}"),
         group: group.to_owned(),
         version: version.to_owned(),
@@ -117,7 +117,7 @@ fn usage() -> Remote {
         group_priority: 100,
         version_priority: 100,
         service: Value::Null,
-        trust: Trust::Anyone,
+        trust: ServerTrust::Anyone,
         available: true,
         resources: resources.into(),
         document: String::new(),
@@ -125,18 +125,18 @@ fn usage() -> Remote {
     }
 }
 
-impl Aggregation {
-    pub fn new(outbound: Arc<Outbound>) -> Self {
+impl AggregatedApis {
+    pub fn new(outbound: Arc<OutboundClient>) -> Self {
         Self { outbound, remotes: ArcSwap::from_pointee(vec![Arc::new(usage())]), published: watch::Sender::default() }
     }
 
     /// All group versions that are not kinds of this server: those of other servers, and `metrics.k8s.io`.
-    pub fn remotes(&self) -> Arc<Vec<Arc<Remote>>> {
+    pub fn remotes(&self) -> Arc<Vec<Arc<RemoteApi>>> {
         self.remotes.load_full()
     }
 
     /// Replaces the list.
-    pub fn publish(&self, mut remotes: Vec<Arc<Remote>>) {
+    pub fn publish(&self, mut remotes: Vec<Arc<RemoteApi>>) {
         let own = usage();
         if !remotes.iter().any(|remote| remote.name == own.name) {
             remotes.push(Arc::new(own));
@@ -153,9 +153,9 @@ impl Aggregation {
     }
 
     /// The OpenAPI v2 documents of other servers, sorted by group priority.
-    pub fn documents(&self) -> Vec<Arc<Foreign>> {
+    pub fn documents(&self) -> Vec<Arc<AggregatedOpenApiSpec>> {
         let remotes = self.remotes();
-        let mut known: Vec<(i64, &Arc<Foreign>)> =
+        let mut known: Vec<(i64, &Arc<AggregatedOpenApiSpec>)> =
             remotes.iter().filter_map(|remote| Some((remote.group_priority, remote.foreign.as_ref()?))).collect();
         known.sort_by_key(|(priority, _)| std::cmp::Reverse(*priority));
         known.into_iter().map(|(_, document)| document.clone()).collect()

@@ -11,14 +11,14 @@ const KINDS: &str = "x-kubernetes-group-version-kind";
 
 /// The part of a server's document about its group version.
 #[derive(Debug, PartialEq)]
-pub struct Foreign {
+pub struct AggregatedOpenApiSpec {
     /// Changes with the document.
     pub tag: String,
     paths: Map<String, Value>,
     definitions: Map<String, Value>,
 }
 
-impl Foreign {
+impl AggregatedOpenApiSpec {
     /// Parses a document; `None` if it is invalid.
     pub fn read(text: &[u8], tag: String, group: &str, version: &str) -> Option<Self> {
         let mut document: Value = serde_json::from_slice(text).ok().filter(|read: &Value| read["swagger"] == "2.0")?;
@@ -181,7 +181,7 @@ mod tests {
                 "Lost": {}, "Other": {},
             },
         });
-        let read = |text: &str| Foreign::read(text.as_bytes(), "t".to_owned(), "x.io", "v1");
+        let read = |text: &str| AggregatedOpenApiSpec::read(text.as_bytes(), "t".to_owned(), "x.io", "v1");
         let foreign = read(&document.to_string()).unwrap();
         let mut all = json!({
             "paths": { "/apis/x.io/v1/taken": {}, "/api/v1/pods": get("Meta") },

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{changed, read, set};
-use crate::oidc::{Checked, Configuration};
+use crate::oidc::{AuthenticationConfiguration, ValidatedConfig};
 
 fn check(rows: &[(&str, Value, &str)]) {
     for (path, value, want) in rows {
@@ -291,14 +291,14 @@ fn a_reload_cannot_change_anonymous_access() {
     let with = |anonymous: Value| {
         let mut tree = changed(&[]);
         tree["anonymous"] = anonymous;
-        Configuration::read(tree.to_string().as_bytes()).unwrap()
+        AuthenticationConfiguration::read(tree.to_string().as_bytes()).unwrap()
     };
     let conditions = json!([{ "path": "/a" }]);
-    let wrong = Checked::new(with(json!({ "conditions": conditions })), &[]);
+    let wrong = ValidatedConfig::new(with(json!({ "conditions": conditions })), &[]);
     let want = "anonymous.conditions: Invalid value: [{\"Path\":\"/a\"}]: enabled should be set to true when conditions are \
                 defined";
     assert_eq!(wrong.map(drop).unwrap_err_or_default(), want);
-    let first = Checked::new(with(json!({ "enabled": true, "conditions": conditions })), &[]).unwrap();
+    let first = ValidatedConfig::new(with(json!({ "enabled": true, "conditions": conditions })), &[]).unwrap();
     assert_eq!(first.anonymous().unwrap().conditions[0].path, "/a");
     let again =
         |anonymous: Value| first.successor(with(anonymous), &[]).map(drop).map_err(|error| error.to_string()).err();
@@ -355,7 +355,7 @@ fn other_files_are_refused() {
             "json: cannot unmarshal array into Go struct field JWTAuthenticator.jwt.claimMappings of type v1.ClaimMappings",
         ),
     ] {
-        let found = Configuration::read(text.as_bytes()).map(drop).unwrap_err_or_default();
+        let found = AuthenticationConfiguration::read(text.as_bytes()).map(drop).unwrap_err_or_default();
         assert_eq!(found, want, "{text}");
     }
 }

@@ -7,7 +7,7 @@ mod users;
 
 use serde_json::{Value, json};
 
-use super::{Checked, Configuration};
+use super::{AuthenticationConfiguration, ValidatedConfig};
 
 /// A configuration with these paths of its first issuer changed, such as `/issuer/url`.
 fn changed(changes: &[(&str, Value)]) -> Value {
@@ -35,8 +35,8 @@ fn set(tree: &mut Value, path: &str, value: Value) {
     *at = value;
 }
 
-fn read(tree: &Value) -> Result<Checked, String> {
-    let configuration = Configuration::read(tree.to_string().as_bytes());
+fn read(tree: &Value) -> Result<ValidatedConfig, String> {
+    let configuration = AuthenticationConfiguration::read(tree.to_string().as_bytes());
     let own = ["https://kubernetes.default.svc".to_owned()];
-    configuration.and_then(|configuration| Checked::new(configuration, &own)).map_err(|error| error.to_string())
+    configuration.and_then(|configuration| ValidatedConfig::new(configuration, &own)).map_err(|error| error.to_string())
 }

@@ -13,7 +13,7 @@ use super::signing::Signer;
 use super::{changed, read, set};
 use crate::authn::TokenAuthenticator as _;
 use crate::oidc::FetchError;
-use crate::oidc::{Algorithm, Checked, Documents, Issuers, Options};
+use crate::oidc::{IssuerDocumentFetcher, IssuerOptions, OidcAuthenticator, SignatureAlgorithm, ValidatedConfig};
 
 const NOW: i64 = 1_800_000_000;
 
@@ -56,7 +56,7 @@ impl Site {
 }
 
 #[async_trait]
-impl Documents for Site {
+impl IssuerDocumentFetcher for Site {
     async fn get(&self, url: &str, _: &str) -> Result<Vec<u8>, FetchError> {
         self.asked.lock().push(url.to_owned());
         let page = self.pages.lock().get(url).cloned();
@@ -72,7 +72,7 @@ const A: &str = "https://issuer/a";
 const B: &str = "https://issuer/b";
 
 /// A configuration with these issuers.
-fn checked(issuers: &[&str]) -> Checked {
+fn checked(issuers: &[&str]) -> ValidatedConfig {
     let mut tree = changed(&[]);
     let one = tree["jwt"][0].clone();
     let with = |url: &&str| {
@@ -84,14 +84,14 @@ fn checked(issuers: &[&str]) -> Checked {
     read(&tree).unwrap()
 }
 
-fn issuers(site: &Arc<Site>, configuration: &Checked) -> Issuers {
-    let options = Options {
+fn issuers(site: &Arc<Site>, configuration: &ValidatedConfig) -> OidcAuthenticator {
+    let options = IssuerOptions {
         audiences: vec!["api".to_owned()],
-        algorithms: Algorithm::ALL.to_vec(),
+        algorithms: SignatureAlgorithm::ALL.to_vec(),
         documents: site.clone(),
         clock: Arc::new(Fixed),
     };
-    Issuers::new(options, configuration)
+    OidcAuthenticator::new(options, configuration)
 }
 
 fn claims(issuer: &str) -> Value {
@@ -99,7 +99,7 @@ fn claims(issuer: &str) -> Value {
 }
 
 /// The user's name, `-` for none, or the error.
-fn told(issuers: &Issuers, token: &str) -> String {
+fn told(issuers: &OidcAuthenticator, token: &str) -> String {
     match issuers.authenticate_token(token, &[]) {
         Ok(Some(verified)) => {
             assert_eq!(verified.audiences, ["api"]);
@@ -121,7 +121,7 @@ async fn all_signature_algorithms_work() {
     issuers.reach().await.unwrap();
     let none = json!({});
     let good = claims(A);
-    for algorithm in Algorithm::ALL.map(Algorithm::name) {
+    for algorithm in SignatureAlgorithm::ALL.map(SignatureAlgorithm::name) {
         let signer = match algorithm {
             "ES256" => &p256,
             "ES384" => &p384,

@@ -4,9 +4,9 @@ use apimachinery::UserInfo;
 use serde_json::{Value, json};
 
 use super::{changed, read};
-use crate::oidc::mapping::Mapping;
+use crate::oidc::mapping::ClaimMapper;
 
-fn mapping(changes: &[(&str, Value)]) -> Mapping {
+fn mapping(changes: &[(&str, Value)]) -> ClaimMapper {
     read(&changed(changes)).unwrap().mappings.remove(0)
 }
 
@@ -18,7 +18,7 @@ fn told(user: Result<UserInfo, String>) -> String {
     }
 }
 
-fn check(mapping: &Mapping, rows: &[(Value, &str)]) {
+fn check(mapping: &ClaimMapper, rows: &[(Value, &str)]) {
     for (claims, want) in rows {
         let found = told(mapping.user(claims.as_object().unwrap()).map_err(|why| why.to_string()));
         assert_eq!(found, *want, "{claims}");

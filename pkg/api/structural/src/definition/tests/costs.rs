@@ -5,13 +5,13 @@ use cel::kubernetes;
 use serde_json::{Value, json};
 
 use super::schemas::{errors_of, with};
-use crate::table::Table;
+use crate::table::SchemaTable;
 use crate::types::declare;
 
 /// The maximum cost of a rule for data of this schema.
 pub fn cost(schema: &Value, rule: &str) -> u64 {
     let mut environment = kubernetes::schema();
-    let (table, id) = Table::of(schema);
+    let (table, id) = SchemaTable::of(schema);
     let declared = declare(&mut environment, "self", &table, id).expect("data with a type");
     environment.set_shape(declared.shape);
     environment.set("self", declared.of.clone());

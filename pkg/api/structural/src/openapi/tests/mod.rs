@@ -1,9 +1,9 @@
 //! Compares the documents of two kinds with those of upstream's server.
 
-use apimachinery::tree::Tree;
+use apimachinery::tree::JsonFields;
 use serde_json::{Map, Value};
 
-use super::{Shared, v2, v3};
+use super::{SharedOpenApiParts, v2, v3};
 
 /// Definitions, and upstream's documents for them. Descriptions of parameters and of standard fields are omitted.
 const GADGETS: &str = include_str!("gadgets.json");
@@ -55,7 +55,7 @@ fn assert_same(got: &Value, want: &Value) {
 #[test]
 fn documents_say_what_those_of_upstream_say() {
     let gadgets = read(GADGETS);
-    let shared = Shared::new(&read(APPS));
+    let shared = SharedOpenApiParts::new(&read(APPS));
     let specs: Vec<&Value> = gadgets.list("specs").iter().collect();
     for version in ["v1", "v1beta1"] {
         let document = v3(&shared, &specs, version);
@@ -74,7 +74,7 @@ fn documents_say_what_those_of_upstream_say() {
 #[test]
 fn what_v2_cannot_say_is_left_out() {
     let gadgets = read(GADGETS);
-    let shared = Shared::new(&read(APPS));
+    let shared = SharedOpenApiParts::new(&read(APPS));
     let specs: Vec<&Value> = gadgets.list("specs").iter().collect();
     let added = v2(&shared, &specs);
     let want = gadgets.field("v2");

@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 use super::schema::Things;
 use crate::gvk::GroupVersionKind;
 use crate::managed::{
-    Applied, Entry, FieldSet, Filter, Managers, Operation, Ordered, Path, PathElement, Updater, Writer, apply,
-    track_update,
+    AppliedConfiguration, ElementPath, FieldManagers, FieldSet, ManagedFieldsUpdater, ManagerEntry, ManagerOperation,
+    OrderedTree, OwnershipFilter, PathElement, WritingManager, apply, track_update,
 };
 use crate::meta::ObjectExt as _;
 
@@ -76,13 +76,17 @@ fn config() -> impl Strategy<Value = Value> {
     })
 }
 
-const THINGS: Things = Things { filter: Filter::NONE };
+const THINGS: Things = Things { filter: OwnershipFilter::NONE };
 
 fn applied(live: Option<&Value>, manager: &str, config: &Value, now: &str) -> Value {
     let kind = GroupVersionKind::new("", "v1", "Thing");
-    let writer = Writer { manager, api_version: "v1", subresource: "", now };
-    let mut object =
-        apply(Updater::new(&THINGS), live, Applied { config, kind: &kind, writer, force: true }).expect("forced");
+    let writer = WritingManager { manager, api_version: "v1", subresource: "", now };
+    let mut object = apply(
+        ManagedFieldsUpdater::new(&THINGS),
+        live,
+        AppliedConfiguration { config, kind: &kind, writer, force: true },
+    )
+    .expect("forced");
     super::table::drop_nulls(&mut object);
     object
 }
@@ -90,8 +94,8 @@ fn applied(live: Option<&Value>, manager: &str, config: &Value, now: &str) -> Va
 const FIRST: &str = "2026-01-01T00:00:01Z";
 const SECOND: &str = "2026-01-01T00:00:02Z";
 
-fn managers(object: &Value) -> Managers {
-    Managers::decode(object.at("metadata/managedFields")).expect("a list")
+fn managers(object: &Value) -> FieldManagers {
+    FieldManagers::decode(object.at("metadata/managedFields")).expect("a list")
 }
 
 fn owned_by(object: &Value, manager: &str) -> FieldSet {
@@ -149,7 +153,7 @@ fn element() -> impl Strategy<Value = PathElement> {
 
 fn set() -> impl Strategy<Value = FieldSet> {
     prop::collection::vec(prop::collection::vec(element(), 1..4), 0..12)
-        .prop_map(|paths| FieldSet::of(paths.into_iter().map(Path)))
+        .prop_map(|paths| FieldSet::of(paths.into_iter().map(ElementPath)))
 }
 
 /// Any tree, whose names are mostly known to the schema.
@@ -212,7 +216,7 @@ proptest! {
 
     #[test]
     fn appliers_of_different_fields_commute(first in config(), second in config()) {
-        let fields = |config: &Value| Updater::new(&THINGS).fields_of(config, "v1").expect("a version");
+        let fields = |config: &Value| ManagedFieldsUpdater::new(&THINGS).fields_of(config, "v1").expect("a version");
         let left = applied(Some(&applied(None, "a", &first, FIRST)), "b", &second, FIRST);
         let right = applied(Some(&applied(None, "b", &second, FIRST)), "a", &first, FIRST);
         let apart = fields(&first).leaves().intersection(&fields(&second)).is_empty()
@@ -229,7 +233,7 @@ proptest! {
     fn every_applied_leaf_has_an_owner_and_a_changed_one_only_the_last(first in config(), second in config()) {
         let before = applied(None, "a", &first, FIRST);
         let live = applied(Some(&before), "b", &second, SECOND);
-        let updater = Updater::new(&THINGS);
+        let updater = ManagedFieldsUpdater::new(&THINGS);
         let all = updater.fields_of(&live, "v1").expect("a version").leaves();
         let (a, b) = (owned_by(&live, "a"), owned_by(&live, "b"));
         prop_assert!(all.difference(&a.clone().union(b.clone())).is_empty());
@@ -242,7 +246,7 @@ proptest! {
 
     #[test]
     fn what_an_applier_owns_is_what_it_applied(first in config(), second in config()) {
-        let updater = Updater::new(&THINGS);
+        let updater = ManagedFieldsUpdater::new(&THINGS);
         let live = applied(Some(&applied(None, "a", &first, FIRST)), "b", &second, FIRST);
         let part = updater.extract(&live, "v1", &owned_by(&live, "b")).expect("a version");
         let again = applied(Some(&live), "b", &part, SECOND);
@@ -266,28 +270,28 @@ proptest! {
     #[test]
     fn an_update_owns_exactly_what_it_changes(first in config(), second in config()) {
         let old = applied(None, "a", &first, FIRST);
-        let writer = Writer { manager: "u", api_version: "v1", subresource: "", now: SECOND };
+        let writer = WritingManager { manager: "u", api_version: "v1", subresource: "", now: SECOND };
         let mut new = second;
-        let list = track_update(Updater::new(&THINGS), &old, &new, writer);
+        let list = track_update(ManagedFieldsUpdater::new(&THINGS), &old, &new, writer);
         new.metadata_mut().extend(list.map(|list| ("managedFields".to_owned(), list)));
         let (a, u) = (owned_by(&new, "a"), owned_by(&new, "u"));
         prop_assert!(a.intersection(&u).is_empty());
-        let all = Updater::new(&THINGS).fields_of(&without_empty(new.clone()), "v1").expect("a version");
+        let all = ManagedFieldsUpdater::new(&THINGS).fields_of(&without_empty(new.clone()), "v1").expect("a version");
         prop_assert!(all.leaves().difference(&a.union(u)).is_empty());
-        let again = track_update(Updater::new(&THINGS), &new, &new, writer);
+        let again = track_update(ManagedFieldsUpdater::new(&THINGS), &new, &new, writer);
         prop_assert_eq!(again.as_ref(), new.at("metadata/managedFields"));
     }
 
     #[test]
     fn a_creator_owns_what_an_update_of_nothing_would_add_or_change(new in prop_oneof![config(), tree()]) {
-        let updater = Updater::new(&THINGS);
+        let updater = ManagedFieldsUpdater::new(&THINGS);
         let found = updater.compare(&json!({}), &new, "v1").expect("a version");
         prop_assert_eq!(updater.claims(&new, "v1"), Some(found.added.union(found.modified)));
     }
 
     #[test]
     fn lists_have_one_text(set in set(), other in set(), manager in ".{0,3}", time in prop::option::of(Just(FIRST))) {
-        let entry = |fields, operation| Entry {
+        let entry = |fields, operation| ManagerEntry {
             manager: manager.clone(),
             operation,
             api_version: "v1".to_owned(),
@@ -295,18 +299,18 @@ proptest! {
             time: time.map(str::to_owned),
             fields,
         };
-        let managers = Managers(vec![entry(set, Operation::Update), entry(other, Operation::Apply)]);
+        let managers = FieldManagers(vec![entry(set, ManagerOperation::Update), entry(other, ManagerOperation::Apply)]);
         let list = managers.clone().encode().expect("a list");
-        prop_assert_eq!(managers.to_json(), serde_json::to_string(&Ordered(&list)).ok());
+        prop_assert_eq!(managers.to_json(), serde_json::to_string(&OrderedTree(&list)).ok());
     }
 
     #[test]
     fn any_trees_can_be_walked(live in tree(), config in tree()) {
-        let writer = Writer { manager: "u", api_version: "v1", subresource: "", now: FIRST };
-        let updater = Updater::new(&THINGS);
+        let writer = WritingManager { manager: "u", api_version: "v1", subresource: "", now: FIRST };
+        let updater = ManagedFieldsUpdater::new(&THINGS);
         let list = track_update(updater, &live, &config, writer);
         if live.at("metadata/managedFields").is_none() {
-            prop_assert!(Managers::decode(list.as_ref()).is_ok());
+            prop_assert!(FieldManagers::decode(list.as_ref()).is_ok());
         }
         let mut config = config;
         if let Value::Object(map) = &mut config {
@@ -315,7 +319,7 @@ proptest! {
         }
         let kind = GroupVersionKind::new("", "v1", "Thing");
         // It does not matter here whether it can be applied.
-        let outcome = apply(updater, Some(&live), Applied { config: &config, kind: &kind, writer, force: true });
+        let outcome = apply(updater, Some(&live), AppliedConfiguration { config: &config, kind: &kind, writer, force: true });
         let fields = updater.fields_of(outcome.as_ref().unwrap_or(&live), "v1").expect("a version");
         let _ = updater.extract(&live, "v1", &fields);
     }
@@ -325,7 +329,7 @@ proptest! {
         prop_assert_eq!(FieldSet::from_value(&set.to_value()), Ok(set.clone()));
         prop_assert_eq!(FieldSet::from_json(&set.to_json()), Ok(set.clone()));
         let entry = serde_json::json!({ "fieldsV1": set.to_value() });
-        let text = serde_json::to_string(&Ordered(&entry)).expect("a tree has a text");
+        let text = serde_json::to_string(&OrderedTree(&entry)).expect("a tree has a text");
         prop_assert_eq!(text, format!("{{\"fieldsV1\":{}}}", set.to_json()));
         prop_assert_eq!(FieldSet::of(set.paths()), set);
     }

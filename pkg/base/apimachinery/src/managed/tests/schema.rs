@@ -2,9 +2,10 @@
 
 use serde_json::Value;
 
-use crate::managed::{Filter, Versions};
+use crate::managed::{OwnershipFilter, VersionConverter};
 use crate::patch::{
-    Element, ListType, MapType, MergeField, MergeSchema, MergeStrategy, Present, ScalarKind, TypeId, ValueType,
+    ElementType, ListType, MapType, MergeField, MergeSchema, MergeStrategy, ScalarKind, TypeId, UnsetFieldForm,
+    ValueType,
 };
 
 pub const ROOT: TypeId = TypeId(0);
@@ -60,8 +61,8 @@ impl MergeSchema for Types {
         "v1.Thing"
     }
 
-    fn element(&self, of: TypeId) -> Element<'_> {
-        if of == REFERENCE { Element::AtomicStruct } else { Element::Struct }
+    fn element(&self, of: TypeId) -> ElementType<'_> {
+        if of == REFERENCE { ElementType::AtomicStruct } else { ElementType::Struct }
     }
 
     fn default_value(&self, of: TypeId, field: &str) -> Option<Value> {
@@ -77,10 +78,14 @@ impl MergeSchema for Types {
         }
     }
 
-    fn always_present(&self, of: TypeId) -> &[(&str, Present)] {
+    fn always_present(&self, of: TypeId) -> &[(&str, UnsetFieldForm)] {
         match of {
-            ROOT => &[("metadata", Present::Empty), ("spec", Present::Empty), ("status", Present::Empty)],
-            ITEM => &[("held", Present::Empty), ("nullable", Present::Null)],
+            ROOT => &[
+                ("metadata", UnsetFieldForm::Empty),
+                ("spec", UnsetFieldForm::Empty),
+                ("status", UnsetFieldForm::Empty),
+            ],
+            ITEM => &[("held", UnsetFieldForm::Empty), ("nullable", UnsetFieldForm::Null)],
             _ => &[],
         }
     }
@@ -88,10 +93,10 @@ impl MergeSchema for Types {
 
 /// Versions `v1` and `v2`, which calls `spec.value` `spec.other`; `untyped/v1` has no schema.
 pub struct Things {
-    pub filter: Filter,
+    pub filter: OwnershipFilter,
 }
 
-impl Versions for Things {
+impl VersionConverter for Things {
     fn schema(&self) -> &dyn MergeSchema {
         &Types
     }
@@ -116,7 +121,7 @@ impl Versions for Things {
         object
     }
 
-    fn filter(&self) -> Filter {
+    fn filter(&self) -> OwnershipFilter {
         self.filter
     }
 }

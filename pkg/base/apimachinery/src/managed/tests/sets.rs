@@ -1,10 +1,10 @@
 //! Sets of fields, and their text forms.
 
-use crate::managed::{FieldSet, Ordered, Path, PathElement, Spot};
+use crate::managed::{ElementPath, FieldSet, FieldSetNode, OrderedTree, PathElement};
 use serde_json::json;
 
-fn path(text: &str) -> Path {
-    Path(text.split_whitespace().filter_map(|element| PathElement::parse(element).unwrap()).collect())
+fn path(text: &str) -> ElementPath {
+    ElementPath(text.split_whitespace().filter_map(|element| PathElement::parse(element).unwrap()).collect())
 }
 
 fn set(paths: &[&str]) -> FieldSet {
@@ -45,7 +45,7 @@ fn objects_are_written_with_elements_in_their_own_order() {
     let object = json!({ "metadata": { "managedFields": [{ "fieldsV1": {
         "f:ports": { key(443): {}, key(80): { ".": {}, "f:b": {}, "f:a": {} }, ".": {} }, "f:args": { "v:10": {}, "v:9": {} },
     } }] } });
-    let text = serde_json::to_string(&Ordered(&object)).unwrap();
+    let text = serde_json::to_string(&OrderedTree(&object)).unwrap();
     let want = r#"{"metadata":{"managedFields":[{"fieldsV1":{"f:args":{"v:9":{},"v:10":{}},"f:ports":{".":{},"k:{\"port\":80}":{".":{},"f:a":{},"f:b":{}},"k:{\"port\":443}":{}}}}]}}"#;
     assert_eq!(text, want);
     assert_eq!(serde_json::from_str::<serde_json::Value>(&text).unwrap(), object);
@@ -108,9 +108,9 @@ fn membership() {
 fn adding_out_of_order_keeps_order() {
     let mut a = FieldSet::default();
     for name in ["c", "a", "b", "a"] {
-        a.add(PathElement::field(name), Spot::MEMBER);
+        a.add(PathElement::field(name), FieldSetNode::MEMBER);
     }
-    a.add(PathElement::field("z"), Spot::default());
+    a.add(PathElement::field("z"), FieldSetNode::default());
     assert_eq!(a, set(&["f:a", "f:b", "f:c"]));
 }
 

@@ -11,7 +11,10 @@ use super::TABLES;
 use super::schema::Things;
 use crate::decode::decode_yaml_documents;
 use crate::gvk::GroupVersionKind;
-use crate::managed::{Applied, Filter, Managers, Updater, Writer, apply, track_create, track_update};
+use crate::managed::{
+    AppliedConfiguration, FieldManagers, ManagedFieldsUpdater, OwnershipFilter, WritingManager, apply, track_create,
+    track_update,
+};
 use crate::meta::ObjectExt as _;
 use crate::patch::merge_patch;
 use crate::status::{ApiError, ApiResult};
@@ -76,15 +79,15 @@ impl Step<'_> {
     fn run(&self, live: Option<&Value>) -> ApiResult<Value> {
         let subresource = self.step.str_at("subresource");
         let filter = match subresource {
-            "status" => Filter::Without(&[&["spec"], &["metadata", "labels"]]),
-            "part" => Filter::Only(&[&["spec", "list", "*", "value"]]),
-            _ => Filter::Without(&[&["status"]]),
+            "status" => OwnershipFilter::Without(&[&["spec"], &["metadata", "labels"]]),
+            "part" => OwnershipFilter::Only(&[&["spec", "list", "*", "value"]]),
+            _ => OwnershipFilter::Without(&[&["status"]]),
         };
         let api_version = self.step.get("version").and_then(Value::as_str).unwrap_or("v1");
         let things = Things { filter };
-        let updater = Updater::new(&things);
+        let updater = ManagedFieldsUpdater::new(&things);
         let now = format!("2026-01-01T00:00:{:02}Z", self.at + 1);
-        let writer = |manager| Writer { manager, api_version, subresource, now: &now };
+        let writer = |manager| WritingManager { manager, api_version, subresource, now: &now };
         let with = self.step.get("with").cloned().unwrap_or_else(|| json!({}));
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let kind = GroupVersionKind::new(group, version, "Thing");
@@ -98,7 +101,7 @@ impl Step<'_> {
         };
         let current =
             |live: Option<&Value>| {
-                use crate::managed::Versions as _;
+                use crate::managed::VersionConverter as _;
                 live.map(|live| {
                     if live.api_version() == api_version { live.clone() } else { things.convert(live, api_version) }
                 })
@@ -106,7 +109,7 @@ impl Step<'_> {
         let mut object = if let Some(manager) = self.step.get("apply").and_then(Value::as_str) {
             let config = identified(with);
             let force = self.step.get("force") == Some(&json!(true));
-            let applied = Applied { config: &config, kind: &kind, writer: writer(manager), force };
+            let applied = AppliedConfiguration { config: &config, kind: &kind, writer: writer(manager), force };
             apply(updater, current(live).as_ref(), applied)?
         } else if let Some(manager) = self.step.get("create").and_then(Value::as_str) {
             let object = identified(with);
@@ -166,7 +169,7 @@ fn plain(object: &Value) -> Value {
     object
 }
 
-fn named(entry: &crate::managed::Entry) -> String {
+fn named(entry: &crate::managed::ManagerEntry) -> String {
     let mut name = format!("{} {}", entry.manager, entry.operation.as_str());
     if !entry.subresource.is_empty() {
         name += &format!(" {}", entry.subresource);
@@ -178,7 +181,7 @@ fn named(entry: &crate::managed::Entry) -> String {
 }
 
 fn owners(object: &Value) -> Value {
-    let managers = Managers::decode(object.at("metadata/managedFields")).unwrap_or_default();
+    let managers = FieldManagers::decode(object.at("metadata/managedFields")).unwrap_or_default();
     let lists = managers.0.iter().map(|entry| {
         let paths: Vec<String> = entry.fields.paths().iter().map(ToString::to_string).collect();
         (named(entry), json!(paths))
@@ -188,7 +191,7 @@ fn owners(object: &Value) -> Value {
 
 /// The step in which each manager last changed a value.
 fn times(object: &Value) -> Value {
-    let managers = Managers::decode(object.at("metadata/managedFields")).unwrap_or_default();
+    let managers = FieldManagers::decode(object.at("metadata/managedFields")).unwrap_or_default();
     let seconds = managers.0.iter().filter_map(|entry| {
         let second = entry.time.as_deref()?[17..19].parse::<u32>();
         Some((named(entry), json!(second.unwrap_or_default())))

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use client::Change;
+use client::ObjectChange;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use http::{Request, Response};
@@ -98,7 +98,7 @@ pub fn gone() -> Value {
 }
 
 /// `+a@1` is an addition, `~a@2` an update, `-a@3` a deletion with its last revision.
-pub fn describe(change: &Change<ConfigMap>) -> String {
+pub fn describe(change: &ObjectChange<ConfigMap>) -> String {
     let revision =
         |o: &Option<Arc<ConfigMap>>| o.as_ref().and_then(|o| o.metadata.resource_version.clone()).unwrap_or_default();
     let name = &change.key.name;

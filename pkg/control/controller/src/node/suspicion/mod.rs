@@ -6,43 +6,43 @@ mod plan;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use client::{Cached as _, Change, EventType, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
-use failover::suspicion::{Verdict, is_server, report, reported_by};
+use failover::suspicion::{NodeVerdict, is_server, report, reported_by};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use self::plan::{History, Standing};
+use self::plan::{SuspicionHistory, SuspicionTaint};
 use super::lifecycle::{LEASES, is_renewal, write_taints};
-use crate::skeleton::{Context, Error, SyncResult, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 pub const NAME: &str = "node-suspicion-controller";
 const WORKERS: usize = 4;
 const SERVER: &str = "server";
 
-struct Controller {
+struct NodeSuspicionController {
     queue: WorkQueue<ObjectKey>,
     nodes: Store<Node>,
     by_role: Index<Node>,
-    histories: Mutex<HashMap<CompactString, History>>,
-    context: Context,
+    histories: Mutex<HashMap<CompactString, SuspicionHistory>>,
+    context: ControllerContext,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
-    let nodes = context.informers.get::<Node>(Scope::all());
-    let leases = context.informers.get::<Lease>(Scope::namespace(LEASES));
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
+    let nodes = context.informers.get::<Node>(WatchScope::all());
+    let leases = context.informers.get::<Lease>(WatchScope::namespace(LEASES));
     nodes.synced().await;
     leases.synced().await;
-    let controller = Arc::new(Controller {
+    let controller = Arc::new(NodeSuspicionController {
         queue: WorkQueue::new(NAME),
         nodes: nodes.store(),
         by_role: nodes.store().index("role", |node| is_server(node).then(|| SERVER.into()).into_iter().collect()),
         histories: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&nodes, &controller, |c, change| c.on_node(change));
     tasks.feed_with(&leases, &controller, |c, change| c.on_lease(change));
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key: ObjectKey| async move {
@@ -51,8 +51,8 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Controller {
-    fn on_node(&self, change: &Change<Node>) {
+impl NodeSuspicionController {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         self.queue.add(change.key.clone());
         let old = change.old.as_deref().filter(|node| is_server(node));
         let new = change.new.as_deref().filter(|node| is_server(node));
@@ -67,7 +67,7 @@ impl Controller {
         }
     }
 
-    fn on_lease(&self, change: &Change<Lease>) {
+    fn on_lease(&self, change: &ObjectChange<Lease>) {
         let name = change.key.name.as_str();
         // A Lease that is seen for the first time may be of any age.
         if change.old.is_some()
@@ -83,31 +83,31 @@ impl Controller {
             self.histories.lock().remove(name);
             return Ok(None);
         };
-        let verdict = Verdict::on(name, &self.by_role.get(SERVER));
+        let verdict = NodeVerdict::on(name, &self.by_role.get(SERVER));
         let (wanted, again) =
             self.histories.lock().entry(name.into()).or_default().next(&node, verdict, Instant::now());
-        if wanted != Standing::of(&node) {
+        if wanted != SuspicionTaint::of(&node) {
             write_taints(&self.context.client, &node, &wanted.taints(&node, self.context.now())).await?;
             self.tell(&node, wanted);
         }
         Ok(again)
     }
 
-    fn tell(&self, node: &Node, standing: Standing) {
+    fn tell(&self, node: &Node, standing: SuspicionTaint) {
         let name = node.name();
         let reference = client::recorder::reference(node);
         match standing {
-            Standing::Suspected => {
+            SuspicionTaint::Suspected => {
                 tracing::warn!(node = name, "node is suspected: most servers get no answer to their pings");
                 let text = format!("Most servers get no answer from node {name}");
                 self.context.recorder.event(&reference, EventType::Warning, "NodeSuspected", &text);
             }
-            Standing::Returned => {
+            SuspicionTaint::Returned => {
                 tracing::info!(node = name, "node is no longer suspected");
                 let text = format!("Node {name} answers again; new pods prefer other nodes for a while");
                 self.context.recorder.event(&reference, EventType::Normal, "NodeReturned", &text);
             }
-            Standing::Clear => {}
+            SuspicionTaint::Clear => {}
         }
     }
 }

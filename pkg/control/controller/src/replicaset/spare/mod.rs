@@ -8,7 +8,7 @@ pub(super) mod plan;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use client::{Change, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::choice;
 use failover::spare::refusal_of_template;
 use failover::suspicion::{is_lost, is_mass_failure, report};
@@ -17,12 +17,12 @@ use k8s_openapi::api::core::v1::{Namespace, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 
-use self::plan::Stranded;
+use self::plan::StrandedPods;
 use super::kind::ReplicaKind;
 use crate::node::lifecycle::pods_by_node;
 use crate::owner;
 use crate::pod::SlimPod;
-use crate::skeleton::{Context, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks};
 
 const LOST: &str = "lost";
 
@@ -41,7 +41,7 @@ impl Default for SparePods {
 }
 
 /// What decides about the spares of ReplicaSets.
-pub(super) struct Spares {
+pub(super) struct SparePodPolicy {
     settings: SparePods,
     queue: WorkQueue<ObjectKey>,
     nodes: Store<Node>,
@@ -54,18 +54,18 @@ pub(super) struct Spares {
     held_back: Mutex<HashSet<ObjectKey>>,
 }
 
-impl Spares {
+impl SparePodPolicy {
     /// Adds a set to `queue` whenever something other than itself or its pods changes the decision.
     pub async fn follow(
         settings: SparePods,
-        context: &Context,
+        context: &ControllerContext,
         queue: &WorkQueue<ObjectKey>,
-        tasks: &mut Tasks,
+        tasks: &mut ControllerTasks,
     ) -> Arc<Self> {
         let informers = &context.informers;
-        let nodes = informers.get::<Node>(Scope::all());
-        let deployments = informers.get::<Deployment>(Scope::all());
-        let namespaces = informers.get::<Namespace>(Scope::all());
+        let nodes = informers.get::<Node>(WatchScope::all());
+        let deployments = informers.get::<Deployment>(WatchScope::all());
+        let namespaces = informers.get::<Namespace>(WatchScope::all());
         nodes.synced().await;
         deployments.synced().await;
         namespaces.synced().await;
@@ -76,8 +76,8 @@ impl Spares {
             nodes_by_state: nodes
                 .store()
                 .index("lost", |node| is_lost(node).then(|| LOST.into()).into_iter().collect()),
-            pods_by_node: pods_by_node(&informers.get::<SlimPod>(Scope::all()).store()),
-            sets: informers.get::<ReplicaSet>(Scope::all()).store(),
+            pods_by_node: pods_by_node(&informers.get::<SlimPod>(WatchScope::all()).store()),
+            sets: informers.get::<ReplicaSet>(WatchScope::all()).store(),
             deployments_by_uid: owner::by_uid(&deployments.store()),
             namespaces: namespaces.store(),
             held_back: Mutex::default(),
@@ -88,7 +88,7 @@ impl Spares {
         spares
     }
 
-    fn on_node(&self, change: &Change<Node>) {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         let old = change.old.as_deref();
         let new = change.new.as_deref();
         if old.is_some_and(is_lost) != new.is_some_and(is_lost) {
@@ -105,7 +105,7 @@ impl Spares {
     }
 
     /// A Deployment or a namespace may have come to accept spares, or to refuse them.
-    fn on_wish<T: k8s_openapi::Metadata<Ty = ObjectMeta>>(&self, change: &Change<T>, namespace: &str) {
+    fn on_wish<T: k8s_openapi::Metadata<Ty = ObjectMeta>>(&self, change: &ObjectChange<T>, namespace: &str) {
         let wish = |object: &Arc<T>| {
             let metadata = object.metadata();
             (metadata.generation, metadata.annotations.as_ref().and_then(|all| all.get(choice::ANNOTATION)).cloned())
@@ -120,15 +120,15 @@ impl Spares {
     }
 
     /// The pods of the set that are on a lost node and may have a spare.
-    pub fn stranded(&self, set: &impl ReplicaKind, pods: &[Arc<SlimPod>]) -> Stranded {
+    pub fn stranded(&self, set: &impl ReplicaKind, pods: &[Arc<SlimPod>]) -> StrandedPods {
         if !self.has_lost_nodes() || !self.accepts(set) {
-            return Stranded::default();
+            return StrandedPods::default();
         }
         let is_stranded = |pod: &&Arc<SlimPod>| {
             pod.annotation(choice::ANNOTATION).is_none_or(|choice| choice == "spare")
                 && self.nodes.get("", &pod.node_name).is_some_and(|node| is_lost(&node))
         };
-        Stranded::of(pods.iter().filter(is_stranded))
+        StrandedPods::of(pods.iter().filter(is_stranded))
     }
 
     fn accepts(&self, set: &impl ReplicaKind) -> bool {

@@ -13,9 +13,9 @@ const SPARES_MAX: usize = 3;
 
 /// The pods that may be dead and may have a spare.
 #[derive(Default)]
-pub struct Stranded(HashSet<CompactString>);
+pub struct StrandedPods(HashSet<CompactString>);
 
-impl Stranded {
+impl StrandedPods {
     pub fn of<'a>(pods: impl IntoIterator<Item = &'a Arc<SlimPod>>) -> Self {
         Self(pods.into_iter().map(|pod| pod.name.clone()).collect())
     }
@@ -27,7 +27,7 @@ impl Stranded {
 
 /// The active pods of a set, by what happens to them. Spares that are still starting are in no list.
 #[derive(Default)]
-pub struct Plan {
+pub struct SparePodPlan {
     /// They count as replicas.
     pub replicas: Vec<Arc<SlimPod>>,
     /// Originals whose spare is available, and spares that are no longer needed.
@@ -36,8 +36,8 @@ pub struct Plan {
     pub uncovered: Vec<Arc<SlimPod>>,
 }
 
-impl Plan {
-    pub fn of(pods: &[Arc<SlimPod>], stranded: &Stranded, is_available: impl Fn(&SlimPod) -> bool) -> Self {
+impl SparePodPlan {
+    pub fn of(pods: &[Arc<SlimPod>], stranded: &StrandedPods, is_available: impl Fn(&SlimPod) -> bool) -> Self {
         let active = || pods.iter().filter(|pod| pod.is_active());
         let by_name: HashMap<&str, &SlimPod> = active().map(|pod| (pod.name.as_str(), &**pod)).collect();
         let named_by = |pod: &SlimPod| by_name.get(pod.annotation(SPARE_FOR)?).copied();
@@ -61,7 +61,7 @@ impl Plan {
         &mut self,
         original: Arc<SlimPod>,
         mut spares: Vec<Arc<SlimPod>>,
-        stranded: &Stranded,
+        stranded: &StrandedPods,
         is_available: impl Fn(&SlimPod) -> bool,
     ) {
         let best = spares.first().filter(|spare| !stranded.has(spare));
@@ -131,8 +131,8 @@ mod tests {
             ("a for=b, b for=a, c for=c", ["a b c", "", ""]),
         ] {
             let all: Vec<_> = pods.split(", ").map(pod).collect();
-            let stranded = Stranded::of(all.iter().filter(|pod| pod.node_name == "lost"));
-            let Plan { replicas, obsolete, uncovered } = Plan::of(&all, &stranded, SlimPod::is_ready);
+            let stranded = StrandedPods::of(all.iter().filter(|pod| pod.node_name == "lost"));
+            let SparePodPlan { replicas, obsolete, uncovered } = SparePodPlan::of(&all, &stranded, SlimPod::is_ready);
             let names = |pods: Vec<Arc<SlimPod>>| pods.iter().map(|pod| &*pod.name).collect::<Vec<_>>().join(" ");
             assert_eq!([replicas, obsolete, uncovered].map(names), wanted, "{pods}");
         }

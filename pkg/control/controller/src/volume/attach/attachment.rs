@@ -7,16 +7,16 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Attachment {
-    metadata: Metadata,
-    spec: Spec,
-    status: Status,
+    metadata: AttachmentMetadata,
+    spec: AttachmentSpec,
+    status: AttachmentStatus,
 }
 
 client::cached!(Attachment, "storage.k8s.io", "v1", "volumeattachments", at metadata);
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Metadata {
+struct AttachmentMetadata {
     namespace: CompactString,
     name: CompactString,
     uid: CompactString,
@@ -26,14 +26,14 @@ struct Metadata {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Spec {
+struct AttachmentSpec {
     node_name: CompactString,
-    source: Source,
+    source: AttachmentSource,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "WireSource")]
-struct Source(CompactString);
+struct AttachmentSource(CompactString);
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -45,10 +45,10 @@ struct WireSource {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct InlineSpec {
-    csi: Option<volume_binding::Csi>,
+    csi: Option<volume_binding::CsiSource>,
 }
 
-impl From<WireSource> for Source {
+impl From<WireSource> for AttachmentSource {
     fn from(source: WireSource) -> Self {
         let inline = source.inline_volume_spec.csi.map(|csi| csi::in_use(&csi.driver, &csi.volume_handle).into());
         Self(inline.unwrap_or(source.persistent_volume_name))
@@ -57,15 +57,15 @@ impl From<WireSource> for Source {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Status {
+struct AttachmentStatus {
     attached: bool,
-    attach_error: Option<Fault>,
+    attach_error: Option<AttachError>,
 }
 
 /// An attacher's error. Each attempt has its own time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct Fault {
+pub struct AttachError {
     time: Option<CompactString>,
     pub message: CompactString,
 }
@@ -96,7 +96,7 @@ impl Attachment {
         self.status.attached
     }
 
-    pub fn fault(&self) -> Option<&Fault> {
+    pub fn fault(&self) -> Option<&AttachError> {
         self.status.attach_error.as_ref()
     }
 

@@ -3,7 +3,7 @@
 
 use compact_str::CompactString;
 use k8s_openapi::api::core::v1::PersistentVolumeSpec;
-use volume_binding::{Csi, Volume};
+use volume_binding::{CsiSource, Volume};
 
 use crate::pod::SlimPod;
 
@@ -22,7 +22,7 @@ pub fn spec<'a>(pod: &'a SlimPod, volume: &str) -> Option<&'a PersistentVolumeSp
 /// The volume with this name, if it is one of these. `spec` is that of a pod that uses it.
 pub fn volume(name: &CompactString, spec: Option<&PersistentVolumeSpec>) -> Option<Volume> {
     let (driver, handle) = name.strip_prefix("kubernetes.io/csi/")?.split_once('^')?;
-    let csi = Some(Box::new(Csi { driver: driver.into(), volume_handle: handle.into() }));
+    let csi = Some(Box::new(CsiSource { driver: driver.into(), volume_handle: handle.into() }));
     let modes = spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).map(String::as_str).collect();
     Some(Volume { name: name.clone(), csi, modes, ..Volume::default() })
 }

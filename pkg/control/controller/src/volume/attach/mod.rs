@@ -14,7 +14,7 @@ mod plan;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Change, Index, ObjectKey, Scope, Store, WorkQueue};
+use client::{Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
@@ -23,15 +23,16 @@ use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
-use volume_binding::{Claim, ClaimPhase, Csi, Volume};
+use volume_binding::{Claim, ClaimPhase, CsiSource, Volume};
 
 use self::attachment::Attachment;
-use self::plan::{AttachmentState, Hold, Step, Wanted};
-use super::{Note, pods_by_claim};
+use self::plan::{AttachReason, AttachStep, AttachmentState, Wanted};
+use super::{EventNote, pods_by_claim};
 use crate::node::is_ready;
 use crate::pod::SlimPod;
 use crate::skeleton::{
-    Context, Error, SyncResult, Tasks, delete_uid, ignore_not_found, is_already_exists, is_not_found,
+    ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, ignore_not_found, is_already_exists,
+    is_not_found,
 };
 
 const NAME: &str = "attachdetach";
@@ -40,7 +41,7 @@ const WORKERS: usize = 1;
 
 /// What to sync.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum AttachKey {
     /// Where a volume is attached.
     Volume(CompactString),
     /// The attached volumes in a node's status.
@@ -49,7 +50,7 @@ enum Key {
 
 /// Information that is in no object.
 #[derive(Default)]
-struct Memory {
+struct AttacherState {
     /// Attachments that no pod needs, and since when.
     unwanted: HashMap<CompactString, Instant>,
     /// Attachments whose attacher has not answered yet, and since when.
@@ -60,8 +61,8 @@ struct Memory {
     refused: HashSet<(CompactString, CompactString)>,
 }
 
-struct Attacher {
-    context: Context,
+struct AttachDetachController {
+    context: ControllerContext,
     pods: Index<SlimPod>,
     pods_of_disks: Index<SlimPod>,
     claims: Store<Claim>,
@@ -72,21 +73,21 @@ struct Attacher {
     attachments: Store<Attachment>,
     of_volumes: Index<Attachment>,
     of_nodes: Index<Attachment>,
-    queue: WorkQueue<Key>,
-    memory: Mutex<Memory>,
+    queue: WorkQueue<AttachKey>,
+    memory: Mutex<AttacherState>,
 }
 
-pub async fn run(context: Context) -> Result<(), Error> {
+pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let informers = &context.informers;
-    let pods = informers.get::<SlimPod>(Scope::all());
-    let claims = informers.get::<Claim>(Scope::all());
-    let volumes = informers.get::<Volume>(Scope::all());
-    let drivers = informers.get::<CSIDriver>(Scope::all());
-    let nodes = informers.get::<Node>(Scope::all());
-    let attachments = informers.get::<Attachment>(Scope::all());
+    let pods = informers.get::<SlimPod>(WatchScope::all());
+    let claims = informers.get::<Claim>(WatchScope::all());
+    let volumes = informers.get::<Volume>(WatchScope::all());
+    let drivers = informers.get::<CSIDriver>(WatchScope::all());
+    let nodes = informers.get::<Node>(WatchScope::all());
+    let attachments = informers.get::<Attachment>(WatchScope::all());
     tokio::join!(pods.synced(), claims.synced(), volumes.synced(), drivers.synced(), nodes.synced());
     attachments.synced().await;
-    let attacher = Arc::new(Attacher {
+    let attacher = Arc::new(AttachDetachController {
         pods: pods_by_claim(&pods.store()),
         pods_of_disks: pods.store().index("disk", inline::names),
         claims: claims.store(),
@@ -104,7 +105,7 @@ pub async fn run(context: Context) -> Result<(), Error> {
         memory: Mutex::default(),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&volumes, &attacher, |a, change| a.on_volume(change));
     tasks.feed_with(&claims, &attacher, |a, change| a.on_claim(change));
     tasks.feed_with(&pods, &attacher, |a, change| a.on_pod(change));
@@ -113,26 +114,26 @@ pub async fn run(context: Context) -> Result<(), Error> {
     tasks.feed_with(&attachments, &attacher, |a, change| a.on_attachment(change));
     tasks.work_with(NAME, &attacher.queue, WORKERS, &attacher, |a, key| async move {
         match key {
-            Key::Volume(name) => a.sync_volume(&name).await,
-            Key::Node(name) => a.sync_node(&name).await,
+            AttachKey::Volume(name) => a.sync_volume(&name).await,
+            AttachKey::Node(name) => a.sync_node(&name).await,
         }
     });
     tasks.run(&context).await
 }
 
 /// Event handlers.
-impl Attacher {
+impl AttachDetachController {
     fn look_at(&self, volume: &CompactString) {
-        self.queue.add(Key::Volume(volume.clone()));
+        self.queue.add(AttachKey::Volume(volume.clone()));
     }
 
-    fn on_volume(&self, change: &Change<Volume>) {
+    fn on_volume(&self, change: &ObjectChange<Volume>) {
         if change.latest().is_some_and(|volume| volume.csi.is_some()) {
             self.look_at(&change.key.name);
         }
     }
 
-    fn on_claim(&self, change: &Change<Claim>) {
+    fn on_claim(&self, change: &ObjectChange<Claim>) {
         let binding = |claim: &Claim| (claim.phase == ClaimPhase::Bound, claim.volume.clone());
         let old = change.old.as_deref().map(binding);
         let new = change.new.as_deref().map(binding);
@@ -142,7 +143,7 @@ impl Attacher {
         }
     }
 
-    fn on_pod(&self, change: &Change<SlimPod>) {
+    fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let Some(pod) = change.latest().filter(|pod| !pod.claims.is_empty() || !pod.disks.is_empty()) else { return };
         let needs = |pod: &Option<Arc<SlimPod>>| pod.as_deref().is_some_and(plan::needs_volumes);
         if change.new.is_none() {
@@ -163,7 +164,7 @@ impl Attacher {
         self.volumes.list().iter().filter(|volume| is_of(volume)).for_each(|volume| self.look_at(&volume.name));
     }
 
-    fn on_node(&self, change: &Change<Node>) {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         fn matters(node: &Node) -> impl PartialEq {
             let status = node.status.as_ref();
             let lists = status.map(|status| (&status.volumes_in_use, &status.volumes_attached));
@@ -171,12 +172,12 @@ impl Attacher {
         }
         // Most changes of nodes are heartbeats.
         if change.old.as_deref().map(matters) != change.new.as_deref().map(matters) {
-            self.queue.add(Key::Node(change.key.name.clone()));
+            self.queue.add(AttachKey::Node(change.key.name.clone()));
             self.of_nodes.get(&change.key.name).iter().for_each(|one| self.look_at(one.volume()));
         }
     }
 
-    fn on_attachment(&self, change: &Change<Attachment>) {
+    fn on_attachment(&self, change: &ObjectChange<Attachment>) {
         let Some(one) = change.latest().filter(|one| one.is_ours()) else { return };
         if change.new.is_none() {
             let mut memory = self.memory.lock();
@@ -185,7 +186,7 @@ impl Attacher {
             memory.leaving.remove(one.name());
         }
         self.look_at(one.volume());
-        self.queue.add(Key::Node(one.node().clone()));
+        self.queue.add(AttachKey::Node(one.node().clone()));
         if let Some(note) = notes::news(change.old.as_deref(), change.new.as_deref())
             && let Some(volume) = self.volume(one.volume())
         {
@@ -193,7 +194,7 @@ impl Attacher {
         }
     }
 
-    fn tell<'a>(&self, pods: impl IntoIterator<Item = &'a Vec<Arc<SlimPod>>>, note: &Note) {
+    fn tell<'a>(&self, pods: impl IntoIterator<Item = &'a Vec<Arc<SlimPod>>>, note: &EventNote) {
         for pod in pods.into_iter().flatten() {
             self.context.recorder.event(&pod.reference(), note.kind, note.reason, &note.text);
         }
@@ -201,7 +202,7 @@ impl Attacher {
 }
 
 /// Queries.
-impl Attacher {
+impl AttachDetachController {
     fn volume(&self, name: &CompactString) -> Option<Arc<Volume>> {
         self.volumes.get("", name).or_else(|| inline::volume(name, self.inline_spec(name).as_ref()).map(Arc::new))
     }
@@ -239,7 +240,7 @@ impl Attacher {
     }
 
     /// Drivers attach their volumes unless they say otherwise.
-    fn attaches(&self, csi: &Csi) -> bool {
+    fn attaches(&self, csi: &CsiSource) -> bool {
         self.drivers.get("", &csi.driver).is_none_or(|driver| driver.spec.attach_required != Some(false))
     }
 
@@ -250,7 +251,7 @@ impl Attacher {
         let mut memory = self.memory.lock();
         let hold = if is_needed {
             memory.unwanted.remove(one.name());
-            Hold::Needed
+            AttachReason::Needed
         } else {
             let since = memory.unwanted.entry(one.name().clone()).or_insert_with(Instant::now);
             plan::hold(self.nodes.get("", node).as_deref(), one.name(), since.elapsed())
@@ -287,7 +288,7 @@ impl Attacher {
 }
 
 fn is_for(one: &Attachment, volume: &Volume) -> bool {
-    let name = |csi: &Csi| csi::attachment(&csi.driver, &csi.volume_handle, one.node());
+    let name = |csi: &CsiSource| csi::attachment(&csi.driver, &csi.volume_handle, one.node());
     volume.csi.as_deref().is_some_and(|csi| name(csi) == *one.name())
 }
 
@@ -306,7 +307,7 @@ pub fn is_for_one_node(volume: &Volume) -> bool {
 }
 
 /// Actions.
-impl Attacher {
+impl AttachDetachController {
     async fn sync_volume(&self, name: &CompactString) -> SyncResult {
         let volume = self.volume(name);
         let wanted = volume.as_deref().map(|volume| self.wanted(volume)).unwrap_or_default();
@@ -318,15 +319,15 @@ impl Attacher {
         let mut outcome = Ok(plan.again);
         for step in plan.steps {
             let done = match &step {
-                Step::Attach { node } => self.attach(volume.as_deref(), node, &wanted).await,
-                Step::Detach { attachment, node, is_lost } => self.detach(attachment, node, *is_lost).await,
-                Step::Miss { attachment, node } => {
+                AttachStep::Attach { node } => self.attach(volume.as_deref(), node, &wanted).await,
+                AttachStep::Detach { attachment, node, is_lost } => self.detach(attachment, node, *is_lost).await,
+                AttachStep::Miss { attachment, node } => {
                     self.memory.lock().asked.insert(attachment.clone(), Instant::now());
                     let csi = volume.as_ref().and_then(|volume| volume.csi.as_deref());
                     csi.into_iter().for_each(|csi| self.tell(wanted.get(node), &notes::missed(name, csi)));
                     Ok(())
                 }
-                Step::Refuse { node, users } => {
+                AttachStep::Refuse { node, users } => {
                     self.refuse(name, wanted.get(node), users);
                     Ok(())
                 }
@@ -365,7 +366,7 @@ impl Attacher {
         let outcome = self.detach_unless_used(&one, is_lost).await;
         if !matches!(outcome, Ok(true)) {
             self.memory.lock().leaving.remove(attachment);
-            self.queue.add(Key::Node(node.clone()));
+            self.queue.add(AttachKey::Node(node.clone()));
         }
         outcome.map(drop)
     }

@@ -1,40 +1,40 @@
 //! Events for pods about their volumes, in upstream's words.
 
-use volume_binding::Csi;
+use volume_binding::CsiSource;
 
 use super::attachment::Attachment;
-use crate::volume::Note;
+use crate::volume::EventNote;
 
 /// The Event for a change of an attachment.
-pub fn news(old: Option<&Attachment>, new: Option<&Attachment>) -> Option<Note> {
+pub fn news(old: Option<&Attachment>, new: Option<&Attachment>) -> Option<EventNote> {
     // An earlier process has reported what was already so when this one started.
     let (old, new) = old.zip(new)?;
     if new.is_attached() && !old.is_attached() {
         let text = format!("AttachVolume.Attach succeeded for volume \"{}\" ", new.volume());
-        return Some(Note::normal("SuccessfulAttachVolume", text));
+        return Some(EventNote::normal("SuccessfulAttachVolume", text));
     }
     let fault = new.fault().filter(|fault| old.fault() != Some(fault))?;
     Some(failed(new.volume(), &fault.message))
 }
 
-pub fn failed(volume: &str, why: &str) -> Note {
-    Note::warning("FailedAttachVolume", format!("AttachVolume.Attach failed for volume \"{volume}\" : {why}"))
+pub fn failed(volume: &str, why: &str) -> EventNote {
+    EventNote::warning("FailedAttachVolume", format!("AttachVolume.Attach failed for volume \"{volume}\" : {why}"))
 }
 
 /// The driver's attacher does not answer.
-pub fn missed(volume: &str, Csi { driver, volume_handle }: &Csi) -> Note {
+pub fn missed(volume: &str, CsiSource { driver, volume_handle }: &CsiSource) -> EventNote {
     let why =
         format!("timed out waiting for external-attacher of {driver} CSI driver to attach volume {volume_handle}");
     failed(volume, &why)
 }
 
 /// Another node has the volume, for these pods or for some that are gone.
-pub fn refused(volume: &str, users: &[compact_str::CompactString]) -> Note {
+pub fn refused(volume: &str, users: &[compact_str::CompactString]) -> EventNote {
     let why = match users {
         [] => "Volume is already exclusively attached to one node and can't be attached to another".to_owned(),
         users => format!("Volume is already used by pod(s) {}", users.join(", ")),
     };
-    Note::warning("FailedAttachVolume", format!("Multi-Attach error for volume \"{volume}\" {why}"))
+    EventNote::warning("FailedAttachVolume", format!("Multi-Attach error for volume \"{volume}\" {why}"))
 }
 
 #[cfg(test)]
@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(refused("pv", &[]).text, text);
         let text = "Multi-Attach error for volume \"pv\" Volume is already used by pod(s) a, b";
         assert_eq!(refused("pv", &["a".into(), "b".into()]).text, text);
-        let csi = Csi { driver: "d.example".into(), volume_handle: "h".into() };
+        let csi = CsiSource { driver: "d.example".into(), volume_handle: "h".into() };
         let text = "AttachVolume.Attach failed for volume \"pv\" : timed out waiting for external-attacher of d.example CSI driver to attach volume h";
         assert_eq!(missed("pv", &csi).text, text);
     }

@@ -19,7 +19,7 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// Why a node has a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum AttachReason {
     /// Its pods need it.
     Needed,
     /// It no longer uses the volume.
@@ -38,13 +38,13 @@ pub struct AttachmentState {
     pub attachment: CompactString,
     pub node: CompactString,
     pub is_deleting: bool,
-    pub hold: Hold,
+    pub hold: AttachReason,
     /// How long its attacher has not answered, if an answer is pending.
     pub asked: Option<Duration>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum AttachStep {
     Attach {
         node: CompactString,
     },
@@ -67,13 +67,13 @@ pub enum Step {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Plan {
-    pub steps: Vec<Step>,
+pub struct AttachPlan {
+    pub steps: Vec<AttachStep>,
     /// When to plan again without an event.
     pub again: Option<Duration>,
 }
 
-impl Plan {
+impl AttachPlan {
     fn look_again(&mut self, after: Duration) {
         self.again = Some(self.again.map_or(after, |again| again.min(after)));
     }
@@ -95,12 +95,15 @@ pub fn is_out_of_service(node: &Node) -> bool {
 }
 
 /// How a node holds a volume that none of its pods have needed for the time `unwanted`.
-pub fn hold(node: Option<&Node>, attachment: &str, unwanted: Duration) -> Hold {
+pub fn hold(node: Option<&Node>, attachment: &str, unwanted: Duration) -> AttachReason {
     match node {
-        Some(node) if is_out_of_service(node) => Hold::Lost,
-        Some(node) if !uses(node, attachment) => Hold::Released,
-        Some(node) if is_ready(node) => Hold::Held,
-        _ => PATIENCE.checked_sub(unwanted).filter(|left| !left.is_zero()).map_or(Hold::Lost, Hold::Silent),
+        Some(node) if is_out_of_service(node) => AttachReason::Lost,
+        Some(node) if !uses(node, attachment) => AttachReason::Released,
+        Some(node) if is_ready(node) => AttachReason::Held,
+        _ => PATIENCE
+            .checked_sub(unwanted)
+            .filter(|left| !left.is_zero())
+            .map_or(AttachReason::Lost, AttachReason::Silent),
     }
 }
 
@@ -112,18 +115,18 @@ pub fn uses(node: &Node, attachment: &str) -> bool {
 }
 
 /// `is_exclusive` means that only one node at a time may have the volume.
-pub fn plan(wanted: &Wanted, places: &[AttachmentState], is_exclusive: bool) -> Plan {
-    let mut plan = Plan::default();
+pub fn plan(wanted: &Wanted, places: &[AttachmentState], is_exclusive: bool) -> AttachPlan {
+    let mut plan = AttachPlan::default();
     // Nodes that have the volume, and keep it for now.
     let mut keepers: Vec<&CompactString> = Vec::new();
     for place in places.iter().filter(|place| !place.is_deleting) {
         let AttachmentState { attachment, node, .. } = place;
-        let detach = |is_lost| Step::Detach { attachment: attachment.clone(), node: node.clone(), is_lost };
+        let detach = |is_lost| AttachStep::Detach { attachment: attachment.clone(), node: node.clone(), is_lost };
         match place.hold {
-            Hold::Released => plan.steps.push(detach(false)),
-            Hold::Lost => plan.steps.push(detach(true)),
-            Hold::Needed | Hold::Held => keepers.push(node),
-            Hold::Silent(left) => {
+            AttachReason::Released => plan.steps.push(detach(false)),
+            AttachReason::Lost => plan.steps.push(detach(true)),
+            AttachReason::Needed | AttachReason::Held => keepers.push(node),
+            AttachReason::Silent(left) => {
                 keepers.push(node);
                 plan.look_again(left);
             }
@@ -131,7 +134,7 @@ pub fn plan(wanted: &Wanted, places: &[AttachmentState], is_exclusive: bool) -> 
         if let Some(asked) = place.asked {
             let left = ANSWER.saturating_sub(asked);
             if left.is_zero() {
-                plan.steps.push(Step::Miss { attachment: attachment.clone(), node: node.clone() });
+                plan.steps.push(AttachStep::Miss { attachment: attachment.clone(), node: node.clone() });
             }
             plan.look_again(if left.is_zero() { ANSWER } else { left });
         }
@@ -142,13 +145,13 @@ pub fn plan(wanted: &Wanted, places: &[AttachmentState], is_exclusive: bool) -> 
     missing.sort_by_key(|(_, pods)| pods.iter().map(|pod| pod.created).min());
     for (node, _) in missing {
         if !is_exclusive || (keepers.is_empty() && places.is_empty()) {
-            plan.steps.push(Step::Attach { node: node.clone() });
+            plan.steps.push(AttachStep::Attach { node: node.clone() });
             keepers.push(node);
         } else if !keepers.is_empty() {
             let users = keepers.iter().filter_map(|keeper| wanted.get(*keeper)).flatten();
             let mut users: Vec<_> = users.map(|pod| pod.name.clone()).collect();
             users.sort();
-            plan.steps.push(Step::Refuse { node: node.clone(), users });
+            plan.steps.push(AttachStep::Refuse { node: node.clone(), users });
         }
         // Otherwise it is about to become free, which triggers another sync.
     }

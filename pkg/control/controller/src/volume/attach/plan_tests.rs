@@ -24,11 +24,11 @@ fn places(text: &str) -> Vec<AttachmentState> {
     let place = |part: &str| {
         let (node, hold) = part.split_once('=').unwrap();
         let hold = match hold {
-            "needed" => Hold::Needed,
-            "released" => Hold::Released,
-            "held" => Hold::Held,
-            "lost" => Hold::Lost,
-            seconds => Hold::Silent(Duration::from_secs(seconds.parse().unwrap())),
+            "needed" => AttachReason::Needed,
+            "released" => AttachReason::Released,
+            "held" => AttachReason::Held,
+            "lost" => AttachReason::Lost,
+            seconds => AttachReason::Silent(Duration::from_secs(seconds.parse().unwrap())),
         };
         let is_deleting = node.ends_with('!');
         let node = node.trim_end_matches('!');
@@ -37,13 +37,13 @@ fn places(text: &str) -> Vec<AttachmentState> {
     text.split_whitespace().map(place).collect()
 }
 
-fn told(plan: &Plan) -> String {
-    let step = |step: &Step| match step {
-        Step::Attach { node } => format!("attach {node}"),
-        Step::Detach { attachment, is_lost: false, .. } => format!("detach {attachment}"),
-        Step::Detach { attachment, .. } => format!("force {attachment}"),
-        Step::Miss { node, .. } => format!("miss {node}"),
-        Step::Refuse { node, users } => format!("refuse {node} [{}]", users.join(" ")),
+fn told(plan: &AttachPlan) -> String {
+    let step = |step: &AttachStep| match step {
+        AttachStep::Attach { node } => format!("attach {node}"),
+        AttachStep::Detach { attachment, is_lost: false, .. } => format!("detach {attachment}"),
+        AttachStep::Detach { attachment, .. } => format!("force {attachment}"),
+        AttachStep::Miss { node, .. } => format!("miss {node}"),
+        AttachStep::Refuse { node, users } => format!("refuse {node} [{}]", users.join(" ")),
     };
     let again = plan.again.map(|again| format!("again in {}", again.as_secs()));
     plan.steps.iter().map(step).chain(again).collect::<Vec<_>>().join("; ")
@@ -111,16 +111,16 @@ fn a_node_has_a_volume_until_it_says_otherwise_or_is_lost() {
         Some(serde_json::from_value(node).unwrap())
     };
     for (node, unwanted, expected) in [
-        (node("True", handle, "x"), 0, Hold::Held),
-        (node("True", handle, "x"), 100, Hold::Held),
-        (node("True", "kubernetes.io/csi/d^other", "x"), 0, Hold::Released),
-        (node("Unknown", "kubernetes.io/csi/d^other", "x"), 0, Hold::Released),
-        (node("Unknown", handle, "x"), 0, Hold::Silent(6 * minute)),
-        (node("False", handle, "x"), 2, Hold::Silent(4 * minute)),
-        (node("Unknown", handle, "x"), 6, Hold::Lost),
-        (node("True", handle, OUT_OF_SERVICE), 0, Hold::Lost),
-        (None, 5, Hold::Silent(minute)),
-        (None, 7, Hold::Lost),
+        (node("True", handle, "x"), 0, AttachReason::Held),
+        (node("True", handle, "x"), 100, AttachReason::Held),
+        (node("True", "kubernetes.io/csi/d^other", "x"), 0, AttachReason::Released),
+        (node("Unknown", "kubernetes.io/csi/d^other", "x"), 0, AttachReason::Released),
+        (node("Unknown", handle, "x"), 0, AttachReason::Silent(6 * minute)),
+        (node("False", handle, "x"), 2, AttachReason::Silent(4 * minute)),
+        (node("Unknown", handle, "x"), 6, AttachReason::Lost),
+        (node("True", handle, OUT_OF_SERVICE), 0, AttachReason::Lost),
+        (None, 5, AttachReason::Silent(minute)),
+        (None, 7, AttachReason::Lost),
     ] {
         assert_eq!(hold(node.as_ref(), &attachment, unwanted * minute), expected, "{unwanted} {node:?}");
     }

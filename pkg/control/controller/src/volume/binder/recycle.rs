@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kube::Api;
 use kube::api::PostParams;
 use serde_json::json;
-use volume_binding::{Source, Volume, VolumePhase};
+use volume_binding::{SourceKind, Volume, VolumePhase};
 
-use super::Binder;
+use super::VolumeBinder;
 use crate::pod::SlimPod;
 use crate::skeleton::{SyncResult, delete_uid, ignore_not_found};
 
@@ -30,10 +30,10 @@ pub fn recycled_by(pod: &SlimPod) -> Option<&str> {
 fn pod(volume: &Volume, live: &PersistentVolume) -> serde_json::Result<Pod> {
     let spec = live.spec.as_ref();
     let source = match volume.source {
-        Source::Nfs => json!({ "name": "vol", "nfs": spec.and_then(|spec| spec.nfs.as_ref()) }),
+        SourceKind::Nfs => json!({ "name": "vol", "nfs": spec.and_then(|spec| spec.nfs.as_ref()) }),
         _ => json!({ "name": "vol", "hostPath": spec.and_then(|spec| spec.host_path.as_ref()) }),
     };
-    let least = if volume.source == Source::Nfs { 300 } else { 60 };
+    let least = if volume.source == SourceKind::Nfs { 300 } else { 60 };
     let deadline = volume.bytes.map_or(0, |bytes| (bytes >> 30) * SECONDS_PER_GIB).max(least);
     typed(&json!({
         "metadata": { "name": format!("{PREFIX}{}", volume.name), "namespace": NAMESPACE },
@@ -49,7 +49,7 @@ fn pod(volume: &Volume, live: &PersistentVolume) -> serde_json::Result<Pod> {
     }))
 }
 
-impl Binder {
+impl VolumeBinder {
     /// Performs one step of emptying a released volume; the next one follows when its pod has ended.
     pub async fn recycle(&self, volume: &Volume, live: PersistentVolume) -> SyncResult {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), NAMESPACE);

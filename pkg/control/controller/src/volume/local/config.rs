@@ -10,10 +10,10 @@ const OTHER_NODES: &str = "DEFAULT_PATH_FOR_NON_LISTED_NODES";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Wire {
+struct LocalPathConfigJson {
     node_path_map: Option<Vec<NodePaths>>,
     shared_file_system_path: String,
-    storage_class_configs: BTreeMap<String, Wire>,
+    storage_class_configs: BTreeMap<String, LocalPathConfigJson>,
     setup_command: String,
     teardown_command: String,
 }
@@ -29,7 +29,7 @@ struct NodePaths {
 type Paths = BTreeMap<String, Vec<String>>;
 
 #[derive(Debug)]
-pub struct Config {
+pub struct LocalPathConfig {
     all: Paths,
     /// Configuration per class; if there is any, other classes are not served.
     classes: BTreeMap<String, Paths>,
@@ -66,7 +66,7 @@ pub enum PathConfigError {
     UnknownPath { path: String, node: String },
 }
 
-fn paths(wire: Wire) -> Result<Paths, PathConfigError> {
+fn paths(wire: LocalPathConfigJson) -> Result<Paths, PathConfigError> {
     if !wire.shared_file_system_path.is_empty() {
         return Err(PathConfigError::SharedFileSystem);
     }
@@ -94,9 +94,9 @@ fn paths(wire: Wire) -> Result<Paths, PathConfigError> {
     Ok(paths)
 }
 
-impl Config {
+impl LocalPathConfig {
     pub fn parse(text: &str) -> Result<Self, PathConfigError> {
-        let mut wire: Wire = serde_json::from_str(text)?;
+        let mut wire: LocalPathConfigJson = serde_json::from_str(text)?;
         if !wire.setup_command.is_empty() || !wire.teardown_command.is_empty() {
             return Err(PathConfigError::Commands);
         }
@@ -146,8 +146,8 @@ mod tests {
 
     use super::*;
 
-    fn config(nodes: Value) -> Result<Config, PathConfigError> {
-        Config::parse(&json!({ "nodePathMap": nodes }).to_string())
+    fn config(nodes: Value) -> Result<LocalPathConfig, PathConfigError> {
+        LocalPathConfig::parse(&json!({ "nodePathMap": nodes }).to_string())
     }
 
     #[test]
@@ -172,7 +172,8 @@ mod tests {
     fn classes_may_have_their_own() {
         let fast = json!({ "nodePathMap": [{ "node": "a", "paths": ["/fast"] }] });
         let config =
-            Config::parse(&json!({ "nodePathMap": [], "storageClassConfigs": { "fast": fast } }).to_string()).unwrap();
+            LocalPathConfig::parse(&json!({ "nodePathMap": [], "storageClassConfigs": { "fast": fast } }).to_string())
+                .unwrap();
         let path = |class, node| config.path(class, node, None, "v").map_err(|error| error.to_string());
         assert_eq!(path("fast", "a"), Ok("/fast"));
         assert_eq!(path("slow", "a"), Err("config doesn't contain storage class slow".into()));
@@ -193,9 +194,9 @@ mod tests {
         }
         let shared = json!({ "nodePathMap": [], "sharedFileSystemPath": "/nfs" }).to_string();
         assert_eq!(
-            Config::parse(&shared).unwrap_err().to_string(),
+            LocalPathConfig::parse(&shared).unwrap_err().to_string(),
             "sharedFileSystemPath is not supported by the packaged provisioner"
         );
-        assert!(Config::parse("#").unwrap_err().to_string().starts_with("config.json: "));
+        assert!(LocalPathConfig::parse("#").unwrap_err().to_string().starts_with("config.json: "));
     }
 }

@@ -6,44 +6,44 @@ use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::Api;
 use kube::api::PostParams;
-use volume_binding::{Reclaim, Volume, VolumePhase};
+use volume_binding::{ReclaimPolicy, Volume, VolumePhase};
 
 use super::volume::{FINALIZER, HOSTNAME, NODE, split, split_taken_over};
-use super::{PROVISIONER, Provisioner, directories};
+use super::{LocalPathProvisioner, PROVISIONER, directories};
 use crate::node::is_ready;
 use crate::skeleton::{Error, SyncResult, delete_uid, ignore_not_found, is_not_found, live};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum VolumeDeletionStep {
     Nothing,
     /// Adds or removes the finalizer according to the policy.
     Hold(bool),
     Delete,
 }
 
-fn plan(volume: &Volume) -> Step {
+fn plan(volume: &Volume) -> VolumeDeletionStep {
     let is_held = volume.finalizers.iter().any(|one| one == FINALIZER);
-    let deletes = volume.reclaim == Reclaim::Delete;
+    let deletes = volume.reclaim == ReclaimPolicy::Delete;
     match volume.phase {
-        _ if volume.provisioner != PROVISIONER => Step::Nothing,
-        _ if is_held && !deletes => Step::Hold(false),
-        VolumePhase::Bound if deletes && !is_held && !volume.is_deleting => Step::Hold(true),
+        _ if volume.provisioner != PROVISIONER => VolumeDeletionStep::Nothing,
+        _ if is_held && !deletes => VolumeDeletionStep::Hold(false),
+        VolumePhase::Bound if deletes && !is_held && !volume.is_deleting => VolumeDeletionStep::Hold(true),
         // A volume being deleted without the finalizer has already been handled.
-        VolumePhase::Released if deletes && (is_held || !volume.is_deleting) => Step::Delete,
-        _ => Step::Nothing,
+        VolumePhase::Released if deletes && (is_held || !volume.is_deleting) => VolumeDeletionStep::Delete,
+        _ => VolumeDeletionStep::Nothing,
     }
 }
 
-impl Provisioner {
+impl LocalPathProvisioner {
     pub(super) async fn delete(&self, name: &str) -> SyncResult {
         let Some(known) = self.volumes.get("", name) else { return Ok(None) };
         let step = plan(&known);
-        if step == Step::Nothing {
+        if step == VolumeDeletionStep::Nothing {
             return Ok(None);
         }
         let api: Api<PersistentVolume> = Api::all(self.context.client.clone());
         let live = live(&api, name, &known.resource_version).await?;
-        if let Step::Hold(holds) = step {
+        if let VolumeDeletionStep::Hold(holds) = step {
             hold(&api, live, holds).await?;
             return Ok(None);
         }
@@ -141,18 +141,18 @@ mod tests {
     fn data_go_only_when_all_say_so() {
         let now = Some("2026-01-01T00:00:00Z");
         for (maker, policy, phase, deleted, held, expected) in [
-            (PROVISIONER, "Delete", "Released", None, true, Step::Delete),
-            (PROVISIONER, "Delete", "Released", None, false, Step::Delete),
-            (PROVISIONER, "Delete", "Released", now, true, Step::Delete),
-            (PROVISIONER, "Delete", "Released", now, false, Step::Nothing),
-            (PROVISIONER, "Delete", "Bound", None, true, Step::Nothing),
-            (PROVISIONER, "Delete", "Bound", None, false, Step::Hold(true)),
-            (PROVISIONER, "Delete", "Bound", now, true, Step::Nothing),
-            (PROVISIONER, "Delete", "Failed", None, true, Step::Nothing),
-            (PROVISIONER, "Retain", "Released", None, true, Step::Hold(false)),
-            (PROVISIONER, "Retain", "Released", None, false, Step::Nothing),
-            (PROVISIONER, "Retain", "Bound", None, true, Step::Hold(false)),
-            ("other", "Delete", "Released", None, true, Step::Nothing),
+            (PROVISIONER, "Delete", "Released", None, true, VolumeDeletionStep::Delete),
+            (PROVISIONER, "Delete", "Released", None, false, VolumeDeletionStep::Delete),
+            (PROVISIONER, "Delete", "Released", now, true, VolumeDeletionStep::Delete),
+            (PROVISIONER, "Delete", "Released", now, false, VolumeDeletionStep::Nothing),
+            (PROVISIONER, "Delete", "Bound", None, true, VolumeDeletionStep::Nothing),
+            (PROVISIONER, "Delete", "Bound", None, false, VolumeDeletionStep::Hold(true)),
+            (PROVISIONER, "Delete", "Bound", now, true, VolumeDeletionStep::Nothing),
+            (PROVISIONER, "Delete", "Failed", None, true, VolumeDeletionStep::Nothing),
+            (PROVISIONER, "Retain", "Released", None, true, VolumeDeletionStep::Hold(false)),
+            (PROVISIONER, "Retain", "Released", None, false, VolumeDeletionStep::Nothing),
+            (PROVISIONER, "Retain", "Bound", None, true, VolumeDeletionStep::Hold(false)),
+            ("other", "Delete", "Released", None, true, VolumeDeletionStep::Nothing),
         ] {
             let finalizers = if held { vec![FINALIZER] } else { vec![] };
             let annotations = json!({ "pv.kubernetes.io/provisioned-by": maker });

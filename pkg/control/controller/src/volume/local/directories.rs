@@ -12,17 +12,23 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Why a node refused.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct NodeRefusal {
     pub text: String,
     /// No node would do it; otherwise another one may.
     pub is_final: bool,
 }
 
 /// `PUT` creates the directory, `DELETE` removes it with its contents. Both are idempotent.
-pub async fn ask(client: &Client, method: Method, node: &str, parent: &str, directory: &str) -> Result<(), Refusal> {
+pub async fn ask(
+    client: &Client,
+    method: Method,
+    node: &str,
+    parent: &str,
+    directory: &str,
+) -> Result<(), NodeRefusal> {
     let mut path = format!("/api/v1/nodes/{node}/proxy/localVolumes/{directory}?path=");
     percent_encode(parent, &mut path);
-    let failed = |text: String, is_final| Refusal { text, is_final };
+    let failed = |text: String, is_final| NodeRefusal { text, is_final };
     let request = Request::builder().method(method).uri(path).body(Vec::new());
     let request = request.map_err(|error| failed(error.to_string(), true))?;
     match tokio::time::timeout(PATIENCE, client.request_text(request)).await {

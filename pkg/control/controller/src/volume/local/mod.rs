@@ -16,17 +16,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Change, ObjectKey, Scope, Store, WorkQueue};
+use client::{Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use component_base::backoff::Backoff;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use k8s_openapi::api::storage::v1::StorageClass;
 use parking_lot::Mutex;
-use volume_binding::{Claim, Reclaim, Volume, VolumePhase};
+use volume_binding::{Claim, ReclaimPolicy, Volume, VolumePhase};
 
 use self::config::PathConfigError;
 use crate::node::is_ready;
-use crate::skeleton::{Context, Error, SyncResult, Tasks};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 /// The name by which classes refer to it.
 const PROVISIONER: &str = "rancher.io/local-path";
@@ -50,25 +50,25 @@ pub enum LocalStorage {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum ProvisionerKey {
     Claim(ObjectKey),
     Volume(CompactString),
 }
 
-struct Provisioner {
-    context: Context,
+struct LocalPathProvisioner {
+    context: ControllerContext,
     claims: Store<Claim>,
     volumes: Store<Volume>,
     classes: Store<StorageClass>,
     nodes: Store<Node>,
     /// The last valid configuration, or why there is none.
-    config: Mutex<Result<Arc<config::Config>, Arc<PathConfigError>>>,
+    config: Mutex<Result<Arc<config::LocalPathConfig>, Arc<PathConfigError>>>,
     /// The delay after the next failure, by volume.
     retries: Mutex<HashMap<CompactString, Backoff>>,
-    queue: WorkQueue<Key>,
+    queue: WorkQueue<ProvisionerKey>,
 }
 
-pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
+pub async fn run(context: ControllerContext, storage: LocalStorage) -> Result<(), Error> {
     let path = match storage {
         LocalStorage::Enabled { path } => path,
         LocalStorage::Disabled => {
@@ -87,17 +87,17 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
         return Ok(());
     }
     let informers = &context.informers;
-    let claims = informers.get::<Claim>(Scope::all());
-    let volumes = informers.get::<Volume>(Scope::all());
-    let classes = informers.get::<StorageClass>(Scope::all());
-    let nodes = informers.get::<Node>(Scope::all());
-    let settings = informers.get::<ConfigMap>(Scope::object(packaged::NAMESPACE, packaged::CONFIG));
+    let claims = informers.get::<Claim>(WatchScope::all());
+    let volumes = informers.get::<Volume>(WatchScope::all());
+    let classes = informers.get::<StorageClass>(WatchScope::all());
+    let nodes = informers.get::<Node>(WatchScope::all());
+    let settings = informers.get::<ConfigMap>(WatchScope::object(packaged::NAMESPACE, packaged::CONFIG));
     claims.synced().await;
     volumes.synced().await;
     classes.synced().await;
     nodes.synced().await;
     settings.synced().await;
-    let provisioner = Arc::new(Provisioner {
+    let provisioner = Arc::new(LocalPathProvisioner {
         claims: claims.store(),
         volumes: volumes.store(),
         classes: classes.store(),
@@ -107,12 +107,12 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
         queue: WorkQueue::new("local_path"),
         context: context.clone(),
     });
-    let mut tasks = Tasks::new();
+    let mut tasks = ControllerTasks::new();
     tasks.feed_with(&settings, &provisioner, |p, change| p.on_settings(change));
     let p = provisioner.clone();
-    tasks.feed(&claims, move |change: &Change<Claim>| p.on_claim(change.new.as_deref()));
+    tasks.feed(&claims, move |change: &ObjectChange<Claim>| p.on_claim(change.new.as_deref()));
     let p = provisioner.clone();
-    tasks.feed(&volumes, move |change: &Change<Volume>| {
+    tasks.feed(&volumes, move |change: &ObjectChange<Volume>| {
         if change.new.is_none() {
             p.retries.lock().remove(&change.key.name);
         }
@@ -123,27 +123,27 @@ pub async fn run(context: Context, storage: LocalStorage) -> Result<(), Error> {
     tasks.run(&context).await
 }
 
-impl Provisioner {
+impl LocalPathProvisioner {
     fn on_claim(&self, claim: Option<&Claim>) {
         if let Some(claim) = claim.filter(|claim| claim.provisioner == PROVISIONER && claim.volume.is_empty()) {
-            self.queue.add(Key::Claim(claim.key()));
+            self.queue.add(ProvisionerKey::Claim(claim.key()));
         }
     }
 
     fn on_volume(&self, volume: Option<&Volume>) {
         if let Some(volume) = volume.filter(|volume| volume.provisioner == PROVISIONER) {
-            self.queue.add(Key::Volume(volume.name.clone()));
+            self.queue.add(ProvisionerKey::Volume(volume.name.clone()));
         }
     }
 
     /// A returning node can finish pending removals; if the node is deleted, there is nothing to remove.
-    fn on_node(&self, change: &Change<Node>) {
+    fn on_node(&self, change: &ObjectChange<Node>) {
         let was_ready = change.old.as_deref().is_some_and(is_ready);
         if change.new.is_some() && (was_ready || !change.new.as_deref().is_some_and(is_ready)) {
             return;
         }
         for volume in self.volumes.list() {
-            if volume.phase == VolumePhase::Released && volume.reclaim == Reclaim::Delete {
+            if volume.phase == VolumePhase::Released && volume.reclaim == ReclaimPolicy::Delete {
                 self.on_volume(Some(&volume));
             }
         }
@@ -154,10 +154,10 @@ impl Provisioner {
         self.retries.lock().entry(volume.clone()).or_insert(Backoff::new(RETRY_MIN, RETRY_MAX)).next_delay()
     }
 
-    fn on_settings(&self, change: &Change<ConfigMap>) {
+    fn on_settings(&self, change: &ObjectChange<ConfigMap>) {
         let Some(settings) = &change.new else { return };
         let text = settings.data.as_ref().and_then(|data| data.get(packaged::CONFIG_KEY)).map_or("", String::as_str);
-        match config::Config::parse(text) {
+        match config::LocalPathConfig::parse(text) {
             Ok(config) => {
                 *self.config.lock() = Ok(Arc::new(config));
                 for claim in self.claims.list() {
@@ -178,10 +178,10 @@ impl Provisioner {
         }
     }
 
-    async fn sync(&self, key: Key) -> SyncResult {
+    async fn sync(&self, key: ProvisionerKey) -> SyncResult {
         match key {
-            Key::Claim(key) => self.provision(&key).await,
-            Key::Volume(name) => self.delete(&name).await,
+            ProvisionerKey::Claim(key) => self.provision(&key).await,
+            ProvisionerKey::Volume(name) => self.delete(&name).await,
         }
     }
 }

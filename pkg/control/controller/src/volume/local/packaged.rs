@@ -29,14 +29,14 @@ fn is_ours(metadata: &ObjectMeta) -> bool {
 
 /// The objects missing in a cluster.
 #[derive(Debug, PartialEq, Eq)]
-struct Lack {
+struct MissingObjects {
     /// The class, and whether it should be the default.
     class: Option<bool>,
     config: bool,
 }
 
 /// `None` if another provisioner in the cluster serves these classes: two would create each volume twice.
-fn lack(classes: &[StorageClass], config: Option<&ConfigMap>) -> Option<Lack> {
+fn lack(classes: &[StorageClass], config: Option<&ConfigMap>) -> Option<MissingObjects> {
     let is_packaged =
         classes.iter().any(|class| is_ours(&class.metadata)) || config.is_some_and(|map| is_ours(&map.metadata));
     if !is_packaged && classes.iter().any(|class| class.provisioner == PROVISIONER) {
@@ -44,7 +44,7 @@ fn lack(classes: &[StorageClass], config: Option<&ConfigMap>) -> Option<Lack> {
     }
     let is_there = classes.iter().any(|class| class.metadata.name.as_deref() == Some(CLASS));
     let class = (!is_there).then(|| !classes.iter().any(is_default));
-    Some(Lack { class, config: config.is_none() })
+    Some(MissingObjects { class, config: config.is_none() })
 }
 
 /// Creates missing objects; returns false if another provisioner is responsible.
@@ -119,7 +119,7 @@ mod tests {
         };
         let ours: ConfigMap = serde_json::from_value(json!({ "metadata": { "labels": { OURS.0: OURS.1 } } })).unwrap();
         let packaged = || class(CLASS, PROVISIONER, false, true);
-        let all = |class, config| Some(Lack { class, config });
+        let all = |class, config| Some(MissingObjects { class, config });
         for (case, classes, config, expected) in [
             ("an empty cluster", vec![], None, all(Some(true), true)),
             ("another default", vec![class("fast", "csi", true, false)], None, all(Some(false), true)),

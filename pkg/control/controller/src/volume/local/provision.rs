@@ -10,24 +10,24 @@ use kube::Api;
 use kube::api::PostParams;
 use volume_binding::{Claim, SELECTED_NODE, waits_for_consumer};
 
-use super::{PROVISIONER, Provisioner, directories, volume};
+use super::{LocalPathProvisioner, PROVISIONER, directories, volume};
 use crate::node::is_ready;
 use crate::skeleton::{Error, SyncResult, is_already_exists, live};
 
 /// Why there is no volume.
-struct Refusal {
+struct ProvisionError {
     text: String,
     /// Another node may work.
     is_of_the_node: bool,
 }
 
-impl<E: Display> From<E> for Refusal {
+impl<E: Display> From<E> for ProvisionError {
     fn from(cause: E) -> Self {
         Self { text: cause.to_string(), is_of_the_node: false }
     }
 }
 
-impl Refusal {
+impl ProvisionError {
     fn of_the_node(cause: impl Display) -> Self {
         Self { text: cause.to_string(), is_of_the_node: true }
     }
@@ -55,7 +55,7 @@ fn check(claim: &PersistentVolumeClaim, class: &StorageClass) -> Result<(), Stri
     }
 }
 
-impl Provisioner {
+impl LocalPathProvisioner {
     pub(super) async fn provision(&self, key: &ObjectKey) -> SyncResult {
         let Some(claim) = self.claims.get_key(key).filter(|claim| claim.volume.is_empty() && !claim.is_deleting) else {
             return Ok(None);
@@ -87,7 +87,7 @@ impl Provisioner {
                 }
                 Ok(None)
             }
-            Err(Refusal { text, is_of_the_node }) => {
+            Err(ProvisionError { text, is_of_the_node }) => {
                 let text = format!("failed to provision volume with StorageClass {:?}: {text}", claim.class_name());
                 say(EventType::Warning, "ProvisioningFailed", &text);
                 if is_of_the_node && claim.selected_node.is_some() {
@@ -108,25 +108,25 @@ impl Provisioner {
         claim: &Claim,
         live: &PersistentVolumeClaim,
         class: &StorageClass,
-    ) -> Result<PersistentVolume, Refusal> {
+    ) -> Result<PersistentVolume, ProvisionError> {
         check(live, class)?;
         let node = claim.selected_node.as_deref().ok_or("configuration error, no node was specified")?;
         let node: Node = match self.nodes.get("", node) {
             Some(node) => (*node).clone(),
-            None => return Err(Refusal::of_the_node(format!("node {node:?} not found"))),
+            None => return Err(ProvisionError::of_the_node(format!("node {node:?} not found"))),
         };
         if !is_ready(&node) {
-            return Err(Refusal::of_the_node(format!("node {:?} is not ready", node.name())));
+            return Err(ProvisionError::of_the_node(format!("node {:?} is not ready", node.name())));
         }
         let parameter = |key: &str| class.parameters.as_ref().and_then(|all| all.get(key)).map(String::as_str);
         let host = node.metadata.name.as_deref().unwrap_or("");
         let config = self.config.lock().clone()?;
         let parent =
-            config.path(claim.class_name(), host, parameter("nodePath"), name).map_err(Refusal::of_the_node)?;
+            config.path(claim.class_name(), host, parameter("nodePath"), name).map_err(ProvisionError::of_the_node)?;
         let directory = volume::directory(name, &live.metadata, parameter("pathPattern"))?;
         let object = volume::object(name, &format!("{parent}/{directory}"), &node, live, class)?;
         let made = directories::ask(&self.context.client, Method::PUT, host, parent, &directory).await;
-        made.map_err(|refusal| Refusal { text: refusal.text, is_of_the_node: !refusal.is_final })?;
+        made.map_err(|refusal| ProvisionError { text: refusal.text, is_of_the_node: !refusal.is_final })?;
         Ok(object)
     }
 }

@@ -24,7 +24,7 @@ pub enum LocalVolumeError {
     Pattern { pattern: String, cause: Box<Self> },
     #[error("pathPattern must start with {{{{ .PVC.Namespace }}}}/{{{{ .PVC.Name }}}}/: {0}")]
     ForeignPath(String),
-    #[error("directory path contains invalid references: {0}")]
+    #[error("folder path contains invalid references: {0}")]
     InvalidPath(String),
     #[error("unclosed action")]
     UnclosedAction,
@@ -172,7 +172,7 @@ mod tests {
                 Some("ns/database"),
                 Err("pathPattern must start with {{ .PVC.Namespace }}/{{ .PVC.Name }}/: ns/database"),
             ),
-            (Some("ns/data/../../x"), Err("directory path contains invalid references: ns/data/../../x")),
+            (Some("ns/data/../../x"), Err("folder path contains invalid references: ns/data/../../x")),
             (Some("ns/data/{{ .PVC.Labels.no }}"), Err("the claim has no no")),
             (Some("ns/data/{{ .PVC.UID }}"), Err("{{ .PVC.UID }} is not supported")),
             (Some("ns/data/{{ .PVName"), Err("unclosed action")),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::election::Timings;
-use client::{Informers, Scope};
+use client::election::ElectionTimings;
+use client::{Informers, WatchScope};
 use component_base::Shutdown;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
@@ -161,7 +161,7 @@ impl Process {
 
 /// Attaches volumes at once.
 async fn attach_volumes(api: Api, informers: Informers) {
-    let mut changes = informers.get::<VolumeAttachment>(Scope::all()).subscribe();
+    let mut changes = informers.get::<VolumeAttachment>(WatchScope::all()).subscribe();
     while let Some(change) = changes.next().await {
         if change.new.is_some_and(|new| new.status.as_ref().is_none_or(|status| !status.attached)) {
             let path = format!("/apis/storage.k8s.io/v1/volumeattachments/{}/status", change.key.name);
@@ -172,7 +172,7 @@ async fn attach_volumes(api: Api, informers: Informers) {
 
 /// Runs pods at once, to the end if their restart policy is `Never`.
 async fn run_pods(api: Api, informers: Informers) {
-    let mut changes = informers.get::<Pod>(Scope::all()).subscribe();
+    let mut changes = informers.get::<Pod>(WatchScope::all()).subscribe();
     while let Some(change) = changes.next().await {
         let Some(pod) = change.new else { continue };
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -196,7 +196,7 @@ pub async fn play(scripts: Vec<Script>, options: Options) {
     let faults = Faults::default();
     let (api, mut config) = prepare(Options { faults: faults.clone(), ..options }).await;
     // A slow machine is no reason to change the leader.
-    config.timings = Timings { lease_duration: 2 * PATIENCE, renew_deadline: PATIENCE, ..config.timings };
+    config.timings = ElectionTimings { lease_duration: 2 * PATIENCE, renew_deadline: PATIENCE, ..config.timings };
     if let Ok(level) = std::env::var("FAULTS_LOG") {
         // Another test of this process may have been first.
         _ = component_base::logging::init(&level);

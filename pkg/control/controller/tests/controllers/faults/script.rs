@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use k8s_openapi::ByteString;
-use pki::{Authority, KeyPair, Sans};
+use pki::{CertificateAuthority, KeyPair, Sans};
 use serde_json::Value;
 
 use crate::running::support::Api;
@@ -128,7 +128,7 @@ fn sign_requests(value: &mut Value) {
         Value::Object(members) => members.values_mut().for_each(sign_requests),
         Value::String(text) => {
             if let Some(name) = text.strip_prefix("authority ") {
-                *text = Authority::generate(name).unwrap().cert_pem();
+                *text = CertificateAuthority::generate(name).unwrap().cert_pem();
                 return;
             }
             let bytes = if let Some(name) = text.strip_prefix("request for ") {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
-use client::election::Timings;
+use client::election::ElectionTimings;
 use component_base::Shutdown;
 use component_base::clock::{Clock, SystemClock};
 use families::PerFamily;
@@ -91,7 +91,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
     }
     let accounts = api.as_user(UserInfo::anonymous());
     let key = api.pki.service_keys();
-    let issuer = auth::token::Issuer::new(key, auth::token::DEFAULT_ISSUER, &[], Arc::new(SystemClock));
+    let issuer = auth::token::TokenIssuer::new(key, auth::token::DEFAULT_ISSUER, &[], Arc::new(SystemClock));
     let config = controller::Config {
         client: client_of(&api, UserInfo::new("system:kube-controller-manager", []), &nodes, &faults),
         client_for: Some(Arc::new(move |name: &str| {
@@ -103,7 +103,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         cluster_cidr,
         identity: "test".to_owned(),
         root_ca_pem: api.pki.server_ca().cert_pem(),
-        timings: Timings::default(),
+        timings: ElectionTimings::default(),
         node_grace: controller::NODE_GRACE,
         spare_pods: (!lacks_spare_pods).then(controller::SparePods::default),
         ended_pods_max: controller::ENDED_PODS_MAX,
@@ -111,7 +111,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         forecast: None,
         local_storage,
         load_balancer,
-        signers: Some(controller::Signers {
+        signers: Some(controller::CsrSigners {
             client_ca: api.pki.client_ca(),
             server_ca: api.pki.server_ca(),
             reserved: Sans { hostnames: vec!["kubernetes".to_owned()], ips: Vec::new() },

@@ -9,12 +9,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequestAllocationResult, ResourceClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::Known;
+use super::DynamicResourcesCache;
 use crate::types::{Node, Pod};
 
 /// The state of devices that must be prepared before a pod is bound.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Readiness {
+pub enum DeviceReadiness {
     Ready,
     Waiting,
     /// The devices will not become ready.
@@ -23,7 +23,7 @@ pub enum Readiness {
 
 /// Claims that a pod can use, by whether they have devices.
 #[derive(Default)]
-pub struct Claims {
+pub struct PodResourceClaims {
     pub allocated: Vec<Arc<ResourceClaim>>,
     pub open: Vec<Arc<ResourceClaim>>,
 }
@@ -57,9 +57,9 @@ pub fn is_usable_on(nodes: Option<&NodeSelector>, node: &Node) -> bool {
 }
 
 /// Whether the conditions hold that the drivers set before devices can be used.
-pub fn readiness(claim: &ResourceClaim) -> Readiness {
+pub fn readiness(claim: &ResourceClaim) -> DeviceReadiness {
     let results = allocation(claim).and_then(|allocation| allocation.devices.as_ref()?.results.as_ref());
-    let mut all = Readiness::Ready;
+    let mut all = DeviceReadiness::Ready;
     for result in results.into_iter().flatten() {
         let wanted = result.binding_conditions.as_deref().unwrap_or_default();
         if wanted.is_empty() {
@@ -70,10 +70,12 @@ pub fn readiness(claim: &ResourceClaim) -> Readiness {
         if let Some(failure) = result.binding_failure_conditions.iter().flatten().find_map(holding) {
             let name = claim.metadata.name.as_deref().unwrap_or_default();
             let Condition { reason, message, .. } = failure;
-            return Readiness::Failed(format!("claim {name} binding failed: reason={reason}, message={message:?}"));
+            return DeviceReadiness::Failed(format!(
+                "claim {name} binding failed: reason={reason}, message={message:?}"
+            ));
         }
         if !wanted.iter().all(|kind| holding(kind).is_some()) {
-            all = Readiness::Waiting;
+            all = DeviceReadiness::Waiting;
         }
     }
     all
@@ -82,9 +84,9 @@ pub fn readiness(claim: &ResourceClaim) -> Readiness {
 /// Whether the devices of a claim have failed, or did not become ready in this time.
 pub fn is_lost(claim: &ResourceClaim, timeout: Duration) -> bool {
     match readiness(claim) {
-        Readiness::Ready => false,
-        Readiness::Failed(_) => true,
-        Readiness::Waiting => {
+        DeviceReadiness::Ready => false,
+        DeviceReadiness::Failed(_) => true,
+        DeviceReadiness::Waiting => {
             let since = allocation(claim).and_then(|allocation| allocation.allocation_timestamp.as_ref());
             since.is_some_and(|since| Timestamp::now().duration_since(since.0).unsigned_abs() > timeout)
         }
@@ -117,10 +119,10 @@ pub enum ResourceClaimError {
     #[error(transparent)]
     Plan(#[from] device_allocation::PlanError),
     #[error("{0}")]
-    Allocation(device_allocation::Failure),
+    Allocation(device_allocation::AllocationFailure),
 }
 
-impl Known {
+impl DynamicResourcesCache {
     /// The claim, if the pod may use it.
     fn usable(&self, pod: &Pod, key: &ObjectKey, is_created: bool) -> Result<Arc<ResourceClaim>, ResourceClaimError> {
         let claim = self.claims.get(key).ok_or_else(|| ResourceClaimError::NotFound(key.clone()))?;
@@ -137,8 +139,8 @@ impl Known {
     }
 
     /// The claims of a pod, or the reason why it has to wait.
-    pub fn claims_of(&self, pod: &Pod) -> Result<Claims, ResourceClaimError> {
-        let mut claims = Claims::default();
+    pub fn claims_of(&self, pod: &Pod) -> Result<PodResourceClaims, ResourceClaimError> {
+        let mut claims = PodResourceClaims::default();
         for reference in pod.resource_claims() {
             let Some((key, is_created)) = reference else {
                 return Err(ResourceClaimError::NotCreated { pod: ObjectKey::of(pod) });

@@ -11,7 +11,7 @@ use k8s_openapi::api::resource::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use super::Known;
+use super::DynamicResourcesCache;
 use crate::resources::Resources;
 use crate::types::{Container, Node, Pod};
 
@@ -20,7 +20,7 @@ const POD_NAME_MAX: usize = 220;
 
 /// A claim that does not exist yet, and the requests in it that each container uses.
 #[derive(Clone, Debug)]
-pub struct Extended {
+pub struct ExtendedResourceClaim {
     pub claim: Arc<ResourceClaim>,
     pub mappings: Vec<ContainerExtendedResourceRequest>,
 }
@@ -32,7 +32,7 @@ pub fn key(pod: &Pod) -> ObjectKey {
     ObjectKey::new(&pod.metadata.namespace, &format!("{}-extended-resources-{suffix}", name.trim_end_matches('.')))
 }
 
-impl Known {
+impl DynamicResourcesCache {
     /// Of several classes with the same resource, the newest counts.
     pub fn class_for(&self, resource: &str) -> Option<&Arc<DeviceClass>> {
         if let Some(name) = resource.strip_prefix(IMPLICIT_PREFIX) {
@@ -54,7 +54,7 @@ impl Known {
     }
 
     /// The claim that the pod needs on this node, if any.
-    pub fn extended(&self, pod: &Pod, node: &Node) -> Option<Extended> {
+    pub fn extended(&self, pod: &Pod, node: &Node) -> Option<ExtendedResourceClaim> {
         let offered = Resources::of_list(&node.status.allocatable).other;
         let mut requests = Vec::new();
         let mut mappings = Vec::new();
@@ -65,7 +65,7 @@ impl Known {
             requests.extend(counts.into_iter().map(|(name, count)| request(name, class, count)));
             mappings.extend(uses);
         }
-        (!requests.is_empty()).then(|| Extended { claim: Arc::new(claim(pod, requests)), mappings })
+        (!requests.is_empty()).then(|| ExtendedResourceClaim { claim: Arc::new(claim(pod, requests)), mappings })
     }
 }
 

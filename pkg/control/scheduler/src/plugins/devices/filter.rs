@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::node_selector::NodeSelector;
-use device_allocation::{Failure, Plan, PlanError, Steps};
+use device_allocation::{AllocationFailure, AllocationPlan, PlanError, SearchBudget};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 
 use super::claims::{allocation, is_lost, is_usable_on, nodes};
-use super::{Devices, Known};
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::Events;
-use crate::framework::{Filter, Plugin, Reason, Rejection};
+use super::{ClusterDevices, DynamicResourcesCache};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::ClusterEventKinds;
+use crate::framework::{Filter, Plugin, PodRejection, UnschedulableReason};
 use crate::types::{Node, Pod};
 
 /// The number of devices that the search looks at for one node. Only claims with many equally bad choices need more.
@@ -21,12 +21,12 @@ pub const STEPS_PER_NODE: u32 = 20_000;
 const STEPS_PER_POD: u32 = 400_000;
 
 pub struct DynamicResources {
-    devices: Devices,
+    devices: ClusterDevices,
     binding_timeout: Duration,
 }
 
 impl DynamicResources {
-    pub fn new(devices: &Devices, binding_timeout: Duration) -> Self {
+    pub fn new(devices: &ClusterDevices, binding_timeout: Duration) -> Self {
         Self { devices: devices.clone(), binding_timeout }
     }
 }
@@ -36,16 +36,16 @@ impl Plugin for DynamicResources {
         "DynamicResources"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::DEVICES
-            .and(Events::CLAIM)
-            .and(Events::POD_CHANGED)
-            .and(Events::NODE_ADDED)
-            .and(Events::NODE_LABELS)
-            .and(Events::NODE_ALLOCATABLE)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::DEVICES
+            .and(ClusterEventKinds::CLAIM)
+            .and(ClusterEventKinds::POD_CHANGED)
+            .and(ClusterEventKinds::NODE_ADDED)
+            .and(ClusterEventKinds::NODE_LABELS)
+            .and(ClusterEventKinds::NODE_ALLOCATABLE)
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         if !self.devices.concern(pod) {
             return Ok(None);
         }
@@ -54,7 +54,7 @@ impl Plugin for DynamicResources {
         let extended = known.claimable(pod).next().map(|_| (pod.clone(), claims.open.clone()));
         let key = extended.as_ref().map(|_| super::extended::key(pod));
         if let Some(key) = key.filter(|key| known.claims.contains_key(key) || known.pending.contains_key(key)) {
-            return Err(Rejection(format!(
+            return Err(PodRejection(format!(
                 "waiting for the removal of ResourceClaim {key}, which an earlier attempt created"
             )));
         }
@@ -62,44 +62,44 @@ impl Plugin for DynamicResources {
         let places = claims.allocated.iter().filter_map(|claim| nodes(allocation(claim)?)).collect();
         let is_lost = claims.allocated.iter().any(|claim| is_lost(claim, self.binding_timeout));
         let steps = Cell::new(STEPS_PER_POD);
-        Ok(Some(Box::new(Needs { devices: self.devices.clone(), places, is_lost, plan, extended, steps })))
+        Ok(Some(Box::new(DeviceNeeds { devices: self.devices.clone(), places, is_lost, plan, extended, steps })))
     }
 }
 
-struct Needs {
-    devices: Devices,
+struct DeviceNeeds {
+    devices: ClusterDevices,
     /// The nodes on which the allocated devices can be used.
     places: Vec<NodeSelector>,
     /// Whether an allocated device cannot be used at all.
     is_lost: bool,
     /// The claims without devices.
-    plan: Option<Plan>,
+    plan: Option<AllocationPlan>,
     /// The pod and those claims, if it needs another one for extended resources on some nodes.
     extended: Option<(Arc<Pod>, Vec<Arc<ResourceClaim>>)>,
     steps: Cell<u32>,
 }
 
-impl Filter for Needs {
-    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), Reason> {
+impl Filter for DeviceNeeds {
+    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), UnschedulableReason> {
         let Some(node) = &info.node else { return Ok(()) };
         if self.is_lost || !self.places.iter().all(|nodes| is_usable_on(Some(nodes), node)) {
-            return Err(Reason::unresolvable("resourceclaim not available on the node"));
+            return Err(UnschedulableReason::unresolvable("resourceclaim not available on the node"));
         }
         let known = self.devices.0.read();
         let with_extended = self.extended.as_ref().and_then(|(pod, open)| {
             let own = known.extended(pod, node)?.claim;
             Some(known.plan(open.iter().cloned().chain([own]).collect()))
         });
-        let with_extended = with_extended.transpose().map_err(|error| Reason::fatal(error.to_string()))?;
+        let with_extended = with_extended.transpose().map_err(|error| UnschedulableReason::fatal(error.to_string()))?;
         let Some(plan) = with_extended.as_ref().or(self.plan.as_ref()) else { return Ok(()) };
         let all = self.steps.get();
-        let mut steps = Steps(all.min(STEPS_PER_NODE));
+        let mut steps = SearchBudget(all.min(STEPS_PER_NODE));
         let before = steps.0;
         let outcome = plan.allocate(&known.inventory, &known.usage, view(node), &mut steps);
         self.steps.set(all - (before - steps.0));
         outcome.map(drop).map_err(|failure| match failure {
-            Failure::Selector(why) => Reason::fatal(why),
-            failure => Reason::unresolvable(failure.to_string()),
+            AllocationFailure::Selector(why) => UnschedulableReason::fatal(why),
+            failure => UnschedulableReason::unresolvable(failure.to_string()),
         })
     }
 }
@@ -109,8 +109,8 @@ pub fn view(node: &Node) -> device_allocation::Node<'_> {
     device_allocation::Node { name: &node.metadata.name, labels: &node.metadata.labels }
 }
 
-impl Known {
-    pub fn plan(&self, claims: Vec<Arc<ResourceClaim>>) -> Result<Plan, PlanError> {
-        Plan::new(claims, |name| self.classes.get(name).cloned(), &self.expressions)
+impl DynamicResourcesCache {
+    pub fn plan(&self, claims: Vec<Arc<ResourceClaim>>) -> Result<AllocationPlan, PlanError> {
+        AllocationPlan::new(claims, |name| self.classes.get(name).cloned(), &self.expressions)
     }
 }

@@ -1,7 +1,7 @@
 //! DynamicResources: a pod with ResourceClaims needs a node that can use the right devices.
 //! Follows `k8s.io/kubernetes/pkg/scheduler/framework/plugins/dynamicresources`.
 //!
-//! [`Devices`] holds the state of claims and devices, including allocations that are not written yet. Pods without
+//! [`ClusterDevices`] holds the state of claims and devices, including allocations that are not written yet. Pods without
 //! claims are ignored, unless a DeviceClass stands behind one of their [`extended`] resources.
 
 mod claims;
@@ -14,34 +14,34 @@ use std::sync::Arc;
 
 use client::{Cached, ObjectKey};
 use compact_str::CompactString;
-use device_allocation::{Expressions, Inventory, Slice, Usage};
+use device_allocation::{DeviceInventory, DeviceUsage, SelectorCache, Slice};
 use k8s_openapi::api::resource::v1::{AllocationResult, DeviceClass, DeviceTaintRule, ResourceClaim};
 use parking_lot::RwLock;
 use volume_binding::is_older;
 
 use crate::types::Pod;
 
-pub use claims::{Readiness, allocation};
+pub use claims::{DeviceReadiness, allocation};
 pub use filter::DynamicResources;
-pub use reservation::{Allotment, Share};
+pub use reservation::{ClaimAllocation, DeviceReservation};
 
 /// The cluster's devices and claims. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Devices(Arc<RwLock<Known>>);
+pub struct ClusterDevices(Arc<RwLock<DynamicResourcesCache>>);
 
 #[derive(Default)]
-struct Known {
+struct DynamicResourcesCache {
     claims: HashMap<ObjectKey, Arc<ResourceClaim>>,
     classes: HashMap<CompactString, Arc<DeviceClass>>,
-    inventory: Inventory,
+    inventory: DeviceInventory,
     /// The devices of all claims, also of those in `pending`.
-    usage: Usage,
-    pending: HashMap<ObjectKey, Pending>,
-    expressions: Expressions,
+    usage: DeviceUsage,
+    pending: HashMap<ObjectKey, PendingAllocation>,
+    expressions: SelectorCache,
 }
 
 /// An allocation that the watch has not shown yet.
-struct Pending {
+struct PendingAllocation {
     /// Empty for a claim that the scheduler creates.
     uid: String,
     allocation: AllocationResult,
@@ -49,7 +49,7 @@ struct Pending {
     written: Option<String>,
 }
 
-impl Pending {
+impl PendingAllocation {
     /// Whether the claim shows the allocation, or is so new that it must be gone again.
     fn is_settled(&self, claim: Option<&ResourceClaim>) -> bool {
         claim.is_none_or(|claim| {
@@ -61,7 +61,7 @@ impl Pending {
     }
 }
 
-impl Known {
+impl DynamicResourcesCache {
     fn settle(&mut self, key: &ObjectKey) {
         let claim = self.claims.get(key).map(|claim| &**claim);
         if self.pending.get(key).is_some_and(|pending| pending.is_settled(claim)) {
@@ -76,7 +76,7 @@ impl Known {
     }
 }
 
-impl Devices {
+impl ClusterDevices {
     pub fn set_claim(&self, key: &ObjectKey, claim: Option<Arc<ResourceClaim>>) {
         let known = &mut *self.0.write();
         if let Some(allocation) = claim.as_deref().and_then(allocation) {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 use crate::configuration::ProfileSettings;
 use crate::cycle::Scheduler;
-use crate::plugins::State;
+use crate::plugins::PluginState;
 use crate::profile::Profile;
 use crate::types::{Node, Pod};
 
@@ -33,7 +33,7 @@ fn pod(name: &str, claims: &[&str]) -> Arc<Pod> {
 }
 
 /// Sets a claim for one device of a class.
-fn claim(devices: &Devices, name: &str, class: &str, more: Value) {
+fn claim(devices: &ClusterDevices, name: &str, class: &str, more: Value) {
     let exactly = json!({ "deviceClassName": class, "allocationMode": "ExactCount", "count": 1 });
     let mut claim = json!({
         "metadata": { "name": name, "namespace": "default", "uid": name, "resourceVersion": "5" },
@@ -58,9 +58,9 @@ fn on_b(more: Value) -> Value {
 }
 
 /// Nodes a without and b with a device, x.
-fn given() -> (Devices, Cluster) {
-    let devices = Devices::default();
-    let mut cluster = Cluster::default();
+fn given() -> (ClusterDevices, ClusterState) {
+    let devices = ClusterDevices::default();
+    let mut cluster = ClusterState::default();
     cluster.set_node(node("a"));
     cluster.set_node(node("b"));
     devices.set_class("any", Some(read(json!({ "metadata": { "name": "any" }, "spec": {} }))));
@@ -70,8 +70,8 @@ fn given() -> (Devices, Cluster) {
     (devices, cluster)
 }
 
-fn decide(devices: &Devices, cluster: &mut Cluster, pod: &Arc<Pod>) -> Result<String, String> {
-    let state = State { devices: devices.clone(), ..State::default() };
+fn decide(devices: &ClusterDevices, cluster: &mut ClusterState, pod: &Arc<Pod>) -> Result<String, String> {
+    let state = PluginState { devices: devices.clone(), ..PluginState::default() };
     let found = Scheduler::new(Profile::new(&ProfileSettings::default(), &state)).schedule(pod, cluster);
     let name = |index| cluster.node(index).expect("the node exists").name.clone();
     found.map(name).map_err(|error| error.message().trim_start_matches("0/2 nodes are available: ").to_owned())
@@ -134,17 +134,17 @@ fn reserved_devices_are_nobody_elses() {
     let taken = Err("2 cannot allocate all claims.".to_owned());
     let reserve = || devices.reserve(&first, &node("b")).expect("a device");
 
-    let allotment = reserve();
+    let device_reservation = reserve();
     assert_eq!(decide(&devices, &mut cluster, &second), taken);
     let text = "resource claim default/one is in the process of being allocated.";
     assert_eq!(decide(&devices, &mut cluster, &pod("r", &["one"])), Err(text.into()));
-    devices.unreserve(&allotment);
+    devices.unreserve(&device_reservation);
     assert_eq!(decide(&devices, &mut cluster, &second), Ok("b".into()));
 
     // Once written, the devices are in use until the watch shows something newer.
-    let allotment = reserve();
-    devices.written(&allotment.shares[0], "7");
-    devices.unreserve(&allotment);
+    let device_reservation = reserve();
+    devices.written(&device_reservation.shares[0], "7");
+    devices.unreserve(&device_reservation);
     claim(&devices, "one", "any", json!({ "metadata": { "resourceVersion": "6" } }));
     assert_eq!(decide(&devices, &mut cluster, &second), taken);
     claim(&devices, "one", "any", json!({ "metadata": { "resourceVersion": "7" }, "status": on_b(json!({})) }));
@@ -153,10 +153,10 @@ fn reserved_devices_are_nobody_elses() {
     assert_eq!(decide(&devices, &mut cluster, &second), Ok("b".into()));
 
     // The watch may be faster than the response, and may skip versions.
-    let allotment = reserve();
+    let device_reservation = reserve();
     claim(&devices, "one", "any", json!({ "metadata": { "resourceVersion": "10" } }));
     assert_eq!(decide(&devices, &mut cluster, &second), taken);
-    devices.written(&allotment.shares[0], "9");
+    devices.written(&device_reservation.shares[0], "9");
     assert_eq!(decide(&devices, &mut cluster, &second), Ok("b".into()));
 }
 
@@ -174,17 +174,17 @@ fn devices_may_need_preparation() {
         claim["reservedFor"] = json!([{ "resource": "pods", "name": "p", "uid": "p" }]);
         json!({ "status": claim })
     };
-    let failed = Readiness::Failed(r#"claim one binding failed: reason=R, message="m""#.into());
+    let failed = DeviceReadiness::Failed(r#"claim one binding failed: reason=R, message="m""#.into());
     for (kind, status, expected, is_obstacle) in [
-        ("other", "True", Readiness::Waiting, true),
-        ("ready", "False", Readiness::Waiting, true),
-        ("ready", "True", Readiness::Ready, true),
+        ("other", "True", DeviceReadiness::Waiting, true),
+        ("ready", "False", DeviceReadiness::Waiting, true),
+        ("ready", "True", DeviceReadiness::Ready, true),
         ("broken", "True", failed, true),
     ] {
         claim(&devices, "one", "any", reported(kind, status));
-        let allotment = devices.reserve(&pod, &node("b")).expect("the claim has a device");
-        assert!(allotment.shares.is_empty(), "the claim is reserved for the pod");
-        assert_eq!(devices.readiness(&allotment), expected, "{kind} {status}");
+        let device_reservation = devices.reserve(&pod, &node("b")).expect("the claim has a device");
+        assert!(device_reservation.shares.is_empty(), "the claim is reserved for the pod");
+        assert_eq!(devices.readiness(&device_reservation), expected, "{kind} {status}");
         assert_eq!(devices.obstacle(&pod, &cluster, PATIENCE).is_some(), is_obstacle);
     }
 }
@@ -221,9 +221,9 @@ fn a_class_stands_behind_an_extended_resource() {
     let class = json!({ "metadata": { "name": "gpu" }, "spec": { "extendedResourceName": "x.io/gpu" } });
     devices.set_class("gpu", Some(read(class)));
     assert_eq!(decide(&devices, &mut cluster, &first).as_deref(), Ok("b"));
-    let allotment = devices.reserve(&first, &node("b")).expect("the device");
-    devices.written(&allotment.shares[0], "7");
-    assert_eq!(devices.readiness(&allotment), Readiness::Ready);
+    let device_reservation = devices.reserve(&first, &node("b")).expect("the device");
+    devices.written(&device_reservation.shares[0], "7");
+    assert_eq!(devices.readiness(&device_reservation), DeviceReadiness::Ready);
     assert_eq!(decide(&devices, &mut cluster, &second), Err("2 cannot allocate all claims.".into()));
 
     let allocatable = json!({ "pods": "10", "x.io/gpu": "1" });

@@ -7,28 +7,31 @@ use std::sync::Arc;
 use compact_str::CompactString;
 
 use super::needs::{Attached, attached};
-use super::{Known, Volumes};
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::{Event, Events, Subject};
-use crate::framework::{Filter, Plugin, Reason, Rejection};
+use super::{ClusterVolumes, VolumeBindingCache};
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, UnschedulableReason};
 use crate::types::Pod;
 
-pub struct NodeVolumeLimits(pub Volumes);
+pub struct NodeVolumeLimits(pub ClusterVolumes);
 
 impl Plugin for NodeVolumeLimits {
     fn name(&self) -> &'static str {
         "NodeVolumeLimits"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::VOLUME_LIMITS.and(Events::POD_GONE).and(Events::NODE_ADDED).and(Events::CLAIM)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::VOLUME_LIMITS
+            .and(ClusterEventKinds::POD_GONE)
+            .and(ClusterEventKinds::NODE_ADDED)
+            .and(ClusterEventKinds::CLAIM)
     }
 
-    fn may_help(&self, _: &Pod, event: &Event, _: &Cluster) -> bool {
-        !matches!(&event.subject, Subject::Pod(gone) if gone.spec.volumes.is_empty())
+    fn may_help(&self, _: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        !matches!(&event.subject, EventSubject::Pod(gone) if gone.spec.volumes.is_empty())
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         if pod.spec.volumes.is_empty() {
             return Ok(None);
         }
@@ -37,28 +40,28 @@ impl Plugin for NodeVolumeLimits {
         let is_limited = |driver: &str| known.nodes.values().any(|node| node.limit(driver).is_some());
         wanted.retain(|(driver, _)| is_needed(&known, driver) || is_limited(driver));
         drop(known);
-        let limits = Limits { wanted, volumes: self.0.clone() };
+        let limits = VolumeLimitFilter { wanted, volumes: self.0.clone() };
         Ok((!limits.wanted.is_empty()).then(|| Box::new(limits) as Box<dyn Filter>))
     }
 }
 
 /// Whether pods with volumes of this driver run only where it is installed.
-fn is_needed(known: &Known, driver: &str) -> bool {
+fn is_needed(known: &VolumeBindingCache, driver: &str) -> bool {
     known.drivers.get(driver).is_some_and(|driver| driver.spec.prevent_pod_scheduling_if_missing)
 }
 
-struct Limits {
+struct VolumeLimitFilter {
     wanted: Vec<Attached>,
-    volumes: Volumes,
+    volumes: ClusterVolumes,
 }
 
-impl Filter for Limits {
-    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), Reason> {
+impl Filter for VolumeLimitFilter {
+    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), UnschedulableReason> {
         let known = self.volumes.0.read();
         let node = known.nodes.get(info.name.as_str());
         let is_missing = |driver: &str| is_needed(&known, driver) && !node.is_some_and(|node| node.has(driver));
         if let Some((driver, _)) = self.wanted.iter().find(|(driver, _)| is_missing(driver)) {
-            return Err(Reason::new(format!("{driver} CSI driver is not installed on the node")));
+            return Err(UnschedulableReason::new(format!("{driver} CSI driver is not installed on the node")));
         }
         let Some(node) = node else { return Ok(()) };
         // A volume counts once, no matter how many pods use it.
@@ -75,13 +78,13 @@ impl Filter for Limits {
             node.limit(driver).is_some_and(|limit| there.iter().filter(|(of, _)| of == driver).count() > limit)
         };
         if new.iter().any(|(driver, _)| is_exceeded(driver)) {
-            return Err(Reason::new("node(s) exceed max volume count"));
+            return Err(UnschedulableReason::new("node(s) exceed max volume count"));
         }
         Ok(())
     }
 }
 
-fn still_attached<'a>(known: &'a Known, node: &'a str) -> impl Iterator<Item = Attached> + 'a {
+fn still_attached<'a>(known: &'a VolumeBindingCache, node: &'a str) -> impl Iterator<Item = Attached> + 'a {
     let here = known.attachments.values().filter(move |attachment| attachment.spec.node_name == node);
     here.filter_map(|attachment| {
         let volume = known.volumes.get(&attachment.spec.source.persistent_volume_name)?;

@@ -1,6 +1,6 @@
 //! Plugins for pods with claims: VolumeRestrictions, NodeVolumeLimits, VolumeBinding and VolumeZone.
 //!
-//! [`Volumes`] holds the state of claims and volumes, including decisions that are not written yet. All of these
+//! [`ClusterVolumes`] holds the state of claims and volumes, including decisions that are not written yet. All of these
 //! plugins ignore pods without claims.
 
 mod binding;
@@ -22,26 +22,26 @@ use volume_binding::{Claim, Volume, is_older};
 
 pub use binding::VolumeBinding;
 pub use limits::NodeVolumeLimits;
-pub use objects::{Attachment, CsiDriver, CsiNode, Room};
-pub use reservation::{Progress, Reservation, Written};
+pub use objects::{Attachment, CsiDriver, CsiNode, CsiStorageCapacity};
+pub use reservation::{VolumeBindingProgress, VolumeReservation, WrittenVersions};
 pub use restrictions::VolumeRestrictions;
 pub use zone::VolumeZone;
 
 /// The cluster's claims, volumes and storage classes. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Volumes(Arc<RwLock<Known>>);
+pub struct ClusterVolumes(Arc<RwLock<VolumeBindingCache>>);
 
 #[derive(Default)]
-struct Known {
+struct VolumeBindingCache {
     claims: HashMap<ObjectKey, Arc<Claim>>,
-    volumes: volume_binding::Volumes,
+    volumes: volume_binding::VolumeIndex,
     classes: HashMap<CompactString, Arc<StorageClass>>,
     /// The volume limits of each node's drivers.
     nodes: HashMap<CompactString, Arc<CsiNode>>,
     drivers: HashMap<CompactString, Arc<CsiDriver>>,
     /// By their own name.
     attachments: HashMap<CompactString, Arc<Attachment>>,
-    rooms: HashMap<ObjectKey, Arc<Room>>,
+    storage_capacities: HashMap<ObjectKey, Arc<CsiStorageCapacity>>,
 }
 
 fn put<K: Eq + std::hash::Hash, V>(all: &mut HashMap<K, V>, key: K, value: Option<V>) {
@@ -51,7 +51,7 @@ fn put<K: Eq + std::hash::Hash, V>(all: &mut HashMap<K, V>, key: K, value: Optio
     };
 }
 
-impl Volumes {
+impl ClusterVolumes {
     /// A decision about a claim holds until a newer version of the claim arrives.
     pub fn set_claim(&self, key: ObjectKey, claim: Option<Arc<Claim>>) {
         let claims = &mut self.0.write().claims;
@@ -90,8 +90,8 @@ impl Volumes {
         put(&mut self.0.write().attachments, name.into(), attachment);
     }
 
-    pub fn set_room(&self, key: ObjectKey, room: Option<Arc<Room>>) {
-        put(&mut self.0.write().rooms, key, room);
+    pub fn set_room(&self, key: ObjectKey, room: Option<Arc<CsiStorageCapacity>>) {
+        put(&mut self.0.write().storage_capacities, key, room);
     }
 }
 

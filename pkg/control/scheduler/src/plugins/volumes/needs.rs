@@ -5,9 +5,9 @@ use std::sync::Arc;
 use client::ObjectKey;
 use compact_str::CompactString;
 use k8s_openapi::api::storage::v1::StorageClass;
-use volume_binding::{Candidates, Claim, NO_PROVISIONER, Volume, allows, waits_for_consumer};
+use volume_binding::{Claim, NO_PROVISIONER, Volume, VolumeCandidates, allows, waits_for_consumer};
 
-use super::{Known, Room};
+use super::{CsiStorageCapacity, VolumeBindingCache};
 use crate::types::{Node, Pod};
 
 const UNREACHABLE: &str = "node(s) didn't match PersistentVolume's node affinity";
@@ -16,32 +16,32 @@ const NO_ROOM: &str = "node(s) did not have enough free storage";
 const GONE: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 
 #[derive(Default)]
-pub struct Needs {
+pub struct VolumeNeeds {
     /// The volumes that the pod's claims are bound to.
     bound: Vec<Arc<Volume>>,
     /// A claim is bound to a volume that does not exist.
     lacks_volume: bool,
     /// Claims that get a volume once the pod has a node, smallest first.
-    open: Vec<Open>,
+    open: Vec<UnboundClaim>,
 }
 
-struct Open {
+struct UnboundClaim {
     claim: Arc<Claim>,
     class: Arc<StorageClass>,
-    volumes: Candidates,
+    volumes: VolumeCandidates,
     /// The nodes where the driver has enough capacity, if it publishes that.
-    rooms: Option<Vec<Arc<Room>>>,
+    storage_capacities: Option<Vec<Arc<CsiStorageCapacity>>>,
 }
 
 /// The volumes to bind and to create if the pod runs on a node.
 #[derive(Debug, Default)]
-pub struct Choice {
+pub struct VolumeChoice {
     pub bindings: Vec<(Arc<Claim>, Arc<Volume>)>,
     pub provisions: Vec<Arc<Claim>>,
 }
 
 /// The claim, if the pod may use it.
-fn usable(known: &Known, pod: &Pod, key: &ObjectKey, is_ephemeral: bool) -> Result<Arc<Claim>, String> {
+fn usable(known: &VolumeBindingCache, pod: &Pod, key: &ObjectKey, is_ephemeral: bool) -> Result<Arc<Claim>, String> {
     let name = &key.name;
     let Some(claim) = known.claims.get(key) else {
         return Err(match is_ephemeral {
@@ -64,9 +64,9 @@ fn usable(known: &Known, pod: &Pod, key: &ObjectKey, is_ephemeral: bool) -> Resu
     Ok(claim.clone())
 }
 
-impl Needs {
+impl VolumeNeeds {
     /// `None` for a pod without claims. An error is the reason why no node fits.
-    pub(super) fn of(known: &Known, pod: &Pod) -> Result<Option<Self>, String> {
+    pub(super) fn of(known: &VolumeBindingCache, pod: &Pod) -> Result<Option<Self>, String> {
         let claims = pod.claims().map(|(key, is_ephemeral)| usable(known, pod, &key, is_ephemeral));
         let mut claims = claims.collect::<Result<Vec<_>, _>>()?;
         if claims.is_empty() {
@@ -88,17 +88,17 @@ impl Needs {
                 return Err("pod has unbound immediate PersistentVolumeClaims".to_owned());
             };
             let volumes = match claim.selected_node {
-                Some(_) => Candidates::default(),
-                None => Candidates::new(&claim, known.volumes.for_claim(&claim)),
+                Some(_) => VolumeCandidates::default(),
+                None => VolumeCandidates::new(&claim, known.volumes.for_claim(&claim)),
             };
-            let rooms = rooms(known, class, &claim);
-            needs.open.push(Open { class: class.clone(), volumes, rooms, claim });
+            let storage_capacities = storage_capacities(known, class, &claim);
+            needs.open.push(UnboundClaim { class: class.clone(), volumes, storage_capacities, claim });
         }
         Ok(Some(needs))
     }
 
     /// Chooses volumes for running the pod on this node, or returns the reason why it cannot run there.
-    pub fn choose(&self, node: &Node) -> Result<Choice, &'static str> {
+    pub fn choose(&self, node: &Node) -> Result<VolumeChoice, &'static str> {
         let name = node.metadata.name.as_str();
         let label = |key: &str| node.label(key);
         if self.lacks_volume {
@@ -107,7 +107,7 @@ impl Needs {
         if !self.bound.iter().all(|volume| volume.is_reachable(name, &label)) {
             return Err(UNREACHABLE);
         }
-        let mut choice = Choice::default();
+        let mut choice = VolumeChoice::default();
         for open in &self.open {
             let is_elsewhere = open.claim.selected_node.as_ref().is_some_and(|chosen| chosen != name);
             let is_taken = |volume: &Volume| choice.bindings.iter().any(|(_, taken)| taken.name == volume.name);
@@ -124,31 +124,36 @@ impl Needs {
     }
 }
 
-impl Open {
+impl UnboundClaim {
     /// Whether a new volume can be created for a node with these labels.
     fn can_be_made<'a>(&self, label: &impl Fn(&str) -> Option<&'a str>) -> Result<(), &'static str> {
         let provisioner = self.class.provisioner.as_str();
         if provisioner.is_empty() || provisioner == NO_PROVISIONER || !allows(&self.class, label) {
             return Err(NO_VOLUME);
         }
-        let Some(rooms) = &self.rooms else { return Ok(()) };
-        if rooms.iter().any(|room| room.nodes.matches(label)) { Ok(()) } else { Err(NO_ROOM) }
+        let Some(storage_capacities) = &self.storage_capacities else { return Ok(()) };
+        if storage_capacities.iter().any(|room| room.nodes.matches(label)) { Ok(()) } else { Err(NO_ROOM) }
     }
 }
 
 /// Where the driver has enough capacity for the claim; `None` if it does not publish that.
-fn rooms(known: &Known, class: &StorageClass, claim: &Claim) -> Option<Vec<Arc<Room>>> {
+fn storage_capacities(
+    known: &VolumeBindingCache,
+    class: &StorageClass,
+    claim: &Claim,
+) -> Option<Vec<Arc<CsiStorageCapacity>>> {
     known.drivers.get(class.provisioner.as_str()).filter(|driver| driver.spec.storage_capacity)?;
     let name = class.metadata.name.as_deref().unwrap_or_default();
-    let fits = |room: &&Arc<Room>| room.class == name && room.bytes.is_some_and(|bytes| bytes >= claim.request);
-    Some(known.rooms.values().filter(fits).cloned().collect())
+    let fits =
+        |room: &&Arc<CsiStorageCapacity>| room.class == name && room.bytes.is_some_and(|bytes| bytes >= claim.request);
+    Some(known.storage_capacities.values().filter(fits).cloned().collect())
 }
 
 /// The driver and handle of a CSI volume. One that does not exist yet is identified by its claim.
 pub type Attached = (CompactString, CompactString);
 
 /// The pod's CSI volumes.
-pub(super) fn attached(known: &Known, pod: &Pod) -> Vec<Attached> {
+pub(super) fn attached(known: &VolumeBindingCache, pod: &Pod) -> Vec<Attached> {
     let of = |(key, _): (ObjectKey, bool)| {
         let claim = known.claims.get(&key)?;
         if let Some(volume) = known.volumes.get(&claim.volume) {

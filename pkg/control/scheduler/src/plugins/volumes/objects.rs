@@ -28,11 +28,11 @@ struct CsiNodeSpec {
 struct NodeDriver {
     name: CompactString,
     #[serde(default)]
-    allocatable: Option<Allocatable>,
+    allocatable: Option<AllocatableVolumes>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Allocatable {
+struct AllocatableVolumes {
     #[serde(default)]
     count: Option<usize>,
 }
@@ -92,8 +92,8 @@ pub struct AttachedSource {
 
 /// The capacity that a driver has left for some nodes: a `CSIStorageCapacity`.
 #[derive(Debug, Deserialize)]
-#[serde(from = "Wire")]
-pub struct Room {
+#[serde(from = "WireStorageCapacity")]
+pub struct CsiStorageCapacity {
     pub metadata: ObjectMeta,
     pub class: CompactString,
     /// The largest volume that can be created.
@@ -102,11 +102,11 @@ pub struct Room {
     pub nodes: LabelSelector,
 }
 
-client::cached!(Room, "storage.k8s.io", "v1", "csistoragecapacities", at metadata);
+client::cached!(CsiStorageCapacity, "storage.k8s.io", "v1", "csistoragecapacities", at metadata);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Wire {
+struct WireStorageCapacity {
     metadata: ObjectMeta,
     #[serde(default)]
     storage_class_name: CompactString,
@@ -118,8 +118,8 @@ struct Wire {
     node_topology: Option<Value>,
 }
 
-impl From<Wire> for Room {
-    fn from(wire: Wire) -> Self {
+impl From<WireStorageCapacity> for CsiStorageCapacity {
+    fn from(wire: WireStorageCapacity) -> Self {
         // The maximum volume size is the more precise of the two.
         let bytes = wire.maximum_volume_size.or(wire.capacity).and_then(|value| Quantity::from_value(&value).ok());
         Self {

@@ -5,29 +5,29 @@ use std::sync::Arc;
 
 use client::ObjectKey;
 
-use super::Volumes;
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::{Event, Events, Subject};
-use crate::framework::{Filter, Plugin, Reason, Rejection};
+use super::ClusterVolumes;
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, UnschedulableReason};
 use crate::types::Pod;
 
-pub struct VolumeRestrictions(pub Volumes);
+pub struct VolumeRestrictions(pub ClusterVolumes);
 
 impl Plugin for VolumeRestrictions {
     fn name(&self) -> &'static str {
         "VolumeRestrictions"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::POD_GONE.and(Events::CLAIM).and(Events::NODE_ADDED)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::POD_GONE.and(ClusterEventKinds::CLAIM).and(ClusterEventKinds::NODE_ADDED)
     }
 
-    fn may_help(&self, pod: &Pod, event: &Event, _: &Cluster) -> bool {
-        let Subject::Pod(gone) = &event.subject else { return true };
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Pod(gone) = &event.subject else { return true };
         pod.claims().any(|(claim, _)| gone.claims().any(|(other, _)| other == claim))
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         if pod.spec.volumes.is_empty() {
             return Ok(None);
         }
@@ -35,23 +35,23 @@ impl Plugin for VolumeRestrictions {
         let is_exclusive = |key: &ObjectKey| known.claims.get(key).is_some_and(|claim| claim.modes.is_for_one_pod());
         let claims: Vec<ObjectKey> = pod.claims().map(|(key, _)| key).filter(is_exclusive).collect();
         let users = claims.iter().map(|claim| i64::from(cluster.claims.of(claim))).sum();
-        Ok((!claims.is_empty()).then(|| Box::new(Exclusive { claims, users }) as Box<dyn Filter>))
+        Ok((!claims.is_empty()).then(|| Box::new(ExclusiveClaims { claims, users }) as Box<dyn Filter>))
     }
 }
 
 #[derive(Clone)]
-struct Exclusive {
+struct ExclusiveClaims {
     claims: Vec<ObjectKey>,
     /// The number of placed pods that use one of the claims.
     users: i64,
 }
 
-impl Filter for Exclusive {
-    fn filter(&self, _: NodeIndex, _: &NodeInfo) -> Result<(), Reason> {
+impl Filter for ExclusiveClaims {
+    fn filter(&self, _: NodeIndex, _: &NodeInfo) -> Result<(), UnschedulableReason> {
         if self.users <= 0 {
             return Ok(());
         }
-        Err(Reason::new(
+        Err(UnschedulableReason::new(
             "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod",
         ))
     }

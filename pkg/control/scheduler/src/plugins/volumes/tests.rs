@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cluster::Cluster;
+use crate::cluster::ClusterState;
 use crate::configuration::ProfileSettings;
 use crate::cycle::Scheduler;
-use crate::plugins::State;
+use crate::plugins::PluginState;
 use crate::profile::Profile;
 use crate::types::{Node, Pod};
 
@@ -29,7 +29,7 @@ fn pod(name: &str, claims: &[&str]) -> Arc<Pod> {
     read(json!({ "metadata": metadata, "spec": { "containers": [{}], "volumes": volumes } }))
 }
 
-fn claim(volumes: &Volumes, name: &str, more: Value) -> Arc<Claim> {
+fn claim(volumes: &ClusterVolumes, name: &str, more: Value) -> Arc<Claim> {
     let mut claim = json!({
         "metadata": { "name": name, "namespace": "default", "uid": name, "resourceVersion": "5", "annotations": {} },
         "spec": { "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } },
@@ -55,7 +55,7 @@ fn of_class(class: &str) -> Value {
     json!({ "spec": { "storageClassName": class } })
 }
 
-fn volume(volumes: &Volumes, name: &str, labels: Value, more: Value) {
+fn volume(volumes: &ClusterVolumes, name: &str, labels: Value, more: Value) {
     let mut spec = json!({ "capacity": { "storage": "5Gi" }, "accessModes": ["ReadWriteOnce"] });
     spec.as_object_mut().expect("a spec").extend(more.as_object().expect("fields").clone());
     let metadata = json!({ "name": name, "uid": name, "resourceVersion": "5", "labels": labels });
@@ -68,7 +68,7 @@ fn on(node: &str) -> Value {
     json!({ "required": { "nodeSelectorTerms": [term] } })
 }
 
-fn class(volumes: &Volumes, name: &str, provisioner: &str, more: Value) {
+fn class(volumes: &ClusterVolumes, name: &str, provisioner: &str, more: Value) {
     let mut class = json!({
         "metadata": { "name": name }, "provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer",
     });
@@ -77,9 +77,9 @@ fn class(volumes: &Volumes, name: &str, provisioner: &str, more: Value) {
 }
 
 /// Nodes a and b in zones 1 and 2, and all kinds of claims, named after what they test.
-fn given() -> (Volumes, Cluster) {
-    let volumes = Volumes::default();
-    let mut cluster = Cluster::default();
+fn given() -> (ClusterVolumes, ClusterState) {
+    let volumes = ClusterVolumes::default();
+    let mut cluster = ClusterState::default();
     cluster.set_node(node("a", "1"));
     cluster.set_node(node("b", "2"));
     volume(&volumes, "on-a", json!({}), json!({ "nodeAffinity": on("a") }));
@@ -105,10 +105,10 @@ fn given() -> (Volumes, Cluster) {
     (volumes, cluster)
 }
 
-fn decide(volumes: &Volumes, cluster: &mut Cluster, pod: &Arc<Pod>) -> Result<String, String> {
+fn decide(volumes: &ClusterVolumes, cluster: &mut ClusterState, pod: &Arc<Pod>) -> Result<String, String> {
     let found = Scheduler::new(Profile::new(
         &ProfileSettings::default(),
-        &State { volumes: volumes.clone(), ..State::default() },
+        &PluginState { volumes: volumes.clone(), ..PluginState::default() },
     ))
     .schedule(pod, cluster);
     let name = |index| cluster.node(index).expect("the node exists").name.clone();
@@ -284,8 +284,13 @@ fn the_pod_waits_for_what_was_asked_for() {
     let node = node("b", "2");
     let reservation = volumes.reserve(&pod("p", &["made"]), &node).expect("there is something to make");
     let key = ObjectKey::new("default", "made");
-    let written = Written { claims: HashMap::from([(key.clone(), "7".to_owned())]), ..Written::default() };
-    assert_eq!(volumes.progress(&reservation, &written), Progress::Waiting, "what was written was not seen yet");
+    let written =
+        WrittenVersions { claims: HashMap::from([(key.clone(), "7".to_owned())]), ..WrittenVersions::default() };
+    assert_eq!(
+        volumes.progress(&reservation, &written),
+        VolumeBindingProgress::Waiting,
+        "what was written was not seen yet"
+    );
     let seen = |version: &str, annotations: Value, volume: &str| {
         let metadata = json!({ "resourceVersion": version, "annotations": annotations });
         claim(
@@ -296,14 +301,17 @@ fn the_pod_waits_for_what_was_asked_for() {
         volumes.progress(&reservation, &written)
     };
     let chosen = json!({ "volume.kubernetes.io/selected-node": "b" });
-    assert_eq!(seen("7", chosen.clone(), ""), Progress::Waiting);
+    assert_eq!(seen("7", chosen.clone(), ""), VolumeBindingProgress::Waiting);
     volume(&volumes, "new", json!({}), json!({ "nodeAffinity": on("b") }));
-    assert_eq!(seen("8", chosen.clone(), "new"), Progress::Waiting, "the claim's side is not complete");
+    assert_eq!(seen("8", chosen.clone(), "new"), VolumeBindingProgress::Waiting, "the claim's side is not complete");
     let mut complete = chosen.clone();
     complete["pv.kubernetes.io/bind-completed"] = "yes".into();
-    assert_eq!(seen("9", complete.clone(), "new"), Progress::Bound);
+    assert_eq!(seen("9", complete.clone(), "new"), VolumeBindingProgress::Bound);
     volume(&volumes, "far", json!({}), json!({ "nodeAffinity": on("a") }));
     let text = r#"pv "far" node affinity doesn't match node "b": no matching NodeSelectorTerms"#;
-    assert_eq!(seen("10", complete, "far"), Progress::Failed(text.into()));
-    assert_eq!(seen("11", json!({}), ""), Progress::Failed(r#"provisioning failed for PVC "made""#.into()));
+    assert_eq!(seen("10", complete, "far"), VolumeBindingProgress::Failed(text.into()));
+    assert_eq!(
+        seen("11", json!({}), ""),
+        VolumeBindingProgress::Failed(r#"provisioning failed for PVC "made""#.into())
+    );
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use client::ObjectKey;
 use volume_binding::Volume;
 
-use super::Volumes;
-use crate::cluster::{Cluster, NodeIndex, NodeInfo};
-use crate::events::Events;
-use crate::framework::{Filter, Plugin, Reason, Rejection};
+use super::ClusterVolumes;
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::ClusterEventKinds;
+use crate::framework::{Filter, Plugin, PodRejection, UnschedulableReason};
 use crate::types::{Node, Pod};
 
 /// Old zone labels of volumes, and the current names on nodes.
@@ -20,18 +20,21 @@ const ZONES: [(&str, &str); 4] = [
     ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
 ];
 
-pub struct VolumeZone(pub Volumes);
+pub struct VolumeZone(pub ClusterVolumes);
 
 impl Plugin for VolumeZone {
     fn name(&self) -> &'static str {
         "VolumeZone"
     }
 
-    fn wakes_on(&self) -> Events {
-        Events::VOLUMES.and(Events::CLAIM).and(Events::NODE_ADDED).and(Events::NODE_LABELS)
+    fn wakes_on(&self) -> ClusterEventKinds {
+        ClusterEventKinds::VOLUMES
+            .and(ClusterEventKinds::CLAIM)
+            .and(ClusterEventKinds::NODE_ADDED)
+            .and(ClusterEventKinds::NODE_LABELS)
     }
 
-    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut Cluster) -> Result<Option<Box<dyn Filter>>, Rejection> {
+    fn pre_filter(&self, pod: &Arc<Pod>, _: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
         if pod.spec.volumes.is_empty() {
             return Ok(None);
         }
@@ -39,17 +42,17 @@ impl Plugin for VolumeZone {
         let volume_of = |(key, _): (ObjectKey, bool)| known.volumes.get(&known.claims.get(&key)?.volume).cloned();
         let has_zone = |volume: &Arc<Volume>| ZONES.iter().any(|(key, _)| volume.label(key).is_some());
         let volumes: Vec<Arc<Volume>> = pod.claims().filter_map(volume_of).filter(has_zone).collect();
-        Ok((!volumes.is_empty()).then(|| Box::new(Zones(volumes)) as Box<dyn Filter>))
+        Ok((!volumes.is_empty()).then(|| Box::new(VolumeZoneFilter(volumes)) as Box<dyn Filter>))
     }
 }
 
-struct Zones(Vec<Arc<Volume>>);
+struct VolumeZoneFilter(Vec<Arc<Volume>>);
 
-impl Filter for Zones {
-    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), Reason> {
+impl Filter for VolumeZoneFilter {
+    fn filter(&self, _: NodeIndex, info: &NodeInfo) -> Result<(), UnschedulableReason> {
         match &info.node {
             Some(node) if !self.0.iter().all(|volume| is_in_zone(volume, node)) => {
-                Err(Reason::unresolvable("node(s) had no available volume zone"))
+                Err(UnschedulableReason::unresolvable("node(s) had no available volume zone"))
             }
             _ => Ok(()),
         }

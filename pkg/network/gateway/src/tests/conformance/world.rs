@@ -11,11 +11,11 @@ use client::Informers;
 use component_base::Shutdown;
 use http::{Request, Response};
 use parking_lot::Mutex;
-use pki::{Authority, Sans};
+use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use crate::backend::Protocol;
+use crate::backend::BackendProtocol;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
 use crate::tests::closed_port;
@@ -65,13 +65,13 @@ impl World {
         let slow = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let mut servers = BTreeMap::from([("slow", slow.local_addr().unwrap())]);
         for (name, protocol) in [
-            ("one", Protocol::Http1),
-            ("two", Protocol::Http1),
-            ("three", Protocol::Http1),
-            ("app", Protocol::Http1),
-            ("secure", Protocol::Https),
-            ("grpc-one", Protocol::Http2),
-            ("grpc-two", Protocol::Http2),
+            ("one", BackendProtocol::Http1),
+            ("two", BackendProtocol::Http1),
+            ("three", BackendProtocol::Http1),
+            ("app", BackendProtocol::Http1),
+            ("secure", BackendProtocol::Https),
+            ("grpc-one", BackendProtocol::Http2),
+            ("grpc-two", BackendProtocol::Http2),
         ] {
             servers.insert(name, serve_echo(name, protocol).await);
         }
@@ -383,7 +383,7 @@ fn has(holder: &Value, fact: &str, generation: &Value) -> bool {
 fn secret(name: &str, namespace: &str) -> Value {
     static DATA: LazyLock<Value> = LazyLock::new(|| {
         let names = Sans { hostnames: vec!["web.example".into()], ips: Vec::new() };
-        let leaf = Authority::generate("test").unwrap().issue_server("web", &[], &names).unwrap();
+        let leaf = CertificateAuthority::generate("test").unwrap().issue_server("web", &[], &names).unwrap();
         let encode = |pem: String| serde_json::to_value(k8s_openapi::ByteString(pem.into_bytes())).unwrap();
         json!({ "tls.crt": encode(leaf.cert_pem()), "tls.key": encode(leaf.key_pem()) })
     });

@@ -5,39 +5,39 @@
 
 use std::collections::BTreeMap;
 
-use client::Scope;
+use client::WatchScope;
 use csi::attachment;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use kube::Api;
 use parking_lot::Mutex;
 
-use super::source::Source;
-use super::{Csi, FIRST_ANSWER};
-use crate::volumes::{Failure, Request, Step};
+use super::source::CsiSource;
+use super::{CsiPlugin, FIRST_ANSWER};
+use crate::volumes::{FailedStep, SetUpRequest, VolumeFailure};
 
 /// Volumes that are about to be used but have no record on disk yet, with the number of pods.
 #[derive(Default)]
-pub struct Announced(Mutex<BTreeMap<String, usize>>);
+pub struct VolumesInUse(Mutex<BTreeMap<String, usize>>);
 
-impl Announced {
+impl VolumesInUse {
     pub fn names(&self) -> Vec<String> {
         self.0.lock().keys().cloned().collect()
     }
 
-    fn add(&self, name: String) -> Announcement<'_> {
+    fn add(&self, name: String) -> VolumeInUseGuard<'_> {
         *self.0.lock().entry(name.clone()).or_default() += 1;
-        Announcement { all: self, name }
+        VolumeInUseGuard { all: self, name }
     }
 }
 
 /// Keeps the volume in `volumesInUse` until dropped.
-pub struct Announcement<'a> {
-    all: &'a Announced,
+pub struct VolumeInUseGuard<'a> {
+    all: &'a VolumesInUse,
     name: String,
 }
 
-impl Drop for Announcement<'_> {
+impl Drop for VolumeInUseGuard<'_> {
     fn drop(&mut self) {
         let mut all = self.all.0.lock();
         if let Some(count) = all.get_mut(&self.name) {
@@ -69,24 +69,24 @@ pub enum AttachError {
 
 /// An attached volume.
 #[derive(Default)]
-pub struct Attached<'a> {
+pub struct AttachedVolume<'a> {
     /// The attacher's metadata for the driver on this node.
     pub context: BTreeMap<String, String>,
     /// Must be held until the volume is recorded on disk.
-    _announcement: Option<Announcement<'a>>,
+    _announcement: Option<VolumeInUseGuard<'a>>,
 }
 
-impl Csi {
+impl CsiPlugin {
     /// Waits until the volume is attached to this node, if its driver requires that.
     pub async fn attached(
         &self,
-        request: &Request<'_>,
-        source: &Source,
+        request: &SetUpRequest<'_>,
+        source: &CsiSource,
         object: Option<&CSIDriver>,
-    ) -> Result<Attached<'_>, Failure> {
+    ) -> Result<AttachedVolume<'_>, VolumeFailure> {
         let needless = object.is_some_and(|object| object.spec.attach_required == Some(false));
         let Some(client) = self.client.as_ref().filter(|_| !source.is_ephemeral && !needless) else {
-            return Ok(Attached::default());
+            return Ok(AttachedVolume::default());
         };
         let name = attachment(&source.driver, &source.handle, &self.node);
         let all: Api<VolumeAttachment> = Api::all(client.clone());
@@ -95,7 +95,7 @@ impl Csi {
             // The server also answers 403 for an attachment that does not exist, because it does not belong to this
             // node.
             Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => VolumeAttachment::default(),
-            Err(error) => return Err(Failure::at(Step::WaitForAttach)(error)),
+            Err(error) => return Err(VolumeFailure::at(FailedStep::WaitForAttach)(error)),
         };
         let code = found.status.as_ref().and_then(|status| status.attach_error.as_ref()?.error_code);
         let is_counted = object.is_some_and(|object| object.spec.node_allocatable_update_period_seconds.is_some());
@@ -103,26 +103,26 @@ impl Csi {
             Ok(context) => context,
             Err(why) if is_counted && code == Some(tonic::Code::ResourceExhausted as i32) => {
                 self.drivers.recount();
-                return Err(Failure::at(Step::AttachmentLimit)(why));
+                return Err(VolumeFailure::at(FailedStep::AttachmentLimit)(why));
             }
             Err(why) => {
                 request.context.objects.follow_attachment(&name);
-                return Err(Failure::at(Step::WaitForAttach)(why));
+                return Err(VolumeFailure::at(FailedStep::WaitForAttach)(why));
             }
         };
         let announcement = self.agree(client, csi::in_use(&source.driver, &source.handle)).await;
-        let _announcement = Some(announcement.map_err(Failure::at(Step::WaitForAttach))?);
-        Ok(Attached { context, _announcement })
+        let _announcement = Some(announcement.map_err(VolumeFailure::at(FailedStep::WaitForAttach))?);
+        Ok(AttachedVolume { context, _announcement })
     }
 
     /// Reports the volume as in use, and waits until the controller will not detach it.
-    async fn agree(&self, client: &client::Client, volume: String) -> Result<Announcement<'_>, AttachError> {
+    async fn agree(&self, client: &client::Client, volume: String) -> Result<VolumeInUseGuard<'_>, AttachError> {
         let announcement = self.announced.add(volume);
         let in_use = &self.drivers.in_use;
         let told = tokio::time::timeout(FIRST_ANSWER, in_use.told(in_use.change())).await;
         told.map_err(|_| AttachError::NotInUse)?;
         let Some(informers) = &self.informers else { return Ok(announcement) };
-        let mut changes = informers.get::<Node>(Scope::object("", &self.node)).subscribe();
+        let mut changes = informers.get::<Node>(WatchScope::object("", &self.node)).subscribe();
         let nodes: Api<Node> = Api::all(client.clone());
         let both = async {
             // Read from the server, because the cache may be older than our own report.
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_volume_is_named_until_its_last_pod_has_it() {
-        let all = Announced::default();
+        let all = VolumesInUse::default();
         let first = all.add("a".into());
         let second = all.add("a".into());
         let other = all.add("b".into());

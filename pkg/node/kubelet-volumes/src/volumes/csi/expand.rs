@@ -11,15 +11,15 @@ use kubelet_base::resources;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::Csi;
-use super::job::Job;
-use super::source::Source;
-use crate::drivers::Driver;
-use crate::volumes::{Failure, Spec, Step, growth};
+use super::CsiPlugin;
+use super::job::CsiMounter;
+use super::source::CsiSource;
+use crate::drivers::RegisteredDriver;
+use crate::volumes::{FailedStep, VolumeFailure, VolumeSpec, growth};
 
 /// The meaning of a driver's error for the next attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum ExpansionErrorKind {
     /// The driver may still be working on it, or succeed next time.
     Unknown,
     Failed,
@@ -29,7 +29,7 @@ enum Verdict {
     NotNow,
 }
 
-impl Verdict {
+impl ExpansionErrorKind {
     fn of(error: &csi::Error) -> Self {
         match error.code {
             _ if !error.is_final() => Self::Unknown,
@@ -40,8 +40,8 @@ impl Verdict {
     }
 }
 
-impl Csi {
-    pub async fn expand(&self, job: &Job<'_>, staging: Option<&Path>, path: &Path) -> Result<(), Failure> {
+impl CsiPlugin {
+    pub async fn expand(&self, job: &CsiMounter<'_>, staging: Option<&Path>, path: &Path) -> Result<(), VolumeFailure> {
         let spec = job.request.spec;
         let due = growth::size(spec).zip(spec.persistent.as_ref());
         let Some((size, persistent)) = due.filter(|_| must_expand(&job.source, spec, &job.driver)) else {
@@ -62,22 +62,26 @@ impl Csi {
         let Err(error) = job.driver.node.expand(request).await else {
             return growth::tell(job.request, &size).await;
         };
-        let verdict = Verdict::of(&error);
-        if verdict != Verdict::Unknown {
+        let verdict = ExpansionErrorKind::of(&error);
+        if verdict != ExpansionErrorKind::Unknown {
             self.tell(claim, failure(claim, verdict, &error)).await?;
         }
-        if verdict == Verdict::NotNow { Ok(()) } else { Err(Failure::at(Step::NodeExpand)(error)) }
+        if verdict == ExpansionErrorKind::NotNow {
+            Ok(())
+        } else {
+            Err(VolumeFailure::at(FailedStep::NodeExpand)(error))
+        }
     }
 
     /// Patches the claim's status.
-    async fn tell(&self, claim: &PersistentVolumeClaim, status: Value) -> Result<(), Failure> {
+    async fn tell(&self, claim: &PersistentVolumeClaim, status: Value) -> Result<(), VolumeFailure> {
         let Some(client) = &self.client else { return Ok(()) };
         let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
         let name = claim.metadata.name.as_deref().unwrap_or_default();
         let patch = json!({"status": status});
         let told = claims.patch_status(name, &PatchParams::default(), &Patch::Merge(&patch)).await;
-        told.map(drop).map_err(Failure::at(Step::NodeExpand))
+        told.map(drop).map_err(VolumeFailure::at(FailedStep::NodeExpand))
     }
 }
 
@@ -87,7 +91,7 @@ fn progress(claim: &PersistentVolumeClaim) -> Option<&str> {
 }
 
 /// Whether the volume is larger than its claim says and the node has to expand it.
-pub fn must_expand(source: &Source, spec: &Spec<'_>, driver: &Driver) -> bool {
+pub fn must_expand(source: &CsiSource, spec: &VolumeSpec<'_>, driver: &RegisteredDriver) -> bool {
     let is_due = || spec.persistent.as_ref().is_some_and(|persistent| is_our_turn(&persistent.claim));
     !source.read_only && driver.capabilities.expands && growth::size(spec).is_some() && is_due()
 }
@@ -105,7 +109,7 @@ fn is_lowered(claim: &PersistentVolumeClaim) -> bool {
 }
 
 /// The claim's status after a failed expansion.
-fn failure(claim: &PersistentVolumeClaim, verdict: Verdict, error: &csi::Error) -> Value {
+fn failure(claim: &PersistentVolumeClaim, verdict: ExpansionErrorKind, error: &csi::Error) -> Value {
     let known = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let mut conditions: Vec<_> = known.filter(|condition| condition.type_ != "NodeResizeError").cloned().collect();
     conditions.push(PersistentVolumeClaimCondition {
@@ -117,7 +121,7 @@ fn failure(claim: &PersistentVolumeClaim, verdict: Verdict, error: &csi::Error) 
     });
     let mut status = json!({"conditions": conditions});
     // The resizer turns to a changed request only after the node has given up the old one.
-    if verdict == Verdict::Infeasible || (verdict == Verdict::Failed && is_lowered(claim)) {
+    if verdict == ExpansionErrorKind::Infeasible || (verdict == ExpansionErrorKind::Failed && is_lowered(claim)) {
         status["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
     }
     status
@@ -153,17 +157,20 @@ mod tests {
         for (code, text, is_infeasible) in [(Code::Internal, "Internal", false), (Code::OutOfRange, "OutOfRange", true)]
         {
             let error = csi::Error { code, message: "full".into() };
-            let status = failure(&claim, Verdict::of(&csi::Error { code, message: String::new() }), &error);
+            let status = failure(&claim, ExpansionErrorKind::of(&csi::Error { code, message: String::new() }), &error);
             let last = &status["conditions"][1];
             let expected = format!("failed to expand pvc with rpc error: code = {text} desc = full");
             assert_eq!((&last["type"], &last["message"]), (&json!("NodeResizeError"), &json!(expected)));
             assert_eq!(status["conditions"].as_array().map(Vec::len), Some(2));
             assert_eq!(status["allocatedResourceStatuses"]["storage"] == "NodeResizeInfeasible", is_infeasible);
         }
-        assert_eq!(Verdict::of(&csi::Error { code: Code::Unavailable, message: String::new() }), Verdict::Unknown);
         assert_eq!(
-            Verdict::of(&csi::Error { code: Code::FailedPrecondition, message: String::new() }),
-            Verdict::NotNow
+            ExpansionErrorKind::of(&csi::Error { code: Code::Unavailable, message: String::new() }),
+            ExpansionErrorKind::Unknown
+        );
+        assert_eq!(
+            ExpansionErrorKind::of(&csi::Error { code: Code::FailedPrecondition, message: String::new() }),
+            ExpansionErrorKind::NotNow
         );
     }
 
@@ -173,7 +180,8 @@ mod tests {
             let claim = json!({"spec": {"resources": {"requests": {"storage": wanted}}},
                 "status": {"allocatedResources": {"storage": "9Gi"}}});
             let error = csi::Error { code: Code::PermissionDenied, message: String::new() };
-            let status = failure(&serde_json::from_value(claim).expect("a claim"), Verdict::of(&error), &error);
+            let status =
+                failure(&serde_json::from_value(claim).expect("a claim"), ExpansionErrorKind::of(&error), &error);
             assert_eq!(status["allocatedResourceStatuses"]["storage"] == "NodeResizeInfeasible", is_given_up);
         }
     }

@@ -11,30 +11,30 @@ use kube::Api;
 use kubelet_base::pod::PodExt as _;
 use serde_json::json;
 
-use super::Csi;
-use super::places::Data;
-use super::source::Source;
-use crate::drivers::Driver;
-use crate::volumes::ownership::{self, Group};
-use crate::volumes::{Failure, Request, Step, VolumeError, io_error, link_device};
+use super::CsiPlugin;
+use super::places::CsiVolumeRecord;
+use super::source::CsiSource;
+use crate::drivers::RegisteredDriver;
+use crate::volumes::ownership::{self, FsGroup};
+use crate::volumes::{FailedStep, SetUpRequest, VolumeError, VolumeFailure, io_error, link_device};
 
 const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 /// One volume for one pod, with the common parameters of all calls.
-pub struct Job<'a> {
-    pub request: &'a Request<'a>,
-    pub source: Source,
+pub struct CsiMounter<'a> {
+    pub request: &'a SetUpRequest<'a>,
+    pub source: CsiSource,
     pub object: Option<Arc<CSIDriver>>,
-    pub driver: Arc<Driver>,
+    pub driver: Arc<RegisteredDriver>,
     pub publish_context: BTreeMap<String, String>,
     /// Set if the driver applies the pod's fsGroup itself.
     pub group: Option<i64>,
 }
 
-impl Csi {
-    fn data(&self, job: &Job<'_>) -> Data {
-        let Source { driver, handle, .. } = &job.source;
-        Data {
+impl CsiPlugin {
+    fn data(&self, job: &CsiMounter<'_>) -> CsiVolumeRecord {
+        let CsiSource { driver, handle, .. } = &job.source;
+        CsiVolumeRecord {
             driver_name: driver.clone(),
             volume_handle: handle.clone(),
             spec_vol_id: job.request.spec.name().to_owned(),
@@ -46,13 +46,14 @@ impl Csi {
     }
 
     /// Records that the pod uses the volume, then stages it. Returns the staging path, if the driver supports staging.
-    pub async fn stage(&self, job: &Job<'_>) -> Result<Option<PathBuf>, Failure> {
+    pub async fn stage(&self, job: &CsiMounter<'_>) -> Result<Option<PathBuf>, VolumeFailure> {
         let source = &job.source;
         let name = job.request.spec.name();
         let data = self.data(job);
         let own = if source.is_device { self.places.device_data(name) } else { job.request.directory.clone() };
         let staged = self.places.staged(&source.driver, &source.handle);
-        let is_first = !source.is_device && Data::load(&staged).is_none() && Data::load(&own).is_none();
+        let is_first =
+            !source.is_device && CsiVolumeRecord::load(&staged).is_none() && CsiVolumeRecord::load(&own).is_none();
         data.save(&own).map_err(io_error("writing down the volume"))?;
         if source.is_device {
             let target = self.target(true, &job.request.directory, name, job.request.context.pod.uid());
@@ -80,14 +81,14 @@ impl Csi {
         if is_first && outcome.as_ref().is_err_and(csi::Error::is_final) {
             // The driver has nothing to undo, and may refuse the call.
             super::forget_staged(&path, &staged)?;
-            Data::remove(&own).map_err(io_error("forgetting the volume"))?;
+            CsiVolumeRecord::remove(&own).map_err(io_error("forgetting the volume"))?;
         }
-        let step = if source.is_device { Step::SetUpDevice } else { Step::MountDevice };
-        outcome.map_err(Failure::at(step))?;
+        let step = if source.is_device { FailedStep::SetUpDevice } else { FailedStep::MountDevice };
+        outcome.map_err(VolumeFailure::at(step))?;
         Ok(Some(path))
     }
 
-    pub async fn publish(&self, job: &Job<'_>, staging: Option<&Path>) -> Result<PathBuf, Failure> {
+    pub async fn publish(&self, job: &CsiMounter<'_>, staging: Option<&Path>) -> Result<PathBuf, VolumeFailure> {
         let source = &job.source;
         let context = job.request.context;
         let name = job.request.spec.name();
@@ -112,9 +113,9 @@ impl Csi {
             secrets,
             volume_context,
         };
-        let step = if source.is_device { Step::MapPodDevice } else { Step::SetUp };
-        job.driver.node.publish(request).await.map_err(Failure::at(step))?;
-        let group = Group::of(context.pod, false);
+        let step = if source.is_device { FailedStep::MapPodDevice } else { FailedStep::SetUp };
+        job.driver.node.publish(request).await.map_err(VolumeFailure::at(step))?;
+        let group = FsGroup::of(context.pod, false);
         if let Some(group) = group.filter(|_| job.group.is_none() && source.is_for_group(job.object.as_deref())) {
             let at = target.clone();
             let handle = source.handle.clone();
@@ -141,7 +142,7 @@ impl Csi {
 }
 
 /// The pod's tokens for the audiences that the driver requests, in the JSON format of CSI drivers.
-async fn tokens(job: &Job<'_>) -> Result<Option<String>, VolumeError> {
+async fn tokens(job: &CsiMounter<'_>) -> Result<Option<String>, VolumeError> {
     let context = job.request.context;
     let wanted = job.object.as_ref().and_then(|object| object.spec.token_requests.clone()).unwrap_or_default();
     let mut tokens = serde_json::Map::new();

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::Scope;
+use client::WatchScope;
 use client::informer::Informer;
 use csi::v1;
 use csi::v1::volume_usage::Unit;
@@ -24,19 +24,19 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kubelet_base::machine::FileSystem;
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::turns::Turns;
+use kubelet_base::turns::KeyedMutex;
 use kubelet_base::warn_once;
 
-use self::attached::Announced;
+use self::attached::VolumesInUse;
 use self::expand::must_expand;
-use self::job::Job;
-use self::places::{Data, PluginDirectory, published};
-use self::source::Source;
+use self::job::CsiMounter;
+use self::places::{CsiVolumeRecord, PluginDirectory, published};
+use self::source::CsiSource;
 use super::{
-    Backing, Failure, Directories, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
-    selinux,
+    Directories, FailedStep, MountedVolume, ReconstructedVolume, SetUpRequest, VolumeBacking, VolumeError,
+    VolumeFailure, VolumePlugin, VolumeSpec, gone_is_fine, io_error, selinux,
 };
-use crate::drivers::{CsiHost, Driver, Drivers};
+use crate::drivers::{CsiHost, RegisteredDriver, RegisteredDrivers};
 
 pub use attached::AttachError;
 pub use source::LifecycleError;
@@ -45,8 +45,8 @@ pub use source::LifecycleError;
 const REPUBLISH: Duration = Duration::from_secs(60);
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
 
-pub struct Csi {
-    drivers: Arc<Drivers>,
+pub struct CsiPlugin {
+    drivers: Arc<RegisteredDrivers>,
     client: Option<client::Client>,
     informers: Option<client::Informers>,
     objects: OnceLock<Informer<CSIDriver>>,
@@ -54,34 +54,35 @@ pub struct Csi {
     places: PluginDirectory,
     node: String,
     /// Allows one call at a time for each volume.
-    turns: Turns,
-    announced: Announced,
+    turns: KeyedMutex,
+    announced: VolumesInUse,
 }
 
 #[async_trait]
-impl VolumePlugin for Csi {
+impl VolumePlugin for CsiPlugin {
     fn name(&self) -> &'static str {
         "csi"
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
-        Source::of(spec, &Pod::default()).is_some()
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
+        CsiSource::of(spec, &Pod::default()).is_some()
     }
 
     /// A volume that is mounted with a label cannot get another.
-    fn can_be_labelled(&self, made: &Made) -> bool {
-        !made.read_only && made.path.parent().and_then(Data::load).is_none_or(|data| data.selinux_context.is_empty())
+    fn can_be_labelled(&self, made: &MountedVolume) -> bool {
+        !made.read_only
+            && made.path.parent().and_then(CsiVolumeRecord::load).is_none_or(|data| data.selinux_context.is_empty())
     }
 
-    fn backing(&self) -> Backing {
-        Backing::Disk
+    fn backing(&self) -> VolumeBacking {
+        VolumeBacking::Disk
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let pod = request.context.pod;
-        let mut source = Source::of(request.spec, pod).unwrap_or_default();
+        let mut source = CsiSource::of(request.spec, pod).unwrap_or_default();
         let object = self.object(&source.driver).await?;
-        source.check_lifecycle(object.as_deref()).map_err(Failure::at(Step::NewMounter))?;
+        source.check_lifecycle(object.as_deref()).map_err(VolumeFailure::at(FailedStep::NewMounter))?;
         let again = object.as_ref().and_then(|object| object.spec.requires_republish) == Some(true);
         // A time beyond the period comes from before the clock was set back.
         let now = Timestamp::now();
@@ -92,8 +93,8 @@ impl VolumePlugin for Csi {
         if let Some(made) = made.filter(|_| !grows) {
             return Ok(made.clone());
         }
-        let step = if source.is_ephemeral { Step::SetUp } else { Step::MountDevice };
-        let driver = driver.map_err(Failure::at(step))?;
+        let step = if source.is_ephemeral { FailedStep::SetUp } else { FailedStep::MountDevice };
+        let driver = driver.map_err(VolumeFailure::at(step))?;
         // Held until the end, because it prevents the volume from being detached.
         let attached = self.attached(request, &source, object.as_deref()).await?;
         let publish_context = attached.context.clone();
@@ -101,11 +102,11 @@ impl VolumePlugin for Csi {
         let group = group.filter(|_| driver.capabilities.mounts_for_group);
         let _turn = self.turns.of(&csi::in_use(&source.driver, &source.handle)).await;
         if object.as_ref().is_some_and(|object| object.spec.se_linux_mount == Some(true)) && !source.is_device {
-            let staged = Data::load(&self.places.staged(&source.driver, &source.handle));
+            let staged = CsiVolumeRecord::load(&self.places.staged(&source.driver, &source.handle));
             let wanted = selinux::mount_context(pod, &request.spec.volume.name);
             source.mount_with(selinux::agree(wanted, staged.map(|data| data.selinux_context))?);
         }
-        let job = Job { request, source, object, driver, publish_context, group };
+        let job = CsiMounter { request, source, object, driver, publish_context, group };
         let staging = self.stage(&job).await?;
         let path = match made {
             Some(made) => made.path.clone(),
@@ -113,43 +114,47 @@ impl VolumePlugin for Csi {
         };
         self.expand(&job, staging.as_deref(), &path).await?;
         let renew_at = again.then(|| Timestamp::now() + REPUBLISH);
-        Ok(Made { path, read_only: job.source.read_only, renew_at })
+        Ok(MountedVolume { path, read_only: job.source.read_only, renew_at })
     }
 
-    async fn tear_down(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
-        let data_directory =
-            if remains.is_device { self.places.device_data(&remains.name) } else { remains.directory.clone() };
+    async fn tear_down(&self, reconstructed: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
+        let data_directory = if reconstructed.is_device {
+            self.places.device_data(&reconstructed.name)
+        } else {
+            reconstructed.directory.clone()
+        };
         // Only the pod's own record is left.
-        let Some(data) = Data::load(&data_directory) else { return forget(remains) };
+        let Some(data) = CsiVolumeRecord::load(&data_directory) else { return forget(reconstructed) };
         let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
         let driver = self.drivers.get(&data.driver_name)?;
-        let target = self.target(remains.is_device, &remains.directory, &remains.name, remains.uid);
+        let target =
+            self.target(reconstructed.is_device, &reconstructed.directory, &reconstructed.name, reconstructed.uid);
         let request =
             v1::NodeUnpublishVolumeRequest { volume_id: data.volume_handle.clone(), target_path: driver.path(&target) };
         driver.node.unpublish(request).await?;
-        if data.volume_lifecycle_mode != "Ephemeral" && !self.is_used(remains, &data) {
-            let staged = if remains.is_device {
-                self.places.staged_device(&remains.name)
+        if data.volume_lifecycle_mode != "Ephemeral" && !self.is_used(reconstructed, &data) {
+            let staged = if reconstructed.is_device {
+                self.places.staged_device(&reconstructed.name)
             } else {
                 self.places.staged(&data.driver_name, &data.volume_handle)
             };
-            match unstage(&driver, &data, &staged, remains.is_device).await {
+            match unstage(&driver, &data, &staged, reconstructed.is_device).await {
                 // The pod may go. The record keeps the volume attached until a later call succeeds.
-                Err(_) if !remains.is_device => self.drivers.retry_unstaging(),
+                Err(_) if !reconstructed.is_device => self.drivers.retry_unstaging(),
                 outcome => outcome?,
             }
-            if remains.is_device {
-                Data::remove(&data_directory).map_err(io_error("forgetting the volume"))?;
+            if reconstructed.is_device {
+                CsiVolumeRecord::remove(&data_directory).map_err(io_error("forgetting the volume"))?;
             }
         }
         // The last step, so that everything before it is retried after a failure.
-        forget(remains)?;
+        forget(reconstructed)?;
         self.drivers.in_use.change();
         Ok(())
     }
 
     async fn usage(&self, path: &Path) -> Option<FileSystem> {
-        let data = Data::load(path.parent()?)?;
+        let data = CsiVolumeRecord::load(path.parent()?)?;
         let driver = self.drivers.get(&data.driver_name).ok().filter(|driver| driver.capabilities.has_stats)?;
         let request = v1::NodeGetVolumeStatsRequest {
             volume_id: data.volume_handle,
@@ -186,7 +191,7 @@ impl VolumePlugin for Csi {
             let _turn = self.turns.of(&csi::in_use(&data.driver_name, &data.volume_handle)).await;
             let mut used = published(self.directories.all_pods(), None).into_values();
             // The last pod may have released the volume while this waited for its turn.
-            if Data::load(&directory).is_none() || used.any(|other| other.is_same_volume(&data)) {
+            if CsiVolumeRecord::load(&directory).is_none() || used.any(|other| other.is_same_volume(&data)) {
                 continue;
             }
             if let Err(error) = unstage(&driver, &data, &directory, false).await {
@@ -204,7 +209,7 @@ impl VolumePlugin for Csi {
     }
 }
 
-impl Csi {
+impl CsiPlugin {
     pub fn new(host: &CsiHost, directories: Directories) -> Self {
         Self {
             drivers: host.drivers.clone(),
@@ -214,15 +219,15 @@ impl Csi {
             directories,
             places: PluginDirectory::new(&host.root_dir),
             node: host.node_name.clone(),
-            turns: Turns::default(),
-            announced: Announced::default(),
+            turns: KeyedMutex::default(),
+            announced: VolumesInUse::default(),
         }
     }
 
     /// The driver's CSIDriver object, which is optional.
-    async fn object(&self, driver: &str) -> Result<Option<Arc<CSIDriver>>, Failure> {
+    async fn object(&self, driver: &str) -> Result<Option<Arc<CSIDriver>>, VolumeFailure> {
         let Some(informers) = &self.informers else { return Ok(None) };
-        let objects = self.objects.get_or_init(|| informers.get(Scope::all()));
+        let objects = self.objects.get_or_init(|| informers.get(WatchScope::all()));
         let synced = tokio::time::timeout(FIRST_ANSWER, objects.synced()).await;
         synced.map_err(|_| VolumeError::DriversNotSynced)?;
         Ok(objects.store().get("", driver))
@@ -233,28 +238,36 @@ impl Csi {
     }
 
     /// Whether another pod on the node uses the volume.
-    fn is_used(&self, remains: &Remains<'_>, data: &Data) -> bool {
-        if !remains.is_device {
+    fn is_used(&self, reconstructed: &ReconstructedVolume<'_>, data: &CsiVolumeRecord) -> bool {
+        if !reconstructed.is_device {
             let all = published(self.directories.all_pods(), None);
-            return all.iter().any(|(directory, other)| *directory != remains.directory && other.is_same_volume(data));
+            return all
+                .iter()
+                .any(|(directory, other)| *directory != reconstructed.directory && other.is_same_volume(data));
         }
         let pods = std::fs::read_dir(self.directories.all_pods()).into_iter().flatten().flatten();
-        let links = pods.map(|pod| self.directories.device(&pod.file_name().to_string_lossy(), "csi", &remains.name));
-        links.into_iter().any(|link| link != remains.directory && link.is_symlink())
+        let links =
+            pods.map(|pod| self.directories.device(&pod.file_name().to_string_lossy(), "csi", &reconstructed.name));
+        links.into_iter().any(|link| link != reconstructed.directory && link.is_symlink())
     }
 }
 
 /// Removes the record that the pod uses the volume.
-fn forget(remains: &Remains<'_>) -> Result<(), VolumeError> {
-    let forgotten = if remains.is_device {
-        gone_is_fine(std::fs::remove_file(&remains.directory))
+fn forget(reconstructed: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
+    let forgotten = if reconstructed.is_device {
+        gone_is_fine(std::fs::remove_file(&reconstructed.directory))
     } else {
-        Data::remove(&remains.directory)
+        CsiVolumeRecord::remove(&reconstructed.directory)
     };
     forgotten.map_err(io_error("forgetting the volume"))
 }
 
-async fn unstage(driver: &Driver, data: &Data, directory: &Path, is_device: bool) -> Result<(), VolumeError> {
+async fn unstage(
+    driver: &RegisteredDriver,
+    data: &CsiVolumeRecord,
+    directory: &Path,
+    is_device: bool,
+) -> Result<(), VolumeError> {
     let path = if is_device { directory.to_owned() } else { directory.join("globalmount") };
     if driver.capabilities.stages {
         let volume_id = data.volume_handle.clone();
@@ -268,6 +281,6 @@ async fn unstage(driver: &Driver, data: &Data, directory: &Path, is_device: bool
 fn forget_staged(path: &Path, directory: &Path) -> Result<(), VolumeError> {
     // Fails if the directory is not empty, because the driver may have left its mount.
     gone_is_fine(std::fs::remove_dir(path)).map_err(io_error(format!("removing {}", path.display())))?;
-    let forgotten = Data::remove(directory).and_then(|()| gone_is_fine(std::fs::remove_dir(directory)));
+    let forgotten = CsiVolumeRecord::remove(directory).and_then(|()| gone_is_fine(std::fs::remove_dir(directory)));
     forgotten.map_err(io_error("forgetting the volume"))
 }

@@ -15,7 +15,7 @@ const DATA: &str = "vol_data.json";
 /// The record of a volume, with everything that is needed to release it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Data {
+pub struct CsiVolumeRecord {
     pub driver_name: String,
     pub volume_handle: String,
     #[serde(rename = "specVolID", skip_serializing_if = "String::is_empty")]
@@ -31,7 +31,7 @@ pub struct Data {
     pub selinux_context: String,
 }
 
-impl Data {
+impl CsiVolumeRecord {
     pub fn load(directory: &Path) -> Option<Self> {
         read(&directory.join(DATA))
     }
@@ -78,19 +78,20 @@ impl PluginDirectory {
     }
 
     /// The records of all volumes that pods use as block devices.
-    pub fn all_devices(&self) -> Vec<Data> {
+    pub fn all_devices(&self) -> Vec<CsiVolumeRecord> {
         let directories = std::fs::read_dir(self.0.join("volumeDevices")).into_iter().flatten().flatten();
-        directories.filter_map(|entry| Data::load(&entry.path().join("data"))).collect()
+        directories.filter_map(|entry| CsiVolumeRecord::load(&entry.path().join("data"))).collect()
     }
 
     /// All staged volumes of a driver, with their directories.
-    pub fn staged_by(&self, driver: &str) -> Vec<(PathBuf, Data)> {
-        let directories = std::fs::read_dir(self.0.join(driver)).into_iter().flatten().flatten().map(|entry| entry.path());
-        directories.filter_map(|directory| Some((directory.clone(), Data::load(&directory)?))).collect()
+    pub fn staged_by(&self, driver: &str) -> Vec<(PathBuf, CsiVolumeRecord)> {
+        let directories =
+            std::fs::read_dir(self.0.join(driver)).into_iter().flatten().flatten().map(|entry| entry.path());
+        directories.filter_map(|directory| Some((directory.clone(), CsiVolumeRecord::load(&directory)?))).collect()
     }
 
     /// All staged volumes of all drivers.
-    pub fn all_staged(&self) -> Vec<(PathBuf, Data)> {
+    pub fn all_staged(&self) -> Vec<(PathBuf, CsiVolumeRecord)> {
         let drivers = std::fs::read_dir(&self.0).into_iter().flatten().flatten().map(|entry| entry.file_name());
         drivers.flat_map(|driver| self.staged_by(&driver.to_string_lossy())).collect()
     }
@@ -102,12 +103,13 @@ pub fn ephemeral_handle(uid: &str, volume: &str) -> String {
 }
 
 /// The directories of published volumes with their records: those named `volume`, or all.
-pub fn published(all_pods: &Path, volume: Option<&str>) -> BTreeMap<PathBuf, Data> {
-    let entries = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+pub fn published(all_pods: &Path, volume: Option<&str>) -> BTreeMap<PathBuf, CsiVolumeRecord> {
+    let entries =
+        |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let volumes = entries(all_pods.to_owned()).flat_map(|pod| entries(pod.join("volumes/kubernetes.io~csi")));
     let named =
         volumes.filter(|directory| volume.is_none_or(|name| directory.file_name().is_some_and(|found| found == name)));
-    named.filter_map(|directory| Some((directory.clone(), Data::load(&directory)?))).collect()
+    named.filter_map(|directory| Some((directory.clone(), CsiVolumeRecord::load(&directory)?))).collect()
 }
 
 #[cfg(test)]
@@ -127,7 +129,7 @@ mod tests {
     fn what_is_written_is_read_by_upstream_and_found_again() {
         let root = tempfile::tempdir().expect("a directory");
         let directory = root.path().join("pods/u/volumes/kubernetes.io~csi/pv");
-        let data = Data {
+        let data = CsiVolumeRecord {
             driver_name: "d".into(),
             volume_handle: "h".into(),
             spec_vol_id: "pv".into(),
@@ -145,8 +147,8 @@ mod tests {
         let pods = root.path().join("pods");
         assert_eq!(published(&pods, Some("pv")), BTreeMap::from([(directory.clone(), data)]));
         assert!(published(&pods, Some("other")).is_empty() && published(&pods, None).len() == 1);
-        Data::remove(&directory).expect("removed");
-        Data::remove(&directory).expect("gone already");
+        CsiVolumeRecord::remove(&directory).expect("removed");
+        CsiVolumeRecord::remove(&directory).expect("gone already");
         assert!(published(&pods, None).is_empty());
     }
 }

@@ -9,16 +9,16 @@ use csi::v1::volume_capability::{AccessMode, AccessType, BlockVolume, MountVolum
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolume, Pod, SecretReference};
 use k8s_openapi::api::storage::v1::CSIDriver;
 use kubelet_base::pod::PodExt as _;
-use volume_binding::in_tree::{InTree, Owner};
+use volume_binding::in_tree::{InTree, SourceOwner};
 
 use super::places::ephemeral_handle;
-use crate::volumes::Spec;
+use crate::volumes::VolumeSpec;
 
 type Strings = BTreeMap<String, String>;
 
 /// A CSI volume, either from a claim or defined inline in the pod.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Source {
+pub struct CsiSource {
     pub driver: String,
     pub handle: String,
     pub fs_type: String,
@@ -48,8 +48,8 @@ fn quoted(modes: &[String]) -> String {
     modes.iter().map(|mode| format!("{mode:?}")).collect::<Vec<_>>().join(" ")
 }
 
-impl Source {
-    pub fn of(spec: &Spec<'_>, pod: &Pod) -> Option<Self> {
+impl CsiSource {
+    pub fn of(spec: &VolumeSpec<'_>, pod: &Pod) -> Option<Self> {
         let inline = || InTree::of(spec.volume).inline(&spec.volume.name, pod.namespace());
         let inline = (spec.persistent.is_none() && spec.volume.csi.is_none()).then(inline).flatten();
         match spec.persistent_spec().or(inline.as_ref()) {
@@ -171,7 +171,7 @@ fn translated(volume: &PersistentVolume) -> Option<CSIPersistentVolumeSource> {
         [&metadata.labels, &metadata.annotations].into_iter().find_map(|map| map.as_ref()?.get(key).cloned())
     };
     let namespace = spec.claim_ref.as_ref().and_then(|claim| claim.namespace.as_deref()).unwrap_or_default();
-    InTree::of(spec).as_csi(&Owner { name: metadata.name.as_deref()?, namespace, mark: &mark })
+    InTree::of(spec).as_csi(&SourceOwner { name: metadata.name.as_deref()?, namespace, mark: &mark })
 }
 
 fn mode(mode: Option<&str>, counts_writers: bool) -> Mode {
@@ -210,8 +210,8 @@ mod tests {
 
     #[test]
     fn drivers_say_which_volumes_they_are_for() {
-        let persistent = Source { driver: "d".into(), ..Source::default() };
-        let ephemeral = Source { driver: "d".into(), is_ephemeral: true, ..Source::default() };
+        let persistent = CsiSource { driver: "d".into(), ..CsiSource::default() };
+        let ephemeral = CsiSource { driver: "d".into(), is_ephemeral: true, ..CsiSource::default() };
         let both = driver(json!({"volumeLifecycleModes": ["Persistent", "Ephemeral"]}));
         let one = driver(json!({}));
         assert_eq!((persistent.check_lifecycle(None), persistent.check_lifecycle(Some(&one))), (Ok(()), Ok(())));
@@ -225,14 +225,15 @@ mod tests {
     #[test]
     fn groups_get_volumes_by_the_drivers_policy() {
         let of = |policy: &str, fs_type: &str, mode: &str, read_only| {
-            let source = Source { fs_type: fs_type.into(), modes: vec![mode.into()], read_only, ..Source::default() };
+            let source =
+                CsiSource { fs_type: fs_type.into(), modes: vec![mode.into()], read_only, ..CsiSource::default() };
             source.is_for_group(Some(&driver(json!({"fsGroupPolicy": policy}))))
         };
         assert!(
             of("ReadWriteOnceWithFSType", "ext4", "ReadWriteOnce", false) && of("File", "", "ReadWriteMany", false)
         );
         assert!(of("ReadWriteOnceWithFSType", "ext4", "ReadWriteOncePod", false));
-        assert!(Source { fs_type: "ext4".into(), is_ephemeral: true, ..Source::default() }.is_for_group(None));
+        assert!(CsiSource { fs_type: "ext4".into(), is_ephemeral: true, ..CsiSource::default() }.is_for_group(None));
         assert!(!of("ReadWriteOnceWithFSType", "", "ReadWriteOnce", false));
         assert!(!of("ReadWriteOnceWithFSType", "ext4", "ReadWriteMany", false));
         assert!(!of("None", "ext4", "ReadWriteOnce", false) && !of("File", "ext4", "ReadWriteOnce", true));
@@ -243,7 +244,7 @@ mod tests {
         let pod: Pod = serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n", "uid": "u"},
             "spec": {"containers": [], "serviceAccountName": "sa"}}))
         .expect("a pod");
-        let source = Source { attributes: BTreeMap::from([("a".into(), "b".into())]), ..Source::default() };
+        let source = CsiSource { attributes: BTreeMap::from([("a".into(), "b".into())]), ..CsiSource::default() };
         assert_eq!(source.context(None, &pod).len(), 1);
         let context = source.context(Some(&driver(json!({"podInfoOnMount": true}))), &pod);
         let get = |name: &str| context.get(&format!("csi.storage.k8s.io/{name}")).map(String::as_str);

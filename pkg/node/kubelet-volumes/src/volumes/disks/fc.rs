@@ -7,27 +7,27 @@ use k8s_openapi::api::core::v1::FCVolumeSource;
 use kubelet_base::pod::is_safe_name;
 use serde::{Deserialize, Serialize};
 
-use super::{Disk, FromNetwork, Remote, scsi};
-use crate::volumes::tools::Tools;
-use crate::volumes::{Request, Spec, VolumeError};
+use super::{Disk, FromNetwork, RemoteDisk, scsi};
+use crate::volumes::tools::HostTools;
+use crate::volumes::{SetUpRequest, VolumeError, VolumeSpec};
 
 /// A disk, identified either by target ports and a LUN, or by its own identifiers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Fc {
+pub struct FibreChannelDisk {
     ports: Vec<String>,
     lun: i32,
     identifiers: Vec<String>,
 }
 
-fn source<'a>(spec: &'a Spec<'_>) -> Option<&'a FCVolumeSource> {
+fn source<'a>(spec: &'a VolumeSpec<'_>) -> Option<&'a FCVolumeSource> {
     match spec.persistent_spec() {
         Some(persistent) => persistent.fc.as_ref(),
         None => spec.volume.fc.as_ref(),
     }
 }
 
-impl Fc {
+impl FibreChannelDisk {
     fn of(source: &FCVolumeSource) -> Result<Self, VolumeError> {
         let ports = source.target_wwns.clone().filter(|_| source.lun.is_some()).unwrap_or_default();
         let identifiers = source.wwids.clone().filter(|_| ports.is_empty()).unwrap_or_default();
@@ -72,7 +72,7 @@ impl Fc {
 }
 
 #[async_trait]
-impl Disk for Fc {
+impl Disk for FibreChannelDisk {
     const TYPE: &'static str = "fc";
 
     fn place(&self) -> PathBuf {
@@ -86,7 +86,7 @@ impl Disk for Fc {
         self.place().display().to_string()
     }
 
-    async fn attach(&self, tools: &dyn Tools) -> Result<PathBuf, VolumeError> {
+    async fn attach(&self, tools: &dyn HostTools) -> Result<PathBuf, VolumeError> {
         let root = tools.root();
         let (mut over, mut disk) = self.best(root);
         if over.is_none() {
@@ -101,21 +101,21 @@ impl Disk for Fc {
         Ok(scsi::device(&found))
     }
 
-    async fn detach(&self, tools: &dyn Tools, _others: &[Self]) -> Result<(), VolumeError> {
+    async fn detach(&self, tools: &dyn HostTools, _others: &[Self]) -> Result<(), VolumeError> {
         scsi::forget(tools, &self.find(tools.root())).await
     }
 }
 
 #[async_trait]
-impl FromNetwork for Fc {
-    fn is_meant(spec: &Spec<'_>) -> bool {
+impl FromNetwork for FibreChannelDisk {
+    fn is_meant(spec: &VolumeSpec<'_>) -> bool {
         source(spec).is_some()
     }
 
-    async fn find(request: &Request<'_>) -> Result<Remote<Self>, VolumeError> {
+    async fn find(request: &SetUpRequest<'_>) -> Result<RemoteDisk<Self>, VolumeError> {
         let source = source(request.spec).cloned().unwrap_or_default();
         let read_only = source.read_only.unwrap_or(false) || request.spec.is_read_only();
-        Ok(Remote { disk: Self::of(&source)?, fs_type: source.fs_type, read_only })
+        Ok(RemoteDisk { disk: Self::of(&source)?, fs_type: source.fs_type, read_only })
     }
 }
 
@@ -126,8 +126,8 @@ mod tests {
     use super::super::super::tools::recorded::Recorded;
     use super::*;
 
-    fn disk(source: Value) -> Result<Fc, String> {
-        Fc::of(&serde_json::from_value(source).expect("a source")).map_err(|error| error.to_string())
+    fn disk(source: Value) -> Result<FibreChannelDisk, String> {
+        FibreChannelDisk::of(&serde_json::from_value(source).expect("a source")).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::volumes::VolumeError;
-use crate::volumes::tools::{Answer, Tools};
+use crate::volumes::tools::{HostTools, ToolOutput};
 
 pub const TYPE_DEFAULT: &str = "ext4";
 /// Exit codes of `fsck`: errors were corrected, or left uncorrected.
@@ -14,7 +14,7 @@ const NOTHING: i32 = 2;
 
 /// A device with its mount parameters.
 #[derive(Clone, Debug)]
-pub struct Mounting {
+pub struct DeviceMount {
     pub device: PathBuf,
     pub at: PathBuf,
     pub fs_type: String,
@@ -25,13 +25,13 @@ fn refused(why: String) -> VolumeError {
     VolumeError::Refused(why)
 }
 
-impl Mounting {
+impl DeviceMount {
     fn is_read_only(&self) -> bool {
         self.options.iter().any(|option| option == "ro")
     }
 
     /// Mounts the device, and creates the file system first if the device is empty.
-    pub async fn run(&self, tools: &dyn Tools) -> Result<(), VolumeError> {
+    pub async fn run(&self, tools: &dyn HostTools) -> Result<(), VolumeError> {
         // The type becomes part of a program's name.
         if !self.fs_type.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.')) {
             return Err(refused(format!("invalid file system type {:?}", self.fs_type)));
@@ -58,7 +58,7 @@ impl Mounting {
         mount(tools, &self.fs_type, &self.options, &device, &at).await
     }
 
-    async fn format(&self, tools: &dyn Tools, device: &str) -> Result<(), VolumeError> {
+    async fn format(&self, tools: &dyn HostTools, device: &str) -> Result<(), VolumeError> {
         // Do not ask questions, and reserve no space for root.
         let mut arguments = match self.fs_type.as_str() {
             "ext3" | "ext4" => vec!["-F", "-m0"],
@@ -92,7 +92,7 @@ fn with_defaults(options: &[String]) -> String {
 
 /// Mounts a device with the node's `mount`.
 async fn mount(
-    tools: &dyn Tools,
+    tools: &dyn HostTools,
     fs_type: &str,
     options: &[String],
     device: &str,
@@ -102,7 +102,7 @@ async fn mount(
 }
 
 /// Runs the node's `mount`.
-pub async fn run_mount(tools: &dyn Tools, arguments: &[&str]) -> Result<(), VolumeError> {
+pub async fn run_mount(tools: &dyn HostTools, arguments: &[&str]) -> Result<(), VolumeError> {
     let answer = tools.run("mount", arguments).await?;
     if answer.is_ok() {
         return Ok(());
@@ -116,11 +116,11 @@ pub async fn run_mount(tools: &dyn Tools, arguments: &[&str]) -> Result<(), Volu
 }
 
 /// The content of the device: the type of its file system, a description of anything else, or `None` if it is empty.
-async fn format_of(tools: &dyn Tools, device: &str) -> Result<Option<String>, VolumeError> {
+async fn format_of(tools: &dyn HostTools, device: &str) -> Result<Option<String>, VolumeError> {
     let answer = tools.run("blkid", &["-p", "-s", "TYPE", "-s", "PTTYPE", "-o", "export", device]).await?;
     match answer {
-        Answer { code: Some(NOTHING), .. } => Ok(None),
-        Answer { code: Some(0), said } => {
+        ToolOutput { code: Some(NOTHING), .. } => Ok(None),
+        ToolOutput { code: Some(0), said } => {
             let value = |key: &str| {
                 said.lines()
                     .find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
@@ -135,7 +135,7 @@ async fn format_of(tools: &dyn Tools, device: &str) -> Result<Option<String>, Vo
 }
 
 /// Repairs the file system. A disk with uncorrectable errors is not mounted.
-async fn check(tools: &dyn Tools, device: &str) -> Result<(), VolumeError> {
+async fn check(tools: &dyn HostTools, device: &str) -> Result<(), VolumeError> {
     let answer = match tools.run("fsck", &["-a", device]).await {
         Err(VolumeError::NoTool { .. }) => {
             tracing::warn!(device, "fsck is not installed on this node; mounting the disk unchecked");
@@ -156,7 +156,7 @@ async fn check(tools: &dyn Tools, device: &str) -> Result<(), VolumeError> {
 }
 
 /// Grows the mounted file system to the size of its device.
-pub async fn grow(tools: &dyn Tools, device: &Path, at: &Path) -> Result<(), VolumeError> {
+pub async fn grow(tools: &dyn HostTools, device: &Path, at: &Path) -> Result<(), VolumeError> {
     let device = device.display().to_string();
     let at = at.display().to_string();
     let found = format_of(tools, &device).await;
@@ -198,7 +198,7 @@ mod tests {
     ) -> (Vec<String>, String) {
         let tools = Recorded::new(answers);
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let mounting = Mounting { device: "/dev/x".into(), at: "/at".into(), fs_type: fs_type.into(), options };
+        let mounting = DeviceMount { device: "/dev/x".into(), at: "/at".into(), fs_type: fs_type.into(), options };
         let outcome = mounting.run(&tools).await;
         let calls = tools.calls().into_iter().filter(|call| !call.starts_with("blkid")).collect();
         (calls, outcome.err().map(|error| error.to_string()).unwrap_or_default())

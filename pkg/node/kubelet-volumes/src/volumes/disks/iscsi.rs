@@ -13,9 +13,9 @@ use kubelet_base::pod::PodExt as _;
 use serde::{Deserialize, Serialize};
 
 use self::session::session;
-use super::{Disk, FromNetwork, Remote, scsi};
-use crate::volumes::tools::{Answer, Tools};
-use crate::volumes::{Request, Spec, VolumeError};
+use super::{Disk, FromNetwork, RemoteDisk, scsi};
+use crate::volumes::tools::{HostTools, ToolOutput};
+use crate::volumes::{SetUpRequest, VolumeError, VolumeSpec};
 
 /// With several portals: how often to try those that have not provided the disk yet.
 const ROUNDS: usize = 5;
@@ -44,7 +44,7 @@ const SESSION: [&str; 4] = [
 /// A logical unit of a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Iscsi {
+pub struct IscsiDisk {
     portals: Vec<String>,
     target: String,
     lun: i32,
@@ -54,17 +54,17 @@ pub struct Iscsi {
     volume: String,
     /// Never written to disk.
     #[serde(skip)]
-    secrets: Secrets,
+    secrets: ChapSecrets,
 }
 
 #[derive(Clone, Default, PartialEq, Eq)]
-struct Secrets {
+struct ChapSecrets {
     for_discovery: bool,
     for_session: bool,
     values: BTreeMap<String, String>,
 }
 
-impl std::fmt::Debug for Secrets {
+impl std::fmt::Debug for ChapSecrets {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Secrets").finish_non_exhaustive()
     }
@@ -74,15 +74,15 @@ fn refused(why: String) -> VolumeError {
     VolumeError::Refused(why)
 }
 
-impl Iscsi {
+impl IscsiDisk {
     /// Runs `iscsiadm` for the node record of this target.
     async fn node(
         &self,
-        tools: &dyn Tools,
+        tools: &dyn HostTools,
         interface: &str,
         portal: &str,
         rest: &[&str],
-    ) -> Result<Answer, VolumeError> {
+    ) -> Result<ToolOutput, VolumeError> {
         let start = ["-m", "node", "-p", portal, "-T", &self.target, "-I", interface];
         tools.run("iscsiadm", &[&start, rest].concat()).await
     }
@@ -93,11 +93,11 @@ impl Iscsi {
         self.initiator.as_ref().map(|_| format!("{portal}:{}", self.volume))
     }
 
-    async fn make_interface(&self, tools: &dyn Tools, name: &str) -> Result<(), VolumeError> {
+    async fn make_interface(&self, tools: &dyn HostTools, name: &str) -> Result<(), VolumeError> {
         let iface = async |name: &str, rest: &[&str]| {
             tools.run("iscsiadm", &[&["-m", "iface", "-I", name, "-o"], rest].concat()).await
         };
-        let failed = |what: &str, answer: &Answer| {
+        let failed = |what: &str, answer: &ToolOutput| {
             refused(format!("iscsi: failed to {what}: {} ({})", answer.said.trim(), answer.status()))
         };
         let shown = iface(&self.interface, &["show"]).await?;
@@ -123,7 +123,7 @@ impl Iscsi {
     /// Configures CHAP with the names and passwords from the Secret. The values never appear in errors.
     async fn authenticate(
         &self,
-        tools: &dyn Tools,
+        tools: &dyn HostTools,
         record: &[&str],
         method: &str,
         keys: &[&str],
@@ -146,7 +146,7 @@ impl Iscsi {
         Ok(())
     }
 
-    async fn log_in(&self, tools: &dyn Tools, interface: &str, portal: &str) -> Result<(), VolumeError> {
+    async fn log_in(&self, tools: &dyn HostTools, interface: &str, portal: &str) -> Result<(), VolumeError> {
         let record = ["-m", "discoverydb", "-t", "sendtargets", "-p", portal, "-I", interface];
         let discovery = async |rest: &[&str]| tools.run("iscsiadm", &[&record, rest].concat()).await;
         discovery(&["-o", "new"]).await?;
@@ -188,7 +188,7 @@ impl Iscsi {
     }
 
     /// Returns the disk as attached through one portal.
-    async fn through(&self, tools: &dyn Tools, interface: &str, portal: &str) -> Result<String, VolumeError> {
+    async fn through(&self, tools: &dyn HostTools, interface: &str, portal: &str) -> Result<String, VolumeError> {
         let root = tools.root();
         if session(root, &self.target, portal).is_none() {
             self.log_in(tools, interface, portal).await?;
@@ -205,7 +205,7 @@ impl Iscsi {
     }
 
     /// Returns the disk's devices, one for each path.
-    async fn ways(&self, tools: &dyn Tools, interface: &str) -> Result<Vec<String>, VolumeError> {
+    async fn ways(&self, tools: &dyn HostTools, interface: &str) -> Result<Vec<String>, VolumeError> {
         let mut found: BTreeMap<&str, String> = BTreeMap::new();
         let mut last = None;
         for round in 1..=ROUNDS {
@@ -241,7 +241,7 @@ fn settings(shown: &str) -> BTreeMap<&str, &str> {
 }
 
 #[async_trait]
-impl Disk for Iscsi {
+impl Disk for IscsiDisk {
     const TYPE: &'static str = "iscsi";
 
     fn place(&self) -> PathBuf {
@@ -255,7 +255,7 @@ impl Disk for Iscsi {
         self.target.clone()
     }
 
-    async fn attach(&self, tools: &dyn Tools) -> Result<PathBuf, VolumeError> {
+    async fn attach(&self, tools: &dyn HostTools) -> Result<PathBuf, VolumeError> {
         let own = self.own_interface();
         if let Some(name) = &own {
             self.make_interface(tools, name).await?;
@@ -276,7 +276,7 @@ impl Disk for Iscsi {
         Ok(scsi::device(&found.or_else(|| ways.first().cloned()).unwrap_or_default()))
     }
 
-    async fn detach(&self, tools: &dyn Tools, others: &[Self]) -> Result<(), VolumeError> {
+    async fn detach(&self, tools: &dyn HostTools, others: &[Self]) -> Result<(), VolumeError> {
         let root = tools.root();
         let sessions = self.portals.iter().filter_map(|portal| session(root, &self.target, portal));
         let mut disks: Vec<String> = sessions.filter_map(|session| session.disk(self.lun)).collect();
@@ -314,7 +314,7 @@ impl Disk for Iscsi {
 /// The common fields of both forms of the source.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Source {
+struct IscsiSource {
     target_portal: String,
     portals: Vec<String>,
     iqn: String,
@@ -325,18 +325,18 @@ struct Source {
     chap_auth_session: bool,
     fs_type: Option<String>,
     read_only: bool,
-    secret_ref: Option<Reference>,
+    secret_ref: Option<SecretRef>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Reference {
+struct SecretRef {
     name: String,
     namespace: Option<String>,
 }
 
-impl Source {
-    fn of(spec: &Spec<'_>) -> Option<Self> {
+impl IscsiSource {
+    fn of(spec: &VolumeSpec<'_>) -> Option<Self> {
         let tree = match spec.persistent_spec() {
             Some(persistent) => serde_json::to_value(persistent.iscsi.as_ref()?),
             None => serde_json::to_value(spec.volume.iscsi.as_ref()?),
@@ -344,7 +344,7 @@ impl Source {
         serde_json::from_value(tree.ok()?).ok()
     }
 
-    fn disk(&self, volume: &str) -> Result<Iscsi, VolumeError> {
+    fn disk(&self, volume: &str) -> Result<IscsiDisk, VolumeError> {
         let with_port = |portal: &String| {
             let has_port = portal.rsplit(']').next().unwrap_or_default().contains(':');
             if has_port { portal.clone() } else { format!("{portal}:{PORT}") }
@@ -362,22 +362,22 @@ impl Source {
         if let Some(bad) = names.into_iter().find(|name| name.contains('/') || name.starts_with(['-', '.'])) {
             return Err(refused(format!("iscsi: invalid name {bad:?}")));
         }
-        Ok(Iscsi {
+        Ok(IscsiDisk {
             portals,
             target: self.iqn.clone(),
             lun: self.lun,
             interface,
             initiator: self.initiator_name.clone().filter(|name| !name.is_empty()),
             volume: volume.to_owned(),
-            secrets: Secrets::default(),
+            secrets: ChapSecrets::default(),
         })
     }
 
-    async fn secrets(&self, request: &Request<'_>) -> Result<Secrets, VolumeError> {
+    async fn secrets(&self, request: &SetUpRequest<'_>) -> Result<ChapSecrets, VolumeError> {
         let for_discovery = self.chap_auth_discovery;
         let for_session = self.chap_auth_session;
         if !for_discovery && !for_session {
-            return Ok(Secrets::default());
+            return Ok(ChapSecrets::default());
         }
         let reference = self.secret_ref.as_ref().filter(|reference| !reference.name.is_empty());
         let reference =
@@ -389,25 +389,25 @@ impl Source {
         let found = Api::<Secret>::namespaced(client.clone(), namespace).get(&reference.name).await;
         let data = found.map_err(|error| failed(error.to_string()))?.data.unwrap_or_default();
         let values = data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()));
-        Ok(Secrets { for_discovery, for_session, values: values.collect() })
+        Ok(ChapSecrets { for_discovery, for_session, values: values.collect() })
     }
 }
 
 #[async_trait]
-impl FromNetwork for Iscsi {
-    fn is_meant(spec: &Spec<'_>) -> bool {
+impl FromNetwork for IscsiDisk {
+    fn is_meant(spec: &VolumeSpec<'_>) -> bool {
         match spec.persistent_spec() {
             Some(persistent) => persistent.iscsi.is_some(),
             None => spec.volume.iscsi.is_some(),
         }
     }
 
-    async fn find(request: &Request<'_>) -> Result<Remote<Self>, VolumeError> {
-        let source = Source::of(request.spec).unwrap_or_default();
+    async fn find(request: &SetUpRequest<'_>) -> Result<RemoteDisk<Self>, VolumeError> {
+        let source = IscsiSource::of(request.spec).unwrap_or_default();
         let mut disk = source.disk(request.spec.name())?;
         disk.secrets = source.secrets(request).await?;
         let read_only = source.read_only || request.spec.is_read_only();
-        Ok(Remote { disk, fs_type: source.fs_type, read_only })
+        Ok(RemoteDisk { disk, fs_type: source.fs_type, read_only })
     }
 }
 

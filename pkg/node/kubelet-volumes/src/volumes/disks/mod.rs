@@ -16,19 +16,19 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use kubelet_base::checkpoint::{read, write_changed};
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::turns::{Turn, Turns};
+use kubelet_base::turns::{KeyedMutex, Turn};
 use rustix::mount::UnmountFlags;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::file_system::Mounting;
+use self::file_system::DeviceMount;
+use super::detached_mount::bind_for_pod;
 use super::mount_table::{is_mounted, unmount_below};
-use super::ownership::Group;
-use super::tools::Tools;
-use super::unseen::bind_for_pod;
+use super::ownership::FsGroup;
+use super::tools::HostTools;
 use super::{
-    Backing, Failure, Directories, Made, Remains, Request, Spec, Step, VolumeError, VolumePlugin, gone_is_fine, io_error,
-    link_device,
+    Directories, FailedStep, MountedVolume, ReconstructedVolume, SetUpRequest, VolumeBacking, VolumeError,
+    VolumeFailure, VolumePlugin, VolumeSpec, gone_is_fine, io_error, link_device,
 };
 
 /// A disk as identified by a volume.
@@ -44,29 +44,29 @@ pub trait Disk: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     fn turn(&self) -> String;
 
     /// Attaches the disk, if necessary, and returns its device.
-    async fn attach(&self, tools: &dyn Tools) -> Result<PathBuf, VolumeError>;
+    async fn attach(&self, tools: &dyn HostTools) -> Result<PathBuf, VolumeError>;
 
     /// Detaches the disk. `others` are the disks of this type that pods still use.
-    async fn detach(&self, tools: &dyn Tools, others: &[Self]) -> Result<(), VolumeError>;
+    async fn detach(&self, tools: &dyn HostTools, others: &[Self]) -> Result<(), VolumeError>;
 }
 
 /// The plugin for one type of disk.
-pub struct Disks<D> {
+pub struct DiskPlugin<D> {
     directories: Directories,
-    tools: Arc<dyn Tools>,
-    turns: Turns,
+    tools: Arc<dyn HostTools>,
+    turns: KeyedMutex,
     of: PhantomData<fn(D)>,
 }
 
 /// A disk's file system, mounted on the node. It cannot be unmounted before this is dropped.
-pub struct Staged {
+pub struct StagedDisk {
     pub path: PathBuf,
     _turn: Turn,
 }
 
-impl<D: Disk> Disks<D> {
-    pub fn new(directories: Directories, tools: Arc<dyn Tools>) -> Self {
-        Self { directories, tools, turns: Turns::default(), of: PhantomData }
+impl<D: Disk> DiskPlugin<D> {
+    pub fn new(directories: Directories, tools: Arc<dyn HostTools>) -> Self {
+        Self { directories, tools, turns: KeyedMutex::default(), of: PhantomData }
     }
 
     fn record(&self, uid: &str, volume: &str) -> PathBuf {
@@ -76,55 +76,55 @@ impl<D: Disk> Disks<D> {
     /// Mounts the disk on the node for the pod of the request, unless it is already mounted.
     pub async fn stage(
         &self,
-        request: &Request<'_>,
+        request: &SetUpRequest<'_>,
         disk: &D,
         fs_type: &str,
         read_only: bool,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<StagedDisk, VolumeFailure> {
         let turn = self.turns.of(&disk.turn()).await;
         std::fs::create_dir_all(&request.directory).map_err(io_error("making the mount point"))?;
         self.write_down(request, disk)?;
         let path = self.directories.plugin(D::TYPE).join(disk.place());
         if is_mounted(&path) {
-            return Ok(Staged { path, _turn: turn });
+            return Ok(StagedDisk { path, _turn: turn });
         }
-        let device = disk.attach(&*self.tools).await.map_err(Failure::at(Step::Attach))?;
+        let device = disk.attach(&*self.tools).await.map_err(VolumeFailure::at(FailedStep::Attach))?;
         std::fs::create_dir_all(&path).map_err(io_error("making the mount point"))?;
         let mut options = request.spec.mount_options().to_vec();
         options.extend(read_only.then(|| "ro".to_owned()));
-        let mounting = Mounting { device, at: path.clone(), fs_type: fs_type.to_owned(), options };
+        let mounting = DeviceMount { device, at: path.clone(), fs_type: fs_type.to_owned(), options };
         let tools = self.tools.clone();
         // Run this to the end even if the pod is gone, because an interrupted mkfs leaves a broken file system.
         let mounted = request.threads.finish(async move { mounting.run(&*tools).await.map(|()| turn) });
-        let turn = mounted.await.map_err(Failure::at(Step::MountDevice))?;
-        Ok(Staged { path, _turn: turn })
+        let turn = mounted.await.map_err(VolumeFailure::at(FailedStep::MountDevice))?;
+        Ok(StagedDisk { path, _turn: turn })
     }
 
     /// Links the block device at the path of the request.
-    async fn link(&self, request: &Request<'_>, disk: &D) -> Result<(), Failure> {
+    async fn link(&self, request: &SetUpRequest<'_>, disk: &D) -> Result<(), VolumeFailure> {
         let _turn = self.turns.of(&disk.turn()).await;
         // After a crash the link leads to the record, so it must be created first.
         if !request.directory.is_symlink() {
             link_device(Path::new("pending"), &request.directory).map_err(io_error("linking the device"))?;
         }
         self.write_down(request, disk)?;
-        let device = disk.attach(&*self.tools).await.map_err(Failure::at(Step::SetUpDevice))?;
+        let device = disk.attach(&*self.tools).await.map_err(VolumeFailure::at(FailedStep::SetUpDevice))?;
         Ok(link_device(&device, &request.directory).map_err(io_error("linking the device"))?)
     }
 
-    fn write_down(&self, request: &Request<'_>, disk: &D) -> Result<(), VolumeError> {
+    fn write_down(&self, request: &SetUpRequest<'_>, disk: &D) -> Result<(), VolumeError> {
         let record = self.record(request.context.pod.uid(), request.spec.name());
         let directory = record.parent().map_or(Ok(()), std::fs::create_dir_all);
         directory.and_then(|()| write_changed(&record, disk)).map_err(io_error("writing down the volume"))
     }
 
     /// Releases the disk for one pod, and detaches it if no other pod uses it.
-    pub async fn let_go(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
-        let record = self.record(remains.uid, &remains.name);
+    pub async fn let_go(&self, reconstructed: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
+        let record = self.record(reconstructed.uid, &reconstructed.name);
         let Some(disk) = read::<D>(&record) else { return Ok(()) };
         let _turn = self.turns.of(&disk.turn()).await;
-        let directory = remains.directory.clone();
-        let is_device = remains.is_device;
+        let directory = reconstructed.directory.clone();
+        let is_device = reconstructed.is_device;
         blocking("letting go of the volume", move || {
             if is_device { gone_is_fine(std::fs::remove_file(directory)) } else { unmount_below(&directory) }
         })
@@ -165,7 +165,7 @@ async fn blocking(what: &str, work: impl FnOnce() -> io::Result<()> + Send + 'st
 }
 
 /// A network disk, with the parameters of its volume.
-pub struct Remote<D> {
+pub struct RemoteDisk<D> {
     pub disk: D,
     pub fs_type: Option<String>,
     pub read_only: bool,
@@ -174,31 +174,32 @@ pub struct Remote<D> {
 /// Disk types that are accessed over a network.
 #[async_trait]
 pub trait FromNetwork: Disk {
-    fn is_meant(spec: &Spec<'_>) -> bool;
+    fn is_meant(spec: &VolumeSpec<'_>) -> bool;
 
-    async fn find(request: &Request<'_>) -> Result<Remote<Self>, VolumeError>;
+    async fn find(request: &SetUpRequest<'_>) -> Result<RemoteDisk<Self>, VolumeError>;
 }
 
 #[async_trait]
-impl<D: FromNetwork> VolumePlugin for Disks<D> {
+impl<D: FromNetwork> VolumePlugin for DiskPlugin<D> {
     fn name(&self) -> &'static str {
         D::TYPE
     }
 
-    fn supports(&self, spec: &Spec<'_>) -> bool {
+    fn supports(&self, spec: &VolumeSpec<'_>) -> bool {
         D::is_meant(spec)
     }
 
-    fn backing(&self) -> Backing {
-        Backing::Disk
+    fn backing(&self) -> VolumeBacking {
+        VolumeBacking::Disk
     }
 
-    async fn set_up(&self, request: &Request<'_>) -> Result<Made, Failure> {
+    async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         if let Some(made) = request.made {
             return Ok(made.clone());
         }
-        let Remote { disk, fs_type, read_only } = D::find(request).await.map_err(Failure::at(Step::NewMounter))?;
-        let made = Made { path: request.directory.clone(), read_only, ..Made::default() };
+        let RemoteDisk { disk, fs_type, read_only } =
+            D::find(request).await.map_err(VolumeFailure::at(FailedStep::NewMounter))?;
+        let made = MountedVolume { path: request.directory.clone(), read_only, ..MountedVolume::default() };
         if request.spec.is_device() {
             self.link(request, &disk).await?;
             return Ok(made);
@@ -209,15 +210,15 @@ impl<D: FromNetwork> VolumePlugin for Disks<D> {
         let fs_type = fs_type.filter(|name| !name.is_empty());
         let fs_type = fs_type.as_deref().unwrap_or(file_system::TYPE_DEFAULT);
         let staged = self.stage(request, &disk, fs_type, read_only).await?;
-        let group = Group::of(request.context.pod, false).filter(|_| !read_only);
+        let group = FsGroup::of(request.context.pod, false).filter(|_| !read_only);
         let from = staged.path.clone();
         let at = made.path.clone();
         request.threads.run(move || bind_for_pod(&from, &at, group)).await?;
         Ok(made)
     }
 
-    async fn tear_down(&self, remains: &Remains<'_>) -> Result<(), VolumeError> {
-        self.let_go(remains).await
+    async fn tear_down(&self, reconstructed: &ReconstructedVolume<'_>) -> Result<(), VolumeError> {
+        self.let_go(reconstructed).await
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use component_base::watcher::{DirectoryWatcher, WatchFlags};
 
 use crate::volumes::VolumeError;
-use crate::volumes::tools::Tools;
+use crate::volumes::tools::HostTools;
 
 /// The sorted names in a directory; empty if the directory does not exist.
 pub fn names(directory: &Path) -> Vec<String> {
@@ -59,7 +59,7 @@ pub async fn wait_for<T>(root: &Path, patience: Duration, find: impl Fn() -> Opt
 
 /// Removes disks from the kernel, with the multipath device above them. Failures are only logged, because the storage
 /// may be gone.
-pub async fn forget(tools: &dyn Tools, disks: &[String]) -> Result<(), VolumeError> {
+pub async fn forget(tools: &dyn HostTools, disks: &[String]) -> Result<(), VolumeError> {
     let root = tools.root();
     let mut over: Vec<String> = disks.iter().filter_map(|disk| multipath_of(root, disk)).collect();
     over.dedup();

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::super::tools::recorded::Recorded;
-use super::iscsi::Iscsi;
+use super::iscsi::IscsiDisk;
 use super::*;
 
 fn disk(lun: i32) -> Value {
@@ -9,7 +9,7 @@ fn disk(lun: i32) -> Value {
 }
 
 /// The leftovers of a pod's volume after a crash.
-fn leave(disks: &Disks<Iscsi>, uid: &str, lun: i32) -> PathBuf {
+fn leave(disks: &DiskPlugin<IscsiDisk>, uid: &str, lun: i32) -> PathBuf {
     let directory = disks.directories.volume(uid, "iscsi", "v");
     std::fs::create_dir_all(&directory).expect("a directory");
     let record = disks.record(uid, "v");
@@ -22,13 +22,13 @@ fn leave(disks: &Disks<Iscsi>, uid: &str, lun: i32) -> PathBuf {
 async fn a_disk_goes_with_its_last_pod() {
     let root = tempfile::tempdir().expect("a directory");
     let tools = Arc::new(Recorded::new(&[]));
-    let disks: Disks<Iscsi> = Disks::new(Directories::new(root.path()), tools.clone());
+    let disks: DiskPlugin<IscsiDisk> = DiskPlugin::new(Directories::new(root.path()), tools.clone());
     let directories = [("u1", 1), ("u2", 1), ("u3", 2)].map(|(uid, lun)| (uid, leave(&disks, uid, lun)));
     let mut calls = Vec::new();
     for (uid, directory) in directories {
-        let remains = Remains { uid, name: "v".to_owned(), directory, is_device: false };
+        let reconstructed = ReconstructedVolume { uid, name: "v".to_owned(), directory, is_device: false };
         for _ in 0..2 {
-            disks.let_go(&remains).await.expect("let go");
+            disks.let_go(&reconstructed).await.expect("let go");
         }
         calls.push(tools.calls().len());
         assert!(!disks.record(uid, "v").exists());

@@ -4,16 +4,19 @@ use super::*;
 
 #[test]
 fn troubles_are_told_as_upstream_does() {
-    let troubles = BTreeMap::from([
-        ("a", Trouble::Failed(Message { step: Step::MapPodDevice, text: "x".into(), is_early: false })),
-        ("b", Trouble::Unprocessed(ResolveError::Claim { claim: "n/b".into(), source: ClaimError::Unbound })),
-        ("c", Trouble::Unprocessed(ResolveError::NotOwned { claim: "n/c".into(), pod: "n/p".into() })),
+    let volume_errors = BTreeMap::from([
+        (
+            "a",
+            VolumeNotReady::Failed(VolumeMessage { step: FailedStep::MapPodDevice, text: "x".into(), is_early: false }),
+        ),
+        ("b", VolumeNotReady::Unprocessed(ResolveError::Claim { claim: "n/b".into(), source: ClaimError::Unbound })),
+        ("c", VolumeNotReady::Unprocessed(ResolveError::NotOwned { claim: "n/c".into(), pod: "n/p".into() })),
     ]);
     let all = "Unable to attach or mount volumes: unmounted volumes=[a b c], unattached volumes=[], \
                failed to process volumes=[b c]: error processing PVC n/b: PVC is not bound; \
                PVC n/c was not created for pod n/p (pod is not owner)";
     let told: Vec<(&str, String)> =
-        tell(troubles).0.into_iter().map(|message| (message.step.reason(), message.text)).collect();
+        tell(volume_errors).0.into_iter().map(|message| (message.step.reason(), message.text)).collect();
     assert_eq!(told, [("FailedMapVolume", "x".to_owned()), ("FailedMount", all.to_owned())]);
 }
 
@@ -46,9 +49,9 @@ async fn a_hanging_thread_holds_up_the_end_of_its_pod_alone() {
         threads.run(move || held.recv().map_err(|error| VolumeError::Refused(error.to_string()))).await
     });
     tokio::task::yield_now().await;
-    PodVolumes::default().tear_down(&plugins, "other", Part::All).await.expect("removed");
+    PodVolumes::default().tear_down(&plugins, "other", TearDownScope::All).await.expect("removed");
     assert!(!plugins.directories.pod("other").exists());
-    let mut end = std::pin::pin!(volumes.tear_down(&plugins, "u", Part::All));
+    let mut end = std::pin::pin!(volumes.tear_down(&plugins, "u", TearDownScope::All));
     assert!(futures::poll!(&mut end).is_pending());
     assert!(plugins.directories.pod("u").exists());
     let_go.send(()).expect("it waits");
@@ -66,11 +69,11 @@ async fn an_ended_pod_keeps_its_scratch_space() {
     std::fs::create_dir_all(&scratch).expect("a directory");
     std::fs::create_dir_all(&local).expect("a directory");
     let mut volumes = PodVolumes::default();
-    volumes.tear_down(&plugins, "u", Part::Shared).await.expect("let go");
+    volumes.tear_down(&plugins, "u", TearDownScope::Shared).await.expect("let go");
     assert!(scratch.exists() && !local.exists());
     for _ in 0..2 {
-        volumes.tear_down(&plugins, "u", Part::All).await.expect("removed");
+        volumes.tear_down(&plugins, "u", TearDownScope::All).await.expect("removed");
     }
-    volumes.tear_down(&plugins, "", Part::All).await.expect("nothing");
+    volumes.tear_down(&plugins, "", TearDownScope::All).await.expect("nothing");
     assert!(!plugins.directories.pod("u").exists() && plugins.directories.all_pods().exists());
 }

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use serde_json::json;
-use storage::{Attributes, Change, Config, EventKind, NewObject, Outcome, Storage, StoredObject, Watch, WatchEvent};
+use storage::{
+    Config, EventKind, NewObject, SelectorAttributes, Storage, StoredObject, UpdateChange, UpdateOutcome, Watch,
+    WatchEvent,
+};
 use tempfile::TempDir;
 
 pub const PODS: &str = "/registry/core/pods/";
@@ -40,7 +43,8 @@ pub fn key(name: &str) -> String {
 /// An object whose label `app` is also an attribute.
 pub fn pod(name: &str, app: &str) -> NewObject {
     let tree = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}}});
-    let attributes = Attributes { labels: [("app".into(), app.into())].into(), ..Attributes::default() };
+    let attributes =
+        SelectorAttributes { labels: [("app".into(), app.into())].into(), ..SelectorAttributes::default() };
     NewObject::encode(&tree, attributes)
 }
 
@@ -55,20 +59,21 @@ pub async fn put(store: &Storage, name: &str, app: &str) -> StoredObject {
     let outcome = store
         .guaranteed_update::<(), _>(&key, move |_| {
             let object = pod(&name, &app);
-            async move { Ok(Change::Put(object)) }.boxed()
+            async move { Ok(UpdateChange::Put(object)) }.boxed()
         })
         .await
         .unwrap();
     match outcome {
-        Outcome::Put(object) => object,
+        UpdateOutcome::Put(object) => object,
         other => panic!("{other:?}"),
     }
 }
 
 pub async fn delete(store: &Storage, name: &str) -> StoredObject {
-    let outcome = store.guaranteed_update::<(), _>(&key(name), |_| async { Ok(Change::Delete) }.boxed()).await.unwrap();
+    let outcome =
+        store.guaranteed_update::<(), _>(&key(name), |_| async { Ok(UpdateChange::Delete) }.boxed()).await.unwrap();
     match outcome {
-        Outcome::Deleted(object) => object,
+        UpdateOutcome::Deleted(object) => object,
         other => panic!("{other:?}"),
     }
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::settle_families;
 use crate::testing::{change, created, defaulted, row, texts, update_errors};
-use crate::tree::Tree;
+use crate::tree::JsonFields;
 
 fn service() -> Value {
     json!({

@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use apimachinery::UserInfo;
-use client::election::Timings;
-use client::{Informer, Informers, Scope};
+use client::election::ElectionTimings;
+use client::{Informer, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::clock::{Clock, SystemClock};
 use futures::future::join_all;
@@ -83,7 +83,8 @@ impl Cluster {
         }));
         let jumps = watch::Sender::new(());
         config.jumps = jumps.subscribe();
-        config.timings = Timings { lease_duration: 3 * FOREVER, renew_deadline: 2 * FOREVER, retry_period: FOREVER };
+        config.timings =
+            ElectionTimings { lease_duration: 3 * FOREVER, renew_deadline: 2 * FOREVER, retry_period: FOREVER };
         let (passes, passing) = mpsc::unbounded_channel();
         let (found, leases) = oneshot::channel();
         let thread = Some(std::thread::spawn(move || run(config, passing, found)));
@@ -256,7 +257,7 @@ fn run(
         let holding = tokio::task::spawn_blocking(move || held.recv());
         let shutdown = Shutdown::new();
         let informers = Informers::new(config.client.clone(), shutdown.clone());
-        _ = found.send(informers.get::<Lease>(Scope::namespace("kube-node-lease")));
+        _ = found.send(informers.get::<Lease>(WatchScope::namespace("kube-node-lease")));
         config.informers = Some(informers);
         let controllers = tokio::spawn(controller::run(config, shutdown.clone()));
         while let Some((time, done)) = passing.recv().await {

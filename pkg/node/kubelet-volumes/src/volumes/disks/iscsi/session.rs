@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use super::super::scsi;
 
 /// A session of this node with a target.
-pub struct Session {
+pub struct IscsiSession {
     pub host: String,
     directory: PathBuf,
 }
 
 /// The session with a target through one portal.
-pub fn session(root: &Path, target: &str, portal: &str) -> Option<Session> {
+pub fn session(root: &Path, target: &str, portal: &str) -> Option<IscsiSession> {
     let hosts = root.join("sys/class/iscsi_host");
     scsi::names(&hosts).into_iter().find_map(|host| {
         let device = hosts.join(&host).join("device");
@@ -20,7 +20,7 @@ pub fn session(root: &Path, target: &str, portal: &str) -> Option<Session> {
             scsi::text(&directory.join("iscsi_session").join(name).join("targetname")) == target
                 && portals(directory).iter().any(|known| known == portal)
         });
-        found.map(|(directory, _)| Session { host, directory })
+        found.map(|(directory, _)| IscsiSession { host, directory })
     })
 }
 
@@ -37,7 +37,7 @@ fn portals(session: &Path) -> Vec<String> {
     facts.flat_map(|directory| [one(&directory, "persistent_"), one(&directory, "")]).collect()
 }
 
-impl Session {
+impl IscsiSession {
     /// The disk of a logical unit in this session.
     pub fn disk(&self, lun: i32) -> Option<String> {
         let end = format!(":{lun}");

@@ -5,10 +5,10 @@ use super::*;
 
 const TARGET: &str = "iqn.2001-04.com.example:a";
 
-fn disk(more: Value) -> Result<Iscsi, String> {
+fn disk(more: Value) -> Result<IscsiDisk, String> {
     let mut source = json!({"targetPortal": "192.0.2.1", "iqn": TARGET, "lun": 1});
     source.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
-    let source: Source = serde_json::from_value(source).expect("a source");
+    let source: IscsiSource = serde_json::from_value(source).expect("a source");
     source.disk("data").map_err(|error| error.to_string())
 }
 
@@ -56,7 +56,7 @@ async fn a_disk_comes_by_a_login_and_goes_with_its_last_user() {
     assert_eq!(tools.calls(), Vec::<String>::new());
 
     tools.put("sys/block/sdb/device/delete", "");
-    let other = Iscsi { lun: 2, ..disk.clone() };
+    let other = IscsiDisk { lun: 2, ..disk.clone() };
     disk.detach(&tools, &[other]).await.expect("let go");
     assert_eq!(tools.calls(), ["blockdev --flushbufs /dev/sdb"]);
     assert_eq!(tools.read("sys/block/sdb/device/delete"), "1");
@@ -80,7 +80,7 @@ async fn passwords_are_given_and_never_told() {
     let mut disk = disk(json!({})).expect("a disk");
     let value = |key: &str| (key.to_owned(), "geheim".to_owned());
     let values = [DISCOVERY[1], SESSION[1]].into_iter().map(value).collect();
-    disk.secrets = Secrets { for_discovery: true, for_session: true, values };
+    disk.secrets = ChapSecrets { for_discovery: true, for_session: true, values };
     let discovery =
         "iscsiadm -m discoverydb -t sendtargets -p 192.0.2.1:3260 -I default -o update -n discovery.sendtargets.auth";
     let tools = Recorded::new(&[(
@@ -123,7 +123,7 @@ async fn without_the_tool_or_the_disk_the_pod_learns_why() {
     disk.detach(&Recorded::new(&[("iscsiadm", 127, "")]), &[]).await.expect("nothing to let go of");
     let tools = Recorded::new(&[]);
     appear(&tools.path(""), 3, "192.0.2.1", "sdb");
-    let other = Iscsi { lun: 5, ..disk };
+    let other = IscsiDisk { lun: 5, ..disk };
     let why = other.attach(&tools).await.expect_err("there is none").to_string();
     assert_eq!(why, "failed to get any path for iscsi disk, last err seen:\nCould not attach disk: Timeout after 10s");
 }

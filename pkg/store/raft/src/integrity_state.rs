@@ -1,14 +1,14 @@
 //! A member's knowledge about its own state, which [`crate::integrity`] keeps up to date.
 
-use mvcc::Digest;
+use mvcc::StateDigest;
 use parking_lot::Mutex;
 
 /// Result of comparing the members' states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Integrity {
+pub struct IntegrityReport {
     /// The revision that was last compared; 0 before the first comparison.
     pub revision: u64,
-    /// Names of the members whose state differs from the quorum's, or of all that differ if there is no quorum.
+    /// Names of the members whose state differs from the majority's, or of all that differ if there is no majority.
     pub differing: Vec<String>,
     /// This member is among them.
     pub own: bool,
@@ -18,7 +18,7 @@ pub struct Integrity {
     pub damaged: Option<String>,
 }
 
-impl Integrity {
+impl IntegrityReport {
     /// Whether this member's state may be given to others.
     pub fn is_trusted(&self) -> bool {
         !self.own && self.damaged.is_none()
@@ -73,7 +73,7 @@ pub struct StateReport {
     /// The limit was reached.
     pub quota_alarm: bool,
     /// The digest of the state at the requested revision; none if the member does not know it.
-    pub digest: Option<Digest>,
+    pub digest: Option<StateDigest>,
     /// The member's own description of what is wrong with it.
     pub problem: Option<String>,
     /// Why its disk refuses writes at present.
@@ -90,10 +90,10 @@ pub struct StateReport {
 
 /// Result of this member's checks, shared with code that must not serve a wrong state.
 #[derive(Default)]
-pub(crate) struct Watchman(Mutex<Integrity>);
+pub(crate) struct IntegrityState(Mutex<IntegrityReport>);
 
-impl Watchman {
-    pub(crate) fn known(&self) -> Integrity {
+impl IntegrityState {
+    pub(crate) fn known(&self) -> IntegrityReport {
         self.0.lock().clone()
     }
 
@@ -102,7 +102,7 @@ impl Watchman {
     }
 
     /// Updates the result. Each problem is logged once.
-    pub(crate) fn note(&self, change: impl FnOnce(&mut Integrity)) {
+    pub(crate) fn note(&self, change: impl FnOnce(&mut IntegrityReport)) {
         let mut known = self.0.lock();
         let before = (known.problem().is_some(), known.differing.clone());
         change(&mut known);
@@ -113,7 +113,7 @@ impl Watchman {
             None if known.differing != before.1 && !known.differing.is_empty() => tracing::error!(
                 revision = known.revision,
                 differing = known.differing.join(", "),
-                "other servers' states differ from the quorum's"
+                "other servers' states differ from the majority's"
             ),
             None => {}
         }

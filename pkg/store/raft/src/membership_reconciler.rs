@@ -12,8 +12,8 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
-use crate::core::Core;
-use crate::members::Change;
+use crate::core::MemberCore;
+use crate::members::MembershipChange;
 use crate::peer::Member;
 use crate::types::PeerNode;
 
@@ -33,22 +33,29 @@ const ANNOUNCE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Time limits for learners.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct LearnerTimeouts {
     pub(crate) silent: Duration,
     pub(crate) total: Duration,
 }
 
-impl Default for Patience {
+impl Default for LearnerTimeouts {
     fn default() -> Self {
         Self { silent: LEARNER_SILENT_MAX, total: LEARNER_TIME_MAX }
     }
 }
 
 /// Does the background duties for as long as it is polled. `own` is this member's name and address, if it has peers.
-pub(crate) async fn take_care(core: Arc<Core>, own: Option<PeerNode>, patience: Patience) {
+pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, patience: LearnerTimeouts) {
     let mut metrics = core.raft.server_metrics();
-    let mut state =
-        State { core, own, patience, voted: false, announced: None, learners: BTreeMap::new(), joint_since: None };
+    let mut state = MembershipReconciler {
+        core,
+        own,
+        patience,
+        voted: false,
+        announced: None,
+        learners: BTreeMap::new(),
+        joint_since: None,
+    };
     loop {
         let leads = state.core.leads();
         {
@@ -73,10 +80,10 @@ pub(crate) async fn take_care(core: Arc<Core>, own: Option<PeerNode>, patience: 
     }
 }
 
-struct State {
-    core: Arc<Core>,
+struct MembershipReconciler {
+    core: Arc<MemberCore>,
     own: Option<PeerNode>,
-    patience: Patience,
+    patience: LearnerTimeouts,
     /// Whether this member has ever been a voter, or a member for good without a vote.
     voted: bool,
     /// When this member last tried to announce its address.
@@ -86,7 +93,7 @@ struct State {
     joint_since: Option<Instant>,
 }
 
-impl State {
+impl MembershipReconciler {
     /// A member that sees its own removal stops asking for votes, so nobody else would tell it. Membership lists from
     /// before it joined do not contain it either, which is no removal.
     fn look_for_itself(&mut self) {
@@ -192,7 +199,7 @@ impl State {
             return true;
         }
         self.announced = Some(Instant::now());
-        let change = Change::Add { id, node: own.clone() };
+        let change = MembershipChange::Add { id, node: own.clone() };
         // The leader cannot reach this member before it knows the address, so this member has to find the leader.
         match self.core.change_anywhere(change).await {
             Ok(()) => tracing::info!(name, address, "announced the address"),
@@ -204,7 +211,7 @@ impl State {
 }
 
 /// The members that could take over, beginning with the most complete log. Those that lose packets come last.
-fn successors(core: &Core) -> Vec<Member> {
+fn successors(core: &MemberCore) -> Vec<Member> {
     let mut others = core.members_here();
     others.retain(|member| member.voter && !member.leader && member.reachable());
     others.sort_by_key(|member| (core.shuns(member.id), std::cmp::Reverse(member.matched)));
@@ -212,7 +219,7 @@ fn successors(core: &Core) -> Vec<Member> {
 }
 
 /// Transfers leadership to another member if possible. Returns true if this member no longer leads.
-pub(crate) async fn hand_over(core: &Core) -> bool {
+pub(crate) async fn hand_over(core: &MemberCore) -> bool {
     for other in successors(core) {
         if transfer(core, other.id).await {
             return true;
@@ -222,7 +229,7 @@ pub(crate) async fn hand_over(core: &Core) -> bool {
 }
 
 /// Transfers leadership to a member and waits until it leads.
-pub(crate) async fn transfer(core: &Core, to: u64) -> bool {
+pub(crate) async fn transfer(core: &MemberCore, to: u64) -> bool {
     if core.raft.trigger().transfer_leader(to).await.is_err() {
         return false;
     }

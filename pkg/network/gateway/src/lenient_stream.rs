@@ -16,7 +16,7 @@ use tower::Service;
 /// A longer head goes to hyper without a wait for its end.
 const HEAD_MAX: usize = 16 << 10;
 
-pub struct Tolerant<S> {
+pub struct LenientResponseStream<S> {
     stream: S,
     /// The start of the first response, until it has been judged.
     start: Option<Vec<u8>>,
@@ -27,7 +27,7 @@ pub struct Tolerant<S> {
     reader: Option<Waker>,
 }
 
-impl<S> Tolerant<S> {
+impl<S> LenientResponseStream<S> {
     fn new(stream: S) -> Self {
         Self { stream, start: Some(Vec::new()), unread: Bytes::new(), has_written: false, reader: None }
     }
@@ -87,7 +87,7 @@ fn read(stream: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>, buffer: &mu
     })
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for LenientResponseStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         while let Some(start) = &mut this.start {
@@ -113,7 +113,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tolerant<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Tolerant<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for LenientResponseStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.note_write();
         Pin::new(&mut self.stream).poll_write(cx, bytes)
@@ -141,7 +141,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tolerant<S> {
     }
 }
 
-impl<S> Connection for Tolerant<S> {
+impl<S> Connection for LenientResponseStream<S> {
     fn connected(&self) -> Connected {
         Connected::new()
     }
@@ -152,7 +152,7 @@ impl<S> Connection for Tolerant<S> {
 pub struct TolerantConnector<C>(pub C);
 
 impl<C: Service<Uri, Future: Send + 'static>> Service<Uri> for TolerantConnector<C> {
-    type Response = TokioIo<Tolerant<TokioIo<C::Response>>>;
+    type Response = TokioIo<LenientResponseStream<TokioIo<C::Response>>>;
     type Error = C::Error;
     type Future = BoxFuture<'static, Result<Self::Response, C::Error>>;
 
@@ -162,6 +162,6 @@ impl<C: Service<Uri, Future: Send + 'static>> Service<Uri> for TolerantConnector
 
     fn call(&mut self, url: Uri) -> Self::Future {
         let connecting = self.0.call(url);
-        Box::pin(async { Ok(TokioIo::new(Tolerant::new(TokioIo::new(connecting.await?)))) })
+        Box::pin(async { Ok(TokioIo::new(LenientResponseStream::new(TokioIo::new(connecting.await?)))) })
     }
 }

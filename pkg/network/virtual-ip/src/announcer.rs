@@ -9,9 +9,9 @@ use netlink::{Link, Netlink};
 use tokio::time::Instant;
 
 use crate::election::Election;
-use crate::heard::Heard;
-use crate::neighbours::Neighbours;
-use crate::schedule::{Answers, LIFETIME, Reaction, Schedule};
+use crate::heard::NeighborMessage;
+use crate::neighbours::NeighborSockets;
+use crate::schedule::{AnnouncementSchedule, ArpResponder, LIFETIME, NeighborReaction};
 
 /// How many questions, one with each heartbeat, stay without an answer before an address counts as free. RFC 5227 has
 /// longer times, for links that take seconds to start; here clients are waiting.
@@ -21,68 +21,71 @@ const QUESTIONS_AFTER_USE: u32 = 5;
 
 /// An address that another machine may have.
 #[derive(Clone, Copy)]
-struct Doubt {
+struct AddressConflictProbe {
     questions_left: u32,
-    user: Option<User>,
+    user: Option<ConflictingHost>,
 }
 
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum User {
+enum ConflictingHost {
     /// Probably a server of an older version, which has the addresses as long as it leads.
     Leader,
     Stranger,
 }
 
-pub struct Office<'a> {
+pub struct VipAnnouncer<'a> {
     netlink: &'a Netlink,
     link: &'a Link,
-    neighbours: &'a Neighbours,
-    pub schedule: Schedule,
+    neighbours: &'a NeighborSockets,
+    pub schedule: AnnouncementSchedule,
     /// This machine has those of them that are not in doubt.
-    wanted: BTreeMap<IpAddr, Answers>,
-    doubts: BTreeMap<IpAddr, Doubt>,
+    wanted: BTreeMap<IpAddr, ArpResponder>,
+    conflict_probes: BTreeMap<IpAddr, AddressConflictProbe>,
 }
 
-impl<'a> Office<'a> {
-    pub fn new(netlink: &'a Netlink, link: &'a Link, neighbours: &'a Neighbours) -> Self {
+impl<'a> VipAnnouncer<'a> {
+    pub fn new(netlink: &'a Netlink, link: &'a Link, neighbours: &'a NeighborSockets) -> Self {
         Self {
             netlink,
             link,
             neighbours,
-            schedule: Schedule::default(),
+            schedule: AnnouncementSchedule::default(),
             wanted: BTreeMap::new(),
-            doubts: BTreeMap::new(),
+            conflict_probes: BTreeMap::new(),
         }
     }
 
     /// Takes and leaves addresses until they are the `wanted` ones. It first asks for a new one unless that `is_free`.
-    pub async fn set(&mut self, wanted: BTreeMap<IpAddr, Answers>, is_free: impl Fn(IpAddr) -> bool) {
+    pub async fn set(&mut self, wanted: BTreeMap<IpAddr, ArpResponder>, is_free: impl Fn(IpAddr) -> bool) {
         for (address, answers) in self.wanted.clone() {
             if wanted.get(&address) != Some(&answers) {
                 self.leave(address).await;
                 self.wanted.remove(&address);
-                self.doubts.remove(&address);
+                self.conflict_probes.remove(&address);
             }
         }
         for (address, answers) in wanted {
             match self.wanted.insert(address, answers) {
                 Some(_) => {}
                 None if is_free(address) => self.take(address).await,
-                None => drop(self.doubts.insert(address, Doubt { questions_left: QUESTIONS, user: None })),
+                None => drop(
+                    self.conflict_probes
+                        .insert(address, AddressConflictProbe { questions_left: QUESTIONS, user: None }),
+                ),
             }
         }
     }
 
     /// Whether another machine has one of the addresses.
     pub fn defers(&self) -> bool {
-        self.doubts.values().any(|doubt| doubt.user.is_some())
+        self.conflict_probes.values().any(|conflict_probe| conflict_probe.user.is_some())
     }
 
     /// Asks for the addresses in doubt, and takes those that nobody has answered for.
     pub async fn ask(&mut self) {
-        self.take_if(|doubt| doubt.questions_left == 0).await;
-        for (address, doubt) in &mut self.doubts {
-            doubt.questions_left -= 1;
+        self.take_if(|conflict_probe| conflict_probe.questions_left == 0).await;
+        for (address, conflict_probe) in &mut self.conflict_probes {
+            conflict_probe.questions_left -= 1;
             if let Err(error) = self.neighbours.ask(*address).await {
                 tracing::debug!(%address, %error, "cannot ask who has the address");
             }
@@ -91,11 +94,12 @@ impl<'a> Office<'a> {
 
     /// Takes the addresses that an older server had while it led.
     pub async fn succeed_leader(&mut self) {
-        self.take_if(|doubt| doubt.user == Some(User::Leader)).await;
+        self.take_if(|conflict_probe| conflict_probe.user == Some(ConflictingHost::Leader)).await;
     }
 
-    async fn take_if(&mut self, is_settled: fn(&Doubt) -> bool) {
-        let settled: Vec<_> = self.doubts.extract_if(.., |_, doubt| is_settled(doubt)).collect();
+    async fn take_if(&mut self, is_settled: fn(&AddressConflictProbe) -> bool) {
+        let settled: Vec<_> =
+            self.conflict_probes.extract_if(.., |_, conflict_probe| is_settled(conflict_probe)).collect();
         for (address, _) in settled {
             self.take(address).await;
         }
@@ -104,7 +108,7 @@ impl<'a> Office<'a> {
     async fn take(&mut self, address: IpAddr) {
         let Some(&answers) = self.wanted.get(&address) else { return };
         tracing::info!(%address, interface = self.link.name, "this machine has a virtual address");
-        if answers == Answers::Kernel {
+        if answers == ArpResponder::Kernel {
             self.lend(address, LIFETIME).await;
         } else if let Err(error) = self.neighbours.listen_for(address) {
             tracing::warn!(%address, %error, "cannot hear questions about a load balancer address");
@@ -114,7 +118,7 @@ impl<'a> Office<'a> {
 
     async fn leave(&mut self, address: IpAddr) {
         self.schedule.remove(address);
-        if self.wanted.get(&address) == Some(&Answers::Kernel)
+        if self.wanted.get(&address) == Some(&ArpResponder::Kernel)
             && let Err(error) = self.netlink.delete_address(self.link.index, address).await
         {
             tracing::warn!(%address, %error, "a virtual address stays for another {} s", LIFETIME.as_secs());
@@ -124,7 +128,7 @@ impl<'a> Office<'a> {
     /// Keeps the addresses that the kernel has to know on the interface for another `lifetime`.
     pub async fn renew(&self, lifetime: Duration) {
         for (address, answers) in &self.wanted {
-            if *answers == Answers::Kernel && !self.doubts.contains_key(address) {
+            if *answers == ArpResponder::Kernel && !self.conflict_probes.contains_key(address) {
                 self.lend(*address, lifetime).await;
             }
         }
@@ -138,27 +142,29 @@ impl<'a> Office<'a> {
         }
     }
 
-    pub async fn react(&mut self, heard: &Heard, election: &Election) {
+    pub async fn react(&mut self, heard: &NeighborMessage, election: &Election) {
         let is_peer = election.peer(heard.by).is_some();
         let claimed = heard.sender.filter(|address| !is_peer && self.wanted.contains_key(address));
-        if let Some(address) = claimed.filter(|address| !election.has_leader() || self.doubts.contains_key(address)) {
-            let user = if election.has_leader() { User::Stranger } else { User::Leader };
+        if let Some(address) =
+            claimed.filter(|address| !election.has_leader() || self.conflict_probes.contains_key(address))
+        {
+            let user = if election.has_leader() { ConflictingHost::Stranger } else { ConflictingHost::Leader };
             return self.defer(address, user, heard).await;
         }
         self.respond(heard, is_peer).await;
     }
 
     /// Answers a question about an address, or contradicts a claim to one.
-    pub async fn respond(&mut self, heard: &Heard, is_peer: bool) {
+    pub async fn respond(&mut self, heard: &NeighborMessage, is_peer: bool) {
         match self.schedule.react(heard, Instant::now()) {
             None => {}
-            Some(Reaction::Answer(address)) => {
+            Some(NeighborReaction::Answer(address)) => {
                 if let Err(error) = self.neighbours.answer(address, heard).await {
                     tracing::debug!(%address, %error, "a question stays without an answer");
                 }
             }
-            Some(Reaction::Announce(address)) => self.announce(address).await,
-            Some(Reaction::Defend(address)) => {
+            Some(NeighborReaction::Announce(address)) => self.announce(address).await,
+            Some(NeighborReaction::Defend(address)) => {
                 if !is_peer && client::should_log(("rival", address)) {
                     tracing::error!(%address, mac = %heard.by, "another machine uses this address, too; clients may reach it instead");
                 }
@@ -168,19 +174,20 @@ impl<'a> Office<'a> {
     }
 
     /// Leaves an address to another machine for as long as that answers.
-    async fn defer(&mut self, address: IpAddr, user: User, heard: &Heard) {
-        let known = self.doubts.get(&address).and_then(|doubt| doubt.user);
-        self.doubts.insert(address, Doubt { questions_left: QUESTIONS_AFTER_USE, user: known.or(Some(user)) });
+    async fn defer(&mut self, address: IpAddr, user: ConflictingHost, heard: &NeighborMessage) {
+        let known = self.conflict_probes.get(&address).and_then(|conflict_probe| conflict_probe.user);
+        self.conflict_probes
+            .insert(address, AddressConflictProbe { questions_left: QUESTIONS_AFTER_USE, user: known.or(Some(user)) });
         if known.is_some() {
             return;
         }
         self.leave(address).await;
         let mac = heard.by;
         match user {
-            User::Leader => {
+            ConflictingHost::Leader => {
                 tracing::info!(%address, %mac, "leaving a virtual address to a machine that may be the leader")
             }
-            User::Stranger => {
+            ConflictingHost::Stranger => {
                 tracing::error!(%address, %mac, "another machine has the virtual address; waiting until it is free")
             }
         }

@@ -8,30 +8,30 @@ use serde::{Deserialize, Serialize};
 /// What a container gets with its devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Grant {
+pub struct DeviceGrant {
     pub environment: BTreeMap<String, String>,
-    pub mounts: Vec<Mount>,
-    pub devices: Vec<Device>,
+    pub mounts: Vec<DeviceMount>,
+    pub devices: Vec<DeviceFile>,
     pub annotations: BTreeMap<String, String>,
     /// Names of the Container Device Interface.
     pub cdi: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mount {
+pub struct DeviceMount {
     pub container: String,
     pub host: String,
     pub is_read_only: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Device {
+pub struct DeviceFile {
     pub container: String,
     pub host: String,
     pub permissions: String,
 }
 
-impl Grant {
+impl DeviceGrant {
     pub fn add(&mut self, other: Self) {
         self.environment.extend(other.environment);
         self.mounts.extend(other.mounts);
@@ -60,9 +60,9 @@ impl Grant {
 
 /// The devices of a container.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Given {
+pub struct DeviceAllocation {
     pub ids: Vec<String>,
-    pub grant: Grant,
+    pub grant: DeviceGrant,
 }
 
 /// A container: the pod's UID, and its name.
@@ -70,21 +70,21 @@ pub type ContainerKey = (String, String);
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("requested number of devices unavailable for {resource}. Requested: {requested}, Available: {available}")]
-pub struct Shortage {
+pub struct DeviceShortage {
     pub resource: String,
     pub requested: usize,
     pub available: usize,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Book {
+pub struct DeviceState {
     /// The devices of each resource, and whether they are healthy. Those of a plugin that is gone are not.
     resources: BTreeMap<String, BTreeMap<String, bool>>,
     /// Pod → container → resource.
-    given: BTreeMap<String, BTreeMap<String, BTreeMap<String, Given>>>,
+    given: BTreeMap<String, BTreeMap<String, BTreeMap<String, DeviceAllocation>>>,
 }
 
-impl Book {
+impl DeviceState {
     /// Replaces the devices of a resource. Returns whether anything changed.
     pub fn set(&mut self, resource: &str, devices: BTreeMap<String, bool>) -> bool {
         self.resources.insert(resource.to_owned(), devices.clone()) != Some(devices)
@@ -115,12 +115,12 @@ impl Book {
         all.filter(|(_, (_, healthy))| **healthy).map(|(name, (id, _))| (name, id))
     }
 
-    pub fn given(&self, (pod, container): &ContainerKey, resource: &str) -> Option<&Given> {
+    pub fn given(&self, (pod, container): &ContainerKey, resource: &str) -> Option<&DeviceAllocation> {
         self.given.get(pod)?.get(container)?.get(resource)
     }
 
     /// All devices of a container, by resource.
-    pub fn all_given(&self, pod: &str, container: &str) -> impl Iterator<Item = (&String, &Given)> {
+    pub fn all_given(&self, pod: &str, container: &str) -> impl Iterator<Item = (&String, &DeviceAllocation)> {
         self.given.get(pod).and_then(|containers| containers.get(container)).into_iter().flatten()
     }
 
@@ -135,7 +135,7 @@ impl Book {
         finished: &HashSet<String>,
         resource: &str,
         count: usize,
-    ) -> Result<Vec<String>, Shortage> {
+    ) -> Result<Vec<String>, DeviceShortage> {
         let users = self.given.iter().flat_map(|(pod, containers)| containers.iter().map(move |own| (pod, own)));
         let others = users.filter(|(pod, (container, _))| **pod != place.0 || !finished.contains(*container));
         let taken: BTreeSet<&String> =
@@ -144,12 +144,12 @@ impl Book {
         let free: Vec<String> =
             all.filter(|(id, healthy)| **healthy && !taken.contains(id)).map(|(id, _)| id.clone()).collect();
         if free.len() < count {
-            return Err(Shortage { resource: resource.to_owned(), requested: count, available: free.len() });
+            return Err(DeviceShortage { resource: resource.to_owned(), requested: count, available: free.len() });
         }
         Ok(free)
     }
 
-    pub fn give(&mut self, (pod, container): ContainerKey, resource: &str, given: Given) {
+    pub fn give(&mut self, (pod, container): ContainerKey, resource: &str, given: DeviceAllocation) {
         self.given.entry(pod).or_default().entry(container).or_default().insert(resource.to_owned(), given);
     }
 
@@ -171,26 +171,30 @@ mod tests {
 
     #[test]
     fn a_device_has_one_user() {
-        let mut book = Book::default();
+        let mut state = DeviceState::default();
         let devices = |all: &[(&str, bool)]| all.iter().map(|(id, healthy)| ((*id).to_owned(), *healthy)).collect();
-        assert!(book.set(GPU, devices(&[("a", true), ("b", true), ("sick", false)])));
-        assert!(!book.set(GPU, devices(&[("a", true), ("b", true), ("sick", false)])));
-        assert_eq!(book.amounts().collect::<Vec<_>>(), [(GPU, 3, 2)]);
+        assert!(state.set(GPU, devices(&[("a", true), ("b", true), ("sick", false)])));
+        assert!(!state.set(GPU, devices(&[("a", true), ("b", true), ("sick", false)])));
+        assert_eq!(state.amounts().collect::<Vec<_>>(), [(GPU, 3, 2)]);
 
         let none = HashSet::new();
-        assert_eq!(book.free(&place("one", "init"), &none, GPU, 1).unwrap(), ["a", "b"]);
-        book.give(place("one", "init"), GPU, Given { ids: vec!["a".to_owned()], ..Given::default() });
-        assert_eq!(book.free(&place("two", "main"), &none, GPU, 1).unwrap(), ["b"]);
-        let shortage = book.free(&place("two", "main"), &none, GPU, 2).unwrap_err();
+        assert_eq!(state.free(&place("one", "init"), &none, GPU, 1).unwrap(), ["a", "b"]);
+        state.give(
+            place("one", "init"),
+            GPU,
+            DeviceAllocation { ids: vec!["a".to_owned()], ..DeviceAllocation::default() },
+        );
+        assert_eq!(state.free(&place("two", "main"), &none, GPU, 1).unwrap(), ["b"]);
+        let shortage = state.free(&place("two", "main"), &none, GPU, 2).unwrap_err();
         assert_eq!((shortage.requested, shortage.available), (2, 1));
         // An init container leaves its device to those after it.
         let finished = HashSet::from(["init".to_owned()]);
-        assert_eq!(book.free(&place("one", "main"), &finished, GPU, 2).unwrap(), ["a", "b"]);
+        assert_eq!(state.free(&place("one", "main"), &finished, GPU, 2).unwrap(), ["a", "b"]);
 
-        book.lose(GPU);
-        assert_eq!(book.amounts().collect::<Vec<_>>(), [(GPU, 3, 0)]);
-        assert_eq!(book.given(&place("one", "init"), GPU).unwrap().ids, ["a"]);
-        book.keep(&HashSet::from(["two".to_owned()]));
-        assert!(book.given(&place("one", "init"), GPU).is_none());
+        state.lose(GPU);
+        assert_eq!(state.amounts().collect::<Vec<_>>(), [(GPU, 3, 0)]);
+        assert_eq!(state.given(&place("one", "init"), GPU).unwrap().ids, ["a"]);
+        state.keep(&HashSet::from(["two".to_owned()]));
+        assert!(state.given(&place("one", "init"), GPU).is_none());
     }
 }

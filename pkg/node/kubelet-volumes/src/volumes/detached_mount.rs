@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
-use super::ownership::{self, Group};
+use super::ownership::{self, FsGroup};
 use super::{VolumeError, io_error};
 
 /// A detached mount, which no path leads to yet. Dropping it removes it, unless it was attached.
 #[derive(Debug)]
-pub struct Unseen(OwnedFd);
+pub struct DetachedMount(OwnedFd);
 
-impl Unseen {
+impl DetachedMount {
     /// The files at `from`, without other mounts below it.
     pub fn bind(from: &Path) -> io::Result<Self> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
@@ -34,9 +34,9 @@ impl Unseen {
 }
 
 /// Bind-mounts `from` at `at` for a pod, after applying the pod's fsGroup.
-pub fn bind_for_pod(from: &Path, at: &Path, group: Option<Group>) -> Result<(), VolumeError> {
+pub fn bind_for_pod(from: &Path, at: &Path, group: Option<FsGroup>) -> Result<(), VolumeError> {
     std::fs::create_dir_all(at).map_err(io_error("making the mount point"))?;
-    let directory = Unseen::bind(from).map_err(io_error("binding the volume"))?;
+    let directory = DetachedMount::bind(from).map_err(io_error("binding the volume"))?;
     if let Some(group) = group {
         ownership::apply(&directory.path(), group).map_err(io_error("giving it to the fsGroup"))?;
     }
@@ -61,7 +61,7 @@ mod tests {
         let at = root.path().join("pods/at");
         std::fs::create_dir(&from).expect("a directory");
         std::fs::write(from.join("file"), "x").expect("written");
-        let group = |id| Some(Group { id, only_on_mismatch: false, read_only: false });
+        let group = |id| Some(FsGroup { id, only_on_mismatch: false, read_only: false });
         for _ in 0..2 {
             bind_for_pod(&from, &at, group(-1)).expect_err("there is no such group");
             assert!(!is_mounted(&at));

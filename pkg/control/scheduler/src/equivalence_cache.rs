@@ -5,49 +5,49 @@
 
 use std::sync::Arc;
 
-use crate::cluster::{Cluster, NodeIndex};
-use crate::framework::Reason;
+use crate::cluster::{ClusterState, NodeIndex};
+use crate::framework::UnschedulableReason;
 use crate::types::{Pod, PodSpec};
 
 /// The number of specs with answers, and of those that may soon have some.
 const SPECS: usize = 16;
 
 /// The place of a plugin in its profile, and its reason against a node.
-pub type Refusal = (usize, Reason);
+pub type Refusal = (usize, UnschedulableReason);
 
 /// The answers about one node.
 #[derive(Clone, Copy, Default)]
-struct Answer {
+struct CachedNodeResult {
     /// 0 if nothing is known.
     version: u64,
-    /// A place in [`Answers::refusals`], counted from 1; 0 if the node fits.
+    /// A place in [`EquivalenceCacheEntry::refusals`], counted from 1; 0 if the node fits.
     refusal: u32,
     score: Option<i32>,
 }
 
 /// What is known for one spec.
 #[derive(Default)]
-pub struct Answers {
-    nodes: Vec<Answer>,
+pub struct EquivalenceCacheEntry {
+    nodes: Vec<CachedNodeResult>,
     refusals: Vec<Refusal>,
 }
 
-struct Known {
+struct EquivalenceClass {
     spec: Arc<PodSpec>,
     /// `None` until a second pod has this spec.
-    answers: Option<Answers>,
+    answers: Option<EquivalenceCacheEntry>,
     used: u64,
 }
 
 #[derive(Default)]
-pub struct Memory {
-    known: Vec<Known>,
+pub struct EquivalenceCache {
+    known: Vec<EquivalenceClass>,
     clock: u64,
 }
 
-impl Memory {
+impl EquivalenceCache {
     /// The answers for pods like this one; `None` for its first occurrence, and if rules look at more than its spec.
-    pub fn of(&mut self, pod: &Pod, cluster: &Cluster) -> Option<&mut Answers> {
+    pub fn of(&mut self, pod: &Pod, cluster: &ClusterState) -> Option<&mut EquivalenceCacheEntry> {
         // A DeviceClass can stand behind any extended resource.
         let needs_more =
             !pod.spec.volumes.is_empty() || !pod.spec.resource_claims.is_empty() || !pod.requests().other.is_empty();
@@ -62,18 +62,18 @@ impl Memory {
         let known = &mut self.known[place];
         known.used = self.clock;
         let answers = known.answers.get_or_insert_default();
-        answers.nodes.resize(cluster.slots(), Answer::default());
+        answers.nodes.resize(cluster.slots(), CachedNodeResult::default());
         Some(answers)
     }
 
     /// The answers that [`Self::of`] returned before.
-    pub fn recall(&mut self, pod: &Pod) -> Option<&mut Answers> {
+    pub fn recall(&mut self, pod: &Pod) -> Option<&mut EquivalenceCacheEntry> {
         let known = self.known.iter_mut().find(|known| Arc::ptr_eq(&known.spec, &pod.spec));
         known.and_then(|known| known.answers.as_mut())
     }
 
     fn learn(&mut self, spec: &Arc<PodSpec>) {
-        let known = Known { spec: spec.clone(), answers: None, used: self.clock };
+        let known = EquivalenceClass { spec: spec.clone(), answers: None, used: self.clock };
         if self.known.len() < SPECS {
             self.known.push(known);
         } else if let Some(oldest) = self.known.iter_mut().min_by_key(|known| known.used) {
@@ -82,7 +82,7 @@ impl Memory {
     }
 }
 
-impl Answers {
+impl EquivalenceCacheEntry {
     /// Whether the node fits, from memory or from `ask`.
     pub fn check(
         &mut self,
@@ -92,7 +92,7 @@ impl Answers {
     ) -> Result<(), &Refusal> {
         if self.nodes[index].version != version {
             let refusal = ask().err().map_or(0, |refusal| self.number(refusal));
-            self.nodes[index] = Answer { version, refusal, score: None };
+            self.nodes[index] = CachedNodeResult { version, refusal, score: None };
         }
         match self.nodes[index].refusal {
             0 => Ok(()),

@@ -16,7 +16,7 @@ const FORMAT: u32 = 1;
 
 /// A device that a driver has prepared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Device {
+pub struct PreparedDevice {
     /// The requests that the device is for; none means all.
     pub requests: Vec<String>,
     pub pool: String,
@@ -25,7 +25,7 @@ pub struct Device {
     pub cdi: Vec<String>,
 }
 
-impl From<v1::Device> for Device {
+impl From<v1::Device> for PreparedDevice {
     fn from(device: v1::Device) -> Self {
         let v1::Device { request_names, pool_name, device_name, cdi_device_ids } = device;
         Self { requests: request_names, pool: pool_name, name: device_name, cdi: cdi_device_ids }
@@ -34,21 +34,21 @@ impl From<v1::Device> for Device {
 
 /// What a driver does for a claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Share {
-    pub devices: Vec<Device>,
+pub struct DriverClaimState {
+    pub devices: Vec<PreparedDevice>,
     /// The driver has nothing to release.
     pub is_left: bool,
 }
 
 /// A claim on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct ClaimEntry {
     pub namespace: String,
     pub name: String,
     pub uid: String,
     /// The UIDs of the pods that use it.
     pub pods: BTreeSet<String>,
-    pub drivers: BTreeMap<String, Share>,
+    pub drivers: BTreeMap<String, DriverClaimState>,
     /// Whether all drivers have prepared it since the kubelet started. A restart may be that of the machine, so drivers
     /// are asked again before the next pod starts.
     #[serde(skip)]
@@ -60,7 +60,7 @@ pub fn key(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
 }
 
-impl Entry {
+impl ClaimEntry {
     /// The entry of a claim without users. `None` if the claim is not allocated.
     pub fn of(claim: &ResourceClaim) -> Option<Self> {
         let devices = claim.status.as_ref()?.allocation.as_ref()?.devices.as_ref();
@@ -75,7 +75,7 @@ impl Entry {
         };
         results.retain(|_, results| !skips(results, "NodePrepareResources"));
         let share = |(driver, results): (String, Vec<_>)| {
-            (driver, Share { devices: Vec::new(), is_left: skips(&results, "NodeUnprepareResources") })
+            (driver, DriverClaimState { devices: Vec::new(), is_left: skips(&results, "NodeUnprepareResources") })
         };
         Some(Self {
             namespace: claim.metadata.namespace.clone().unwrap_or_default(),
@@ -96,7 +96,7 @@ impl Entry {
     }
 
     /// The devices for a request, or all if it is empty, with their drivers.
-    pub fn devices(&self, request: &str) -> impl Iterator<Item = (&str, &Device)> {
+    pub fn devices(&self, request: &str) -> impl Iterator<Item = (&str, &PreparedDevice)> {
         // A subrequest is named after its request.
         let request = request.split('/').next().unwrap_or_default().to_owned();
         let all =
@@ -112,9 +112,9 @@ pub type Batches = BTreeMap<String, Vec<v1::Claim>>;
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
-struct Saved {
+struct ClaimCheckpoint {
     version: u32,
-    claims: Vec<Entry>,
+    claims: Vec<ClaimEntry>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -128,12 +128,12 @@ enum ReadError {
 }
 
 #[derive(Debug)]
-pub struct Book {
+pub struct ClaimState {
     file: PathBuf,
-    claims: BTreeMap<String, Entry>,
+    claims: BTreeMap<String, ClaimEntry>,
 }
 
-impl Book {
+impl ClaimState {
     /// Reads the file. Claims of running pods are entered again if that is impossible.
     pub fn open(file: PathBuf) -> Self {
         let claims = read(&file).unwrap_or_else(|error| {
@@ -148,7 +148,7 @@ impl Book {
     }
 
     fn save(&self) {
-        let saved = Saved { version: FORMAT, claims: self.claims.values().cloned().collect() };
+        let saved = ClaimCheckpoint { version: FORMAT, claims: self.claims.values().cloned().collect() };
         let written = serde_json::to_vec(&saved).map_err(std::io::Error::from);
         let written =
             written.and_then(|bytes| durable::write_private(&self.file, &bytes).map_err(std::io::Error::from));
@@ -157,14 +157,14 @@ impl Book {
         }
     }
 
-    pub fn get(&self, namespace: &str, name: &str) -> Option<&Entry> {
+    pub fn get(&self, namespace: &str, name: &str) -> Option<&ClaimEntry> {
         self.claims.get(&key(namespace, name))
     }
 
     /// Notes that a pod uses the claims, before any driver is called: whatever happens, they are released later. Returns
     /// the claims that have yet to be prepared.
-    pub fn enter(&mut self, pod: &str, wanted: Vec<Entry>) -> Result<Batches, ClaimError> {
-        let replaced = |new: &Entry| self.claims.get(&new.key()).filter(|old| old.uid != new.uid);
+    pub fn enter(&mut self, pod: &str, wanted: Vec<ClaimEntry>) -> Result<Batches, ClaimError> {
+        let replaced = |new: &ClaimEntry| self.claims.get(&new.key()).filter(|old| old.uid != new.uid);
         if let Some(old) = wanted.iter().find_map(replaced) {
             return Err(ClaimError::Replaced { name: old.name.clone(), uid: old.uid.clone() });
         }
@@ -184,7 +184,7 @@ impl Book {
         Ok(batches)
     }
 
-    pub fn set_devices(&mut self, claim: &v1::Claim, driver: &str, devices: Vec<Device>) {
+    pub fn set_devices(&mut self, claim: &v1::Claim, driver: &str, devices: Vec<PreparedDevice>) {
         let entry = self.claims.get_mut(&key(&claim.namespace, &claim.name));
         if let Some(share) = entry.and_then(|entry| entry.drivers.get_mut(driver)) {
             share.devices = devices;
@@ -233,20 +233,20 @@ impl Book {
     }
 }
 
-fn read(file: &Path) -> Result<Vec<Entry>, ReadError> {
+fn read(file: &Path) -> Result<Vec<ClaimEntry>, ReadError> {
     #[derive(Deserialize)]
-    struct Version {
+    struct CheckpointVersion {
         version: u32,
     }
     let bytes = match std::fs::read(file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         outcome => outcome?,
     };
-    let Version { version } = serde_json::from_slice(&bytes)?;
+    let CheckpointVersion { version } = serde_json::from_slice(&bytes)?;
     if version != FORMAT {
         return Err(ReadError::Format(version));
     }
-    Ok(serde_json::from_slice::<Saved>(&bytes)?.claims)
+    Ok(serde_json::from_slice::<ClaimCheckpoint>(&bytes)?.claims)
 }
 
 #[cfg(test)]
@@ -257,10 +257,10 @@ mod tests {
 
     use super::*;
 
-    fn claim(name: &str, uid: &str, results: &serde_json::Value) -> Entry {
+    fn claim(name: &str, uid: &str, results: &serde_json::Value) -> ClaimEntry {
         let claim = json!({"metadata": {"namespace": "n", "name": name, "uid": uid},
             "status": {"allocation": {"devices": {"results": results}}}});
-        Entry::of(&serde_json::from_value(claim).expect("a claim")).expect("an allocation")
+        ClaimEntry::of(&serde_json::from_value(claim).expect("a claim")).expect("an allocation")
     }
 
     fn result(driver: &str, skipped: &[&str]) -> serde_json::Value {
@@ -278,33 +278,38 @@ mod tests {
     fn a_claim_is_prepared_for_its_first_pod_and_released_with_its_last() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("claims.json");
-        let mut book = Book::open(file.clone());
+        let mut state = ClaimState::open(file.clone());
         let shared = || claim("shared", "1", &json!([result("a", &[]), result("b", &[])]));
         let own = || claim("own", "2", &json!([result("a", &[])]));
-        assert_eq!(names(&book.enter("one", vec![shared(), own(), shared()]).unwrap()), ["a: shared own", "b: shared"]);
+        assert_eq!(
+            names(&state.enter("one", vec![shared(), own(), shared()]).unwrap()),
+            ["a: shared own", "b: shared"]
+        );
         // Nothing was prepared yet, so the next attempt asks for the same.
-        assert_eq!(names(&book.enter("one", vec![shared(), own()]).unwrap()), ["a: shared own", "b: shared"]);
-        let device = Device { requests: vec!["r".into()], cdi: vec!["a/x=1".into()], ..Device::default() };
-        book.set_devices(&shared().as_request(), "a", vec![device]);
-        book.finish(&["n/shared".into(), "n/own".into()]);
-        assert!(book.enter("two", vec![shared()]).unwrap().is_empty());
-        let replaced = book.enter("three", vec![claim("own", "3", &json!([]))]).expect_err("another claim");
+        assert_eq!(names(&state.enter("one", vec![shared(), own()]).unwrap()), ["a: shared own", "b: shared"]);
+        let device =
+            PreparedDevice { requests: vec!["r".into()], cdi: vec!["a/x=1".into()], ..PreparedDevice::default() };
+        state.set_devices(&shared().as_request(), "a", vec![device]);
+        state.finish(&["n/shared".into(), "n/own".into()]);
+        assert!(state.enter("two", vec![shared()]).unwrap().is_empty());
+        let replaced = state.enter("three", vec![claim("own", "3", &json!([]))]).expect_err("another claim");
         assert!(replaced.to_string().contains("different UID 2"), "{replaced}");
 
         // After a restart, the devices are known, and drivers are asked again.
-        let mut book = Book::open(file.clone());
-        let devices = |book: &Book, request| book.get("n", "shared").map_or(0, |claim| claim.devices(request).count());
-        assert_eq!([devices(&book, ""), devices(&book, "r/sub"), devices(&book, "other")], [1, 1, 0]);
-        assert_eq!(names(&book.enter("two", vec![shared()]).unwrap()), ["a: shared", "b: shared"]);
+        let mut state = ClaimState::open(file.clone());
+        let devices =
+            |state: &ClaimState, request| state.get("n", "shared").map_or(0, |claim| claim.devices(request).count());
+        assert_eq!([devices(&state, ""), devices(&state, "r/sub"), devices(&state, "other")], [1, 1, 0]);
+        assert_eq!(names(&state.enter("two", vec![shared()]).unwrap()), ["a: shared", "b: shared"]);
 
-        assert_eq!(names(&book.leaving("one")), ["a: own"]);
-        book.leave("one");
+        assert_eq!(names(&state.leaving("one")), ["a: own"]);
+        state.leave("one");
         assert_eq!(
-            (book.keys_of("one").len(), names(&book.leaving("two"))),
+            (state.keys_of("one").len(), names(&state.leaving("two"))),
             (0, vec!["a: shared".into(), "b: shared".into()])
         );
-        book.leave("two");
-        assert!(Book::open(file.clone()).users().is_empty());
+        state.leave("two");
+        assert!(ClaimState::open(file.clone()).users().is_empty());
         assert_eq!(std::fs::metadata(file).expect("saved").permissions().mode() & 0o777, 0o600);
     }
 
@@ -316,9 +321,9 @@ mod tests {
             result("c", &["*"]),
             result("c", &[])
         ]);
-        let mut book = Book::open("/nonexistent/claims.json".into());
-        assert_eq!(names(&book.enter("one", vec![claim("x", "1", &all)]).unwrap()), ["b: x", "c: x"]);
-        assert_eq!(names(&book.leaving("one")), ["c: x"]);
+        let mut state = ClaimState::open("/nonexistent/claims.json".into());
+        assert_eq!(names(&state.enter("one", vec![claim("x", "1", &all)]).unwrap()), ["b: x", "c: x"]);
+        assert_eq!(names(&state.leaving("one")), ["c: x"]);
     }
 
     #[test]
@@ -328,7 +333,7 @@ mod tests {
         for text in ["{", "{\"version\": 2, \"claims\": {}}", "{\"version\": 1}"] {
             std::fs::write(&file, text).expect("written");
             assert!(read(&file).is_err(), "{text}");
-            assert!(Book::open(file.clone()).claims.is_empty());
+            assert!(ClaimState::open(file.clone()).claims.is_empty());
             assert_eq!(std::fs::read_to_string(file.with_extension("unreadable")).expect("kept"), text);
         }
     }
