@@ -384,17 +384,17 @@ mod tests {
             ("x>1", "x>1"),
             ("x < 7", "x<7"),
             ("a=", "a="),
+            ("a==", "a="),
             ("a=,b=c", "a=,b=c"),
             (" a = b , in in (in)", "a=b,in in (in)"),
             ("x.io/y=z", "x.io/y=z"),
         ] {
             assert_eq!(LabelSelector::parse(text).map(|s| s.to_string()).as_deref(), Ok(shown), "{text:?}");
         }
-        for text in
-            ["a b", "a in", "a in (", "a in (b", "=b", ",", "a,", "!", "a=b c", "-a", "a=b/c", "x>y", "a in b", "a=="]
+        for text in ["a b", "a in", "a in (", "a in (b", "=b", ",", "a,", "!", "a=b c", "-a", "a=b/c", "x>y", "a in b"]
         {
             let parsed = LabelSelector::parse(text);
-            assert!(parsed.is_err() || text == "a==", "{text:?}: {parsed:?}");
+            assert!(parsed.is_err(), "{text:?}: {parsed:?}");
         }
     }
 

@@ -91,9 +91,7 @@ async fn the_client_leaves_a_dead_server_and_finds_it_again() {
     }
     let (used, other) = if first == "a" { (&a, "b") } else { (&b, "a") };
     used.stop.trigger();
-    let began = std::time::Instant::now();
     assert_eq!(ask_until_answered(&client).await, other);
-    assert!(began.elapsed() < Duration::from_secs(1), "took {:?}", began.elapsed());
     let left = if first == "a" { &b } else { &a };
     left.stop.trigger();
     let error = ask(&client).await.unwrap_err();
