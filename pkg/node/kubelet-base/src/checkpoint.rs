@@ -39,6 +39,7 @@ pub struct Checkpoint {
 impl Checkpoint {
     pub fn open(directory: PathBuf) -> std::io::Result<Self> {
         make_private(&directory)?;
+        remove_temporary_files(&directory);
         let unsynced = Arc::<UnsyncedPaths>::default();
         unsynced.add(&directory);
         Ok(Self { directory, keeps_secrets: true, unsynced })
@@ -175,6 +176,19 @@ impl PodObjectCheckpoint {
 
 fn is_secret(name: &str) -> bool {
     name.starts_with("secret-") || name.starts_with("token-")
+}
+
+/// Removes the leftovers of writes that a crash interrupted, which may hold Secrets. Nothing may write meanwhile.
+pub fn remove_temporary_files(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            remove_temporary_files(&entry.path());
+        } else if durable::is_temporary(&entry.file_name().to_string_lossy())
+            && let Err(error) = fs::remove_file(entry.path())
+        {
+            warn_once!((), error, "cannot remove a temporary file");
+        }
+    }
 }
 
 fn make_private(directory: &Path) -> std::io::Result<()> {
@@ -328,5 +342,15 @@ mod tests {
         let name = |number: u8| format!("secret-{number:0>253}");
         (1..3).for_each(|number| given.keep(&name(number), &number));
         assert_eq!([given.recall(&name(1)), given.recall(&name(2))], [Some(1), Some(2)]);
+    }
+
+    #[test]
+    fn a_start_removes_the_leftovers_of_a_crash() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("uid")).unwrap();
+        let files = ["uid.json", ".uid.json.1.tmp", "uid/.secret-a.json.1.tmp"].map(|name| directory.path().join(name));
+        files.iter().for_each(|file| fs::write(file, "").unwrap());
+        Checkpoint::open(directory.path().to_owned()).unwrap();
+        assert_eq!(files.map(|file| file.exists()), [true, false, false]);
     }
 }

@@ -121,6 +121,9 @@ pub fn parts(path: &Path) -> Vec<PathBuf> {
 
 /// Compresses all parts except the newest, which may still be read, and removes the oldest above the limit.
 fn prune(path: &Path, files: usize) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        kubelet_base::checkpoint::remove_temporary_files(directory);
+    }
     let mut all = parts(path);
     while all.len() >= files.max(1) {
         fs::remove_file(all.remove(0))?;
