@@ -98,7 +98,7 @@ impl ClusterStatus {
         let has_leader = group.members.iter().any(|member| member.leader)
             && voters().filter(|member| member.reachable).count() >= quorum;
         let doubt = |member: &ServerMember| match () {
-            () if !has_leader => Some("waits for a quorum"),
+            () if !has_leader => Some("waits for a majority"),
             () if role_of(member) == "learner" => Some("is joining"),
             () if !member.reachable => Some("does not answer the leader"),
             () if member.id == group.answered_by && !ready => Some("fails /readyz"),

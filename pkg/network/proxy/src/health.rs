@@ -28,7 +28,7 @@ use crate::types::Node;
 pub const HEALTH_PORT: u16 = 10256;
 const MODE_PORT: u16 = 10249;
 const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// The number of concurrent requests per port, and the timeout of one.
 const CONCURRENT: usize = 64;
