@@ -139,7 +139,7 @@ fn claim(name: &str, mode: &str) -> String {
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {{name: {name}, namespace: drivers}}
-spec: {{accessModes: [ReadWriteOnce], volumeMode: {mode}, storageClassName: directories, resources: {{requests: {{storage: 1Mi}}}}}}
+spec: {{accessModes: [ReadWriteOnce], volumeMode: {mode}, storageClassName: folders, resources: {{requests: {{storage: 1Mi}}}}}}
 "
     )
 }
