@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
-use crate::support::{Api, MAPS, config_map, parsed, parsed_at_rest};
+use crate::support::{Api, MAPS, config_map, parsed};
 
 fn names(list: &Value) -> Vec<String> {
     list["items"].as_array().unwrap().iter().map(|item| item.name().to_owned()).collect()
@@ -37,11 +37,11 @@ async fn all_pages_of_a_list_have_the_same_revision() {
 
 #[tokio::test]
 async fn reads_do_not_parse_stored_objects() {
-    let api = Api::start().await;
+    let api = Api::without_tasks().await;
     for name in ["a", "b", "c"] {
         api.post(MAPS, &config_map(name, "1")).await.expect(201);
     }
-    let before = parsed_at_rest().await;
+    let before = parsed();
     let protobuf = "application/vnd.kubernetes.protobuf";
     assert_eq!(api.get_as(&format!("{MAPS}/a"), protobuf).await.code, 200);
     let once = parsed();

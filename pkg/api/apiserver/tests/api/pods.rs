@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::samples::{collection, kinds, sample};
-use crate::support::{Api, parsed_at_rest};
+use crate::support::{Api, parsed};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -30,13 +30,15 @@ async fn objects_that_admission_needs_are_cached_and_current() {
         json!({ "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": { "name": name },
                 "value": value, "globalDefault": default })
     };
-    let api = Api::start().await;
+    let api = Api::without_tasks().await;
     api.post(CLASSES, &class("low", 1, false)).await.expect(201);
     let priority = async |name: &str| api.post(PODS, &pod(name)).await.expect(201)["spec"]["priority"].clone();
     assert_eq!(priority("first").await, 0);
-    let before = parsed_at_rest().await;
+    let before = parsed();
     assert_eq!(priority("second").await, 0);
-    assert_eq!(parsed_at_rest().await, before, "nothing, not even for the graph of the node authorizer");
+    // The next request hands the new pod to the authorizers.
+    api.get(PODS).await.expect(200);
+    assert_eq!(parsed(), before, "nothing, not even for the graph of the node authorizer");
     api.post(CLASSES, &class("usual", 7, true)).await.expect(201);
     assert_eq!(priority("third").await, 7);
     api.merge(&format!("{CLASSES}/usual"), &json!({ "globalDefault": false })).await.expect(200);

@@ -179,6 +179,14 @@ impl Api {
         api
     }
 
+    /// A server whose background tasks have ended, so that only requests count for [`parsed`].
+    pub async fn without_tasks() -> Self {
+        let api = Self::start().await;
+        api.shutdown.trigger();
+        assert!(api.shutdown.drained(PATIENCE).await, "the server's tasks end");
+        api
+    }
+
     /// A server that listens but has not finished starting.
     pub async fn unstarted(limits: impl FnOnce(&mut storage::Config)) -> Self {
         Self::unstarted_with(limits, &[]).await
@@ -345,21 +353,6 @@ pub fn parsed() -> u64 {
     let text = component_base::metrics::render();
     let line = text.lines().find_map(|line| line.strip_prefix("coracle_storage_object_decodes_total "));
     line.expect("the counter").parse().unwrap()
-}
-
-/// The same, after background tasks have processed all writes.
-pub async fn parsed_at_rest() -> u64 {
-    let mut before = parsed();
-    let settled = async {
-        loop {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            match parsed() {
-                now if now == before => return now,
-                now => before = now,
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, settled).await.expect("the server becomes idle")
 }
 
 /// The events of a watch.
