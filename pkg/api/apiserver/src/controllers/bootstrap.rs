@@ -74,34 +74,6 @@ pub async fn publish_authorities(server: &ServerState) -> ApiResult<()> {
     LoopbackWriter::of(server).client_authorities(&server.config).await
 }
 
-/// Updates the rules of aggregating ClusterRoles.
-pub async fn write_aggregated(server: &ServerState) -> ApiResult<()> {
-    let writer = LoopbackWriter::of(server);
-    let found = writer.found(RBAC, "clusterroles")?;
-    for (name, rules) in server.config.policy.aggregated() {
-        let wanted = auth::rbac::RbacRule::list_value(&rules);
-        let object = json!({ "metadata": { "name": name } });
-        let call = writer.call(found, &object);
-        let put = |mut role: Value| {
-            if role["rules"] == wanted {
-                return Ok(role);
-            }
-            // Another server may have written newer rules than `wanted`, and revoked ones must not return.
-            server.feeds.apply(&server.config)?;
-            if let Some((_, rules)) = server.config.policy.aggregated().iter().find(|(other, _)| *other == name) {
-                role["rules"] = auth::rbac::RbacRule::list_value(rules);
-            }
-            Ok(role)
-        };
-        match writer.registry.update(&call, ObjectChange::Patch(&put)).await {
-            // Deleted in the meantime.
-            Err(error) if error.reason() == "NotFound" => {}
-            other => drop(other?),
-        }
-    }
-    Ok(())
-}
-
 impl LoopbackWriter<'_> {
     async fn ensure_all(&self, objects: impl Iterator<Item = (&'static str, &'static str, Value)>) -> ApiResult<()> {
         let writes = objects.map(|(group, plural, object)| Box::pin(self.ensure(group, plural, object)) as Pending<'_>);

@@ -36,7 +36,6 @@ pub async fn start(server: &Arc<ServerState>) -> ApiResult<()> {
         supervise(name, &server.shutdown, move || task(state.clone()));
     };
     run("authorizer-feed", |server| Box::pin(async move { server.feeds.follow(&server.config).await }));
-    run("clusterrole-aggregation", |server| Box::pin(aggregate_roles(server)));
     run("aggregation", |server| Box::pin(availability::run(server)));
     run("custom-groups", |server| Box::pin(api_services::run(server)));
     run("definitions", |server| Box::pin(definitions::run(server)));
@@ -48,14 +47,6 @@ pub async fn start(server: &Arc<ServerState>) -> ApiResult<()> {
     let shutdown = server.shutdown.clone();
     server.shutdown.spawn(async move { registry.keep_service_addresses(shutdown).await });
     Ok(())
-}
-
-/// Writes the effective rules into every aggregating ClusterRole whenever ClusterRoles change.
-async fn aggregate_roles(server: Arc<ServerState>) -> ApiResult<()> {
-    loop {
-        bootstrap::write_aggregated(&server).await?;
-        server.feeds.roles_changed.notified().await;
-    }
 }
 
 fn leave_endpoints_at_shutdown(server: Arc<ServerState>) {

@@ -14,7 +14,6 @@ use futures::StreamExt as _;
 use model::Resource;
 use parking_lot::Mutex;
 use registry::{ListQuery, StoredObject, Watch, WatchEvent, WatchQuery};
-use tokio::sync::Notify;
 
 use super::Config;
 
@@ -32,8 +31,6 @@ pub struct AuthorizerFeeds {
     /// All changes up to this revision are applied.
     applied: AtomicU64,
     watches: Mutex<FeedWatches>,
-    /// Signals that a ClusterRole has changed, so that aggregating ones are updated.
-    pub roles_changed: Notify,
 }
 
 struct FeedWatches {
@@ -57,7 +54,7 @@ impl AuthorizerFeeds {
         let feeds =
             kinds.map(|(group, plural)| ResourceFeed { group, plural, is_loaded: false, watch: None }).collect();
         let watches = Mutex::new(FeedWatches { feeds, waker: Waker::noop().clone() });
-        Self { applied: AtomicU64::new(0), watches, roles_changed: Notify::new() }
+        Self { applied: AtomicU64::new(0), watches }
     }
 
     /// Applies every change that this server had before the call.
@@ -88,7 +85,7 @@ impl AuthorizerFeeds {
         let mut go_on = true;
         for feed in feeds {
             let Some(resource) = config.registry.built_in().resource(feed.group, feed.plural) else { continue };
-            let pass = |kind, stored: &StoredObject| self.pass(config, resource, kind, stored);
+            let pass = |kind, stored: &StoredObject| pass_on(config, resource, kind, stored);
             if !feed.drain(waker, pass) {
                 feed.load(config, resource, pass)?;
                 go_on &= feed.drain(waker, pass);
@@ -96,19 +93,6 @@ impl AuthorizerFeeds {
         }
         self.applied.store(revision, Ordering::Release);
         Ok(go_on)
-    }
-
-    fn pass(&self, config: &Config, resource: &Resource, kind: EventType, stored: &StoredObject) {
-        if resource.group != RBAC {
-            return feed_graph(&config.node_graph, resource, kind, stored);
-        }
-        match kind {
-            EventType::Deleted => config.policy.delete(&stored.decode()),
-            _ => config.policy.upsert(&stored.decode()),
-        }
-        if resource.kind == "ClusterRole" {
-            self.roles_changed.notify_one();
-        }
     }
 }
 
@@ -148,6 +132,14 @@ impl ResourceFeed {
         let query = WatchQuery { resource_version: page.revision.to_string(), ..WatchQuery::default() };
         self.watch = Some(registry.watch(resource, None, query)?);
         Ok(())
+    }
+}
+
+fn pass_on(config: &Config, resource: &Resource, kind: EventType, stored: &StoredObject) {
+    match kind {
+        _ if resource.group != RBAC => feed_graph(&config.node_graph, resource, kind, stored),
+        EventType::Deleted => config.policy.delete(&stored.decode()),
+        _ => config.policy.upsert(&stored.decode()),
     }
 }
 

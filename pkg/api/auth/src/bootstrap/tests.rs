@@ -121,8 +121,6 @@ fn admin_edit_and_view_build_on_each_other() {
     assert_eq!(of("delete", "apps", "deployments"), [false, true, true]);
     assert_eq!(of("create", "rbac.authorization.k8s.io", "roles"), [false, false, true]);
     assert_eq!(of("update", "", "resourcequotas"), [false, false, false]);
-    let aggregated: Vec<String> = policy.aggregated().into_iter().map(|(name, _)| name).collect();
-    assert_eq!(aggregated.len(), 3);
 }
 
 #[test]

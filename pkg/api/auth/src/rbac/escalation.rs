@@ -178,7 +178,7 @@ mod tests {
         let refused = check(&bob, &aggregating).unwrap_err();
         assert!(refused.message().ends_with("must have cluster-admin privileges to use the aggregationRule"));
         let mut later = aggregating.clone();
-        later["rules"] = RbacRule::list_value(&[]);
+        later["rules"] = Value::Null;
         assert_eq!(later.get("rules"), Some(&Value::Null));
         assert_eq!(check_write(&policy, &policy, &bob, &later, Some(&aggregating)), Ok(()), "nothing changed");
     }

@@ -136,13 +136,6 @@ impl RbacAuthorizer {
         };
         Some(rules.rules().to_vec())
     }
-
-    /// The effective rules of every ClusterRole that aggregates others, to be written into its `rules`.
-    pub fn aggregated(&self) -> Vec<(String, Vec<RbacRule>)> {
-        let state = self.0.read();
-        let roles = state.cluster_roles.iter().filter(|(_, role)| !role.selectors.is_empty());
-        roles.map(|(name, role)| (name.clone(), role.effective.rules().to_vec())).collect()
-    }
 }
 
 impl Authorizer for RbacAuthorizer {
@@ -272,7 +265,7 @@ impl RbacState {
             .ok_or_else(|| format!("{kind}.rbac.authorization.k8s.io {:?} not found", &*grant.role))
     }
 
-    /// Recomputes the rules of aggregating roles. Their stored rules are ignored, because they are written later.
+    /// Recomputes the rules of aggregating roles. Their stored rules are ignored, because a controller writes them later.
     fn aggregate(&mut self) {
         let aggregating: Vec<String> =
             self.cluster_roles.iter().filter(|(_, r)| !r.selectors.is_empty()).map(|(n, _)| n.clone()).collect();

@@ -38,11 +38,6 @@ impl RbacRule {
         rules.into_iter().flatten().map(Self::from_value).collect()
     }
 
-    /// The value of `rules` in a role object: `null` if there are none.
-    pub fn list_value(rules: &[Self]) -> Value {
-        if rules.is_empty() { Value::Null } else { rules.iter().map(Self::to_value).collect() }
-    }
-
     /// The API form, without empty lists.
     pub fn to_value(&self) -> Value {
         let mut map = Map::new();
