@@ -41,10 +41,6 @@ impl IntOrString {
         let quotient = product.div_euclid(100);
         Ok(if round_up && product.rem_euclid(100) != 0 { quotient + 1 } else { quotient })
     }
-
-    pub fn is_percent(&self) -> bool {
-        matches!(self, Self::String(s) if crate::validation::is_valid_percent(s).is_empty())
-    }
 }
 
 impl std::fmt::Display for IntOrString {

@@ -161,11 +161,6 @@ impl ApiError {
         })
     }
 
-    pub fn method_not_supported(resource: &GroupResource, verb: &str) -> Self {
-        let message = format!("{verb} is not supported on resources of kind {:?}", resource.to_string());
-        Self::new(405, "MethodNotAllowed", message).about(resource, "")
-    }
-
     pub fn not_acceptable(message: impl Into<String>) -> Self {
         Self::new(406, "NotAcceptable", message)
     }

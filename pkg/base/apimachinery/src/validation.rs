@@ -190,21 +190,6 @@ pub fn is_valid_label_value(value: &str) -> Vec<String> {
     errors
 }
 
-/// A domain-like name with at least two parts.
-pub fn is_fully_qualified_name(value: &str) -> Vec<String> {
-    if value.is_empty() {
-        return vec![empty_error()];
-    }
-    let errors = is_dns1123_subdomain(value);
-    if !errors.is_empty() {
-        return errors;
-    }
-    if value.split('.').count() < 3 {
-        return vec!["should be a domain with at least three segments separated by dots".to_owned()];
-    }
-    Vec::new()
-}
-
 /// `example.com/some/path`.
 pub fn is_domain_prefixed_path(value: &str) -> Vec<String> {
     let Some((domain, path)) = value.split_once('/') else {
