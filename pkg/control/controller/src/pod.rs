@@ -202,6 +202,14 @@ impl SlimPod {
 
 client::cached!(SlimPod, "", "v1", "pods");
 
+/// The condition that says why a controller deletes a pod.
+pub fn disruption_target(reason: &str, message: &str) -> serde_json::Value {
+    serde_json::json!({
+        "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
+        "lastTransitionTime": apimachinery::time::now_rfc3339(),
+    })
+}
+
 /// The shared copy of `owners`.
 pub fn shared_owners(owners: Vec<PodOwner>) -> Arc<[PodOwner]> {
     OWNERS.get(owners, Hash::hash)

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::pod::SlimPod;
+use crate::pod::{SlimPod, disruption_target};
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, ignore_not_found};
 
 const NAME: &str = "pod_gc";
@@ -152,11 +152,7 @@ pub async fn remove(context: &ControllerContext, pod: &SlimPod, disruption: Opti
     if !pod.is_finished() {
         let mut patch = json!({ "metadata": { "uid": pod.uid }, "status": { "phase": "Failed" } });
         if let Some((reason, message)) = disruption {
-            let condition = json!({
-                "type": "DisruptionTarget", "status": "True", "reason": reason,
-                "message": message, "lastTransitionTime": apimachinery::time::now_rfc3339(),
-            });
-            patch["status"]["conditions"] = json!([condition]);
+            patch["status"]["conditions"] = json!([disruption_target(reason, message)]);
         }
         ignore_not_found(api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await)?;
     }

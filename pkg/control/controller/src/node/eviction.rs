@@ -129,10 +129,7 @@ impl TaintEvictionController {
 pub async fn evict(context: &ControllerContext, pod: &SlimPod, reason: &str, message: &str) -> Result<(), Error> {
     let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
     if !pod.is_condition_true("DisruptionTarget") {
-        let condition = json!({
-            "type": "DisruptionTarget", "status": "True", "reason": reason, "message": message,
-            "lastTransitionTime": apimachinery::time::now_rfc3339(),
-        });
+        let condition = crate::pod::disruption_target(reason, message);
         let patch = json!({ "metadata": { "uid": pod.uid }, "status": { "conditions": [condition] } });
         let written = api.patch_status(&pod.name, &PatchParams::default(), &Patch::Strategic(&patch)).await;
         ignore_not_found(written)?;
