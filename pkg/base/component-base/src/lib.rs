@@ -1,5 +1,5 @@
 //! Shared basics of every component: logging, metrics, version, clock, listeners, supervised tasks, back-off, rate
-//! limits, durable files, file watching and graceful shutdown.
+//! limits, durable files, the table of mounts, file watching and graceful shutdown.
 //!
 //! It must not know Kubernetes objects. Start reading at [`task`].
 
@@ -11,6 +11,7 @@ pub mod http;
 mod listener;
 pub mod logging;
 pub mod metrics;
+pub mod mountinfo;
 pub mod proxy;
 pub mod rate_limit;
 pub mod task;

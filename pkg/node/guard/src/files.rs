@@ -6,6 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
+use component_base::durable;
 use failover::permit::protocol::Permit;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::{Flock, FlockType, Signal, fcntl_getlk, kill_process};
@@ -108,10 +109,7 @@ impl Directory {
 
     /// Does not wait for a disk.
     fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
-        let path = self.0.join(name);
-        let fresh = path.with_extension("tmp");
-        fs::write(&fresh, serde_json::to_vec(value)?)?;
-        fs::rename(fresh, path)
+        Ok(durable::write_unsynced(&self.0.join(name), &serde_json::to_vec(value)?)?)
     }
 }
 

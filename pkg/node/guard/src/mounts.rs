@@ -3,30 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use component_base::mountinfo::{self, Mount, mounts};
 use serde::{Deserialize, Serialize};
-
-struct Mount<'t> {
-    device: &'t str,
-    at: PathBuf,
-    kind: &'t str,
-    is_writable: bool,
-}
-
-fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
-    table.lines().filter_map(|line| {
-        let (own, of_system) = line.split_once(" - ")?;
-        let [_, _, device, _, at, options, ..] = own.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let at = at.replace("\\040", " ").replace("\\134", "\\").into();
-        Some(Mount { device, at, kind: of_system.split(' ').next()?, is_writable: options.starts_with("rw") })
-    })
-}
-
-/// The kernel's `mountinfo`.
-pub fn table() -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&std::fs::read("/proc/self/mountinfo")?).into_owned())
-}
 
 /// The writable mounts below the directory `volumes`.
 fn of_pod<'t>(table: &'t str, volumes: &Path) -> Vec<Mount<'t>> {
@@ -36,7 +16,7 @@ fn of_pod<'t>(table: &'t str, volumes: &Path) -> Vec<Mount<'t>> {
 /// Waits until the file systems below the directory have written their pages. An unmount does not wait if another mount
 /// namespace has a copy. It blocks for as long as the storage is silent, so the guard itself never calls it.
 pub fn flush(volumes: &Path) -> io::Result<()> {
-    for mount in of_pod(&table()?, volumes) {
+    for mount in of_pod(&mountinfo::read()?, volumes) {
         // After an error, the kernel has dropped the pages. A directory that root may not open is left to the unmount.
         let _ = std::fs::File::open(mount.at).map(rustix::fs::syncfs);
     }

@@ -9,7 +9,7 @@ use failover::permit::{FencingMethod, PermitRefusal};
 use crate::files::{CoveredPod, Directory, SavedState};
 use crate::filter::{self, NetworkFence};
 use crate::messages::{CoveredPodStatus, FencingOrder, GuardVerdict};
-use crate::mounts::{self, FileSystems, has_devices};
+use crate::mounts::{FileSystems, has_devices};
 use crate::processes;
 use crate::reader::now;
 use crate::watchdog::{self, Watchdog};
@@ -62,7 +62,7 @@ impl CoveredPod {
 
     /// In doubt, it is.
     fn is_mounted(&mut self) -> bool {
-        let Ok(table) = mounts::table() else { return true };
+        let Ok(table) = component_base::mountinfo::read() else { return true };
         self.file_systems.observe(&table, &self.order.volumes) || has_devices(&self.order.devices)
     }
 

@@ -6,39 +6,16 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use component_base::mountinfo::{self, Mount, mounts};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::mount::MountPropagationFlags;
 
-const TABLE: &str = "/proc/self/mountinfo";
-
 /// The mount points at and below `directory`, deepest first. A directory with two mounts appears twice.
 pub fn mounts_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut below = parse(&std::fs::read_to_string(TABLE)?, directory);
+    let mut below = parse(&mountinfo::read()?, directory);
     below.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
     Ok(below)
-}
-
-struct MountInfo<'t> {
-    system: &'t str,
-    /// The part of the file system that is mounted.
-    root: PathBuf,
-    at: PathBuf,
-    /// Mounts inside of it propagate to its copies.
-    is_shared: bool,
-}
-
-/// Parses the kernel's `mountinfo`.
-fn mounts(table: &str) -> impl Iterator<Item = MountInfo<'_>> {
-    table.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(2);
-        let system = fields.next()?;
-        let mut path = || Some(PathBuf::from(unescape(fields.next()?)));
-        let root = path()?;
-        let at = path()?;
-        let is_shared = fields.skip(1).take_while(|field| *field != "-").any(|field| field.starts_with("shared:"));
-        Some(MountInfo { system, root, at, is_shared })
-    })
 }
 
 fn parse(table: &str, directory: &Path) -> Vec<PathBuf> {
@@ -46,11 +23,11 @@ fn parse(table: &str, directory: &Path) -> Vec<PathBuf> {
 }
 
 pub fn is_mounted(path: &Path) -> bool {
-    std::fs::read_to_string(TABLE).is_ok_and(|table| parse(&table, path).iter().any(|at| at == path))
+    mountinfo::read().is_ok_and(|table| parse(&table, path).iter().any(|at| at == path))
 }
 
 /// The mount that contains `path`, and the path within its file system.
-fn place<'t>(table: &'t str, path: &Path) -> io::Result<(MountInfo<'t>, PathBuf)> {
+fn place<'t>(table: &'t str, path: &Path) -> io::Result<(Mount<'t>, PathBuf)> {
     // If two mounts have the same mount point, the later one hides the other.
     let holding = mounts(table).filter(|mount| path.starts_with(&mount.at));
     let mount = holding.max_by_key(|mount| mount.at.components().count());
@@ -62,16 +39,16 @@ fn place<'t>(table: &'t str, path: &Path) -> io::Result<(MountInfo<'t>, PathBuf)
 /// The mount points below `directory` that show the same files as `path`.
 pub fn binds_of(path: &Path, directory: &Path) -> io::Result<Vec<PathBuf>> {
     let path = path.canonicalize()?;
-    let table = std::fs::read_to_string(TABLE)?;
+    let table = mountinfo::read()?;
     let (mount, place) = place(&table, &path)?;
-    let same = |one: &MountInfo<'_>| one.system == mount.system && one.root == place && one.at.starts_with(directory);
+    let same = |one: &Mount<'_>| one.device == mount.device && one.root == place && one.at.starts_with(directory);
     Ok(mounts(&table).filter(same).map(|one| one.at).collect())
 }
 
 /// Makes mounts below `directory` visible on the whole node, wherever they are created. systemd configures machines like
 /// that by default.
 pub fn share(directory: &Path) -> io::Result<()> {
-    let table = std::fs::read_to_string(TABLE)?;
+    let table = mountinfo::read()?;
     let (mount, _) = place(&table, directory)?;
     if mount.is_shared {
         return Ok(());
@@ -82,9 +59,9 @@ pub fn share(directory: &Path) -> io::Result<()> {
 
 /// Whether a directory, or anything in it, is mounted anywhere, including in containers, or contains a mount.
 pub fn is_mounted_anywhere(directory: &Path) -> io::Result<bool> {
-    let own = std::fs::read_to_string(TABLE)?;
+    let own = mountinfo::read()?;
     let (below, place) = place(&own, directory)?;
-    let uses = |table: &str| mounts(table).any(|one| one.system == below.system && one.root.starts_with(&place));
+    let uses = |table: &str| mounts(table).any(|one| one.device == below.device && one.root.starts_with(&place));
     if uses(&own) || mounts(&own).any(|mount| mount.at.starts_with(directory)) {
         return Ok(true);
     }
@@ -93,8 +70,7 @@ pub fn is_mounted_anywhere(directory: &Path) -> io::Result<bool> {
     for process in std::fs::read_dir("/proc")?.flatten() {
         let process = process.path();
         let Ok(namespace) = std::fs::read_link(process.join("ns/mnt")) else { continue };
-        if seen.insert(namespace) && std::fs::read_to_string(process.join("mountinfo")).is_ok_and(|table| uses(&table))
-        {
+        if seen.insert(namespace) && mountinfo::read_of(&process).is_ok_and(|table| uses(&table)) {
             return Ok(true);
         }
     }
@@ -107,13 +83,6 @@ pub fn unmount_below(directory: &Path) -> io::Result<()> {
         rustix::mount::unmount(&path, rustix::mount::UnmountFlags::DETACH)?;
     }
     Ok(())
-}
-
-/// The kernel escapes space, tab, newline and backslash in octal.
-fn unescape(text: &str) -> String {
-    [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
-        .iter()
-        .fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
 }
 
 /// Removes a directory with its contents. Fails if there is a mount inside, and never touches the mounted files, which may
@@ -193,12 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_of_mounts_are_read() {
-        let table = "36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw\nshort\n";
-        let read: Vec<_> = mounts(table).map(|mount| (mount.system, mount.root, mount.at, mount.is_shared)).collect();
-        assert_eq!(read, [("98:0", PathBuf::from("/mnt1"), PathBuf::from("/mnt2"), false)]);
-        let shared = table.replace("master:1", "master:1 shared:5");
-        assert!(mounts(&shared).all(|mount| mount.is_shared));
+    fn mounted_directories_are_told_from_others() {
         let root = tempfile::tempdir().expect("a directory");
         assert!(!is_mounted_anywhere(root.path()).expect("read"));
         assert!(is_mounted_anywhere(Path::new("/proc")).expect("read"));
