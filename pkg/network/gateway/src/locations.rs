@@ -70,14 +70,29 @@ impl Location {
             }
     }
 
-    /// Whether this pattern reaches into `other` without naming it, as `/(.*)` and `/.*[.]php` do with `/api`.
-    fn swallows(&self, other: &Self) -> bool {
-        let start = literal_start(&other.text);
+    /// The fixed text that this path has in common with a request: `/db` for `/(admin|db)` and `/db/x`.
+    fn fixed_start(&self, path: &[u8]) -> String {
+        let start = literal_start(&self.text);
+        let group = self.text[start.len()..].strip_prefix('(').and_then(|rest| rest.split_once(')'));
+        let words = group.map_or("", |(words, _)| words.trim_start_matches("?:"));
+        let mut longer = words.split('|').map(|word| format!("{start}{}", literal_start(word)));
+        let found =
+            longer.find(|text| path.get(..text.len()).is_some_and(|sent| sent.eq_ignore_ascii_case(text.as_bytes())));
+        found.unwrap_or_else(|| start.to_owned())
+    }
+
+    /// Whether this pattern reaches into `other` without naming it, as `/(.*)` and `/[a-z]+/[0-9]+` do with `/api`. Both
+    /// match `path`.
+    fn swallows(&self, other: &Self, path: &[u8]) -> bool {
+        let start = other.fixed_start(path);
         let (own_start, rest) = self.text.split_at(literal_start(&self.text).len());
         let skips_any_text =
             [".*", ".+", "[^"].iter().any(|any| rest.trim_start_matches(['(', '?', ':']).starts_with(any));
+        let name = start.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        let lacks_name = !self.text.to_ascii_lowercase().contains(&name.to_ascii_lowercase());
         own_start.len() < start.len()
-            && self.regex.as_ref().is_some_and(|regex| skips_any_text || regex.is_match(start.as_bytes()))
+            && self.text != other.text
+            && self.regex.as_ref().is_some_and(|regex| skips_any_text || lacks_name || regex.is_match(start.as_bytes()))
     }
 
     fn without_slash(&self) -> Option<Self> {
@@ -119,7 +134,7 @@ impl<R> Locations<R> {
         }
         let overrules = |later: &Location| match (first.0.is_protected, later.is_protected) {
             (true, false) => false,
-            (false, true) if first.0.swallows(later) => true,
+            (false, true) if first.0.swallows(later, &path) => true,
             // `/Admin` must not lose its protection to `/admin`, which sorts before it.
             (false, true) if later.text.eq_ignore_ascii_case(&first.0.text) && !is_spelt_so(&first.0) => {
                 is_spelt_so(later)
@@ -180,6 +195,9 @@ mod tests {
             ("~/.*[.]css !/", "/a.css", "~/.*[.]css"),
             ("~/admin/.*[.]css !/admin", "/admin/a.css", "~/admin/.*[.]css"),
             ("~/(shop|admin)/open !/admin", "/admin/open", "~/(shop|admin)/open"),
+            ("~/(admin|db)/open !~/(admin|db)", "/db/open", "~/(admin|db)/open"),
+            ("~/v[0-9]+/admin/open !/v1/admin", "/v1/admin/open", "~/v[0-9]+/admin/open"),
+            ("~/.*[.]css !~/(.*)", "/a.css", "~/.*[.]css"),
             ("~/x !/admin /admin/open", "/admin/open/x", "/admin/open"),
             ("/ !?/admin", "/admin.php", "!?/admin"),
             ("/ !/admin", "/admin.php", "/"),
@@ -193,6 +211,10 @@ mod tests {
             // ingress-nginx chooses the other path in these cases.
             ("~/.*[.]php !/admin", "/admin/a.php", "!/admin"),
             ("~/([^/]+)/.*[.]php !/admin", "/admin/a.php", "!/admin"),
+            ("~/[a-z]+/[0-9]+ !/admin", "/admin/1", "!/admin"),
+            (r"~/(\w+)/(.*) !/admin", "/admin/a", "!/admin"),
+            ("~/.*[.](css|php) !~/(admin|db)", "/DB/a.php", "!~/(admin|db)"),
+            ("~/([^/]+)/(.*) !~/(?:a|b)", "/b/c", "!~/(?:a|b)"),
             ("~/(.*) !/api", "/api/x", "!/api"),
             ("~/(.*) !/api/", "/api", "!/api/"),
             ("~/(.*) =/up", "/up", "=/up"),
