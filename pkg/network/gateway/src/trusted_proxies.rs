@@ -15,6 +15,15 @@ use crate::refusal::RequestRefusal;
 use crate::target::is_host;
 use crate::{HTTP_PORT, HTTPS_PORT};
 
+/// The headers in which proxies name their clients.
+const CLIENT_HEADERS: [HeaderName; 6] = [
+    FORWARDED_FOR,
+    REAL_IP,
+    FORWARDED,
+    HeaderName::from_static("cf-connecting-ip"),
+    HeaderName::from_static("true-client-ip"),
+    HeaderName::from_static("x-client-ip"),
+];
 const GARBLED: RequestRefusal = RequestRefusal(
     StatusCode::BAD_REQUEST,
     "a trusted proxy sent an invalid address, scheme, host or port of its client",
@@ -67,7 +76,7 @@ impl TrustedProxies {
                 break;
             }
         }
-        if hops == 0 && [FORWARDED_FOR, REAL_IP, FORWARDED].iter().any(|name| headers.contains_key(name)) {
+        if hops == 0 && CLIENT_HEADERS.iter().any(|name| headers.contains_key(name)) {
             return Err(OTHER_HEADER);
         }
         // Some proxies append to these lists, and others replace them.
@@ -169,6 +178,7 @@ mod tests {
             ("xf-proto: gopher", "400"),
             ("xf-host: a/b", "400"),
             ("x-real-ip: 192.0.2.7", "400"),
+            ("cf-connecting-ip: 192.0.2.7", "400"),
         ] {
             assert_eq!(seen(FORWARDED_FOR, "::ffff:10.0.0.1", lines), expected, "{lines}");
             assert_eq!(seen(FORWARDED_FOR, "10.0.1.1", lines), "10.0.1.1 http 80", "{lines}");
