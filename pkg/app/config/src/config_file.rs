@@ -255,6 +255,14 @@ mod tests {
     }
 
     #[test]
+    fn a_no_break_space_in_a_refused_value_is_named() {
+        for text in ["debug: true_\n", "write-kubeconfig-mode: 644_\n", "tls-san:\n- a.example_\n"] {
+            let error = expand_with(&[("config.yaml", &text.replace('_', "\u{a0}"))], &[]).expect_err(text).to_string();
+            assert!(error.ends_with("; the value contains a no-break space (U+00A0)"), "{error}");
+        }
+    }
+
+    #[test]
     fn a_list_becomes_one_flag_if_the_flag_cannot_be_repeated() {
         let file = "cluster-cidr: [10.42.0.0/16, 'fd42::/56']\ntls-san: [a, b]\n";
         let flags = expand_with(&[("config.yaml", file)], &[]).expect("the file is good");

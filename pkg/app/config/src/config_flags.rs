@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use apimachinery::text::naming_invisible;
 use clap::ArgAction::Append;
 use clap::{Arg, Command};
 
@@ -106,7 +107,9 @@ impl<'a> FlagsFromConfig<'a> {
         for one in translation.assignments {
             self.assign(if one.is_of_file { 0 } else { precedence }, one.flag, &one.values, place(&one.source));
         }
-        translation.problems.iter().for_each(|problem| self.refuse(place(problem), file.is_none()));
+        for problem in &translation.problems {
+            self.refuse(place(&naming_invisible(problem, &values.concat())), file.is_none());
+        }
         self.notes.extend(translation.notes);
     }
 
@@ -129,7 +132,7 @@ impl<'a> FlagsFromConfig<'a> {
                 let argument = format!("--{name}={value}");
                 let is_switch = !flag.get_action().takes_values();
                 match config_keys::objection(flag, &argument).filter(|_| !is_switch || k3s::boolean(&value).is_none()) {
-                    Some(objection) => self.refuse(format!("{place}: {objection}"), true),
+                    Some(objection) => self.refuse(format!("{place}: {}", naming_invisible(&objection, &value)), true),
                     None => all.push(argument),
                 }
             }

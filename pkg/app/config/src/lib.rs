@@ -267,7 +267,7 @@ pub struct ApiOptions {
     #[arg(long, value_name = "IP")]
     pub advertise_address: Option<IpAddr>,
     /// Additional host name or IP address for the serving certificate; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parsers::parse_certificate_name)]
     pub tls_san: Vec<String>,
     /// Path of the administrator's kubeconfig that the server writes
     #[arg(

@@ -1,4 +1,4 @@
-//! Durations and sizes in flags. clap shows the errors after the name of the flag.
+//! Durations, sizes and names in flags. clap shows the errors after the name of the flag.
 
 use std::time::Duration;
 
@@ -16,6 +16,11 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     let wrong = || "not a size such as 2Gi".to_owned();
     let bytes = Quantity::parse(text).map_err(|_| wrong())?.value();
     u64::try_from(bytes).map_err(|_| wrong())
+}
+
+/// Accepts a name that a certificate can hold.
+pub(crate) fn parse_certificate_name(text: &str) -> Result<String, String> {
+    if text.is_ascii() { Ok(text.to_owned()) } else { Err("a name in a certificate must be ASCII".to_owned()) }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ mod scalars;
 
 use std::borrow::Cow;
 
-pub use invisible::{InvisibleCharacter, check_spaces};
+pub use invisible::{InvisibleCharacter, check_spaces, naming_invisible};
 pub use scalars::yaml_as_text;
 
 /// The bytes are not valid text; contains the first invalid line.

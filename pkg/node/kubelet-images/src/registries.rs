@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use apimachinery::text::{SettingsError, read_settings, yaml_as_text, yaml_fault};
+use apimachinery::text::{SettingsError, naming_invisible, read_settings, yaml_as_text, yaml_fault};
 use cri::v1;
 
 use self::fields::YamlField;
@@ -192,7 +192,9 @@ fn endpoints(mirror: &YamlField<'_>) -> Result<Vec<MirrorEndpoint>, String> {
         let scheme = if is_local && !text.ends_with(":443") { "http" } else { "https" };
         let whole = if text.contains("://") { text.clone() } else { format!("{scheme}://{text}") };
         // The text may have a password, so the message has only its place.
-        let wrong = || format!("endpoint {} is not a URL such as https://mirror.example:5000, without a login", at + 1);
+        let complaint =
+            format!("endpoint {} is not a URL such as https://mirror.example:5000, without a login", at + 1);
+        let wrong = || naming_invisible(&complaint, text);
         let url: http::Uri = whole.parse().map_err(|_| wrong())?;
         let scheme = url.scheme_str().filter(|scheme| ["http", "https"].contains(scheme)).ok_or_else(wrong)?;
         let host =
@@ -252,6 +254,7 @@ mod tests {
             ("configs: {d: {auth: {password: a,hunter2}}}", "unknown field without a value"),
             ("configs: {d: {auth: hunter2}}", "configs[d].auth: expected a map"),
             ("configs: {d: {tls: {insecure_skip_verify: maybe}}}", "expected true or false"),
+            ("mirrors:\n  d:\n    endpoint:\n    - https://m\u{a0}\n", "a no-break space"),
             ("mirror: {}", r#"unknown field "mirror""#),
         ] {
             let message = Registries::parse(text.as_bytes()).expect_err(text).to_string();

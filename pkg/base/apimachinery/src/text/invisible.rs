@@ -19,6 +19,14 @@ fn name_of(character: char) -> Option<&'static str> {
     }
 }
 
+/// Adds to a complaint about a value that the value has such a character, if it has one. The value stays out of the text.
+pub fn naming_invisible(complaint: &str, value: &str) -> String {
+    match value.chars().find_map(|character| Some((name_of(character)?, u32::from(character)))) {
+        Some((name, code)) => format!("{complaint}; the value contains {name} (U+{code:04X})"),
+        None => complaint.to_owned(),
+    }
+}
+
 /// Fails if such a character indents a line, or follows a dash, a key or a comma of a list. Values and comments may
 /// contain them.
 pub fn check_spaces(text: &str) -> Result<(), InvisibleCharacter> {
