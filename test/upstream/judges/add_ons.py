@@ -104,7 +104,9 @@ def cert_manager(directory: Path) -> None:
 def argo_cd(directory: Path) -> None:
     parts = ("", "-application-controller", "-applicationset-controller", "-repo-server")
     binaries = {f"usr/local/bin/argocd{part}": directory / "argocd" for part in parts}
-    offer("argocd", binaries | {"bin/git": Path("/usr/bin/git")}, {"Env": ["PATH=/usr/local/bin:/bin", "ARGOCD_GPG_ENABLED=false"]})
+    # The makers' image also turns off gRPC's DNS queries, for which the liveness probe would wait in a lab without resolvers.
+    environment = ["PATH=/usr/local/bin:/bin", "ARGOCD_GPG_ENABLED=false", "GRPC_ENABLE_TXT_SERVICE_CONFIG=false"]
+    offer("argocd", binaries | {"bin/git": Path("/usr/bin/git")}, {"Env": environment})
     offer("redis", {"bin/redis-server": directory / "redis-server"})
     offer_workload()
     repository = LAB / "git/app"
