@@ -93,7 +93,9 @@ async fn built_in_kinds_are_looked_through_without_a_write() {
     let (api, shutdown) = start().await;
     // More than one page.
     let maps: Vec<Value> = (0..501).map(|number| config_map(&format!("m{number}"), "v")).collect();
-    futures::future::join_all(maps.iter().map(|map| api.post(MAPS, map))).await;
+    for batch in maps.chunks(20) {
+        futures::future::join_all(batch.iter().map(async |map| api.post(MAPS, map).await.expect(201))).await;
+    }
     let versions = async || {
         let list = api.get(MAPS).await.expect(200);
         list.array_at("items").iter().map(|one| one.resource_version().to_owned()).collect::<Vec<_>>()

@@ -94,7 +94,7 @@ impl Game {
         outcome
     }
 
-    /// Nobody renews their heartbeats, and too many silent nodes would change how controllers treat the others.
+    /// Too many nodes that are not ready would change how controllers treat the others.
     async fn remove_nodes(&self, steps: &[Step]) {
         for step in steps {
             if let Step::Give(collection, node) | Step::Create(collection, node) = step
@@ -197,6 +197,8 @@ pub async fn play(scripts: Vec<Script>, options: Options) {
     let (api, mut config) = prepare(Options { faults: faults.clone(), ..options }).await;
     // A slow machine is no reason to change the leader.
     config.timings = ElectionTimings { lease_duration: 2 * PATIENCE, renew_deadline: PATIENCE, ..config.timings };
+    // Nor to lose a node: those of the scripts send no heartbeats.
+    config.node_grace = Duration::from_hours(1);
     if let Ok(level) = std::env::var("FAULTS_LOG") {
         // Another test of this process may have been first.
         _ = component_base::logging::init(&level);

@@ -94,7 +94,7 @@ struct Case {
 #[derive(Clone, Default)]
 pub struct Faults(Arc<Mutex<HashMap<u32, Case>>>);
 
-/// The longest wait of a case. Many of them share two cores, maybe with others.
+/// The longest wait for the controllers. Many cases share two cores, maybe with others.
 pub const PATIENCE: Duration = Duration::from_mins(3);
 /// How people delete: with everything that belongs to the object, also if it is a Job.
 const AT_ONCE: &str = "?gracePeriodSeconds=0&propagationPolicy=Background";

@@ -125,7 +125,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
 
 /// Waits until `done` returns something for the response at `path`.
 pub async fn until<T>(api: &Api, path: &str, done: impl Fn(u16, &Value) -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + support::PATIENCE;
+    let deadline = tokio::time::Instant::now() + faults::PATIENCE;
     loop {
         let answer = api.get(path).await;
         // Until a definition is established, its path answers with plain text.

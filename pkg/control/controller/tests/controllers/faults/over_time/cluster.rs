@@ -19,7 +19,7 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tower::{BoxError, ServiceExt as _};
 
 use crate::faults::scripts::NODES;
@@ -55,11 +55,20 @@ impl Clock for Wall {
     }
 }
 
+/// The controllers' requests to the API server.
+#[derive(Default)]
+struct Traffic {
+    /// The server refuses them all.
+    is_refused: AtomicBool,
+    /// Each request holds a clone until its response begins.
+    open: Arc<()>,
+}
+
 pub struct Cluster {
     pub api: Api,
     wall: Arc<Wall>,
     jumps: watch::Sender<()>,
-    is_busy: Arc<AtomicBool>,
+    traffic: Arc<Traffic>,
     passes: Option<mpsc::UnboundedSender<(Duration, oneshot::Sender<()>)>>,
     thread: Option<JoinHandle<()>>,
     leases: Informer<Lease>,
@@ -70,12 +79,12 @@ pub struct Cluster {
 impl Cluster {
     pub async fn start() -> Self {
         let wall = Arc::new(Wall::default());
-        let is_busy = Arc::new(AtomicBool::new(false));
+        let traffic = Arc::new(Traffic::default());
         let (api, mut config) = prepare(Options { clock: Some(wall.clone()), ..crate::faults::options() }).await;
         let server = api.as_user(api.user.clone());
-        let busy = is_busy.clone();
+        let of_clients = traffic.clone();
         let home = Handle::current();
-        let client = move |user: UserInfo| client(&server, user, &home, &busy);
+        let client = move |user: UserInfo| client(&server, user, &home, &of_clients);
         config.client = client(UserInfo::new("system:kube-controller-manager", []));
         config.client_for = Some(Arc::new(move |name: &str| {
             let groups = ["system:serviceaccounts", "system:serviceaccounts:kube-system"];
@@ -87,9 +96,13 @@ impl Cluster {
             ElectionTimings { lease_duration: 3 * FOREVER, renew_deadline: 2 * FOREVER, retry_period: FOREVER };
         let (passes, passing) = mpsc::unbounded_channel();
         let (found, leases) = oneshot::channel();
-        let thread = Some(std::thread::spawn(move || run(config, passing, found)));
+        let thread = Some(std::thread::spawn({
+            let wall = wall.clone();
+            let traffic = traffic.clone();
+            move || run(config, &wall, traffic, passing, found)
+        }));
         let leases = leases.await.unwrap();
-        Self { api, wall, jumps, is_busy, passes: Some(passes), thread, leases, alive: Vec::new() }
+        Self { api, wall, jumps, traffic, passes: Some(passes), thread, leases, alive: Vec::new() }
     }
 
     /// Adds nodes that are ready, in a zone.
@@ -147,9 +160,8 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass at once.
+    /// Lets time pass at once, after the controllers have done what was due.
     async fn skip(&self, time: Duration) {
-        *self.wall.ahead.lock() += SignedDuration::try_from(time).unwrap();
         let (done, passed) = oneshot::channel();
         self.passes.as_ref().unwrap().send((time, done)).unwrap();
         passed.await.unwrap();
@@ -170,12 +182,12 @@ impl Cluster {
 
     /// From now on the API server refuses all requests of the controllers, because there are too many, or none.
     pub fn set_busy(&self, is_busy: bool) {
-        self.is_busy.store(is_busy, Ordering::Relaxed);
+        self.traffic.is_refused.store(is_busy, Ordering::Relaxed);
     }
 
     /// Waits until the controllers have done what is due. Only their short delays before retries pass.
     pub async fn until<T>(&self, path: &str, done: impl Fn(&Value) -> Option<T>) -> T {
-        let deadline = tokio::time::Instant::now() + crate::running::support::PATIENCE;
+        let deadline = tokio::time::Instant::now() + crate::running::faults::PATIENCE;
         loop {
             let answer = self.api.get(path).await.json();
             if let Some(found) = done(&answer) {
@@ -212,16 +224,19 @@ impl Drop for Cluster {
 }
 
 /// Calls the server from another runtime.
-fn client(api: &Api, user: UserInfo, home: &Handle, is_busy: &Arc<AtomicBool>) -> client::Client {
+fn client(api: &Api, user: UserInfo, home: &Handle, traffic: &Arc<Traffic>) -> client::Client {
     let service = api.server.service();
     let user = Arc::new(user);
     let home = home.clone();
-    let is_busy = is_busy.clone();
+    let traffic = traffic.clone();
     client::in_process(
         tower::service_fn(move |mut request: Request<Body>| {
             request.extensions_mut().insert(user.clone());
-            let answer = (!is_busy.load(Ordering::Relaxed)).then(|| home.spawn(service.clone().oneshot(request)));
+            let is_refused = traffic.is_refused.load(Ordering::Relaxed);
+            let answer = (!is_refused).then(|| home.spawn(service.clone().oneshot(request)));
+            let open = traffic.open.clone();
             async move {
+                let _open = open;
                 let Some(answer) = answer else { return too_many() };
                 let answer = answer.await?.map_err(Into::<BoxError>::into)?;
                 Ok::<Answer, BoxError>(answer.map(|body| body.map_err(Into::into).boxed_unsync()))
@@ -247,10 +262,21 @@ fn too_many() -> Result<Answer, BoxError> {
 /// Runs the controllers until the test ends.
 fn run(
     mut config: controller::Config,
+    wall: &Wall,
+    traffic: Arc<Traffic>,
     mut passing: mpsc::UnboundedReceiver<(Duration, oneshot::Sender<()>)>,
     found: oneshot::Sender<Informer<Lease>>,
 ) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    // The controllers rest when none of them can run, and none waits for the server.
+    let rests = Arc::new(Notify::new());
+    let resting = rests.clone();
+    let on_park = move || {
+        if Arc::strong_count(&traffic.open) == 1 {
+            resting.notify_waiters();
+        }
+    };
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().start_paused(true).on_thread_park(on_park).build().unwrap();
     runtime.block_on(async {
         // While such a task runs, time does not pass by itself when all others wait.
         let (hold, held) = std::sync::mpsc::channel::<()>();
@@ -261,6 +287,8 @@ fn run(
         config.informers = Some(informers);
         let controllers = tokio::spawn(controller::run(config, shutdown.clone()));
         while let Some((time, done)) = passing.recv().await {
+            rests.notified().await;
+            *wall.ahead.lock() += SignedDuration::try_from(time).unwrap();
             tokio::time::advance(time).await;
             _ = done.send(());
         }
