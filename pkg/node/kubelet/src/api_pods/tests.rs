@@ -218,6 +218,7 @@ async fn errors_that_hold_a_pod_back_reach_its_owner() {
     for (change, text) in [
         (json!({"metadata": {"name": "a".repeat(253)}}), "cannot create the log directory"),
         (json!({"spec": {"runtimeClassName": "absent"}}), "absent"),
+        (json!({"spec": {"subdomain": "s".repeat(63), "setHostnameAsFQDN": true}}), "64 characters is the max"),
     ] {
         let server = Server::default();
         let bench = server.kubelet();

@@ -14,8 +14,10 @@ use crate::config::Config;
 use crate::dns;
 use crate::logs::log_directory;
 
-/// The kernel's maximum length of a hostname.
+/// The maximum length of a hostname without its domain.
 const HOSTNAME_MAX: usize = 63;
+/// The kernel's maximum length of a hostname.
+pub const FQDN_MAX: usize = 64;
 
 /// The labels of all objects that belong to the pod.
 pub fn pod_labels(pod: &Pod) -> BTreeMap<String, String> {

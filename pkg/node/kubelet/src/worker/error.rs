@@ -84,6 +84,10 @@ impl SyncError {
 pub enum SandboxError {
     #[error("cannot create the log directory {}: {source}", path.display())]
     LogDirectory { path: PathBuf, source: io::Error },
+    #[error(
+        "failed to construct FQDN from pod hostname and cluster domain, FQDN {name} is too long ({max} characters is the max, {length} characters requested)"
+    )]
+    LongFqdn { name: String, max: usize, length: usize },
     #[error(transparent)]
     Lookup(#[from] LookupError),
     #[error(transparent)]

@@ -283,6 +283,10 @@ impl PodWorker {
 
     #[tracing::instrument(level = "debug", name = "run_sandbox", skip_all)]
     async fn run_sandbox(&self, pod: &Pod, config: &v1::PodSandboxConfig) -> Result<String, SandboxError> {
+        let length = config.hostname.len();
+        if length > sandbox::FQDN_MAX {
+            return Err(SandboxError::LongFqdn { name: config.hostname.clone(), max: sandbox::FQDN_MAX, length });
+        }
         let path = crate::logs::log_directory(pod);
         std::fs::create_dir_all(&path).map_err(|source| SandboxError::LogDirectory { path, source })?;
         let handler = self.kubelet.runtime_handler(pod).await?;
