@@ -81,6 +81,10 @@ impl IptablesFilter {
 /// The target of a rule that applies to every new connection, to all of TCP or UDP, or accepts all pods. A rule that drops
 /// certain addresses is deliberate.
 fn general_target(rule: &[String], end: PacketEnd, pods: IpNet) -> Option<&str> {
+    let rule = match rule {
+        [not, option, name, rest @ ..] if not == "!" && (option == "-i" || option == "-o") && name == "lo" => rest,
+        _ => rule,
+    };
     let accepts = rule.last()? == "ACCEPT";
     for [option, value] in rule.as_chunks().0 {
         let is_general = match option.as_str() {
@@ -162,6 +166,8 @@ mod tests {
             (&["-A INPUT -m conntrack --ctstate INVALID -j DROP", "-A INPUT -s 10.0.0.0/8 -j DROP"], None),
             (&[SSH, "-A INPUT -j last", "-A last -j LOG", "-A last -j DROP"], Some(2)),
             (&["-A INPUT -j last", "-A last -m addrtype --dst-type LOCAL -j RETURN", "-A last -j DROP"], None),
+            (&[SSH, "-A INPUT ! -i lo -j REJECT"], Some(2)),
+            (&["-A INPUT ! -i lo -p tcp -m tcp --dport 23 -j DROP"], None),
             (&["-A INPUT -j DROP", OURS], Some(1)),
             (&[OURS, "-A INPUT -j DROP"], None),
         ] {

@@ -113,11 +113,32 @@ fn without_general_parts<'a>(rule: &'a [&'a str]) -> &'a [&'a str] {
         ["counter" | "log", rest @ ..] | ["prefix" | "level" | "flags" | "group" | "name", _, rest @ ..] => {
             without_general_parts(rest)
         }
-        ["ct", "state", states, rest @ ..] if states.split(',').any(|state| state == "new") => {
-            without_general_parts(rest)
+        ["iif" | "iifname" | "oif" | "oifname", "!=", "lo", rest @ ..] => without_general_parts(rest),
+        ["ct", "state", "vmap", entries @ ..] => verdict_for_new(entries).unwrap_or(rule),
+        ["ct", "state", rest @ ..] => after_value("new", rest).map_or(rule, without_general_parts),
+        // Pods need both protocols, so one is enough for a drop, but not for an accept.
+        ["meta", "l4proto", rest @ ..] | ["ip", "protocol", rest @ ..] => {
+            match after_value("tcp", rest).or_else(|| after_value("udp", rest)).map(without_general_parts) {
+                Some(verdict @ ["drop" | "reject", ..]) => verdict,
+                _ => rule,
+            }
         }
         _ => rule,
     }
+}
+
+/// The words after the value, list or set that they begin with, if that has `wanted`.
+fn after_value<'a>(wanted: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
+    let last = if *words.first()? == "{" { words.iter().position(|word| *word == "}")? } else { 0 };
+    let (values, rest) = words.split_at(last + 1);
+    values.iter().flat_map(|word| word.split(',')).any(|value| value == wanted).then_some(rest)
+}
+
+/// The verdict for new connections in a map such as `{ established : accept, new : drop }`.
+fn verdict_for_new<'a>(entries: &'a [&'a str]) -> Option<&'a [&'a str]> {
+    let verdict = entries.get(entries.iter().position(|word| *word == "new")? + 2..)?;
+    let length = if matches!(verdict, ["jump" | "goto", ..]) { 2 } else { 1 };
+    verdict.get(..length)
 }
 
 #[cfg(test)]
@@ -137,6 +158,12 @@ mod tests {
                 ("ip filter", "input", "policy drop; ct state established accept; tcp dport 22 accept", true),
                 ("inet own", "forward", r#"counter log prefix "the rest " reject comment "no accept""#, true),
                 ("inet own", "output", "jump last", true),
+                ("inet own", "forward", "ct state vmap { established : accept, new : jump last }", true),
+                ("inet own", "forward", "ct state vmap { established : accept, invalid : drop }", false),
+                ("inet own", "forward", "ct state { new, untracked } drop", true),
+                ("inet own", "input", "iifname != lo meta l4proto { tcp, udp } counter reject", true),
+                ("inet own", "input", "policy drop; meta l4proto tcp accept", true),
+                ("inet own", "input", "meta l4proto { tcp, udp } th dport 23 drop", false),
                 ("inet own", "input", "ct state invalid drop; tcp dport 23 jump last", false),
                 ("inet own", "forward", r#"policy drop; iifname { "cni0", "docker0" } accept"#, false),
                 ("ip6 own", "forward", "policy drop", false),
