@@ -49,7 +49,7 @@ pub trait Cached: DeserializeOwned + Send + Sync + 'static {
     /// The resource name in URLs, e.g. `pods`.
     const PLURAL: &'static str;
     /// The media type to request. `application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1` lists metadata only
-    /// (see [`METADATA_ONLY`](Source::METADATA_ONLY)).
+    /// (see [`METADATA_ONLY`](ListWatchSource::METADATA_ONLY)).
     const ACCEPT: &'static str = "application/json";
 
     /// Empty for cluster-scoped objects.

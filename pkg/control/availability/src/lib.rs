@@ -2,7 +2,7 @@
 //! wait on a lost node.
 //!
 //! It has few rules of its own: it asks the crate `failover`, the controllers and the scheduler's plugins, so that it
-//! cannot disagree with them. [`read`] lists the objects, and the rest is pure. Start reading at [`loss`].
+//! cannot disagree with them. [`read()`] lists the objects, and the rest is pure. Start reading at [`loss`].
 
 mod events;
 mod fate;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A node's number; an index into [`Cluster::slots`](crate::cluster::Cluster::slots).
+/// A node's number; an index into [`ClusterState::slots`](crate::cluster::ClusterState::slots).
 pub type NodeIndex = usize;
 
 /// The domains of one topology key, numbered.

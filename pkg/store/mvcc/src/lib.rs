@@ -12,7 +12,7 @@
 //! The crate knows nothing of Raft, JSON, HTTP, or the meaning of keys, except that watches are grouped by prefixes
 //! that end in `/`.
 //!
-//! Start reading at [`Store::apply`]; then [`Map`](map::Map), [`Snapshot`] and [`Watcher`].
+//! Start reading at [`Store::apply`]; then [`RecordMap`](map::RecordMap), [`Snapshot`] and [`Watcher`].
 
 mod codec;
 mod digest;

@@ -165,7 +165,7 @@ impl FieldManagers {
         (!self.0.is_empty()).then(|| self.0.iter().map(ManagerEntry::encode).collect())
     }
 
-    /// The same as text, in the notation of [`Ordered`](super::Ordered).
+    /// The same as text, in the notation of [`OrderedTree`](super::OrderedTree).
     pub fn to_json(mut self) -> Option<String> {
         self.sort();
         if self.0.is_empty() {

@@ -13,7 +13,7 @@ pub const ELEMENTS_MAX: usize = 200_000;
 const SELF: &str = ".";
 
 impl FieldSet {
-    /// As a tree, whose keys are sorted as text. [`Ordered`](super::Ordered) writes them like [`Self::to_json`].
+    /// As a tree, whose keys are sorted as text. [`OrderedTree`](super::OrderedTree) writes them like [`Self::to_json`].
     pub fn to_value(&self) -> Value {
         let mut key = String::new();
         write_value(self, &mut key)
