@@ -18,7 +18,7 @@ impl ClusterEventKinds {
     pub const POD_GONE: Self = Self(1 << 4);
     /// A pod was placed on a node, or its labels changed there.
     pub const POD_PLACED: Self = Self(1 << 5);
-    /// A volume became available, or a class or a driver's capacity changed.
+    /// A volume became available or has moved, or a class or a driver's capacity changed.
     pub const VOLUMES: Self = Self(1 << 6);
     /// The waiting pod itself changed.
     pub const POD_CHANGED: Self = Self(1 << 7);

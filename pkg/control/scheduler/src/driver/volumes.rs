@@ -146,7 +146,9 @@ impl SchedulingLoop {
 
     fn volume_changed(&mut self, change: ObjectChange<Volume>) {
         let owner = change.latest().and_then(|volume| volume.claim.as_ref()).map(|owner| owner.key());
-        let helps = |new: &Volume, old: &Volume| new.labels != old.labels || new.is_free() && !old.is_free();
+        let helps = |new: &Volume, old: &Volume| {
+            new.labels != old.labels || new.affinity != old.affinity || new.is_free() && !old.is_free()
+        };
         if change.new.as_ref().is_some_and(|new| change.old.as_ref().is_none_or(|old| helps(new, old))) {
             self.note(ClusterEventKinds::VOLUMES);
         }
