@@ -73,6 +73,30 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: "The log archive has a gap; the Events of the nodes give its times."
+        - alert: CoracleVolumeBackupFailing
+          expr: coracle_volume_backup_failing{job="apiserver"} == 1
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: "The backup of the claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} fails; `coracle status` says why."
+        - alert: CoracleVolumeBackupOverdue
+          expr: time() - coracle_volume_backup_timestamp_seconds{job="apiserver"} > 25 * 3600
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has had no backup for more than a day."
+        - alert: CoracleStandbyCopyBehind
+          expr: time() - coracle_volume_standby_timestamp_seconds{job="apiserver"} > coracle_volume_standby_max_age_seconds{job="apiserver"} or coracle_volume_standby_failing{job="apiserver"} == 1
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The standby copy of the claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is too old, or fails."
+        - alert: CoracleWritesLost
+          expr: coracle_volume_writes_lost{job="apiserver"} == 1
+          for: 0m
+          labels: {severity: warning}
+          annotations:
+            summary: "The claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} runs from its standby copy, and has lost writes."
         - alert: CoracleCertificateExpiring
           expr: coracle_certificate_expiration_timestamp_seconds{job="apiserver"} - time() < 14 * 86400
           for: 1h

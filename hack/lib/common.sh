@@ -54,6 +54,9 @@ need_scenario_packages() {
     need crun crun
     need docker-registry docker-registry
     need skopeo skopeo
+    # They judge the backups of volumes.
+    need restic restic
+    need age age
     install_missing
 }
 

@@ -10,7 +10,7 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::availability::{self, OutagePredicted};
 use cli::{
     check_config, cluster, image, installed_programs, keys, loops, output, reset, settings, snapshot, status, store,
-    token,
+    token, volume,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
@@ -63,6 +63,8 @@ fn run() -> anyhow::Result<()> {
         Command::CheckSettings { role, file } => cluster::check_settings(&role, &file),
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
+        Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
+        Command::VolumeWorker => Ok(volume_copy::worker::main()?),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),
         Command::Token(arguments) => on_runtime("warn", token::run(arguments.command)),
         Command::Certificate(arguments) => on_runtime("warn", keys::certificate(arguments.command)),

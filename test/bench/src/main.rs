@@ -28,6 +28,7 @@ mod scheduling;
 mod server;
 mod subject;
 mod tools;
+mod volumes;
 mod watches;
 
 use std::path::PathBuf;
@@ -69,6 +70,15 @@ enum Options {
     Archive {
         /// File for the rows, as JSON
         #[arg(long, default_value = "build/bench-archive.json")]
+        output: PathBuf,
+    },
+    /// Measure backups of local volumes beside restic, and the API's latency meanwhile
+    Volumes {
+        /// Use a tenth of the data, to try things out
+        #[arg(long)]
+        quick: bool,
+        /// File for the rows, as JSON
+        #[arg(long, default_value = "build/bench-volumes.json")]
         output: PathBuf,
     },
     /// Compare three members with one, and measure an agent
@@ -156,6 +166,7 @@ fn main() -> ExitCode {
         | Options::Network { .. }
         | Options::Images { .. }
         | Options::Archive { .. }
+        | Options::Volumes { .. }
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -167,6 +178,7 @@ fn main() -> ExitCode {
         Options::Node { output } => run(node::all, &output),
         Options::Images { output } => run(images::all, &output),
         Options::Archive { output } => run(archive::all, &output),
+        Options::Volumes { quick, output } => run(|report| volumes::all(if quick { 10 } else { 1 }, report), &output),
         Options::Network { output } => run(network::all, &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),

@@ -29,7 +29,7 @@ pub async fn answer(
     state.requests.push((head.method.clone(), key.clone()));
     let answer = match head.method {
         Method::GET if key.is_empty() => list(&state, head.uri.query().unwrap_or_default()),
-        Method::GET | Method::HEAD => get(&state, &key),
+        Method::GET | Method::HEAD => get(&state, &key, &head),
         Method::PUT => put(&mut state, key, &head, body),
         Method::DELETE if state.refuses_deletions => refusal(StatusCode::FORBIDDEN, "AccessDenied"),
         Method::DELETE => {
@@ -61,16 +61,32 @@ fn etag(object: &Object) -> String {
     format!("\"{:x}\"", md5::compute(&object.bytes))
 }
 
-fn get(state: &State, key: &str) -> Answer {
-    match state.objects.get(key) {
-        None => refusal(StatusCode::NOT_FOUND, "NoSuchKey"),
-        Some(_) if state.unreadable.contains(key) => refusal(StatusCode::FORBIDDEN, "InvalidObjectState"),
-        Some(object) => Response::builder()
-            .header(header::ETAG, etag(object))
-            .header(header::CONTENT_LENGTH, object.bytes.len())
-            .header(header::LAST_MODIFIED, object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string())
-            .body(object.bytes.clone().into()),
-    }
+fn get(state: &State, key: &str, head: &Parts) -> Answer {
+    let object = match state.objects.get(key) {
+        None => return refusal(StatusCode::NOT_FOUND, "NoSuchKey"),
+        Some(_) if state.unreadable.contains(key) => return refusal(StatusCode::FORBIDDEN, "InvalidObjectState"),
+        Some(object) => object,
+    };
+    let answer = Response::builder()
+        .header(header::ETAG, etag(object))
+        .header(header::LAST_MODIFIED, object.modified.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
+    let size = object.bytes.len();
+    let (answer, bytes) = match range(head) {
+        None => (answer, object.bytes.clone()),
+        Some((first, _)) if first >= size => return refusal(StatusCode::RANGE_NOT_SATISFIABLE, "InvalidRange"),
+        Some((first, last)) => {
+            let last = last.min(size - 1);
+            let answer = answer.header(header::CONTENT_RANGE, format!("bytes {first}-{last}/{size}"));
+            (answer.status(StatusCode::PARTIAL_CONTENT), object.bytes.slice(first..=last))
+        }
+    };
+    answer.header(header::CONTENT_LENGTH, bytes.len()).body(bytes.into())
+}
+
+/// The first and the last byte that a request asks for.
+fn range(head: &Parts) -> Option<(usize, usize)> {
+    let (first, last) = head.headers.get(header::RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+    Some((first.parse().ok()?, last.parse().ok()?))
 }
 
 fn put(state: &mut State, key: String, head: &Parts, body: Bytes) -> Answer {

@@ -45,7 +45,7 @@ impl Chain {
             Box::new(plugins::PriorityPlugin::new(r())),
             Box::new(settings.tolerations),
             Box::new(plugins::DefaultStorageClass::new(r())),
-            Box::new(plugins::StorageObjectInUseProtection),
+            Box::new(plugins::StorageObjectInUseProtection(r())),
             Box::new(plugins::PersistentVolumeClaimResize::new(r())),
             Box::new(plugins::RuntimeClass::new(r())),
             Box::new(plugins::CertificateApproval::new(authorizer.clone())),

@@ -18,6 +18,7 @@ pub mod snapshot;
 pub mod status;
 pub mod store;
 pub mod token;
+pub mod volume;
 
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;

@@ -45,6 +45,7 @@ pub async fn controllers(options: ControllerOptions) -> anyhow::Result<()> {
         signers: None,
         token_signer: None,
         local_storage: controller::LocalStorage::Unmanaged,
+        volume_copies: None,
         load_balancer: None,
     };
     run_until_signal(|shutdown| {

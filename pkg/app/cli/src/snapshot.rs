@@ -3,6 +3,8 @@
 mod drill;
 mod lines;
 mod source;
+mod volume_drill;
+pub(crate) mod volume_place;
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

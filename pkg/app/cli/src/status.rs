@@ -6,9 +6,19 @@ use anyhow::{anyhow, bail};
 use client::raw;
 use config::joining::AdminOptions;
 use config::store::{StatusOptions, StoreOutputFormat};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::admin;
+use crate::volume::list::{VolumeRow, VolumeSummary};
+
+#[derive(Serialize)]
+struct StatusWithVolumes<'a> {
+    #[serde(flatten)]
+    cluster: &'a ClusterStatus,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    volumes: &'a [VolumeRow],
+}
 
 /// Prints the servers and their health. Fails if there is any problem.
 pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
@@ -16,10 +26,18 @@ pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
     // This comes first: a ready server has every acknowledged write, and the others are then compared with it.
     let ready = raw::get(&admin::connect(admin).await?, "/readyz").await.is_ok();
     let (servers, store) = tokio::try_join!(admin::get(admin, SERVERS_PATH), admin::get(admin, STORE_PATH))?;
-    let report = ClusterStatus::new(&servers, &store, ready).with_backups(check_backups(admin).await?);
+    let mut report = ClusterStatus::new(&servers, &store, ready).with_backups(check_backups(admin).await?);
+    // Without a quorum, the list would only wait.
+    let volumes = if ready { VolumeSummary::read(admin).await? } else { VolumeSummary::default() };
+    report.problems.extend_from_slice(&volumes.problems);
     match options.output {
-        StoreOutputFormat::Table => print!("{report}"),
-        StoreOutputFormat::Json => println!("{}", serde_json::to_string_pretty(&report)?),
+        StoreOutputFormat::Table => print!("{report}{volumes}"),
+        StoreOutputFormat::Json => {
+            println!(
+                "{}",
+                serde_json::to_string_pretty(&StatusWithVolumes { cluster: &report, volumes: &volumes.rows })?
+            );
+        }
     }
     if !report.problems.is_empty() {
         bail!("{}", report.problems.join("; "));

@@ -18,7 +18,7 @@ use crate::config_values::ConfigValue;
 use crate::{Cli, config_keys, k3s};
 
 /// The commands for administrators that read the file.
-const ADMIN_COMMANDS: [&str; 10] = [
+const ADMIN_COMMANDS: [&str; 11] = [
     "availability",
     "snapshot",
     "etcd-snapshot",
@@ -29,6 +29,7 @@ const ADMIN_COMMANDS: [&str; 10] = [
     "image",
     "certificate",
     "secrets-encrypt",
+    "volume",
 ];
 
 /// A command line with only Coracle's own flags.

@@ -41,6 +41,7 @@ pub mod store;
 mod trusted_proxies;
 pub mod unit;
 pub mod virtual_addresses;
+pub mod volumes;
 
 pub use joining::{AgentOptions, MemberOptions, TokenArguments};
 pub use network::NetworkOptions;
@@ -82,6 +83,8 @@ pub enum Command {
     /// Save, list, delete, restore, test and export snapshots of the cluster
     #[command(alias = "etcd-snapshot")]
     Snapshot(SnapshotArguments),
+    /// Back up, restore and move the data of local volumes
+    Volume(volumes::VolumeArguments),
     /// Run only the scheduler, against any API server
     Scheduler(SchedulerOptions),
     /// Run only the controllers, against any API server
@@ -116,6 +119,9 @@ pub enum Command {
         /// The guard's directory
         directory: PathBuf,
     },
+    /// Do one job on local volumes; the node starts it
+    #[command(hide = true)]
+    VolumeWorker,
     /// Print the manual page docs/flags.md
     #[command(hide = true)]
     Flags {
@@ -159,6 +165,8 @@ pub struct ServerOptions {
     #[command(flatten)]
     pub offsite: offsite::OffsiteOptions,
     #[command(flatten)]
+    pub volumes: volumes::VolumeCopyOptions,
+    #[command(flatten)]
     pub monitor: lost_nodes::MonitorOptions,
     #[command(flatten)]
     pub tolerations: lost_nodes::TolerationOptions,
@@ -182,7 +190,7 @@ pub struct ServerOptions {
     #[arg(long, help_heading = "Parts")]
     pub disable_controller_manager: bool,
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
-    /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClass local-path),
+    /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClasses local-path and standby),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
     /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
     /// one at once; use the same on every server)

@@ -1,6 +1,6 @@
 //! Flags for backups in an S3 bucket.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -183,7 +183,7 @@ pub struct SourceOptions {
 #[derive(Clone, Copy, Debug)]
 pub struct RestorePoint(pub Option<Timestamp>);
 
-fn parse_moment(text: &str) -> Result<RestorePoint, &'static str> {
+pub(crate) fn parse_moment(text: &str) -> Result<RestorePoint, &'static str> {
     let why = "not a time with a zone, such as 2030-01-31T14:05:09Z or 2030-01-31T15:05:09+01:00, nor `latest`";
     if text == "latest" {
         Ok(RestorePoint(None))
@@ -196,7 +196,11 @@ impl SourceOptions {
     pub fn recovery_key(&self) -> anyhow::Result<RecoveryKey> {
         let file =
             self.recovery_key.as_ref().context("backups in the bucket are encrypted: give --recovery-key FILE")?;
-        let read = || anyhow::Ok(RecoveryKey::parse(&read_settings(std::fs::File::open(file)?)?)?);
-        read().with_context(|| format!("--recovery-key {}", file.display()))
+        read_recovery_key(file)
     }
+}
+
+pub fn read_recovery_key(file: &Path) -> anyhow::Result<RecoveryKey> {
+    let read = || anyhow::Ok(RecoveryKey::parse(&read_settings(std::fs::File::open(file)?)?)?);
+    read().with_context(|| format!("--recovery-key {}", file.display()))
 }

@@ -170,6 +170,9 @@ pub struct DrillOptions {
     /// Output format
     #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
     pub output: ListFormat,
+    /// Do not read the backups of volumes
+    #[arg(long)]
+    pub skip_volumes: bool,
     /// Leave the restored data in this new directory, for `coracle server --data-dir`
     #[arg(long, value_name = "DIR")]
     pub keep: Option<PathBuf>,

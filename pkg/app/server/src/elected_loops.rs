@@ -12,7 +12,7 @@ use host::identity;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
 use crate::token_signer::token_signer;
-use crate::{clients, loops};
+use crate::{clients, loops, volume_copies};
 
 /// Starts the scheduler and the controllers. `has_others`: the cluster has other servers.
 pub fn start(
@@ -55,6 +55,7 @@ pub fn start(
             signers: None,
             token_signer: Some(token_signer(context.token_issuer())),
             local_storage: local_storage(options)?,
+            volume_copies: Some(volume_copies::settings(context)?),
             load_balancer: load_balancer(options),
         };
         let pki = context.pki.clone();

@@ -31,6 +31,7 @@ mod store_metrics;
 mod store_report;
 mod token_signer;
 mod virtual_addresses;
+mod volume_copies;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -137,6 +138,7 @@ struct PreflightResults {
 pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::OffsiteTarget>> {
     options.network.check()?;
     options.store.timing()?;
+    volume_copies::check(options)?;
     options.offsite.open()
 }
 

@@ -35,6 +35,7 @@ pub struct ControllerSetup {
     pub signers: Option<controller::CsrSigners>,
     pub token_signer: Option<controller::TokenSigner>,
     pub local_storage: controller::LocalStorage,
+    pub volume_copies: Option<controller::VolumeCopySettings>,
     /// `None` leaves Services of type LoadBalancer to another controller.
     pub load_balancer: Option<controller::LoadBalancerSettings>,
 }
@@ -63,6 +64,7 @@ pub fn start_controllers(
         signers: controllers.signers,
         token_signer: controllers.token_signer,
         local_storage: controllers.local_storage,
+        volume_copies: controllers.volume_copies,
         load_balancer: controllers.load_balancer,
         clock: Arc::new(SystemClock),
         jumps: clock::jumps(),

@@ -15,7 +15,7 @@ pub fn needs_server<V: Borrow<PersistentVolume>>(pod: &Pod, bound: impl Fn(&str)
     let must_be_alone = permit::is_asked(pod)
         || owners.any(|owner| owner.kind == "StatefulSet")
         || reaches.iter().any(|reach| matches!(reach, StorageScope::Shared | StorageScope::Unknown));
-    must_be_alone && !reaches.contains(&StorageScope::Local)
+    reaches.contains(&StorageScope::Standby) || must_be_alone && !reaches.contains(&StorageScope::Local)
 }
 
 #[cfg(test)]
@@ -23,6 +23,16 @@ mod tests {
     use serde_json::{Value, from_value, json};
 
     use super::*;
+
+    #[test]
+    fn a_standby_copy_may_have_taken_over() {
+        let volume = json!({"metadata": {"annotations": {crate::storage::STANDBY: "{}"}},
+                            "spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": {}}}});
+        let volume: PersistentVolume = from_value(volume).unwrap();
+        let pod = from_value(json!({"spec": {"volumes": [{"persistentVolumeClaim": {"claimName": "c"}}]}})).unwrap();
+        assert!(needs_server(&pod, |_| Some(&volume)));
+        assert_eq!(permit::means(&pod, |_| Some(&volume)), Ok(permit::FencingMethod::Network));
+    }
 
     #[test]
     fn pods_that_must_be_alone_wait_unless_a_volume_ties_them_to_the_node() {

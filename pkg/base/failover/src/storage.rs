@@ -4,6 +4,9 @@ use std::borrow::Borrow;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod, PodSpec, Volume};
 
+/// The annotation of a local PersistentVolume that has a standby copy on a second node.
+pub const STANDBY: &str = "coracle.io/standby";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StorageScope {
     /// The data comes from the API or an image, or ends with the pod.
@@ -12,6 +15,8 @@ pub enum StorageScope {
     HostPath,
     /// A directory or disk of one machine, which ties the pod to it.
     Local,
+    /// A directory of one machine, whose copy on another machine can take its place.
+    Standby,
     /// Other machines may reach it: NFS, iSCSI, CSI, and every other kind.
     Shared,
     /// A claim without a known PersistentVolume.
@@ -32,7 +37,9 @@ impl StorageScope {
     pub fn of_persistent(volume: &PersistentVolume) -> Self {
         let Some(spec) = &volume.spec else { return Self::Unknown };
         let is_pinned = spec.node_affinity.as_ref().is_some_and(|affinity| affinity.required.is_some());
+        let has_standby = volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(STANDBY));
         match (spec.local.is_some() || spec.host_path.is_some(), is_pinned) {
+            (true, true) if has_standby => Self::Standby,
             (true, true) => Self::Local,
             (true, false) => Self::HostPath,
             (false, _) => Self::Shared,

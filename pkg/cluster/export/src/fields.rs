@@ -14,7 +14,7 @@ const OF_THE_MOMENT: [&str; 9] = [
     "CertificateSigningRequest",
     "PodCertificateRequest",
 ];
-const OF_ALL: [&str; 9] = [
+const OF_ALL: [&str; 10] = [
     "/status",
     "/metadata/uid",
     "/metadata/resourceVersion",
@@ -24,6 +24,8 @@ const OF_ALL: [&str; 9] = [
     "/metadata/ownerReferences",
     "/metadata/deletionTimestamp",
     "/metadata/deletionGracePeriodSeconds",
+    // A server-side apply would put all defaults into it, and the next plain `kubectl apply` would try to remove them.
+    "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration",
 ];
 const OF_JOBS: [&str; 5] = [
     "/spec/selector",
@@ -94,7 +96,9 @@ fn of_claim(claim: &Value, all: &[Value], notes: &mut Vec<String>) -> &'static [
         ));
         return &[];
     }
-    notes.push(format!("the claim {name} gets a new, empty volume: a snapshot does not have the data of volumes"));
+    notes.push(format!(
+        "the claim {name} gets a new, empty volume unless `coracle volume restore` has brought it back first"
+    ));
     &["/spec/volumeName", "/metadata/annotations/volume.kubernetes.io~1selected-node"]
 }
 

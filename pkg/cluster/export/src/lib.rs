@@ -63,6 +63,14 @@ pub fn unreadable(state: &mvcc::Snapshot, keys: pki::SecretKeys) -> Vec<String> 
     objects.filter(|stored| !stored.decode().is_object()).map(|stored| stored.key().to_owned()).collect()
 }
 
+/// The readable objects of a resource of the core group, such as `persistentvolumes`.
+pub fn objects_of(state: &mvcc::Snapshot, keys: pki::SecretKeys, resource: &str) -> Vec<Value> {
+    let encryption = Encryption { prefix: "", keys };
+    let prefix = format!("/registry/core/{resource}/");
+    let objects = state.range(prefix.as_bytes(), None).map(|record| encryption.open(record));
+    objects.take_while(|stored| stored.key().starts_with(&prefix)).map(|stored| stored.decode()).collect()
+}
+
 fn render(all: Vec<Value>, namespace: Option<&str>) -> Result<Export, Error> {
     let is_the_namespace =
         |object: &Value| object["kind"] == "Namespace" && object["metadata"]["name"].as_str() == namespace;

@@ -104,6 +104,22 @@ impl Bucket {
         Ok(self.objects(self.limited(directory, self.store.list(Some(&self.path(directory))).try_collect()).await?))
     }
 
+    /// The names of the folders in a subfolder.
+    pub(crate) async fn folders_in(&self, directory: &str) -> Result<Vec<String>, Error> {
+        let listed = self.limited(directory, self.store.list_with_delimiter(Some(&self.path(directory)))).await?;
+        Ok(listed.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
+    }
+
+    /// The result is shorter if the object ends earlier.
+    pub(crate) async fn get_range(&self, name: &str, range: std::ops::Range<u64>) -> Result<bytes::Bytes, Error> {
+        self.limited(name, self.store.get_range(&self.path(name), range)).await
+    }
+
+    /// Uploads an object in one request, and relies on the request's checksum instead of reading it back.
+    pub(crate) async fn put_once(&self, name: &str, bytes: bytes::Bytes) -> Result<(), Error> {
+        self.limited(name, self.store.put(&self.path(name), bytes.into())).await.map(drop)
+    }
+
     /// The first bytes of an object, at most `limit`.
     pub(crate) async fn get_start(&self, name: &str, limit: usize) -> Result<Vec<u8>, Error> {
         let reading = async {

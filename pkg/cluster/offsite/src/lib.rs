@@ -7,6 +7,7 @@
 //! | `log/CLUSTER/FROM-TO-TIME.age` | A segment with the changes after one revision up to another, encrypted |
 //! | `checksums/CLUSTER/FROM-TO-TIME.CHECKSUM` | An empty object, written after the segment was read back |
 //! | `lines.json` | The administrator's choice between [`lines`] |
+//! | `volumes/NAME/` | The restic repository of a volume. `password.age` in it has its password, encrypted with age |
 //!
 //! Servers have only public keys, so they cannot read the bucket's snapshots. They [`check`] sizes and checksums.
 //!
@@ -34,6 +35,7 @@ mod transport;
 mod upload;
 pub mod uploader;
 mod verification;
+mod volumes;
 
 pub use bucket::Bucket;
 pub use error::Error;
@@ -42,6 +44,7 @@ pub use settings::{BucketLookup, S3Settings};
 pub use snapshots::without_ending;
 pub use survey::BucketSurvey;
 pub use upload::OffsiteTarget;
+pub use volumes::VolumeFolder;
 
 #[cfg(test)]
 mod tests;

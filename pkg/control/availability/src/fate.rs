@@ -5,6 +5,7 @@ use std::time::Duration;
 use failover::choice::ANNOTATION;
 use failover::permit;
 use failover::spare::SpareRefusal;
+use volume_api::standby::PromotionObstacle;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
 
@@ -27,8 +28,33 @@ pub enum PodForecast {
 pub enum FailoverMethod {
     Spare,
     Permit,
+    /// With a permit, and from the standby copy of this claim.
+    Standby(ClaimCopy),
     /// Kubernetes' own way, when the toleration of an unreachable node ends.
     Eviction(NoSpare),
+}
+
+/// The last backup or standby copy of a claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimCopy {
+    pub namespace: String,
+    pub claim: String,
+    /// Empty for a backup.
+    pub node: String,
+    pub time: String,
+}
+
+impl ClaimCopy {
+    fn command(&self, verb: &str) -> String {
+        format!("`coracle volume {verb} -n {} {}`", self.namespace, self.claim)
+    }
+
+    fn describe_standby(&self) -> String {
+        format!(
+            "the standby copy of its claim {:?} on {}, which lacks the writes after {}",
+            self.claim, self.node, self.time
+        )
+    }
 }
 
 /// Why a pod has to wait for its eviction.
@@ -56,6 +82,9 @@ pub enum FailoverObstacle {
     BarePod,
     /// With the name of the claim.
     LocalVolume(String),
+    BackedUpVolume(ClaimCopy),
+    /// With the reason why a person has to promote the copy.
+    StandbyVolume(ClaimCopy, PromotionObstacle),
     /// With the name of the claim.
     AttachedVolume(String),
     NodeName,
@@ -104,6 +133,9 @@ impl PodForecast {
                 let mut explanation = match way {
                     FailoverMethod::Spare => plain("Spare", "a spare starts on another node"),
                     FailoverMethod::Permit => plain("Permit", "it starts on another node when its permit has ended"),
+                    FailoverMethod::Standby(copy) => {
+                        plain("Standby", &format!("it starts from {}", copy.describe_standby()))
+                    }
                     FailoverMethod::Eviction(why) => why.explain(),
                 };
                 if !preempts.is_empty() {
@@ -194,7 +226,23 @@ impl FailoverObstacle {
             Self::LocalVolume(claim) => explained(
                 "LocalVolume",
                 format!("the data of its claim {claim:?} is only on this node"),
-                "bring the node back or restore the data; for the future, use storage that other nodes reach",
+                "bring the node back; for the future, back the claim up (--volume-backups), or use the class standby",
+            ),
+            Self::BackedUpVolume(copy) => explained(
+                "LocalVolume",
+                format!(
+                    "the data of its claim {:?} is only on this node and in the backup of {}",
+                    copy.claim, copy.time
+                ),
+                format!(
+                    "bring the node back, or run {}; for the future, use the class standby",
+                    copy.command("restore")
+                ),
+            ),
+            Self::StandbyVolume(copy, why) => explained(
+                "Standby",
+                format!("it could start from {}, but {why}", copy.describe_standby()),
+                format!("bring the node back, or run {}", copy.command("promote")),
             ),
             Self::AttachedVolume(claim) => explained(
                 "AttachedVolume",

@@ -13,6 +13,7 @@ use crate::snapshot::{ActivePod, ClusterSnapshot, Workload};
 use moves::{LostPod, PodMoves};
 
 mod detection;
+mod local_volumes;
 mod moves;
 
 /// The pods of a snapshot by their node, and by the UID of their controller.

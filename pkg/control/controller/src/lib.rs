@@ -74,6 +74,7 @@ pub use replicaset::SparePods;
 pub use service_account_token::{SecretToken, TokenSigner};
 pub use skeleton::{ClientFor, Error};
 pub use volume::attach::is_for_one_node;
+pub use volume::copies::{BackupSchedule, VolumeCopySettings};
 pub use volume::local::LocalStorage;
 
 use skeleton::ControllerContext;
@@ -112,6 +113,8 @@ pub struct Config {
     pub signers: Option<CsrSigners>,
     /// Whether the default StorageClass is ours, and where its volumes are.
     pub local_storage: LocalStorage,
+    /// Backs up and moves local volumes; if missing, requests for that wait for another process.
+    pub volume_copies: Option<VolumeCopySettings>,
     /// What Services of type LoadBalancer get. `None` leaves them to another controller.
     pub load_balancer: Option<LoadBalancerSettings>,
     /// Signs the tokens stored in Secrets; if missing, these wait for another controller. It is passed in because the
@@ -304,6 +307,10 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
     all.push(ControllerDescriptor::new("local-path-provisioner", volume::local::NAME, move |context| {
         volume::local::run(context, storage.clone())
     }));
+    if let Some(settings) = config.volume_copies.clone() {
+        let run = move |context| volume::copies::run(context, settings.clone());
+        all.push(ControllerDescriptor::new(volume::copies::NAME, volume::copies::NAME, run));
+    }
     if let Some(usage) = config.quota_usage.clone() {
         let run = move |context| quota::run(context, usage.clone());
         all.push(ControllerDescriptor::new("resourcequota-controller", "resourcequota-controller", run));

@@ -29,6 +29,10 @@ pub const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
 pub const PROVISIONER_BETA: &str = "volume.beta.kubernetes.io/storage-provisioner";
 /// The provisioner that created the volume.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
+/// The provisioner whose volumes are directories on nodes.
+pub const LOCAL_PATH: &str = "rancher.io/local-path";
+/// The record of a local volume's backups, standby copies and moves.
+pub const COPIES: &str = "coracle.io/copies";
 
 /// The name of the claim for a pod's ephemeral volume.
 pub fn ephemeral_claim(pod: &str, volume: &str) -> String {

@@ -32,13 +32,7 @@ pub async fn run(
     hook: &LifecycleHandler,
 ) -> Result<(), HookError> {
     if let Some(exec) = &hook.exec {
-        let command = exec.command.clone().unwrap_or_default();
-        let output = runtime.exec_sync(container_id, command.clone(), TIMEOUT).await?;
-        if output.exit_code == 0 {
-            return Ok(());
-        }
-        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(HookError::Exit { command: command.join(" "), code: output.exit_code, stderr });
+        return run_command(runtime, container_id, exec.command.clone().unwrap_or_default(), TIMEOUT).await;
     }
     if let Some(get) = &hook.http_get {
         let ports = container.and_then(|c| c.ports.as_deref()).unwrap_or_default();
@@ -48,6 +42,20 @@ pub async fn run(
     let sleep = hook.sleep.as_ref().ok_or(HookError::NoAction)?;
     tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
     Ok(())
+}
+
+pub async fn run_command(
+    runtime: &dyn cri::RuntimeService,
+    container_id: &str,
+    command: Vec<String>,
+    timeout: Duration,
+) -> Result<(), HookError> {
+    let output = runtime.exec_sync(container_id, command.clone(), timeout).await?;
+    if output.exit_code == 0 {
+        return Ok(());
+    }
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    Err(HookError::Exit { command: command.join(" "), code: output.exit_code, stderr })
 }
 
 /// As in upstream, every status counts as success, and a server without TLS is asked again without it.

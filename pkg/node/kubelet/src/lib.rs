@@ -45,6 +45,7 @@ mod status;
 mod sysctls;
 mod thresholds;
 mod userns;
+mod volume_jobs;
 mod worker;
 mod worker_handle;
 
@@ -101,6 +102,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error> {
     // As in upstream's kubelet. With a stricter mask, users in containers could not read /etc/hosts or their volumes.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    volume_jobs::thaw_leftovers(&config.root_dir);
     let (remote, systemd) = connect(&config, shutdown).await?;
     config.systemd_cgroups = systemd;
     config.containerd = Some(remote.containerd());

@@ -17,9 +17,11 @@ use crate::kubectl::eventually;
 
 const LIMIT: Duration = Duration::from_secs(90);
 /// The reader's working directory, which contains the release archive.
-const HOME: &str = "/run/reader";
+pub(super) const HOME: &str = "/run/reader";
 /// Blocks that other commands test: they build this program and start this test.
 const ELSEWHERE: &[(&str, &str)] = &[("README.md", "Run it")];
+/// Another scenario follows this page.
+pub(super) const VOLUMES: &str = "docs/volumes.md";
 
 /// A pod that does not fit on any node yet.
 const STUCK: &str = "
@@ -81,13 +83,13 @@ struct Block {
     text: String,
 }
 
-struct Manual {
+pub(super) struct Manual {
     blocks: Vec<Block>,
     followed: RefCell<BTreeSet<usize>>,
 }
 
 impl Manual {
-    fn read() -> anyhow::Result<Self> {
+    pub fn read() -> anyhow::Result<Self> {
         let mut pages = vec!["README.md".to_owned()];
         for entry in fs::read_dir(repository().join("docs"))?.flatten() {
             pages.push(format!("docs/{}", entry.file_name().to_string_lossy()));
@@ -101,7 +103,7 @@ impl Manual {
     }
 
     /// Runs the block with this index below a heading and returns its output.
-    fn follow(
+    pub fn follow(
         &self,
         host: &Host,
         (page, heading, number): (&str, &str, usize),
@@ -120,10 +122,11 @@ impl Manual {
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Fails if a block has not run.
-    fn finish(&self) -> anyhow::Result<()> {
+    /// Fails if a block of these pages has not run.
+    pub fn finish(&self, is_own_page: impl Fn(&str) -> bool) -> anyhow::Result<()> {
         let followed = self.followed.borrow();
-        let rest = self.blocks.iter().enumerate().filter(|(index, _)| !followed.contains(index));
+        let rest =
+            self.blocks.iter().enumerate().filter(|(index, b)| !followed.contains(index) && is_own_page(&b.page));
         let rest = rest.map(|(_, b)| (b.page.as_str(), b.heading.as_str())).filter(|place| !ELSEWHERE.contains(place));
         let rest: Vec<_> = rest.collect();
         ensure!(rest.is_empty(), "no step of this test runs the blocks at {rest:?}");
@@ -193,7 +196,7 @@ pub fn followed() -> anyhow::Result<()> {
             manual.follow(&hosts[0], ("docs/cluster.md", "Reset to one server", 0), &[]).map(drop)
         })?;
         step("upgrade", || manual.follow(&hosts[0], ("docs/upgrade.md", "Upgrade", 0), &[]).map(drop))?;
-        manual.finish()
+        manual.finish(|page| page != VOLUMES)
     })
 }
 

@@ -50,6 +50,7 @@ mod together;
 mod topologies;
 pub mod traffic;
 pub mod trio;
+mod volumes;
 mod work;
 mod year;
 
@@ -255,9 +256,22 @@ impl Host {
 
     /// Returns the ID of the process that guards pods with permits, if one runs.
     pub fn guard(&self) -> Option<u32> {
-        let is_guard =
-            |pid: &u32| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"coracle-guard\n");
-        self.processes().into_iter().find(is_guard)
+        self.process_named("coracle-guard")
+    }
+
+    /// Returns the ID of a process that does a job on volumes, if one runs.
+    pub fn volume_worker(&self) -> Option<u32> {
+        self.process_named("coracle-volumes")
+    }
+
+    fn process_named(&self, name: &str) -> Option<u32> {
+        let is_it = |pid: &u32| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|own| own.trim_end() == name);
+        self.processes().into_iter().find(is_it)
+    }
+
+    /// Returns the path under which the test sees a path of this host.
+    pub fn path(&self, inside: &str) -> PathBuf {
+        self.proc_dir().join("root").join(inside.trim_start_matches('/'))
     }
 
     /// Returns the directory in `/proc` that leads to this host's files and namespaces.

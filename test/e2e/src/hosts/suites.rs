@@ -10,6 +10,7 @@ use super::{
 /// In each list the longest scenarios come first, so that all lanes finish at about the same time.
 pub const CORE: &[(&str, Scenario)] = &[
     ("network_policies_are_enforced", policies::enforced),
+    ("volumes_return_from_the_bucket", super::volumes::backups::restored),
     ("the_manual_is_followed", manual::followed),
     ("three_servers_and_two_agents", together::three_servers_two_agents),
     ("virtual_addresses_stay_on_a_live_server", addresses::stay_on_a_live_server),
@@ -33,6 +34,9 @@ pub const CORE: &[(&str, Scenario)] = &[
 /// `hack/test --long` runs these: huge requests, installation, other networks and topologies, and more outages.
 pub const LONG: &[(&str, Scenario)] = &[
     ("an_administrators_year", super::year::played),
+    ("volumes_survive_kills", super::volumes::kills::survived),
+    ("databases_survive_their_backups", super::volumes::databases::backed_up),
+    ("a_standby_copy_takes_over", super::volumes::standby::takes_over),
     ("roles_stay_when_every_link_is_lossy", super::lossy::roles_stay),
     ("a_lossy_server_gives_way", super::lossy::a_server_gives_way),
     ("pulls_work_with_each_snapshotter", super::pulls::work_everywhere),

@@ -1,5 +1,5 @@
-//! StorageObjectInUseProtection: volumes and claims are not removed while in use. PersistentVolumeClaimResize: a claim
-//! may only grow if its class allows it.
+//! StorageObjectInUseProtection: volumes and claims are not removed while in use, and the deletion of a Node warns about its
+//! local volumes. PersistentVolumeClaimResize: a claim may only grow if its class allows it.
 
 use std::sync::Arc;
 
@@ -10,7 +10,24 @@ use serde_json::Value;
 
 use crate::{Attributes, ObjectReader, Operation, Plugin};
 
-pub struct StorageObjectInUseProtection;
+/// The number of volumes that a warning names.
+const NAMED_MAX: usize = 20;
+
+pub struct StorageObjectInUseProtection(pub Arc<dyn ObjectReader>);
+
+impl StorageObjectInUseProtection {
+    /// The volumes of the provisioner `rancher.io/local-path` on a node, by their claims if they have any.
+    fn volumes_on(&self, node: &str) -> Vec<String> {
+        let is_there = |volume: &&Arc<Value>| {
+            volume.annotations().and_then(|all| all.get("local.path.provisioner/selected-node")?.as_str()) == Some(node)
+        };
+        let name = |volume: &Arc<Value>| match volume.str_at("spec/claimRef/name") {
+            "" => volume.name().to_owned(),
+            claim => format!("{}/{claim}", volume.str_at("spec/claimRef/namespace")),
+        };
+        self.0.list(&GroupResource::new("", "persistentvolumes"), "").iter().filter(is_there).map(name).collect()
+    }
+}
 
 impl Plugin for StorageObjectInUseProtection {
     fn name(&self) -> &'static str {
@@ -30,6 +47,26 @@ impl Plugin for StorageObjectInUseProtection {
         if !object.finalizers().contains(&finalizer) {
             object.metadata_mut();
             super::list_mut(&mut object["metadata"], "finalizers").push(finalizer.into());
+        }
+        Ok(())
+    }
+
+    fn validate(&self, a: &Attributes<'_>, _: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
+        if a.operation != Operation::Delete || !a.is("", "nodes") {
+            return Ok(());
+        }
+        let mut volumes = self.volumes_on(a.name);
+        if volumes.len() > NAMED_MAX {
+            let more = volumes.split_off(NAMED_MAX).len();
+            volumes.push(format!("and {more} more"));
+        }
+        if !volumes.is_empty() {
+            (a.warn)(format!(
+                "node {} still holds the local volumes of {}; their pods wait until it joins again, or until `coracle volume \
+                 restore` or `coracle volume promote` brings the data to another node",
+                a.name,
+                volumes.join(", ")
+            ));
         }
         Ok(())
     }
@@ -92,10 +129,29 @@ mod tests {
             ("", "pods", Value::Null),
         ] {
             let create = ask(Operation::Create, group, resource);
-            let out = passes(&StorageObjectInUseProtection, &create, &json!({"metadata": {"name": "x"}}), None);
+            let plugin = StorageObjectInUseProtection(World::new([]));
+            let out = passes(&plugin, &create, &json!({"metadata": {"name": "x"}}), None);
             assert_eq!(out["metadata"]["finalizers"], finalizer, "{resource}");
-            assert_eq!(passes(&StorageObjectInUseProtection, &create, &out, None), out);
+            assert_eq!(passes(&plugin, &create, &out, None), out);
         }
+    }
+
+    #[test]
+    fn the_deletion_of_a_node_names_its_volumes() {
+        let volume = |name: &str, node: &str| {
+            json!({"kind": "PersistentVolume", "spec": {"claimRef": {"namespace": "shop", "name": name}},
+                   "metadata": {"name": name, "annotations": {"local.path.provisioner/selected-node": node}}})
+        };
+        let plugin = StorageObjectInUseProtection(World::new([volume("db", "a"), volume("logs", "b")]));
+        let warnings = |node: &str| {
+            let said = parking_lot::Mutex::new(Vec::new());
+            let delete = ask(Operation::Delete, "", "nodes").named(node);
+            let warn = |text| said.lock().push(text);
+            plugin.validate(&Attributes { warn: &warn, ..delete.attributes() }, None, None).expect("it is allowed");
+            said.into_inner()
+        };
+        assert!(warnings("a")[0].starts_with("node a still holds the local volumes of shop/db;"));
+        assert!(warnings("c").is_empty());
     }
 
     #[test]

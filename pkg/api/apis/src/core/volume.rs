@@ -150,7 +150,7 @@ pub fn validate_update(new: &Object, old: &Object) -> ErrorList {
     check::immutable(&mut errors, &Path::default(), spec, before, "volumeMode");
     if before.has("nodeAffinity") && spec.field("nodeAffinity") != before.field("nodeAffinity") {
         let affinity = spec.field("nodeAffinity");
-        if !renamed(before.field("nodeAffinity"), affinity) {
+        if !renamed(before.field("nodeAffinity"), affinity) && !begins_an_epoch(new, old) {
             let why = "field is immutable, except for updating from beta label to GA";
             errors.push(Error::invalid(&Path::new("nodeAffinity"), affinity.clone(), why));
         }
@@ -160,6 +160,19 @@ pub fn validate_update(new: &Object, old: &Object) -> ErrorList {
         errors.push(Error::forbidden(&at.child(CLASS), "update from non-nil value to nil is forbidden"));
     }
     errors
+}
+
+/// A directory of the packaged provisioner can move to another node. Each change of its affinity raises its epoch by one,
+/// so that no ordinary edit moves it by mistake.
+fn begins_an_epoch(new: &Object, old: &Object) -> bool {
+    let annotation = |volume: &Object, key: &str| {
+        volume.field("metadata").field("annotations").field(key).as_str().map(str::to_owned)
+    };
+    let epoch = |volume| annotation(volume, "coracle.io/epoch").map_or(Some(0), |text| text.parse::<u64>().ok());
+    let next = epoch(old).and_then(|epoch| epoch.checked_add(1));
+    annotation(old, "pv.kubernetes.io/provisioned-by").as_deref() == Some("rancher.io/local-path")
+        && new.field("spec").has("nodeAffinity")
+        && next.is_some_and(|next| epoch(new) == Some(next))
 }
 
 /// The secret for expanding a CSI volume may be added later.
@@ -210,4 +223,37 @@ pub fn warnings(volume: &Object, _old: Option<&Object>) -> Vec<String> {
     node_terms(&mut warnings, &at.child("nodeAffinity").child("required").child("nodeSelectorTerms"), terms);
     source_warnings(&mut warnings, || at.clone(), spec);
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_next_epoch_moves_a_directory_of_the_packaged_provisioner() {
+        let volume = |provisioner: &str, epoch: Option<&str>, node: &str| {
+            let term =
+                json!({"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]});
+            let mut annotations = json!({"pv.kubernetes.io/provisioned-by": provisioner});
+            epoch.into_iter().for_each(|epoch| annotations["coracle.io/epoch"] = epoch.into());
+            json!({"metadata": {"name": "v", "annotations": annotations},
+                   "spec": {"local": {"path": "/a"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}})
+        };
+        let ours = "rancher.io/local-path";
+        for (provisioner, before, after, moves) in [
+            (ours, None, Some("1"), true),
+            (ours, Some("1"), Some("2"), true),
+            (ours, None, None, false),
+            (ours, Some("1"), Some("1"), false),
+            (ours, Some("1"), Some("3"), false),
+            (ours, Some("x"), Some("x"), false),
+            ("other", None, Some("1"), false),
+        ] {
+            let errors = validate_update(&volume(provisioner, after, "b"), &volume(provisioner, before, "a"));
+            let is_refused = errors.iter().any(|error| error.to_string().contains("field is immutable"));
+            assert_eq!(is_refused, !moves, "{provisioner} {before:?} {after:?}");
+        }
+    }
 }

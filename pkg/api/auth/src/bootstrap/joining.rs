@@ -21,6 +21,7 @@ const NODES: BindingSubject = BindingSubject::Group("system:nodes");
 const MANAGER: BindingSubject = BindingSubject::User("system:kube-controller-manager");
 const CERTIFICATES: BindingSubject = BindingSubject::Account("kube-system", "certificate-controller");
 const LOCAL_PATH: BindingSubject = BindingSubject::Account("kube-system", "local-path-provisioner");
+const VOLUME_COPIES: BindingSubject = BindingSubject::Account("kube-system", "volume-copy-controller");
 const PERMITS: BindingSubject = BindingSubject::Account("kube-system", "permit-annotator");
 
 pub const CLUSTER_ROLES: &[RoleRow] = &[
@@ -72,6 +73,16 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
         ],
     ),
     role("coracle:permit-annotator", &[("patch", "", "pods", ""), EVENTS]),
+    role(
+        "coracle:volume-copy-controller",
+        &[
+            ("get,update", "", "persistentvolumes", ""),
+            ("get", "", "persistentvolumeclaims", ""),
+            ("patch", "", "persistentvolumeclaims/status,pods/status", ""),
+            ("delete", "", "pods", ""),
+            EVENTS,
+        ],
+    ),
 ];
 
 const fn bound(name: &'static str, role: &'static str, who: &'static [BindingSubject]) -> BindingRow {
@@ -82,6 +93,7 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
     bound("coracle:node-approver", "coracle:node-approver", &[CERTIFICATES, MANAGER]),
     bound("coracle:joiner", "coracle:joiner", &[JOINERS, NODES]),
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
+    bound("coracle:volume-copy-controller", "coracle:volume-copy-controller", &[VOLUME_COPIES, MANAGER]),
     bound("coracle:permit-annotator", "coracle:permit-annotator", &[PERMITS, MANAGER]),
     bound(
         "coracle:public",
@@ -115,6 +127,10 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
 /// In `kube-system`.
 pub const ROLES: &[RoleRow] = &[
     role("coracle:local-path-provisioner", &[("create,delete,get", "", "configmaps", "")]),
+    role(
+        "coracle:volume-copy-controller",
+        &[("create", "", "secrets", ""), ("get", "", "secrets", "coracle-volume-key")],
+    ),
     role("coracle:dns", &[("get,list,watch", "", "configmaps", "coredns-custom")]),
     role("coracle:node-identity", &[("create,delete,get,list,patch,update,watch", "", "secrets", "")]),
 ];
@@ -122,6 +138,7 @@ pub const ROLES: &[RoleRow] = &[
 /// In `kube-system`.
 pub const BINDINGS: &[BindingRow] = &[
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
+    bound("coracle:volume-copy-controller", "coracle:volume-copy-controller", &[VOLUME_COPIES, MANAGER]),
     bound("coracle:dns", "coracle:dns", &[NODES, BindingSubject::Account("kube-system", "coredns")]),
     bound("coracle:node-identity", "coracle:node-identity", &[CERTIFICATES, MANAGER]),
 ];

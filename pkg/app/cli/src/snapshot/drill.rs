@@ -11,8 +11,10 @@ use host::service;
 use offsite::lines::LineId;
 use offsite::moment::DamageReport;
 use serde::Serialize;
+use volume_relay::BackupPlace;
 
 use super::source::{self, SnapshotSource};
+use super::volume_drill::{DrilledVolume, VolumeDrill};
 use crate::restore::format_time;
 
 /// The result of a drill. Numbers are zero, and texts null, if nothing could be restored.
@@ -28,6 +30,8 @@ struct DrillReport {
     problems: Vec<String>,
     /// Damage that makes no difference to this restore.
     notes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    volumes: Vec<DrilledVolume>,
     #[serde(skip)]
     age_seconds: u64,
 }
@@ -50,6 +54,7 @@ pub async fn run(options: DrillOptions, directory: &Path) -> anyhow::Result<()> 
 async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillReport) -> anyhow::Result<()> {
     let mut wanted = options.source.clone();
     let mut findings = DamageReport::default();
+    let place = super::volume_place::place(&wanted.bucket, directory.to_owned())?;
     let directory = (!wanted.bucket.etcd_s3).then_some(directory);
     let mut found = source::read(&wanted, directory, &mut findings).await;
     let mut outcome = Ok(());
@@ -62,7 +67,7 @@ async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillRepor
     }
     (report.problems, report.notes) = (findings.problems, findings.notes);
     let checked = match found {
-        Ok(found) => restore_and_check(found, options, report).await,
+        Ok(found) => restore_and_check(found, options, place, report).await,
         Err(error) => Err(error),
     };
     outcome.and(checked)
@@ -71,6 +76,7 @@ async fn drill(options: &DrillOptions, directory: &Path, report: &mut DrillRepor
 async fn restore_and_check(
     found: SnapshotSource,
     options: &DrillOptions,
+    place: BackupPlace,
     report: &mut DrillReport,
 ) -> anyhow::Result<()> {
     let SnapshotSource { path, archive, replaces } = found;
@@ -89,10 +95,11 @@ async fn restore_and_check(
             Some(directory) => restore(&directory)?,
             None => restore(tempfile::tempdir().context("cannot create a scratch directory (TMPDIR)")?.path())?,
         };
-        anyhow::Ok((backup::lineage::count_objects(&state), export::unreadable(&state, keys)))
+        let volumes = VolumeDrill::of(|resource| export::objects_of(&state, keys.clone(), resource));
+        anyhow::Ok((backup::lineage::count_objects(&state), export::unreadable(&state, keys), volumes))
     };
-    let (objects, unreadable) = tokio::task::spawn_blocking(work).await??;
-    if futures::poll!(signal).is_ready() {
+    let (objects, unreadable, volumes) = tokio::task::spawn_blocking(work).await??;
+    if futures::poll!(&mut signal).is_ready() {
         bail!("cancelled");
     }
     report.revision = header.revision;
@@ -100,11 +107,19 @@ async fn restore_and_check(
     report.objects = objects;
     report.line = header.cluster.map(LineId);
     report.age_seconds = now.saturating_sub(header.created);
-    let Some(first) = unreadable.first() else { return Ok(()) };
-    bail!(
-        "{} objects cannot be decrypted or parsed, such as {first}; if the servers have --secrets-encryption-key-file, give it here too",
-        unreadable.len()
-    )
+    if let Some(first) = unreadable.first() {
+        bail!(
+            "{} objects cannot be decrypted or parsed, such as {first}; if the servers have --secrets-encryption-key-file, give it here too",
+            unreadable.len()
+        );
+    }
+    if options.skip_volumes {
+        return Ok(());
+    }
+    tokio::select! {
+        outcome = volumes.run(&place, &options.source, &mut report.volumes, &mut report.notes) => outcome,
+        _ = signal => bail!("cancelled"),
+    }
 }
 
 fn print(report: &DrillReport, kept: Option<&Path>) {
@@ -119,6 +134,7 @@ fn print(report: &DrillReport, kept: Option<&Path>) {
     } else {
         println!("The drill failed. It could read {result}.");
     }
+    report.volumes.iter().for_each(|volume| println!("{volume}"));
     if let Some(directory) = kept {
         println!("The data is in {}. It has the cluster's keys.", directory.display());
         println!("Start a server on it only without the etcd-s3 settings, or it begins a second line in the bucket.");

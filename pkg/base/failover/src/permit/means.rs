@@ -35,7 +35,9 @@ pub enum PermitRefusal {
     NoWatchdog(String),
     #[error("its node cannot filter its packets ({0}); install nftables")]
     NoFilter(String),
-    #[error("the local volume {0:?} ties it to its node; use storage that other machines can reach")]
+    #[error(
+        "the local volume {0:?} ties it to its node; use the class standby, or storage that other machines can reach"
+    )]
     LocalVolume(String),
     #[error("it writes to the host's directory {0:?}; mount that read-only, or use a PersistentVolume")]
     HostPath(String),
@@ -72,7 +74,8 @@ pub fn means<V: Borrow<PersistentVolume>>(
             StorageScope::HostPath => return Err(PermitRefusal::HostPath(volume.name.clone())),
             // The kernel writes the pages of a killed process when the link returns.
             StorageScope::Shared | StorageScope::Unknown => means = FencingMethod::Watchdog,
-            StorageScope::Pod => {}
+            // No other machine sees a late write to the disk.
+            StorageScope::Pod | StorageScope::Standby => {}
         }
     }
     Ok(means)

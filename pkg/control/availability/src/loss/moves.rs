@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::detection::LossDetection;
+use super::local_volumes;
 use crate::fate::{FailoverMethod, FailoverObstacle, NoSpare, PodForecast};
 use crate::images;
 use crate::placement::PlacementSimulator;
@@ -116,8 +117,8 @@ impl<'a, 'b> PodMoves<'a, 'b> {
             return MoveStep::Done(PodForecast::EndsWithNode);
         }
         let Some(controller) = &pod.active.controller else { return down(FailoverObstacle::BarePod) };
-        if let Some(claim) = self.local_claim(pod) {
-            return down(FailoverObstacle::LocalVolume(claim));
+        if let Some(fate) = self.with_local_volumes(pod) {
+            return MoveStep::Done(fate);
         }
         let Some(owner) = self.snapshot.owner(pod.active) else {
             return MoveStep::Done(PodForecast::Unknown(controller.kind.clone()));
@@ -146,13 +147,22 @@ impl<'a, 'b> PodMoves<'a, 'b> {
         lasting.filter_map(move |(key, _)| Some((key.name.to_string(), &*snapshot.bound(&key.namespace, &key.name)?.1)))
     }
 
-    /// A claim whose volume no other node can reach, whichever driver made it.
-    fn local_claim(&self, pod: &LostPod<'_>) -> Option<String> {
-        let mut local = self.bound(pod).filter(|(_, volume)| {
+    /// The fate of a pod with volumes that no other node can reach, whichever driver made them.
+    fn with_local_volumes(&self, pod: &LostPod<'_>) -> Option<PodForecast> {
+        let local = self.bound(pod).filter(|(_, volume)| {
             let mut others = self.snapshot.scheduled_nodes.iter().filter(|(name, _)| *name != self.node);
             volume.affinity.as_ref().is_some_and(|affinity| !others.any(|(_, node)| node.is_in(affinity)))
         });
-        local.next().map(|(claim, _)| claim)
+        let namespace = &pod.active.scheduled.metadata.namespace;
+        let volumes = local.filter_map(|(claim, _)| Some((&self.snapshot.bound(namespace, &claim)?.0, claim)));
+        let has_permit = permit_of(self.snapshot, pod.whole) == Some(Ok(()));
+        let (copy, delay) = match local_volumes::promotion(volumes, has_permit)? {
+            Ok(promotion) => promotion,
+            Err(obstacle) => return Some(PodForecast::StaysDown(obstacle)),
+        };
+        let fenced = self.snapshot.nodes.get(self.node).map(|node| permit::moves_after(node)).unwrap_or_default();
+        let after = self.detection.after + delay.max(fenced) + START;
+        Some(PodForecast::Returns { after, way: FailoverMethod::Standby(copy), preempts: Vec::new() })
     }
 
     fn no_spare(&self, pod: &LostPod<'_>) -> Option<NoSpare> {

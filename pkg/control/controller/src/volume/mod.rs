@@ -1,11 +1,12 @@
 //! Storage: claims get their volumes, and volumes without a claim are reclaimed.
 //!
 //! [`binder`] decides with [`plan`] (claims) and [`reclaim`] (volumes), and writes with `write`; [`ephemeral`] creates
-//! the claims of generic ephemeral volumes, [`local`] provisions volumes in directories of nodes, and [`attach`] attaches
-//! volumes to the nodes of their pods. Start reading at [`binder`].
+//! the claims of generic ephemeral volumes, [`local`] provisions volumes in directories of nodes, [`copies`] backs those up
+//! and moves them, and [`attach`] attaches volumes to the nodes of their pods. Start reading at [`binder`].
 
 pub mod attach;
 pub mod binder;
+pub mod copies;
 pub mod ephemeral;
 pub mod expand;
 pub mod local;

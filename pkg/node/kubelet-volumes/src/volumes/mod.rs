@@ -9,6 +9,7 @@ mod container;
 mod csi;
 mod detached_mount;
 mod directories;
+mod directory_size;
 mod disks;
 mod downward;
 mod empty_dir;
@@ -51,6 +52,7 @@ use parking_lot::Mutex;
 pub use self::csi::CsiPlugin;
 pub use container::{mount_statuses, wants_recursive_read_only};
 pub use directories::Directories;
+pub use directory_size::DirectorySize;
 pub use error::gone_is_fine;
 pub(crate) use error::io_error;
 pub use error::{FailedStep, VolumeError, VolumeFailure};
@@ -59,7 +61,7 @@ pub use pod::{PodVolumeErrors, PodVolumes, TearDownScope};
 pub use selinux::has_selinux;
 pub use spec::VolumeSpec;
 pub use subpath::open_file_inside;
-pub use usage::ClaimedVolume;
+pub use usage::{ClaimedVolume, VolumeUsage};
 
 /// The inputs for setting up a pod's volumes.
 pub struct SetUpContext<'a> {

@@ -371,7 +371,7 @@ async fn make(
         super::metrics::mount(plugin.name(), made.is_ok(), begun.elapsed());
     }
     let made = made?;
-    context.plugins.known.note(uid, spec, plugin, &made);
+    context.plugins.known.note(uid, spec, plugin, &made, context.events);
     Ok(made)
 }
 

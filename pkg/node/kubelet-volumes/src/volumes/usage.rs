@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::machine::{FileSystem, file_system};
 use parking_lot::Mutex;
 
+use super::directory_size::{DirectoryMeter, DirectorySize};
 use super::{MountedVolume, Plugins, VolumePlugin, VolumeSpec};
 
 /// Storage that does not respond within this time is left out.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// A claim's volume in a pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct ClaimedVolume {
     pub uid: String,
     /// The pod's name for the volume.
@@ -24,6 +26,25 @@ pub struct ClaimedVolume {
     pub claim: String,
     pub path: PathBuf,
     plugin: &'static str,
+    /// For a directory that shares its file system with others.
+    meter: Option<Arc<DirectoryMeter>>,
+}
+
+/// The room in a volume's file system, and the volume's own part of it.
+#[derive(Clone, Copy, Debug)]
+pub struct VolumeUsage {
+    pub file_system: FileSystem,
+    pub used: DirectorySize,
+}
+
+impl From<FileSystem> for VolumeUsage {
+    fn from(file_system: FileSystem) -> Self {
+        let bytes = file_system.capacity.saturating_sub(file_system.available);
+        Self {
+            file_system,
+            used: DirectorySize { bytes, inodes: file_system.inodes.saturating_sub(file_system.inodes_free) },
+        }
+    }
 }
 
 /// All claims' volumes, by the pod's uid and the volume's name.
@@ -35,9 +56,20 @@ pub struct ClaimedVolumes {
 }
 
 impl ClaimedVolumes {
-    pub fn note(&self, uid: &str, spec: &VolumeSpec<'_>, plugin: &dyn VolumePlugin, made: &MountedVolume) {
+    pub fn note(
+        &self,
+        uid: &str,
+        spec: &VolumeSpec<'_>,
+        plugin: &dyn VolumePlugin,
+        made: &MountedVolume,
+        events: &KubeletEventRecorder,
+    ) {
         let Some(persistent) = spec.persistent.as_ref().filter(|_| !spec.is_device()) else { return };
         let claim = &persistent.claim.metadata;
+        let key = (uid.to_owned(), spec.volume.name.clone());
+        let mut all = self.all.lock();
+        let meter =
+            all.get(&key).and_then(|known| known.meter.clone()).or_else(|| DirectoryMeter::start(persistent, events));
         let claimed = ClaimedVolume {
             uid: uid.to_owned(),
             volume: spec.volume.name.clone(),
@@ -45,8 +77,9 @@ impl ClaimedVolumes {
             claim: claim.name.clone().unwrap_or_default(),
             path: made.path.clone(),
             plugin: plugin.name(),
+            meter,
         };
-        self.all.lock().insert((claimed.uid.clone(), claimed.volume.clone()), claimed);
+        all.insert(key, claimed);
     }
 
     pub fn forget(&self, uid: &str) {
@@ -70,7 +103,7 @@ impl ClaimedVolumes {
 
 impl Plugins {
     /// The usage of all claims' volumes on the node.
-    pub async fn usage(&self) -> Vec<(ClaimedVolume, FileSystem)> {
+    pub async fn usage(&self) -> Vec<(ClaimedVolume, VolumeUsage)> {
         let all: Vec<ClaimedVolume> = self.known.all.lock().values().cloned().collect();
         let measured = join_all(all.into_iter().map(|claimed| async move {
             let plugin = self.named(claimed.plugin)?;
@@ -79,7 +112,11 @@ impl Plugins {
                 Some(told) => told,
                 None => self.known.measure(claimed.path.clone()).await?,
             };
-            Some((claimed, found))
+            let usage = match &claimed.meter {
+                Some(meter) => VolumeUsage { file_system: found, used: meter.last()? },
+                None => found.into(),
+            };
+            Some((claimed, usage))
         }));
         measured.await.into_iter().flatten().collect()
     }
@@ -103,12 +140,24 @@ mod tests {
         let claim = Arc::new(serde_json::from_value(claim).expect("a claim"));
         let persistent = Some(BoundClaim { claim, volume: Arc::default(), read_only: false });
         let made = MountedVolume { path: root.path().to_owned(), ..MountedVolume::default() };
-        plugins.known.note("u", &VolumeSpec { volume: &volume, persistent }, &HostPath, &made);
-        plugins.known.note("u", &VolumeSpec { volume: &volume, persistent: None }, &HostPath, &made);
+        plugins.known.note(
+            "u",
+            &VolumeSpec { volume: &volume, persistent },
+            &HostPath,
+            &made,
+            &KubeletEventRecorder::default(),
+        );
+        plugins.known.note(
+            "u",
+            &VolumeSpec { volume: &volume, persistent: None },
+            &HostPath,
+            &made,
+            &KubeletEventRecorder::default(),
+        );
         let usage = plugins.usage().await;
         let (claimed, found) = usage.first().expect("one volume");
         assert_eq!((usage.len(), claimed.volume.as_str(), claimed.claim.as_str()), (1, "data", "c"));
-        assert!(found.capacity > 0 && found.capacity >= found.available);
+        assert!(found.file_system.capacity > 0 && found.file_system.capacity >= found.used.bytes);
         plugins.known.busy.lock().insert(root.path().to_owned());
         assert!(plugins.usage().await.is_empty(), "one that hangs is asked again");
         plugins.known.forget("u");

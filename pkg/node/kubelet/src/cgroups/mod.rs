@@ -93,12 +93,23 @@ impl CgroupManager {
 
     /// The directories of the pod's group.
     pub fn pod_directories(&self, pod: &Pod) -> Vec<PathBuf> {
+        self.paths(&self.pod_path(pod))
+    }
+
+    /// The directory that can freeze the pod. With version 1, the runtime creates it.
+    pub fn freezer_directory(&self, pod: &Pod) -> PathBuf {
+        let root = if self.version == CgroupVersion::V1 { self.root.join("freezer") } else { self.root.clone() };
+        root.join(self.pod_path(pod).trim_start_matches('/'))
+    }
+
+    /// The place of the pod's group in a hierarchy.
+    fn pod_path(&self, pod: &Pod) -> String {
         let group = self.pod_parent(pod);
         if self.systemd.is_none() {
-            return self.paths(&group);
+            return group;
         }
         let parents: String = group.match_indices('-').map(|(at, _)| format!("{}.slice/", &group[..at])).collect();
-        self.paths(&(parents + &group))
+        parents + &group
     }
 
     fn pod_group(&self, class: QosClass, uid: &str) -> String {

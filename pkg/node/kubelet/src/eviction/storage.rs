@@ -1,9 +1,9 @@
 //! Evicts pods that exceed their own disk limits: the `ephemeral-storage` limits of their containers, and the
 //! `sizeLimit` of their emptyDirs. Only pods with such limits are measured.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
-use kubelet_volumes::volumes::Directories;
+use kubelet_volumes::volumes::{Directories, DirectorySize};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::kubelet::Kubelet;
@@ -152,41 +152,18 @@ impl DiskUsage {
             limits.volumes.contains_key(&v.name) || whole && (is_on_disk(v) || of_the_api)
         };
         let volumes = pod.pod_spec().volumes.iter().flatten().filter(counts);
-        let volumes =
-            volumes.filter_map(|v| Some((v.name.clone(), disk_usage(directories.own_volume(pod.uid(), v)?)))).collect();
+        let volumes = volumes
+            .filter_map(|v| Some((v.name.clone(), DirectorySize::of(directories.own_volume(pod.uid(), v)?).bytes)))
+            .collect();
         let logs = log_directory(pod);
         let containers = pod.all_containers().filter(|_| whole);
-        let logs = containers.map(|c| (c.name.clone(), disk_usage(logs.join(&c.name)))).collect();
+        let logs = containers.map(|c| (c.name.clone(), DirectorySize::of(logs.join(&c.name)).bytes)).collect();
         Self { volumes, logs, layers }
     }
 
     fn total(&self) -> u64 {
         [&self.volumes, &self.logs, &self.layers].into_iter().flat_map(BTreeMap::values).sum()
     }
-}
-
-/// The disk usage of everything below `path`. Other mounts are skipped, and a file with several hard links counts once.
-fn disk_usage(path: PathBuf) -> u64 {
-    let Ok(root) = std::fs::symlink_metadata(&path) else { return 0 };
-    let mut total = 0;
-    let mut seen = HashSet::new();
-    let mut directories = vec![path];
-    while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-            // The entry may have been deleted meanwhile.
-            let Ok(metadata) = entry.metadata() else { continue };
-            if metadata.dev() != root.dev()
-                || metadata.nlink() > 1 && !metadata.is_dir() && !seen.insert(metadata.ino())
-            {
-                continue;
-            }
-            total += metadata.blocks() * 512;
-            if metadata.is_dir() {
-                directories.push(entry.path());
-            }
-        }
-    }
-    total
 }
 
 #[cfg(test)]

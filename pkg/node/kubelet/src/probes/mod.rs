@@ -67,6 +67,9 @@ struct PodProbes {
     tasks: HashMap<(String, ProbeKind), AbortOnDropHandle<()>>,
     /// The pod is stopping, so probes that would restart a container are disabled.
     stopping: bool,
+    /// A copy of a volume has frozen the pod.
+    is_frozen: bool,
+    thawed: Option<Instant>,
 }
 
 /// The probes of all pods.
@@ -166,6 +169,18 @@ impl ProbeManager {
         }
     }
 
+    /// A frozen pod gets no probes, and those that were under way do not count.
+    pub fn set_frozen(&self, uid: &str, is_frozen: bool) {
+        if let Some(pod) = self.pods.lock().get_mut(uid) {
+            pod.is_frozen = is_frozen;
+            pod.thawed = Some(Instant::now());
+        }
+    }
+
+    fn was_frozen_since(&self, uid: &str, time: Instant) -> bool {
+        self.pods.lock().get(uid).is_some_and(|pod| pod.is_frozen || pod.thawed.is_some_and(|thawed| thawed > time))
+    }
+
     pub fn remove(&self, uid: &str) {
         self.pods.lock().remove(uid);
     }
@@ -248,7 +263,8 @@ impl ProbeWorker {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let good = match self.attempt(timeout).await {
+            let Some(outcome) = self.attempt_unless_frozen(timeout).await else { continue };
+            let good = match outcome {
                 ProbeOutcome::Success => true,
                 ProbeOutcome::Warning(message) => {
                     self.event("ProbeWarning", &format!("probe warning: {message}"));
@@ -280,6 +296,15 @@ impl ProbeWorker {
     fn event(&self, reason: &str, text: &str) {
         let text = format!("{} {text}", self.kind.as_str());
         self.probes.events.container(&self.pod, &self.container.name, Warning, reason, &text);
+    }
+
+    async fn attempt_unless_frozen(&self, timeout: Duration) -> Option<ProbeOutcome> {
+        let begun = Instant::now();
+        let was_frozen = || self.probes.was_frozen_since(self.pod.uid(), begun);
+        if was_frozen() {
+            return None;
+        }
+        Some(self.attempt(timeout).await).filter(|_| !was_frozen())
     }
 
     async fn attempt(&self, timeout: Duration) -> ProbeOutcome {

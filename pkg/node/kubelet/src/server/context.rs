@@ -5,9 +5,11 @@ use std::sync::Arc;
 use super::auth::RequestAuth;
 use super::stats::StatsProvider;
 use crate::kubelet::Kubelet;
+use crate::volume_jobs::VolumeJobs;
 
 pub struct ServerContext {
     pub kubelet: Arc<Kubelet>,
     pub auth: RequestAuth,
     pub stats: StatsProvider,
+    pub volume_jobs: Arc<VolumeJobs>,
 }

@@ -22,6 +22,7 @@ mod stats;
 mod stream;
 mod tunnel;
 mod upgrade;
+mod volume_jobs;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -73,6 +74,7 @@ pub async fn start(kubelet: &Arc<Kubelet>) -> Result<(), ListenError> {
         auth: auth::RequestAuth::new(kubelet),
         stats: stats::StatsProvider::default(),
         kubelet: kubelet.clone(),
+        volume_jobs: crate::volume_jobs::VolumeJobs::new(kubelet.clone()),
     });
     kubelet.shutdown.spawn(accept(listener, server, context));
     local_volumes::resume(kubelet);
@@ -153,6 +155,9 @@ async fn serve(
 async fn handle(context: Arc<ServerContext>, router: Router, peer: Option<auth::User>, request: Request) -> Response {
     if request.uri().path() == kubelet_images::peers::PATH {
         return images::serve(&context.kubelet, peer, request).await;
+    }
+    if request.uri().path() == volume_api::job::PATH {
+        return volume_jobs::serve(&context, peer, request);
     }
     let user = match context.auth.authenticate(peer, request.headers()).await {
         Some(user) => user,

@@ -7,10 +7,9 @@ use std::time::Instant;
 
 use cri::v1;
 use jiff::Timestamp;
-use kubelet_base::machine::FileSystem;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
-use kubelet_volumes::volumes::ClaimedVolume;
+use kubelet_volumes::volumes::{ClaimedVolume, VolumeUsage};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -131,7 +130,7 @@ impl StatsProvider {
             }));
         }
         let disk = kubelet_base::machine::file_system(&kubelet.config.root_dir);
-        let fs = disk.map(|disk| disk_summary(&disk, &time));
+        let fs = disk.map(|disk| disk_summary(&disk.into(), &time));
         let (then, earlier) = std::mem::replace(&mut *self.node_before.lock(), (Instant::now(), node.cpu_total));
         let cpu_now = rate(earlier, node.cpu_total, i64::try_from(then.elapsed().as_nanos()).unwrap_or(i64::MAX));
         json!({
@@ -216,13 +215,12 @@ impl StatsProvider {
     }
 }
 
-fn disk_summary(disk: &FileSystem, time: &str) -> Value {
-    json!({"time": time, "availableBytes": disk.available, "capacityBytes": disk.capacity,
-        "usedBytes": disk.capacity.saturating_sub(disk.available), "inodes": disk.inodes, "inodesFree": disk.inodes_free,
-        "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free)})
+fn disk_summary(VolumeUsage { file_system: disk, used }: &VolumeUsage, time: &str) -> Value {
+    json!({"time": time, "availableBytes": disk.available, "capacityBytes": disk.capacity, "usedBytes": used.bytes,
+        "inodes": disk.inodes, "inodesFree": disk.inodes_free, "inodesUsed": used.inodes})
 }
 
-fn volume_summary(claimed: &ClaimedVolume, found: &FileSystem, time: &str) -> Value {
+fn volume_summary(claimed: &ClaimedVolume, found: &VolumeUsage, time: &str) -> Value {
     let mut summary = disk_summary(found, time);
     summary["name"] = claimed.volume.clone().into();
     summary["pvcRef"] = json!({"name": claimed.claim, "namespace": claimed.namespace});
@@ -230,20 +228,20 @@ fn volume_summary(claimed: &ClaimedVolume, found: &FileSystem, time: &str) -> Va
 }
 
 /// The end of a metric's name, its help, and its value.
-type Family = (&'static str, &'static str, fn(&FileSystem) -> u64);
+type Family = (&'static str, &'static str, fn(&VolumeUsage) -> u64);
 
 /// The metrics used by alerts about full volumes. A claim used by several pods appears once.
 pub async fn volume_metrics(kubelet: &Kubelet) -> String {
-    let mut claims: Vec<(ClaimedVolume, FileSystem)> = kubelet.volumes.usage().await;
+    let mut claims: Vec<(ClaimedVolume, VolumeUsage)> = kubelet.volumes.usage().await;
     claims.sort_by(|(a, _), (b, _)| (&a.namespace, &a.claim).cmp(&(&b.namespace, &b.claim)));
     claims.dedup_by(|(a, _), (b, _)| (&a.namespace, &a.claim) == (&b.namespace, &b.claim));
     const FAMILIES: [Family; 6] = [
-        ("available_bytes", "Number of available bytes in the volume", |found| found.available),
-        ("capacity_bytes", "Capacity in bytes of the volume", |found| found.capacity),
-        ("used_bytes", "Number of used bytes in the volume", |found| found.capacity.saturating_sub(found.available)),
-        ("inodes", "Maximum number of inodes in the volume", |found| found.inodes),
-        ("inodes_free", "Number of free inodes in the volume", |found| found.inodes_free),
-        ("inodes_used", "Number of used inodes in the volume", |found| found.inodes.saturating_sub(found.inodes_free)),
+        ("available_bytes", "Number of available bytes in the volume", |found| found.file_system.available),
+        ("capacity_bytes", "Capacity in bytes of the volume", |found| found.file_system.capacity),
+        ("used_bytes", "Number of used bytes in the volume", |found| found.used.bytes),
+        ("inodes", "Maximum number of inodes in the volume", |found| found.file_system.inodes),
+        ("inodes_free", "Number of free inodes in the volume", |found| found.file_system.inodes_free),
+        ("inodes_used", "Number of used inodes in the volume", |found| found.used.inodes),
     ];
     let mut out = String::new();
     for (name, help, value) in FAMILIES {

@@ -163,7 +163,7 @@ pub fn bad_gateway(error: &dyn std::fmt::Display) -> Response {
 }
 
 /// A response with status 101 and these headers.
-fn switching(headers: HeaderMap) -> Response {
+pub fn switching(headers: HeaderMap) -> Response {
     let mut answer = Response::default();
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     *answer.headers_mut() = headers;

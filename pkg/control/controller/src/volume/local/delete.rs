@@ -6,9 +6,10 @@ use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::Api;
 use kube::api::PostParams;
+use volume_api::volume::{HOSTNAME, NODE};
 use volume_binding::{ReclaimPolicy, Volume, VolumePhase};
 
-use super::volume::{FINALIZER, HOSTNAME, NODE, split, split_taken_over};
+use super::volume::{FINALIZER, split, split_taken_over};
 use super::{LocalPathProvisioner, PROVISIONER, directories};
 use crate::node::is_ready;
 use crate::skeleton::{Error, SyncResult, delete_uid, ignore_not_found, is_not_found, live};

@@ -25,11 +25,12 @@ use parking_lot::Mutex;
 use volume_binding::{Claim, ReclaimPolicy, Volume, VolumePhase};
 
 use self::config::PathConfigError;
+pub(super) use self::volume::location;
 use crate::node::is_ready;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 /// The name by which classes refer to it.
-const PROVISIONER: &str = "rancher.io/local-path";
+const PROVISIONER: &str = volume_binding::LOCAL_PATH;
 /// Name of its queue, and source of its Events.
 pub const NAME: &str = PROVISIONER;
 const WORKERS: usize = 8;

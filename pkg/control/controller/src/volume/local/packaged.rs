@@ -1,5 +1,5 @@
-//! The class `local-path` and its configuration, as in k3s. They are created if missing but never changed, so the
-//! administrator's edits stay.
+//! The class `local-path` and its configuration, as in k3s, and the class `standby`. They are created if missing but never
+//! changed, so the administrator's edits stay.
 
 use apimachinery::tree::typed;
 use client::Client;
@@ -19,6 +19,7 @@ pub const NAMESPACE: &str = "kube-system";
 pub const CONFIG: &str = "local-path-config";
 pub const CONFIG_KEY: &str = "config.json";
 const CLASS: &str = "local-path";
+const STANDBY_CLASS: &str = "standby";
 /// Label of objects that are removed with the provisioner.
 const OURS: (&str, &str) = ("app.kubernetes.io/managed-by", "coracle");
 
@@ -54,12 +55,20 @@ pub async fn ensure(client: &Client, path: &str) -> Result<bool, Error> {
     let known = classes.list(&ListParams::default()).await?.items;
     let Some(lack) = lack(&known, maps.get_opt(CONFIG).await?.as_ref()) else { return Ok(false) };
     let (key, value) = OURS;
-    if let Some(is_default) = lack.class {
-        let annotations = json!({ "defaultVolumeType": "local", "storageclass.kubernetes.io/is-default-class": is_default.to_string() });
-        let class = json!({
-            "metadata": { "name": CLASS, "labels": { key: value }, "annotations": annotations },
+    let class = |name: &str| {
+        json!({
+            "metadata": { "name": name, "labels": { key: value }, "annotations": { "defaultVolumeType": "local" } },
             "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer", "reclaimPolicy": "Delete",
-        });
+        })
+    };
+    if let Some(is_default) = lack.class {
+        let mut class = class(CLASS);
+        class["metadata"]["annotations"]["storageclass.kubernetes.io/is-default-class"] = is_default.to_string().into();
+        create(&classes, &typed(&class)?).await?;
+    }
+    if !known.iter().any(|class| class.metadata.name.as_deref() == Some(STANDBY_CLASS)) {
+        let mut class = class(STANDBY_CLASS);
+        class["parameters"] = json!({ volume_api::standby::INTERVAL: "5m" });
         create(&classes, &typed(&class)?).await?;
     }
     if lack.config {
@@ -86,6 +95,7 @@ pub async fn remove(client: &Client) -> Result<(), Error> {
     let classes: Api<StorageClass> = Api::all(client.clone());
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
     drop_ours(&classes, CLASS, |class| &class.metadata).await?;
+    drop_ours(&classes, STANDBY_CLASS, |class| &class.metadata).await?;
     drop_ours(&maps, CONFIG, |map| &map.metadata).await
 }
 

@@ -48,7 +48,7 @@ fn check(claim: &PersistentVolumeClaim, class: &StorageClass) -> Result<(), Stri
     if spec.access_modes.iter().flatten().any(|mode| mode != "ReadWriteOnce" && mode != "ReadWriteOncePod") {
         return Err("NodePath only supports ReadWriteOnce and ReadWriteOncePod (1.22+) access modes".to_owned());
     }
-    let known = ["nodePath", "pathPattern"];
+    let known = [["nodePath", "pathPattern"].as_slice(), &volume_api::standby::PARAMETERS].concat();
     match class.parameters.iter().flatten().find(|(key, _)| !known.contains(&key.as_str())) {
         Some((key, _)) => Err(format!("StorageClass parameter {key:?} is not supported by the packaged provisioner")),
         None => Ok(()),

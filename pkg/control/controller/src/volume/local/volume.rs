@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use apimachinery::tree::typed;
+use failover::storage::STANDBY;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ObjectMeta;
 use serde_json::json;
+use volume_api::location::VolumeLocation;
+use volume_api::standby::{StandbySettings, StandbySettingsError};
+use volume_api::volume::{LocalVolume, NODE, affinity_to};
 use volume_binding::PROVISIONED_BY;
 
 use super::PROVISIONER;
 
-pub const HOSTNAME: &str = "kubernetes.io/hostname";
-/// Annotation with the node that has the volume's directory.
-pub const NODE: &str = "local.path.provisioner/selected-node";
 /// Keeps the volume until its directory is removed, even if somebody deletes the object first.
 pub const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 
@@ -34,6 +35,8 @@ pub enum LocalVolumeError {
     UnknownField(String),
     #[error("{0:?} is not a recognised volume type")]
     UnknownType(String),
+    #[error(transparent)]
+    Standby(#[from] StandbySettingsError),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
@@ -98,19 +101,19 @@ pub fn object(
 ) -> Result<PersistentVolume, LocalVolumeError> {
     let annotation = |metadata: &ObjectMeta, key: &str| metadata.annotations.as_ref()?.get(key).cloned();
     let kind = annotation(&claim.metadata, "volumeType").or(annotation(&class.metadata, "defaultVolumeType"));
-    let kind = kind.unwrap_or_else(|| "hostPath".to_owned());
+    let standby = class.parameters.as_ref().map(StandbySettings::annotation_for).transpose()?.flatten();
+    // With `local`, a pod never starts on an empty directory in place of a lost one.
+    let kind = kind.unwrap_or_else(|| if standby.is_some() { "local" } else { "hostPath" }.to_owned());
     let (field, source) = match kind.to_lowercase().as_str() {
         "local" => ("local", json!({ "path": path })),
         "hostpath" => ("hostPath", json!({ "path": path, "type": "DirectoryOrCreate" })),
         _ => return Err(LocalVolumeError::UnknownType(kind)),
     };
     let node_name = node.metadata.name.as_deref().unwrap_or("");
-    let host = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME)).map_or(node_name, String::as_str);
-    let term = json!({ "matchExpressions": [{ "key": HOSTNAME, "operator": "In", "values": [host] }] });
     let spec = claim.spec.as_ref();
     let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
     let finalizers: &[&str] = if policy == "Delete" { &[FINALIZER] } else { &[] };
-    let volume = json!({
+    let mut volume = json!({
         "metadata": { "name": name, "annotations": { NODE: node_name, PROVISIONED_BY: PROVISIONER }, "finalizers": finalizers },
         "spec": {
             "accessModes": spec.and_then(|spec| spec.access_modes.as_ref()),
@@ -119,11 +122,22 @@ pub fn object(
             "persistentVolumeReclaimPolicy": policy,
             "storageClassName": class.metadata.name,
             "volumeMode": "Filesystem",
-            "nodeAffinity": { "required": { "nodeSelectorTerms": [term] } },
+            "nodeAffinity": affinity_to(node),
             field: source,
         },
     });
+    if let Some(settings) = standby {
+        volume["metadata"]["annotations"][STANDBY] = settings.into();
+    }
     Ok(typed(&volume)?)
+}
+
+/// The place of a volume's directory on any node.
+pub fn location(volume: &LocalVolume) -> VolumeLocation {
+    let path = volume.path.trim_end_matches('/');
+    let known = split(path, &volume.claim.namespace, &volume.claim.name);
+    let (root, directory) = known.or_else(|| path.rsplit_once('/')).unwrap_or_default();
+    VolumeLocation { volume: volume.name.clone(), root: root.into(), directory: directory.into() }
 }
 
 /// Splits the path of a volume into the node's directory and the volume's own, as created by [`directory`].
@@ -152,6 +166,8 @@ pub fn split_taken_over<'a>(path: &'a str, volume: &str, configured: Option<&str
 
 #[cfg(test)]
 mod tests {
+    use volume_api::volume::HOSTNAME;
+
     use super::*;
 
     fn claim() -> PersistentVolumeClaim {

@@ -109,6 +109,7 @@ pub async fn prepare(options: Options) -> (Api, controller::Config) {
         ended_pods_max: controller::ENDED_PODS_MAX,
         quota_usage,
         forecast: None,
+        volume_copies: None,
         local_storage,
         load_balancer,
         signers: Some(controller::CsrSigners {

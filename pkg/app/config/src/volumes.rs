@@ -1,0 +1,193 @@
+//! Flags for the backups and copies of local volumes, and those of `coracle volume`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use volume_api::job::CopyLimits;
+
+use crate::offsite::{BucketOptions, RestorePoint, parse_moment};
+use crate::parsers::parse_size;
+use crate::snapshots::ListFormat;
+
+/// A worker cannot start its threads in less.
+const MEMORY_MIN: u64 = 256 << 20;
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Local volumes")]
+pub struct VolumeCopyOptions {
+    /// Back up the data of local volumes too, with the schedule, the place and the retention of snapshots. Use it on every
+    /// server
+    #[arg(long)]
+    pub volume_backups: bool,
+    /// Bytes a second that each backup, restore, move or standby copy may read or write while no pod waits for it; 0 for no
+    /// limit
+    #[arg(long, value_name = "SIZE", default_value = "0", value_parser = parse_size)]
+    volume_copy_rate: u64,
+    /// Memory that each of them may reserve on its node, 256Mi or more; 0 for no limit
+    #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_memory)]
+    volume_copy_memory: u64,
+}
+
+impl VolumeCopyOptions {
+    pub fn limits(&self) -> CopyLimits {
+        let limit = |value: u64| (value != 0).then_some(value);
+        CopyLimits { bytes_per_second: limit(self.volume_copy_rate), memory: limit(self.volume_copy_memory) }
+    }
+}
+
+fn parse_memory(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        1..MEMORY_MIN => Err("less than 256Mi".to_owned()),
+        bytes => Ok(bytes),
+    }
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct VolumeArguments {
+    /// Configuration file of the server, used to find its kubeconfig and its backups [default: /etc/coracle/config.yaml if
+    /// it exists]
+    #[arg(long, short = 'c', global = true, value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
+    pub config: Option<PathBuf>,
+    /// The administrator's kubeconfig
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "CORACLE_KUBECONFIG_OUTPUT",
+        default_value = "/etc/coracle/coracle.yaml"
+    )]
+    pub kubeconfig: PathBuf,
+    /// Namespace of the claims [default: default; all namespaces for ls and backups]
+    #[arg(long, short = 'n', global = true, value_name = "NAME")]
+    pub namespace: Option<String>,
+    #[command(subcommand)]
+    pub command: VolumeCommand,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+#[allow(clippy::large_enum_variant)] // parsed once
+pub enum VolumeCommand {
+    /// List the local volumes with the ages of their backups and standby copies
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Output format
+        #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
+        output: ListFormat,
+    },
+    /// Back up claims now
+    Backup(ClaimSelection),
+    /// List the backups, also those of deleted claims
+    Backups {
+        /// Only this claim
+        claim: Option<String>,
+        /// Output format
+        #[arg(long, short = 'o', value_name = "FORM", default_value = "table")]
+        output: ListFormat,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
+    },
+    /// Bring the data of claims back from their backups; creates deleted claims again
+    Restore(RestoreOptions),
+    /// Take volumes to another node, with the other claims of their pods; restarts those pods
+    Move {
+        /// Names of claims
+        #[arg(value_name = "CLAIM", required_unless_present = "from", conflicts_with = "from")]
+        claims: Vec<String>,
+        /// Move all volumes of this node
+        #[arg(long, value_name = "NODE")]
+        from: Option<String>,
+        /// The node that gets the volumes
+        #[arg(long, value_name = "NODE")]
+        to: String,
+    },
+    /// Start the pods of a lost node from the standby copies of their claims; later writes are lost
+    Promote {
+        /// Names of claims
+        #[arg(value_name = "CLAIM", required = true)]
+        claims: Vec<String>,
+        /// Declare that the lost machine is off, and remove its pods of these claims
+        #[arg(long)]
+        machine_is_off: bool,
+    },
+    /// Roll back a move, a restore or a promotion that has not ended
+    Cancel {
+        /// Name of the claim
+        claim: String,
+    },
+    /// Clear the condition WritesLost of a claim, and forget its directories that were set aside; deletes nothing
+    Acknowledge {
+        /// Name of the claim
+        claim: String,
+    },
+    /// Let the cluster open all backups in the bucket, also those that were made with another cluster's key
+    Unlock {
+        /// File with the secret key of the bucket's backups
+        #[arg(long, value_name = "FILE")]
+        recovery_key: PathBuf,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
+    },
+    /// Print the password with which restic opens the backups of a volume
+    Password {
+        /// Name from `coracle volume backups`
+        volume: String,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
+    },
+    /// Delete all backups of a volume that no longer exists or has opted out
+    DeleteBackups {
+        /// Name from `coracle volume backups`
+        volume: String,
+        #[command(flatten)]
+        place: BackupPlaceOptions,
+    },
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ClaimSelection {
+    /// Names of claims
+    #[arg(value_name = "CLAIM", required_unless_present_any = ["all", "all_namespaces"])]
+    pub claims: Vec<String>,
+    /// All claims of the namespace
+    #[arg(long, conflicts_with = "claims")]
+    pub all: bool,
+    /// All claims that exist, in all namespaces
+    #[arg(long, short = 'A', conflicts_with_all = ["claims", "namespace"])]
+    pub all_namespaces: bool,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct RestoreOptions {
+    #[command(flatten)]
+    pub selection: ClaimSelection,
+    /// Take the last backup up to this time, such as 2030-01-31T14:05:09Z
+    #[arg(long, value_name = "TIME", default_value = "latest", value_parser = parse_moment)]
+    pub time: RestorePoint,
+    /// Restore one claim under this name, and leave the original alone
+    #[arg(long = "as", value_name = "CLAIM", conflicts_with_all = ["all", "all_namespaces"])]
+    pub new_name: Option<String>,
+    /// The node that gets the volumes [default: each volume's own if it is there, and otherwise another]
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+    /// Also restore volumes that have data: restart their pods, and set that data aside
+    #[arg(long)]
+    pub replace: bool,
+    /// Declare that the lost machines of these volumes are off, and remove their pods; needs --replace only to discard a newer standby copy
+    #[arg(long)]
+    pub machine_is_off: bool,
+    #[command(flatten)]
+    pub place: BackupPlaceOptions,
+}
+
+/// Where the servers keep the backups of volumes.
+#[derive(Clone, Debug, Args)]
+pub struct BackupPlaceOptions {
+    /// Directory for all state
+    #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
+    pub data_dir: PathBuf,
+    /// Directory for snapshots, if there is no bucket [default: snapshots in --data-dir]
+    #[arg(long, value_name = "DIR")]
+    pub snapshot_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub bucket: BucketOptions,
+}

@@ -1,0 +1,85 @@
+//! The folder with the backups of volumes. Their files are encrypted already, and mean nothing here.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::keys::{self, AgeRecipient, RecoveryKey};
+use crate::{Bucket, Error, OffsiteTarget};
+
+const FOLDER: &str = "volumes";
+const PASSWORD: &str = "password.age";
+
+/// Paths begin with the name of a repository.
+#[derive(Clone)]
+pub struct VolumeFolder {
+    bucket: Bucket,
+    recipients: Arc<[AgeRecipient]>,
+}
+
+fn inside(path: &str) -> String {
+    format!("{FOLDER}/{path}")
+}
+
+impl From<OffsiteTarget> for VolumeFolder {
+    fn from(target: OffsiteTarget) -> Self {
+        Self { bucket: target.bucket, recipients: target.recipients }
+    }
+}
+
+/// Such a folder cannot write passwords.
+impl From<Bucket> for VolumeFolder {
+    fn from(bucket: Bucket) -> Self {
+        Self { bucket, recipients: Arc::default() }
+    }
+}
+
+impl VolumeFolder {
+    pub fn location(&self, path: &str) -> String {
+        self.bucket.location(&inside(path))
+    }
+
+    pub async fn repositories(&self) -> Result<Vec<String>, Error> {
+        self.bucket.folders_in(FOLDER).await
+    }
+
+    /// The paths and sizes of all objects below a folder.
+    pub async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>, Error> {
+        let objects = self.bucket.list_below(&inside(folder)).await?.into_iter();
+        Ok(objects.filter_map(|it| Some((it.name.strip_prefix(&inside(""))?.to_owned(), it.size))).collect())
+    }
+
+    pub async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
+        match range {
+            Some(range) => self.bucket.get_range(&inside(path), range).await,
+            None => self.bucket.get(&inside(path)).await,
+        }
+    }
+
+    pub async fn put(&self, path: &str, contents: Bytes) -> Result<(), Error> {
+        self.bucket.put_once(&inside(path), contents).await
+    }
+
+    pub async fn delete(&self, path: &str) -> Result<(), Error> {
+        self.bucket.delete(&inside(path)).await
+    }
+
+    pub async fn has_password(&self, repository: &str) -> Result<bool, Error> {
+        match self.get(&format!("{repository}/{PASSWORD}"), None).await {
+            Err(Error::NotFound(_)) => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
+    /// Lets the recovery key open a repository without the cluster.
+    pub async fn put_password(&self, repository: &str, password: &str) -> Result<(), Error> {
+        let encrypted = keys::encrypt(&self.recipients, Vec::new(), |plain| plain.write_all(password.as_bytes()))?;
+        self.put(&format!("{repository}/{PASSWORD}"), encrypted.into()).await
+    }
+
+    pub async fn password(&self, repository: &str, key: &RecoveryKey) -> Result<String, Error> {
+        let path = format!("{repository}/{PASSWORD}");
+        key.open(self.location(&path), &self.get(&path, None).await?, |plain| Ok(std::io::read_to_string(plain)?))
+    }
+}

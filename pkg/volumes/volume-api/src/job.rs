@@ -1,0 +1,244 @@
+//! The work that a server gives to a node. Every task can be repeated after a crash at any point.
+
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::keys::Password;
+use crate::location::VolumeLocation;
+
+/// The kubelet's path for jobs, and the protocol to which a request there upgrades.
+pub const PATH: &str = "/volumeJobs";
+pub const PROTOCOL: &str = "coracle-volume-job.v1";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Job {
+    pub task: Task,
+    pub limits: CopyLimits,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CopyLimits {
+    pub bytes_per_second: Option<u64>,
+    pub memory: Option<u64>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Task {
+    Save(SaveTask),
+    /// Answers requests for the repositories of these volumes on this node, until the connection ends.
+    Serve(Vec<ServedRepository>),
+    Unpack(UnpackTask),
+    /// Tells whether the volume's directory has any entry.
+    Inspect(VolumeLocation),
+    /// Renames the volume's directory, and waits until no pod uses it. Tells whether there was one.
+    SetAside {
+        location: VolumeLocation,
+        id: String,
+        claim: ClaimName,
+    },
+    /// Undoes [`Self::SetAside`].
+    PutBack {
+        location: VolumeLocation,
+        id: String,
+    },
+    /// Makes the unpacked copy of this instant the volume. Tells whether another directory had to be set aside for it,
+    /// under `id`.
+    Activate {
+        location: VolumeLocation,
+        id: String,
+        time: Timestamp,
+    },
+    RemoveCopies(VolumeLocation),
+    RemoveSetAside {
+        location: VolumeLocation,
+        id: String,
+    },
+}
+
+impl Task {
+    pub fn locations(&self) -> Vec<&VolumeLocation> {
+        match self {
+            Self::Save(task) => task.volumes.iter().map(|volume| &volume.location).collect(),
+            Self::Serve(all) => all.iter().map(|served| &served.location).collect(),
+            Self::Unpack(UnpackTask { location, .. })
+            | Self::Inspect(location)
+            | Self::RemoveCopies(location)
+            | Self::SetAside { location, .. }
+            | Self::PutBack { location, .. }
+            | Self::Activate { location, .. }
+            | Self::RemoveSetAside { location, .. } => vec![location],
+        }
+    }
+
+    /// A new job ends the jobs of its node that have one of its slots: their server may be gone without a word.
+    pub fn slots(&self) -> Vec<String> {
+        match self {
+            Self::Save(SaveTask { purpose: SavePurpose::Backup { .. }, .. }) => vec!["_stage-backup".to_owned()],
+            Self::Save(SaveTask { purpose: SavePurpose::Standby, .. }) => vec!["_stage-standby".to_owned()],
+            _ => self.locations().into_iter().map(|location| location.volume.clone()).collect(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClaimName {
+    pub namespace: String,
+    pub name: String,
+}
+
+/// Copies volumes into their repositories.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SaveTask {
+    pub purpose: SavePurpose,
+    pub method: CopyMethod,
+    pub volumes: Vec<VolumeToSave>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SavePurpose {
+    /// Runs the pods' hooks, and then keeps the newest `retention` backups, or all for 0.
+    Backup {
+        retention: usize,
+    },
+    Standby,
+    /// With the ID under which the directory was set aside, if the pods have stopped.
+    Move {
+        set_aside: Option<String>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CopyMethod {
+    /// All files show one instant, for which the pods are frozen.
+    #[default]
+    Frozen,
+    /// One file after the other, while pods may write.
+    Live,
+}
+
+impl CopyMethod {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Frozen => "frozen",
+            Self::Live => "live",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct VolumeToSave {
+    pub location: VolumeLocation,
+    pub claim: ClaimName,
+    pub repository: String,
+    pub password: Password,
+    /// Stored with the copy.
+    pub description: String,
+    /// The job fails if the directory was created at another time.
+    pub born: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServedRepository {
+    pub location: VolumeLocation,
+    /// First deletes all copies of other instants. `None` deletes nothing.
+    pub keep: Option<Vec<Timestamp>>,
+}
+
+/// Makes the node's unpacked copy equal to a copy in a repository.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UnpackTask {
+    pub location: VolumeLocation,
+    /// A repository among the backups. `None` for the node's own.
+    pub backup: Option<(String, Password)>,
+    pub time: Timestamp,
+    /// Reads the changed files back.
+    pub verifies: bool,
+    /// A pod waits, so the limit of the rate does not apply.
+    pub is_urgent: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct JobOutcome {
+    /// The answer of a task that tells something.
+    pub found: bool,
+    /// A saved copy has every write that ended before this time.
+    pub time: Timestamp,
+    pub pause_millis: u64,
+    /// The size of each saved volume.
+    pub bytes: Vec<u64>,
+    /// When the directory of each saved volume was created.
+    pub born: Vec<Option<Timestamp>>,
+    /// Failures that do not affect the saved copy.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    pub activity: String,
+    pub done: u64,
+    pub total: u64,
+}
+
+/// What a worker needs from its kubelet.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum KubeletCall {
+    /// Runs the commands that the claims' pods want before a backup.
+    RunPreHooks(Vec<ClaimName>),
+    /// Holds the probes of the claims' pods. The reply has their cgroups.
+    BeginFreeze(Vec<ClaimName>),
+    /// Fails if a pod has started meanwhile.
+    EndFreeze,
+    RunPostHooks,
+    WaitUntilUnused {
+        claim: ClaimName,
+        directory: Option<PathBuf>,
+    },
+}
+
+/// A job with its node, and the files that it may reach.
+#[derive(Clone, Debug)]
+pub struct JobDispatch {
+    pub node: KubeletAddress,
+    pub task: Task,
+    pub files: FileRoute,
+}
+
+#[derive(Clone, Debug)]
+pub struct KubeletAddress {
+    pub node: String,
+    pub host: String,
+    pub port: u16,
+}
+
+#[derive(Clone, Debug)]
+pub enum FileRoute {
+    None,
+    /// The repositories among the backups that the task names. Only [`Task::Save`] may change them.
+    Backups,
+    /// The repositories on a second node, by the names of their volumes.
+    Node(KubeletAddress, Vec<ServedRepository>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JobError {
+    /// The job may work when it is repeated.
+    #[error("{0}")]
+    Interrupted(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Carries jobs to nodes.
+#[async_trait]
+pub trait JobTransport: Send + Sync {
+    /// Dropping the future ends the job.
+    async fn run(&self, dispatch: JobDispatch, progress: watch::Sender<Progress>) -> Result<JobOutcome, JobError>;
+}

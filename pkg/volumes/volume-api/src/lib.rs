@@ -1,0 +1,23 @@
+//! The records and messages of local volumes' copies: backups, moves and standby copies.
+//!
+//! ```text
+//! coracle volume ─► record on the PersistentVolume ◄─► controller ─► volume-relay ═► kubelet ─► worker (volume-copy)
+//!                                                                        ├─ the bucket or the directory of backups
+//!                                                                        ╘═► the worker of a second node
+//! ```
+//!
+//! A server opens one connection to a node for each [`job`], and the job ends with it. The worker reaches its repositories
+//! only through that connection, so nodes have no key of the bucket, and no job outlives the leader that started it.
+//!
+//! Versions mix during an upgrade, so fields are only ever added. It copies nothing. Start reading at [`record`].
+
+pub mod files;
+pub mod job;
+pub mod keys;
+pub mod location;
+pub mod operation;
+pub mod record;
+pub mod report;
+pub mod standby;
+pub mod volume;
+pub mod wire;

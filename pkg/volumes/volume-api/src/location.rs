@@ -1,0 +1,90 @@
+//! The directories of a volume on a node. They are the same on every node.
+//!
+//! | Below the node's directory for volumes | Contents |
+//! |---|---|
+//! | `DIRECTORY` | The volume. After it has left the node, a file that says so; no pod can mount that |
+//! | `_copies/VOLUME/repository` | A restic repository with what another node has sent |
+//! | `_copies/VOLUME/copy` | The unpacked copy, which may become the volume |
+//! | `_copies/_stage-PURPOSE` | Copies of the files that pods are writing to, while a backup or a standby copy runs |
+//! | `_set-aside/VOLUME-ID` | A directory that was the volume |
+//!
+//! No namespace begins with an underscore, so no `pathPattern` leads to these names.
+
+use std::path::{Component, Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeLocation {
+    /// The name of the PersistentVolume.
+    pub volume: String,
+    /// The node's directory for volumes.
+    pub root: PathBuf,
+    /// Relative to `root`.
+    pub directory: PathBuf,
+}
+
+impl VolumeLocation {
+    /// Whether all paths stay below the root.
+    pub fn is_valid(&self) -> bool {
+        let is_plain = |part| matches!(part, Component::Normal(_));
+        self.root.is_absolute()
+            && self.root.file_name().is_some()
+            && self.root.components().skip(1).all(is_plain)
+            && self.directory.file_name().is_some()
+            && self.directory.components().all(is_plain)
+            && apimachinery::validation::is_dns1123_subdomain(&self.volume).is_empty()
+    }
+
+    pub fn path(&self) -> PathBuf {
+        self.root.join(&self.directory)
+    }
+
+    /// The parent of all volumes' copies.
+    pub fn all_copies(&self) -> PathBuf {
+        self.root.join("_copies")
+    }
+
+    pub fn copies(&self) -> PathBuf {
+        self.all_copies().join(&self.volume)
+    }
+
+    pub fn repository(&self) -> PathBuf {
+        self.copies().join("repository")
+    }
+
+    pub fn unpacked(&self) -> PathBuf {
+        self.copies().join("copy")
+    }
+
+    pub fn set_aside(&self, id: &str) -> PathBuf {
+        self.root.join("_set-aside").join(format!("{}-{}", self.volume, id.replace('/', "-")))
+    }
+
+    /// The directories between the root and the volume, and the volume's name in the last of them.
+    pub fn split(&self) -> (&Path, &Path) {
+        (self.directory.parent().unwrap_or(Path::new("")), Path::new(self.directory.file_name().unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_path_leaves_the_root() {
+        for (volume, root, directory, is_valid) in [
+            ("pvc-1", "/data/storage", "shop/db", true),
+            ("pvc-1", "/", "etc", false),
+            ("pvc-1", "data", "db", false),
+            ("pvc-1", "/data/../etc", "db", false),
+            ("pvc-1", "/data", "../etc", false),
+            ("pvc-1", "/data", "/etc", false),
+            ("pvc-1", "/data", "", false),
+            ("..", "/data", "db", false),
+        ] {
+            let location = VolumeLocation { volume: volume.into(), root: root.into(), directory: directory.into() };
+            assert_eq!(location.is_valid(), is_valid, "{location:?}");
+        }
+    }
+}

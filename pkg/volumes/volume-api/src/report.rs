@@ -1,0 +1,116 @@
+//! What users learn about a volume's copies: the conditions of its claim, and the problems in `coracle status`.
+
+use apimachinery::duration::human_duration;
+use apimachinery::time::format;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaimCondition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+use crate::job::CopyMethod;
+use crate::record::{CompleteCopy, CopyState};
+use crate::volume::LocalVolume;
+
+const BACKED_UP: &str = "BackedUp";
+const STANDBY_COPY: &str = "StandbyCopy";
+const WRITES_LOST: &str = "WritesLost";
+/// The types of [`conditions`].
+pub const CONDITIONS: [&str; 3] = [BACKED_UP, STANDBY_COPY, WRITES_LOST];
+
+/// Such as `4m10s`.
+pub fn age(time: Timestamp, now: Timestamp) -> String {
+    human_duration(now.duration_since(time).as_secs().max(0))
+}
+
+fn describe(what: &str, copy: &CompleteCopy) -> String {
+    let place = if copy.node.is_empty() { String::new() } else { format!(" on {}", copy.node) };
+    match copy.method {
+        CopyMethod::Frozen => {
+            format!("The last {what}{place} shows {}; the pods paused for {} ms", format(copy.time), copy.pause_millis)
+        }
+        CopyMethod::Live => format!("The last {what}{place} began at {}, while the pods ran", format(copy.time)),
+    }
+}
+
+fn condition(kind: &str, is_true: bool, reason: &str, message: String) -> PersistentVolumeClaimCondition {
+    PersistentVolumeClaimCondition {
+        type_: kind.to_owned(),
+        status: if is_true { "True" } else { "False" }.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message),
+        ..PersistentVolumeClaimCondition::default()
+    }
+}
+
+/// Its `lastProbeTime` is the instant of the last complete copy.
+fn copy_condition(kind: &str, what: &str, state: &CopyState) -> Option<PersistentVolumeClaimCondition> {
+    let last = state.last.as_ref().map(|copy| describe(what, copy));
+    let mut condition = match &state.failure {
+        Some(failure) => {
+            let last = last.unwrap_or_else(|| format!("There is no {what}"));
+            condition(kind, false, "Failed", format!("{}. {last}", failure.message))
+        }
+        None => condition(kind, true, "Complete", last?),
+    };
+    let second = state.last.as_ref().and_then(|copy| Timestamp::from_second(copy.time.as_second()).ok());
+    condition.last_probe_time = second.map(Time);
+    Some(condition)
+}
+
+pub fn conditions(volume: &LocalVolume) -> Vec<PersistentVolumeClaimCondition> {
+    let record = &volume.record;
+    let backup = match record.is_excluded {
+        true => Some(condition(BACKED_UP, false, "Excluded", "The claim has opted out of backups".to_owned())),
+        false => copy_condition(BACKED_UP, "backup", &record.backup),
+    };
+    let standby = copy_condition(STANDBY_COPY, "standby copy", &record.standby);
+    let lost = record.writes_lost.clone().map(|message| condition(WRITES_LOST, true, "Promoted", message));
+    [backup, standby, lost].into_iter().flatten().collect()
+}
+
+pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
+    if !volume.is_bound() {
+        return Vec::new();
+    }
+    let record = &volume.record;
+    let mut problems = Vec::new();
+    problems.extend(record.backup.failure.iter().map(|failure| format!("its backup fails: {}", failure.message)));
+    problems
+        .extend(record.standby.failure.iter().map(|failure| format!("its standby copy fails: {}", failure.message)));
+    if let (Some(Ok(settings)), Some(copy)) = (volume.standby_settings(), &record.standby.last)
+        && now.duration_since(copy.time).as_secs_f64() > settings.age_max().as_secs_f64()
+    {
+        problems.push(format!("its standby copy is {} old", age(copy.time, now)));
+    }
+    if record.writes_lost.is_some() {
+        let claim = &volume.claim;
+        problems.push(format!(
+            "a promotion has lost writes; see its conditions, then run `coracle volume acknowledge -n {} {}`",
+            claim.namespace, claim.name
+        ));
+    }
+    problems.into_iter().map(|problem| format!("claim {}: {problem}", volume.claim)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volume::example;
+
+    #[test]
+    fn a_failure_does_not_hide_the_last_copy() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut volume = example("db", Some(r#"{"standbyInterval": "1m"}"#));
+        assert!(conditions(&volume).is_empty());
+        volume.record.standby.succeed(at(0), CompleteCopy { time: at(5), node: "b".into(), ..CompleteCopy::default() });
+        assert_eq!(conditions(&volume)[0].status, "True");
+        assert!(problems(&volume, at(245)).is_empty());
+        assert_eq!(problems(&volume, at(305)), ["claim shop/db: its standby copy is 5m old"]);
+        volume.record.standby.fail(at(60), "the disk is full");
+        let [condition] = &conditions(&volume)[..] else { panic!("one condition") };
+        assert_eq!((&*condition.status, &condition.last_probe_time), ("False", &Some(Time(at(5)))));
+        assert_eq!(
+            condition.message.as_deref(),
+            Some("the disk is full. The last standby copy on b shows 1970-01-01T00:00:05Z; the pods paused for 0 ms")
+        );
+    }
+}

@@ -1,0 +1,60 @@
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use rustic_core::RusticError;
+use volume_api::files::FileError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The path is quoted, because pods choose the names of their files.
+    #[error("cannot {action} {path:?}: {cause}")]
+    Io { action: &'static str, path: PathBuf, cause: io::Error },
+    #[error("{0:?} is not the directory of a volume on this node")]
+    NoDirectory(PathBuf),
+    #[error(
+        "{0:?} was created anew since the last copy; restore its data, or accept it with `coracle volume acknowledge`"
+    )]
+    AnotherDirectory(PathBuf),
+    #[error("{0:?} changed while it was read")]
+    Changed(PathBuf),
+    #[error("the pods would have been frozen for more than {} s; they change too much data or have too many files", .0.as_secs())]
+    FreezeTooLong(Duration),
+    #[error(transparent)]
+    Files(#[from] FileError),
+    #[error("the cluster's key does not open the repository {0}; run `coracle volume unlock`")]
+    WrongPassword(String),
+    #[error("the repository has no copy of {0}")]
+    NoCopy(Timestamp),
+    #[error("the copy is damaged: {0}")]
+    Damaged(String),
+    #[error("{}", .0.display_log().trim_start_matches("Error: "))]
+    Repository(#[from] Box<RusticError>),
+    /// The kubelet's own words.
+    #[error("{0}")]
+    Kubelet(String),
+    #[error("the job is invalid: {0}")]
+    InvalidJob(&'static str),
+}
+
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Names the action and the path in the error of a system call.
+pub(crate) trait AtPath<T> {
+    fn at(self, action: &'static str, path: &Path) -> Result<T>;
+}
+
+impl<T, E: Into<io::Error>> AtPath<T> for Result<T, E> {
+    fn at(self, action: &'static str, path: &Path) -> Result<T> {
+        self.map_err(|cause| Error::Io { action, path: path.to_owned(), cause: cause.into() })
+    }
+}
+
+/// Turns "not found" into `None`.
+pub(crate) fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

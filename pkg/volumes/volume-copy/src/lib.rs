@@ -1,0 +1,30 @@
+//! The one pipeline for the data of local volumes: take a copy of one instant, store it in restic's format, and unpack it
+//! elsewhere. Backups, moves and standby copies all use it.
+//!
+//! Everything here blocks, and runs in a process of its own, the [`worker`]. It must not know the API server.
+//! Start reading at [`save`], then [`unpack`] and [`switch`].
+
+mod archive;
+mod backend;
+mod channel;
+mod directory;
+mod entry;
+mod error;
+pub mod freezer;
+mod manifest;
+mod meter;
+mod repository;
+mod save;
+mod staging;
+mod switch;
+#[cfg(test)]
+mod tests;
+mod unpack;
+mod walk;
+pub mod worker;
+
+pub use backend::RepositoryFiles;
+pub use directory::{DirectoryFiles, directory_request};
+pub use error::Error;
+pub use repository::{StoredCopy, VolumeRepository};
+pub use staging::remove_abandoned_stages;

@@ -1,0 +1,231 @@
+//! Makes a directory equal to a copy in a repository, and writes only what differs.
+//!
+//! No pod can reach the directory, so nothing changes it meanwhile. Its state lists the trees that it may consist of:
+//! one after a complete run, more after interrupted ones. A file or a chunk stays only if all of them agree about it.
+
+mod attributes;
+mod contents;
+
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsStr;
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use component_base::durable;
+use jiff::Timestamp;
+use rustic_core::repofile::{Node, NodeType, SnapshotFile, Tree};
+use rustic_core::{IndexedFullStatus, Repository, TreeId};
+use rustix::fs::{CWD, FileType, Mode};
+use serde::{Deserialize, Serialize};
+use volume_api::job::UnpackTask;
+use volume_api::location::VolumeLocation;
+
+use crate::directory::{lock_directory, remove_any};
+use crate::error::{AtPath as _, Error, Result, unless_missing};
+use crate::meter::Meter;
+use crate::repository::{TOP, VolumeRepository};
+use crate::walk::SourceTree;
+
+/// After more interruptions, all files are written again.
+const TREES_MAX: usize = 8;
+/// The kernel's limit for a path allows no more.
+const DEPTH_MAX: usize = 2048;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct UnpackedState {
+    /// The roots of the snapshots. `None` stands for unknown contents.
+    trees: Vec<Option<TreeId>>,
+    /// The instant that the directory shows, if it is whole.
+    pub complete: Option<Timestamp>,
+}
+
+impl UnpackedState {
+    fn path(location: &VolumeLocation) -> PathBuf {
+        location.copies().join("copy.json")
+    }
+
+    pub fn read(location: &VolumeLocation) -> Self {
+        let saved = fs::read(Self::path(location)).ok().filter(|_| location.unpacked().is_dir());
+        saved.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(Self { trees: vec![None], complete: None })
+    }
+
+    fn write(&self, location: &VolumeLocation) -> Result<()> {
+        let path = Self::path(location);
+        let json = serde_json::to_vec(self).at("write", &path)?;
+        durable::write_private(&path, &json).map_err(|error| error.cause).at("write", &path)
+    }
+}
+
+pub(crate) fn unpack(task: &UnpackTask, repository: &VolumeRepository, meter: &Meter) -> Result<()> {
+    let location = &task.location;
+    let lock = lock_directory(&location.copies()).at("create", &location.copies())?;
+    let snapshot = repository.snapshot(task.time)?;
+    let indexed = repository.indexed()?;
+    let top_of = |root: TreeId| indexed.node_from_path(root, Path::new(TOP));
+    let top = repository.checked(top_of(snapshot.tree))?;
+    let mut state = UnpackedState::read(location);
+    // A tree that was pruned is unknown too.
+    let earlier: Option<Vec<Node>> = state.trees.iter().map(|root| top_of((*root)?).ok()).collect();
+    let earlier = earlier.filter(|all| all.len() < TREES_MAX).unwrap_or_default();
+    if earlier.is_empty() {
+        state.trees = vec![None];
+    }
+    if !state.trees.contains(&Some(snapshot.tree)) {
+        state.trees.push(Some(snapshot.tree));
+    }
+    UnpackedState { complete: None, ..state }.write(location)?;
+    meter.begin("unpacking", snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed));
+    let mut unpacker =
+        Unpacker { repository, indexed: &indexed, meter, verifies: task.verifies, links: HashMap::new(), changes: 0 };
+    unpacker.entry(&location.unpacked(), &top, &earlier.iter().collect::<Vec<_>>(), 0)?;
+    rustix::fs::syncfs(&lock).at("sync", &location.unpacked())?;
+    if task.verifies {
+        compare_totals(location, &snapshot)?;
+    }
+    UnpackedState { trees: vec![Some(snapshot.tree)], complete: Some(task.time) }.write(location)
+}
+
+/// Counts the result with the code that lists a volume.
+fn compare_totals(location: &VolumeLocation, snapshot: &SnapshotFile) -> Result<()> {
+    let mut found = (0, 0);
+    SourceTree::open(&location.unpacked(), Path::new("."))?.walk(&mut |visit| {
+        found.0 += u64::from(visit.stamp.kind() != FileType::Directory);
+        found.1 += if visit.stamp.is_file() { visit.stamp.size } else { 0 };
+        Ok(())
+    })?;
+    let saved = snapshot.summary.as_ref().map(|summary| (summary.total_files_processed, summary.total_bytes_processed));
+    if saved != Some(found) {
+        return Err(Error::Damaged(format!(
+            "{} files with {} bytes were unpacked, which is not all",
+            found.0, found.1
+        )));
+    }
+    Ok(())
+}
+
+struct Unpacker<'a> {
+    repository: &'a VolumeRepository,
+    indexed: &'a Repository<IndexedFullStatus>,
+    meter: &'a Meter,
+    verifies: bool,
+    /// The first path of each file with several hard links, by its original device and inode.
+    links: HashMap<(u64, u64), PathBuf>,
+    /// The number of entries that were written or removed so far.
+    changes: u64,
+}
+
+/// Whether `found` has the type of `node`.
+fn is_same_type(found: &Metadata, node: &Node) -> bool {
+    FileType::from_raw_mode(found.mode()) == file_type(node)
+}
+
+fn file_type(node: &Node) -> FileType {
+    match node.node_type {
+        NodeType::File => FileType::RegularFile,
+        NodeType::Dir => FileType::Directory,
+        NodeType::Symlink { .. } => FileType::Symlink,
+        NodeType::Dev { .. } => FileType::BlockDevice,
+        NodeType::Chardev { .. } => FileType::CharacterDevice,
+        NodeType::Fifo => FileType::Fifo,
+        NodeType::Socket => FileType::Socket,
+    }
+}
+
+impl Unpacker<'_> {
+    /// `earlier` has this entry from each tree that the directory may consist of, or nothing if one lacks it.
+    fn entry(&mut self, path: &Path, node: &Node, earlier: &[&Node], depth: usize) -> Result<()> {
+        let found = unless_missing(path.symlink_metadata()).at("read", path)?;
+        let found = found.filter(|found| is_same_type(found, node));
+        let is_known = found.is_some() && earlier.iter().all(|old| old.node_type == node.node_type);
+        let earlier = if is_known { earlier } else { &[] };
+        let changes = self.changes;
+        match &node.node_type {
+            NodeType::Dir => self.directory(path, node, earlier, found.is_some(), depth)?,
+            NodeType::File => {
+                if let Some(first) = self.first_link(path, node) {
+                    return self.link(&first, path, node, found);
+                }
+                self.file(path, node, earlier, found)?;
+            }
+            _ if !earlier.is_empty() => {}
+            NodeType::Symlink { .. } => {
+                self.replace(path, || std::os::unix::fs::symlink(node.node_type.to_link(), path))?
+            }
+            NodeType::Dev { device } | NodeType::Chardev { device } => self.special(path, node, *device)?,
+            NodeType::Fifo | NodeType::Socket => self.special(path, node, 0)?,
+        }
+        if self.changes != changes || earlier.is_empty() || earlier.iter().any(|old| old.meta != node.meta) {
+            attributes::apply(path, node).at("set the attributes of", path)?;
+        }
+        Ok(())
+    }
+
+    fn replace<T>(&mut self, path: &Path, create: impl FnOnce() -> std::io::Result<T>) -> Result<T> {
+        self.changes += 1;
+        remove_any(path).and_then(|()| create()).at("write", path)
+    }
+
+    fn special(&mut self, path: &Path, node: &Node, device: u64) -> Result<()> {
+        self.replace(path, || Ok(rustix::fs::mknodat(CWD, path, file_type(node), Mode::empty(), device)?))
+    }
+
+    /// The path under which this file is unpacked already.
+    fn first_link(&mut self, path: &Path, node: &Node) -> Option<PathBuf> {
+        if node.meta.links < 2 {
+            return None;
+        }
+        let first = self.links.entry((node.meta.device_id, node.meta.inode)).or_insert_with(|| path.to_owned());
+        (first != path).then(|| first.clone())
+    }
+
+    fn link(&mut self, first: &Path, path: &Path, node: &Node, found: Option<Metadata>) -> Result<()> {
+        self.meter.advance(node.meta.size);
+        let inode = first.symlink_metadata().at("read", first)?.ino();
+        if found.is_some_and(|found| found.ino() == inode) {
+            return Ok(());
+        }
+        self.replace(path, || fs::hard_link(first, path))
+    }
+
+    fn tree(&self, node: &Node) -> Result<Tree> {
+        let id = node.subtree.ok_or_else(|| Error::Damaged(format!("the directory {:?} has no tree", node.name)))?;
+        self.repository.checked(self.indexed.get_tree(&id))
+    }
+
+    fn directory(&mut self, path: &Path, node: &Node, earlier: &[&Node], exists: bool, depth: usize) -> Result<()> {
+        let tree = self.tree(node)?;
+        let names: Vec<_> = tree.nodes.iter().map(Node::name).collect();
+        // The repository comes from another machine, and must not lead out of the directory.
+        let is_plain = |name: &OsStr| Path::new(name).file_name() == Some(name);
+        if depth > DEPTH_MAX || !names.iter().all(|name| is_plain(name)) || !names.is_sorted_by(|a, b| a < b) {
+            return Err(Error::Damaged(format!("the directory {path:?} has invalid names")));
+        }
+        if exists {
+            self.remove_others(path, &names.iter().map(|name| &**name).collect())?;
+        } else {
+            self.replace(path, || fs::create_dir(path))?;
+        }
+        let others = earlier.iter().filter(|old| old.subtree != node.subtree).map(|old| self.tree(old));
+        let others = others.collect::<Result<Vec<Tree>>>()?;
+        let is_among_earlier = others.len() < earlier.len();
+        for (child, name) in tree.nodes.iter().zip(&names) {
+            let find = |other: &'_ Tree| other.nodes.binary_search_by(|old| old.name().cmp(name)).ok();
+            let before: Option<Vec<&Node>> = others.iter().map(|other| Some(&other.nodes[find(other)?])).collect();
+            let before = before.map(|all| all.into_iter().chain(is_among_earlier.then_some(child)).collect::<Vec<_>>());
+            self.entry(&path.join(name), child, &before.unwrap_or_default(), depth + 1)?;
+        }
+        Ok(())
+    }
+
+    fn remove_others(&mut self, directory: &Path, wanted: &HashSet<&OsStr>) -> Result<()> {
+        for entry in fs::read_dir(directory).at("read", directory)? {
+            let entry = entry.at("read", directory)?;
+            if !wanted.contains(&*entry.file_name()) {
+                self.replace(&entry.path(), || Ok(()))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! `coracle volume-worker`: does one job for the kubelet that started it, and ends. Its standard input is their socket.
+
+use std::io;
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit};
+use volume_api::files::FileError;
+use volume_api::job::{CopyLimits, JobOutcome, KubeletCall, SavePurpose, ServedRepository, Task, UnpackTask};
+use volume_api::keys::Password;
+use volume_api::location::VolumeLocation;
+use volume_api::wire::JobMessage;
+
+use crate::backend::RepositoryFiles;
+use crate::channel::KubeletChannel;
+use crate::directory::DirectoryFiles;
+use crate::error::{Error, Result};
+use crate::meter::Meter;
+use crate::repository::VolumeRepository;
+use crate::save::{self, JobContext};
+use crate::{freezer, staging, switch, unpack};
+
+/// The name of the command.
+pub const COMMAND: &str = "volume-worker";
+/// The first failed report ends the worker of a kubelet that has died.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// Directories nest up to 2,048 levels.
+const STACK_BYTES: usize = 32 << 20;
+
+pub fn main() -> io::Result<()> {
+    let channel = Arc::new(KubeletChannel::new(io::stdin().as_fd().try_clone_to_owned()?.into()));
+    let JobMessage::Start(job) = channel.receive()? else { return Err(io::Error::other("expected a job")) };
+    let meter = Meter::new(job.limits.bytes_per_second);
+    std::thread::spawn({
+        let channel = channel.clone();
+        let meter = meter.clone();
+        move || report(&channel, &meter)
+    });
+    restrict(job.limits)?;
+    let working = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
+        let outcome = match &job.task {
+            task if !task.locations().into_iter().all(VolumeLocation::is_valid) => {
+                Err(Error::InvalidJob("a path is not the directory of a volume"))
+            }
+            Task::Serve(repositories) => serve(repositories, &channel),
+            task => {
+                let kubelet = |call| channel.call(call);
+                run(task, JobContext { files: channel.clone(), kubelet: &kubelet, meter, hot_for: save::HOT_FOR })
+            }
+        };
+        channel.send(JobMessage::Done(outcome.map_err(|error| error.to_string())))
+    })?;
+    working.join().unwrap_or_else(|_| freezer::thaw_and_exit(101))
+}
+
+fn report(channel: &KubeletChannel, meter: &Meter) {
+    loop {
+        std::thread::sleep(REPORT_INTERVAL);
+        if channel.send(JobMessage::Progress(meter.progress())).is_err() {
+            freezer::thaw_and_exit(1);
+        }
+    }
+}
+
+/// Lets Coracle and the pods go first, also when memory runs out.
+fn restrict(limits: CopyLimits) -> io::Result<()> {
+    rustix::thread::set_name(c"coracle-volumes")?;
+    rustix::process::setpriority_process(None, save::NICE)?;
+    std::fs::write("/proc/self/oom_score_adj", "1000")?;
+    // It has the data of users, and a password.
+    rustix::process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;
+    if let Some(bytes) = limits.memory {
+        rustix::process::setrlimit(Resource::Data, Rlimit { current: Some(bytes), maximum: Some(bytes) })?;
+    }
+    Ok(())
+}
+
+pub(crate) fn run(task: &Task, mut context: JobContext<'_>) -> Result<JobOutcome> {
+    staging::remove_abandoned_stages(task);
+    let found = match task {
+        Task::Save(task) => {
+            if matches!(task.purpose, SavePurpose::Move { set_aside: Some(_) }) {
+                context.meter = context.meter.unlimited();
+            }
+            return save::save(task, &context);
+        }
+        Task::Serve(_) => return Err(Error::InvalidJob("it has no connection to serve")),
+        Task::Unpack(task) => unpack(task, &context).map(|()| true),
+        Task::Inspect(location) => switch::has_data(location),
+        Task::SetAside { location, id, claim } => {
+            let directory = switch::set_aside(location, id)?;
+            let found = directory.is_some();
+            context.meter.begin("waiting for the pods to end", 0);
+            (context.kubelet)(KubeletCall::WaitUntilUnused { claim: claim.clone(), directory }).map(|_| found)
+        }
+        Task::PutBack { location, id } => switch::put_back(location, id).map(|()| true),
+        Task::Activate { location, id, time } => switch::activate(location, id, *time),
+        Task::RemoveCopies(location) => switch::remove_copies(location).map(|()| true),
+        Task::RemoveSetAside { location, id } => switch::remove_set_aside(location, id).map(|()| true),
+    };
+    Ok(JobOutcome { found: found?, ..JobOutcome::default() })
+}
+
+/// The repositories of volumes on this node.
+fn own_files<'a>(locations: impl IntoIterator<Item = &'a VolumeLocation>) -> Arc<DirectoryFiles> {
+    Arc::new(DirectoryFiles(locations.into_iter().map(|it| (it.volume.clone(), it.repository())).collect()))
+}
+
+fn open_own(location: &VolumeLocation) -> Result<Option<VolumeRepository>> {
+    VolumeRepository::open(own_files([location]), &location.volume, &Password::of_nodes())
+}
+
+fn unpack(task: &UnpackTask, context: &JobContext<'_>) -> Result<()> {
+    let repository = match &task.backup {
+        Some((name, password)) => VolumeRepository::open(context.files.clone(), name, password)?,
+        None => open_own(&task.location)?,
+    };
+    let meter = if task.is_urgent { context.meter.unlimited() } else { context.meter.clone() };
+    unpack::unpack(task, &repository.ok_or(Error::NoCopy(task.time))?, &meter)
+}
+
+fn serve(repositories: &[ServedRepository], channel: &KubeletChannel) -> Result<JobOutcome> {
+    for ServedRepository { location, keep } in repositories {
+        let Some(keep) = keep else { continue };
+        if let Some(repository) = open_own(location)? {
+            repository.keep_only(keep)?;
+        }
+    }
+    let files = own_files(repositories.iter().map(|served| &served.location));
+    while let Ok(JobMessage::File(request)) = channel.receive() {
+        let sent = channel.send(JobMessage::FileReply(files.request(request)));
+        sent.map_err(|error| FileError::Failed(error.to_string()))?;
+    }
+    Ok(JobOutcome::default())
+}

@@ -1,0 +1,243 @@
+//! Follows the manual's page about volumes: a backup into a bucket, three kinds of restore, and a move. restic judges the
+//! repository.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+use rustix::fs::XattrFlags;
+
+use super::ledger::Ledger;
+use super::{LIMIT, WRITER, claims, directory, last_number, refused, row, text, time, until_event};
+use crate::host::{binary, shell, work_dir};
+use crate::hosts::manual::{HOME, Manual, VOLUMES};
+use crate::hosts::scenarios::{explained, wait_nodes};
+use crate::hosts::together::{start, step};
+use crate::hosts::{GATEWAY, Host, s3};
+use crate::kubectl::eventually;
+
+const ODD_FILES: &str = "mkdir empty; head -c 1500000 /dev/urandom >noise; ln noise link; ln -s /etc outside; \
+    echo a >\"$(printf 'a \\n\\377')\"; mkfifo pipe; chown -h 1234:5678 noise outside empty; chmod 4750 noise; chmod 3770 empty";
+/// Everything that a copy must keep, except holes and attributes.
+const LISTING: &str =
+    "find odd -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort; find odd -type f -exec sha256sum {} + | sort";
+
+struct Reader {
+    manual: Manual,
+    ledger: Ledger,
+    bucket: bucket::Server,
+    key: String,
+    /// Of the odd files.
+    listing: String,
+}
+
+pub fn restored() -> anyhow::Result<()> {
+    let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+    let hosts = vec![Host::start("server-1", 1)?, Host::start("agent-1", 11)?, Host::start("new-1", 2)?];
+    let (key, recipient) = s3::recovery_key("recovery.key")?;
+    let config = format!(
+        "{}{recipient}log-archive: true\nlog-archive-interval: 1s\nvolume-backups: true\n",
+        bucket.settings("one")
+    );
+    let mut reader = Reader { manual: Manual::read()?, ledger: Ledger::start()?, bucket, key, listing: String::new() };
+    explained(hosts, |hosts| {
+        for server in [&hosts[0], &hosts[2]] {
+            server.write("etc/config.yaml", &config)?;
+            server.stand_in("coracle", &format!("#!/bin/sh\nexec {} \"$@\"\n", binary().display()))?;
+            server.stand_in("systemctl", "#!/bin/sh\n")?;
+            server.run(&format!("install -D {} {HOME}/recovery.key", reader.key))?;
+        }
+        step("an application runs", || reader.install(&mut hosts[..2]))?;
+        step("a backup runs hooks, and restic reads it", || reader.back_up(hosts))?;
+        step("one claim returns", || reader.restore_claim(hosts))?;
+        step("a move loses no write", || reader.move_away(hosts))?;
+        step("a namespace returns", || reader.restore_namespace(hosts))?;
+        step("the drill finds damage", || reader.drill(&hosts[0]))?;
+        step("all machines are lost", || reader.restore_cluster(hosts))?;
+        reader.manual.finish(|page| page == VOLUMES)
+    })
+}
+
+fn in_directory(directory: &Path, script: &str) -> anyhow::Result<String> {
+    let output = Command::new("sh").args(["-ec", script]).current_dir(directory).output()?;
+    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+impl Reader {
+    fn follow(&self, host: &Host, heading: &str, number: usize, words: &[(&str, &str)]) -> anyhow::Result<String> {
+        self.manual.follow(host, (VOLUMES, heading, number), words)
+    }
+
+    fn install(&mut self, hosts: &mut [Host]) -> anyhow::Result<()> {
+        start(hosts, 1, "")?;
+        let k = hosts[0].kubectl()?;
+        k.run("cordon server-1")?;
+        k.apply(&(WRITER.replace("LEDGER", &self.ledger.address) + &claims(&["data", "log"], "local-path")))?;
+        self.ledger.until_alive()?;
+        k.run("uncordon server-1")?;
+        let data = directory(hosts, "data")?;
+        fs::create_dir(data.join("odd"))?;
+        in_directory(&data.join("odd"), ODD_FILES)?;
+        File::create(data.join("odd/sparse"))?.write_all_at(b"end", 8 << 20)?;
+        rustix::fs::setxattr(data.join("odd/noise"), "user.note", b"kept", XattrFlags::empty())?;
+        self.listing = in_directory(&data, LISTING)?;
+        Ok(())
+    }
+
+    fn check_files(&self, directory: &Path, has_holes: bool) -> anyhow::Result<()> {
+        let listing = in_directory(directory, LISTING)?;
+        ensure!(listing == self.listing, "{listing}instead of\n{}", self.listing);
+        let mut note = [0; 4];
+        rustix::fs::getxattr(directory.join("odd/link"), "user.note", &mut note)?;
+        ensure!(&note == b"kept", "the attribute has changed");
+        ensure!(!has_holes || directory.join("odd/sparse").metadata()?.blocks() * 512 < 1 << 20, "the hole is filled");
+        Ok(())
+    }
+
+    fn back_up(&self, hosts: &[Host]) -> anyhow::Result<()> {
+        let server = &hosts[0];
+        let k = server.kubectl()?;
+        let hook = |phase: &str, command: &str| {
+            k.run(&format!("-n shop annotate --overwrite pod db-0 '{phase}.hook.backup.velero.io/command={command}'"))
+        };
+        hook("post", r#"["touch", "/data/after"]"#)?;
+        hook("pre", "false")?;
+        eventually(LIMIT, || refused(server, "volume backup -n shop data", &["hook", "exited with 1"]))?;
+        refused(server, "status", &["claim shop/data: its backup fails"])?;
+        let data = directory(hosts, "data")?;
+        fs::remove_file(data.join("after")).context("the second hook has not run after the failure")?;
+        hook("pre", r#"["sh", "-c", "rm -f /data/after; touch /data/before"]"#)?;
+        eventually(LIMIT, || self.follow(server, "Back up", 0, &[]))?;
+        server.coracle("status")?;
+        k.run("-n shop wait --for=condition=BackedUp pvc/data pvc/log")?;
+        let [data_copy, log_copy] = [self.with_restic(server, "data")?, self.with_restic(server, "log")?];
+        self.check_files(&data_copy, shell("restic restore --help")?.contains("--sparse"))?;
+        ensure!(
+            data_copy.join("before").exists() && !data_copy.join("after").exists(),
+            "the hooks ran at the wrong time"
+        );
+        ensure!(data.join("after").exists(), "the second hook has not run");
+        let [first, second] = [last_number(&data_copy)?, last_number(&log_copy)?];
+        ensure!(
+            first == second || first == second + 1,
+            "the claims show {first} and {second}, which is no one instant"
+        );
+        ensure!(first >= self.ledger.before(time(&row(server, "data")?["backup"]["time"])?), "a write is missing");
+        Ok(())
+    }
+
+    /// Restores the newest backup with only the bucket, the recovery key, age and restic.
+    fn with_restic(&self, server: &Host, claim: &str) -> anyhow::Result<std::path::PathBuf> {
+        let volume = text(&row(server, claim)?["volume"]).to_owned();
+        let place = work_dir().join(format!("restic-{claim}"));
+        for (key, object) in &self.bucket.state().objects {
+            let Some(name) = key.strip_prefix(&format!("one/volumes/shop_{claim}_{volume}/")) else { continue };
+            fs::create_dir_all(place.join(name).parent().context("no parent")?)?;
+            fs::write(place.join(name), &object.bytes)?;
+        }
+        let password = shell(&format!("age --decrypt --identity {} {}/password.age", self.key, place.display()))?;
+        ensure!(
+            server.coracle(&format!("volume password {volume}"))? == password,
+            "the command prints another password"
+        );
+        let restic = format!("env RESTIC_PASSWORD={password} restic --no-cache --repo={}", place.display());
+        shell(&format!("{restic} check --read-data"))?;
+        let sparse = if shell("restic restore --help")?.contains("--sparse") { " --sparse" } else { "" };
+        shell(&format!("{restic} restore latest --target={}-restored{sparse}", place.display()))?;
+        Ok(work_dir().join(format!("restic-{claim}-restored/volume")))
+    }
+
+    fn restore_claim(&self, hosts: &[Host]) -> anyhow::Result<()> {
+        let server = &hosts[0];
+        refused(server, "volume restore -n shop data", &["has data", "--replace"])?;
+        self.ledger.check_nothing_lost()?;
+        self.follow(server, "Restore a claim", 0, &[])?;
+        self.check_files(&directory(hosts, "data-old")?, true)?;
+        server.kubectl()?.run("-n shop delete pvc data-old").map(drop)
+    }
+
+    fn move_away(&self, hosts: &[Host]) -> anyhow::Result<()> {
+        let server = &hosts[0];
+        let k = server.kubectl()?;
+        let warning = k.command("delete node agent-1 --dry-run=server").output()?.stderr;
+        ensure!(String::from_utf8_lossy(&warning).contains("shop/log"), "the deletion names no volume");
+        self.follow(server, "Move a volume", 0, &[("NODE", "server-1")])?;
+        self.ledger.until_alive()?;
+        self.ledger.check_nothing_lost()?;
+        ensure!(row(server, "log")?["node"] == "server-1", "the other claim of the pod has stayed");
+        self.check_files(&directory(hosts, "data")?, true)?;
+        self.check_files(&hosts[1].path(text(&row(server, "data")?["oldDirectories"][0]["path"])), true)?;
+        ensure!(until_event(&k, "VolumeOverRequest")?.contains("uses 2Mi, more than the 1Mi"), "another size");
+        let used = r#"kubelet_volume_stats_inodes_used{namespace="shop",persistentvolumeclaim="log"} 1"#;
+        k.until(LIMIT, "get --raw /api/v1/nodes/server-1/proxy/metrics", |all| all.lines().any(|line| line == used))?;
+        fs::write(directory(hosts, "data")?.join("mistake"), "")?;
+        let said = self.follow(server, "Restore a claim", 1, &[])?;
+        self.ledger.until_alive()?;
+        ensure!(!directory(hosts, "data")?.join("mistake").exists(), "the data was not replaced");
+        let aside = said.split(' ').find(|word| {
+            word.contains("/_set-aside/") && word.contains(text(&row(server, "data").unwrap_or_default()["volume"]))
+        });
+        ensure!(server.path(aside.context(said.clone())?).join("mistake").exists(), "the replaced data is gone");
+        Ok(())
+    }
+
+    fn restore_namespace(&self, hosts: &[Host]) -> anyhow::Result<()> {
+        let server = &hosts[0];
+        let said = server.coracle("snapshot save")?;
+        let snapshot = said.split(' ').next().unwrap_or_default();
+        let k = server.kubectl()?;
+        k.run("delete namespace shop")?;
+        k.until(LIMIT, "get pv -o name", |names| names.trim().is_empty())?;
+        self.follow(server, "Restore a namespace", 0, &[("SNAPSHOT", snapshot)])?;
+        k.apply(&claims(&["data"], "local-path").replace("storageClassName: local-path, ", ""))?;
+        self.ledger.until_alive()?;
+        self.check_files(&directory(hosts, "data")?, true)
+    }
+
+    fn drill(&self, server: &Host) -> anyhow::Result<()> {
+        server.coracle("volume backup -A")?;
+        server.coracle("snapshot save")?;
+        let drill = format!("snapshot drill --recovery-key={}", self.key);
+        let said = server.coracle(&drill)?;
+        ensure!(said.contains("The backup of shop/data") && said.contains("is whole"), "{said}");
+        let packs = format!("shop_data_{}/data/", text(&row(server, "data")?["volume"]));
+        let objects = self.bucket.state().objects.clone();
+        let (key, pack) = objects
+            .iter()
+            .filter(|(key, _)| key.contains(&packs))
+            .max_by_key(|(_, it)| it.bytes.len())
+            .context("no pack")?;
+        let mut damaged = pack.bytes.to_vec();
+        damaged[pack.bytes.len() / 2] ^= 1;
+        self.bucket.state().objects.insert(key.clone(), bucket::Object::new(damaged));
+        refused(server, &drill, &["cannot be restored: shop/data"])?;
+        self.bucket.state().objects.insert(key.clone(), pack.clone());
+        Ok(())
+    }
+
+    fn restore_cluster(&self, hosts: &mut [Host]) -> anyhow::Result<()> {
+        let backed_up = self.ledger.before(time(&row(&hosts[0], "data")?["backup"]["time"])?);
+        // The recovery key must do, also if the last snapshot is older than the cluster's key.
+        hosts[0].kubectl()?.run("-n kube-system delete secret coracle-volume-key")?;
+        hosts[0].coracle("snapshot save")?;
+        let (old, new) = hosts.split_at_mut(2);
+        old.iter_mut().try_for_each(Host::switch_off)?;
+        self.follow(&new[0], "Restore the cluster", 0, &[])?;
+        new[0].launch("server")?;
+        let k = new[0].kubectl()?;
+        k.until(LIMIT, "get node new-1 -o name", |name| !name.is_empty())?;
+        self.follow(&new[0], "Restore the cluster", 1, &[("OLD-NODES", "server-1 agent-1")])?;
+        wait_nodes(&k, new, 1)?;
+        self.ledger.until_alive()?;
+        let data = directory(new, "data")?;
+        self.check_files(&data, true)?;
+        let numbers = fs::read_to_string(data.join("numbers"))?;
+        ensure!(numbers.lines().zip(1..).all(|(line, number)| line == number.to_string()), "the numbers have a gap");
+        ensure!(last_number(&data)? > backed_up, "writes from before the backup are missing");
+        ensure!(new[0].coracle("volume restore -A")?.contains("has data"), "a second run does not keep the data");
+        new[0].coracle("volume backup -A").map(drop)
+    }
+}

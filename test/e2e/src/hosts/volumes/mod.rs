@@ -1,0 +1,113 @@
+//! The data of local volumes: backups, moves and standby copies.
+
+pub mod backups;
+pub mod databases;
+pub mod kills;
+mod ledger;
+pub mod standby;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use k8s_openapi::jiff::Timestamp;
+use serde_json::Value;
+
+use super::Host;
+use crate::kubectl::Kubectl;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const STORAGE: &str = "/var/lib/coracle/storage";
+/// Its pod appends numbers to a file in each of two claims, and then acknowledges them to a [`ledger::Ledger`].
+const WRITER: &str = "
+apiVersion: v1
+kind: Namespace
+metadata: {name: shop}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db, namespace: shop}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      volumes:
+      - {name: data, persistentVolumeClaim: {claimName: data}}
+      - {name: log, persistentVolumeClaim: {claimName: log}}
+      containers:
+      - name: main
+        image: coracle.invalid/busybox:test
+        command:
+        - sh
+        - -c
+        - |
+          i=$(tail -n 1 /data/numbers)
+          while usleep 30000; do
+            i=$((i + 1)); echo $i >>/data/numbers; echo $i >>/log/numbers; echo $i
+            [ ! -e /data/hot ] || echo $i 1<>/data/hot
+          done | nc LEDGER
+        volumeMounts: [{name: data, mountPath: /data}, {name: log, mountPath: /log}]
+";
+
+fn claims(names: &[&str], class: &str) -> String {
+    let claim = |name: &&str| {
+        format!(
+            "---\napiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: {name}, namespace: shop}}\n\
+             spec: {{accessModes: [ReadWriteOnce], storageClassName: {class}, resources: {{requests: {{storage: 1Mi}}}}}}\n"
+        )
+    };
+    names.iter().map(claim).collect()
+}
+
+/// A class with standby copies and further parameters.
+fn standby_class(more: &str) -> String {
+    format!(
+        "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {{name: often}}\n\
+         provisioner: rancher.io/local-path\nvolumeBindingMode: WaitForFirstConsumer\nparameters: {{standbyInterval: 10s{more}}}\n"
+    )
+}
+
+/// The row of a claim of the namespace `shop` in `coracle volume ls`.
+fn row(server: &Host, claim: &str) -> anyhow::Result<Value> {
+    let rows: Vec<Value> = serde_json::from_str(&server.coracle("volume ls -n shop -o json")?)?;
+    rows.into_iter().find(|row| row["claim"] == claim).with_context(|| format!("no volume has the claim {claim}"))
+}
+
+/// The command must fail, and name these parts. It prints a line for each volume before its error.
+fn refused(server: &Host, line: &str, parts: &[&str]) -> anyhow::Result<()> {
+    let output = server.command(&server.program).args(line.split(' ')).output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    let is_refused = output.status.code() == Some(1) && parts.iter().all(|part| said.contains(part));
+    ensure!(is_refused, "{line} ended with {}, and should have said {parts:?}: {said}", output.status);
+    Ok(())
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn time(value: &Value) -> anyhow::Result<Timestamp> {
+    text(value).parse().with_context(|| format!("{value} is no time"))
+}
+
+/// The directory of a claim's volume, as the test sees it. The first host is a server.
+fn directory(hosts: &[Host], claim: &str) -> anyhow::Result<PathBuf> {
+    let row = row(&hosts[0], claim)?;
+    let host = hosts.iter().find(|host| row["node"] == host.name).with_context(|| format!("no host has {row}"))?;
+    Ok(host.path(text(&row["path"])))
+}
+
+/// The last number of the writer in a directory.
+fn last_number(directory: &std::path::Path) -> anyhow::Result<u64> {
+    let numbers =
+        std::fs::read_to_string(directory.join("numbers")).with_context(|| directory.display().to_string())?;
+    Ok(numbers.lines().last().context("no number")?.parse()?)
+}
+
+fn until_event(k: &Kubectl, reason: &str) -> anyhow::Result<String> {
+    k.until(LIMIT, &format!("get events -A --field-selector=reason={reason} -o jsonpath={{..message}}"), |it| {
+        !it.is_empty()
+    })
+}
