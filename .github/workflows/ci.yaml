@@ -1,4 +1,4 @@
-# The tests that every change must pass. They run real pods, so they need root.
+# The tests and checks that every change must pass. The tests run real pods, so they need root.
 name: ci
 
 on:
@@ -20,3 +20,13 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+
+  verify:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - run: hack/verify

@@ -21,16 +21,6 @@ jobs:
       - uses: ./.github/actions/tools
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" hack/test --long
 
-  verify:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/tools
-      - run: hack/verify
-
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
