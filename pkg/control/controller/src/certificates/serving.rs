@@ -18,7 +18,7 @@ use pki::{CsrSubject, Sans};
 use crate::skeleton::ControllerContext;
 
 const APPROVED: &str = "Auto approving kubelet serving certificate for the node's own name and addresses.";
-/// How long a Node may take to report its addresses. Older requests are left to a person.
+/// How long a Node may take to report its addresses, and another to give them up. Older requests are left to a person.
 const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -27,7 +27,7 @@ pub(super) enum ServingCsrVerdict {
     Approve(&'static str),
     /// Not ours to decide.
     Left,
-    /// The Node has not reported its addresses yet.
+    /// The Nodes may not have reported their new addresses yet.
     Later(Duration),
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn decide(
     taken.extend(server_addresses(&servers.store().get("default", "kubernetes")));
     match judge(name, &subject.sans, &nodes.store().list(), &taken) {
         AddressOwnership::Own => ServingCsrVerdict::Approve(APPROVED),
-        AddressOwnership::Unknown if is_young(request, context.now()) => ServingCsrVerdict::Later(LOOK_AGAIN),
+        _ if is_young(request, context.now()) => ServingCsrVerdict::Later(LOOK_AGAIN),
         AddressOwnership::Unknown | AddressOwnership::Foreign => ServingCsrVerdict::Left,
     }
 }
