@@ -9,8 +9,8 @@ use agent::permits;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::availability::{self, OutagePredicted};
 use cli::{
-    check_config, cluster, image, installed_programs, keys, loops, output, reset, settings, snapshot, status, store,
-    token, volume,
+    check_config, cluster, dev, image, installed_programs, keys, loops, output, reset, settings, snapshot, status,
+    store, token, volume,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
@@ -23,7 +23,11 @@ fn main() -> ExitCode {
     if cni::is_invoked() {
         return cni::main();
     }
-    match run().and_then(|()| output::check()) {
+    let outcome = match envtest::StandIn::invoked() {
+        Some(stand_in) => on_runtime("info", stand_in.run()),
+        None => run(),
+    };
+    match outcome.and_then(|()| output::check()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if error.is::<OutagePredicted>() => {
             output::to_stderr(format_args!("{error}\n"));
@@ -59,6 +63,12 @@ fn run() -> anyhow::Result<()> {
             log_notes();
             agent::run(options).await
         }),
+        Command::Dev(command) => on_runtime("warn", dev::run(command)),
+        Command::DevProcess(process) => on_runtime("warn", dev_cluster::run_process(process)),
+        Command::Envtest { directory } => {
+            output::to_stdout(format_args!("{}\n", envtest::link(&directory)?.display()));
+            Ok(())
+        }
         Command::Cluster(arguments) => on_runtime("error", cluster::run(arguments)),
         Command::CheckSettings { role, file } => cluster::check_settings(&role, &file),
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),

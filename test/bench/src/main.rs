@@ -12,6 +12,7 @@ mod build;
 mod churn;
 mod claims;
 mod definitions;
+mod dev;
 mod drive;
 mod group;
 mod growth;
@@ -64,6 +65,12 @@ enum Options {
     Images {
         /// File for the rows, as JSON
         #[arg(long, default_value = "build/bench-images.json")]
+        output: PathBuf,
+    },
+    /// Measure the start of development clusters, and a change of an image
+    Dev {
+        /// File for the rows, as JSON
+        #[arg(long, default_value = "build/bench-dev.json")]
         output: PathBuf,
     },
     /// Compare the rate of writes with and without the log archive
@@ -165,6 +172,7 @@ fn main() -> ExitCode {
         Options::Node { .. }
         | Options::Network { .. }
         | Options::Images { .. }
+        | Options::Dev { .. }
         | Options::Archive { .. }
         | Options::Volumes { .. }
         | Options::Churn(_)
@@ -177,6 +185,7 @@ fn main() -> ExitCode {
         }
         Options::Node { output } => run(node::all, &output),
         Options::Images { output } => run(images::all, &output),
+        Options::Dev { output } => run(dev::all, &output),
         Options::Archive { output } => run(archive::all, &output),
         Options::Volumes { quick, output } => run(|report| volumes::all(if quick { 10 } else { 1 }, report), &output),
         Options::Network { output } => run(network::all, &output),

@@ -51,9 +51,9 @@ const LAYERS: &[(u8, &[&str])] = &[
     (5, &["apiserver", "volume-relay"]),
     (6, &["availability", "host"]),
     (7, &["config"]),
-    (8, &["agent"]),
+    (8, &["agent", "dev-cluster"]),
     (9, &["server"]),
-    (10, &["cli"]),
+    (10, &["cli", "envtest"]),
     (11, &["coracle"]),
 ];
 
@@ -74,7 +74,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("age", &["offsite"]),
     ("rustic_core", &["volume-copy"]),
     ("redb", &["raft", "mvcc", "storage"]),
-    ("axum", &["apiserver", "kubelet", "proxy"]),
+    ("axum", &["apiserver", "kubelet", "proxy", "dev-cluster", "envtest"]),
     ("rtnetlink", &["netlink"]),
     ("rcgen", &[]),
     ("openssl", &[]),

@@ -4,6 +4,7 @@
 
 mod backups;
 mod encryption;
+mod envtest;
 mod issuers;
 mod output;
 mod programs;

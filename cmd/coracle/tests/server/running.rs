@@ -34,7 +34,7 @@ impl Drop for Server {
 }
 
 /// The server can listen on this socket's port, but the kernel does not offer the port to other tests.
-fn reserve_port() -> TcpSocket {
+pub fn reserve_port() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();

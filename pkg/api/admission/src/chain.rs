@@ -61,7 +61,8 @@ impl Chain {
         ];
         all.extend(settings.event_limits.clone().map(|limits| Box::new(plugins::EventRateLimit::new(limits)) as _));
         let enabled = |name: &str| settings.runs(name);
-        let quota = enabled(ResourceQuota::NAME).then(|| ResourceQuota::new(r()));
+        let quota =
+            enabled(ResourceQuota::NAME).then(|| ResourceQuota::new(r()).trusting_status(settings.trusts_quota_status));
         let plugins = all.into_iter().filter(|p| enabled(p.name())).collect();
         Self { reader, plugins, extensions: Vec::new(), quota }
     }

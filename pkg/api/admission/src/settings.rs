@@ -25,6 +25,8 @@ pub struct AdmissionSettings {
     pub tolerations: DefaultTolerationSeconds,
     pub pod_security: PodSecuritySettings,
     pub event_limits: Option<EventLimits>,
+    /// For a server without controllers, whose clients write the status of quotas: only that status counts.
+    pub trusts_quota_status: bool,
 }
 
 /// Why the settings cannot be applied. A server does not start with them: each one may be a protection.

@@ -91,7 +91,7 @@ fn config(pki: &Pki, storage: storage::Storage, secure_port: u16) -> Outcome<Con
         client_authorities: apiserver::ClientAuthorities::of(pki),
         auditor: None,
         jwks_uri: None,
-        advertise_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+        advertise_address: tokio::sync::watch::channel(Ipv4Addr::LOCALHOST.into()).1,
         secure_port,
         service_address,
         name: "server".to_owned(),

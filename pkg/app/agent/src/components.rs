@@ -1,7 +1,11 @@
 //! The node's components: pod network, kubelet, service proxy and DNS.
 
+use std::net::IpAddr;
+
 use client::{Client, Informers};
 use component_base::Shutdown;
+use families::PerFamily;
+use tokio::sync::watch;
 
 use crate::checked_node::CheckedNode;
 use crate::conditions::NodeConditionWriter;
@@ -16,24 +20,69 @@ pub struct NodeClients {
     pub policies: Client,
 }
 
-/// Starts all components. Each waits by itself for what it needs.
+/// Starts all components. Each waits by itself for what it needs. `addresses` begins with those of `node`.
 pub fn start(
     checked: CheckedNode,
     node: &LocalNode,
+    addresses: watch::Receiver<PerFamily<IpAddr>>,
     clients: NodeClients,
-    tls: &KubeletTls,
+    tls: KubeletTls,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     prepare_host::prepare(node);
     let own_node = Informers::new(clients.kubelet.clone(), shutdown.clone());
-    network::start_pods(node, &checked.cni, own_node.clone(), shutdown)?;
     let policies = services::start_policies(node, clients.policies, shutdown);
     let informers = node.saved_informers("proxy", clients.proxy, shutdown);
-    let connections = kubelet::KubeletConnections { client: clients.kubelet, policies, nodes: informers.clone(), tls };
-    kubelet::start(checked.kubelet, node, connections, shutdown)?;
+    let addressed = AddressedComponents {
+        checked,
+        node: node.clone(),
+        own_node: own_node.clone(),
+        nodes: informers.clone(),
+        policies,
+        tls,
+    };
+    let term = Shutdown::new();
+    addressed.start(&term)?;
+    shutdown.spawn(addressed.follow(addresses, term, shutdown.clone()));
     let conditions = NodeConditionWriter::new(own_node, &node.name, shutdown);
     services::start_peer_checks(node, informers.clone(), shutdown);
     services::start_proxy(node, informers.clone(), &conditions, shutdown);
     services::start_dns(node, clients.dns, informers, &conditions, shutdown);
     Ok(())
+}
+
+/// The components that know the node's addresses. They start again when those change; containers keep running.
+struct AddressedComponents {
+    checked: CheckedNode,
+    node: LocalNode,
+    own_node: Informers,
+    nodes: Informers,
+    policies: Option<network_policy::LocalPodAddresses>,
+    tls: KubeletTls,
+}
+
+impl AddressedComponents {
+    fn start(&self, term: &Shutdown) -> anyhow::Result<()> {
+        network::start_pods(&self.node, &self.checked.cni, self.own_node.clone(), term)?;
+        services::start_local_addresses(&self.node, self.nodes.clone(), term);
+        let connections = kubelet::KubeletConnections {
+            client: self.own_node.client().clone(),
+            policies: self.policies.clone(),
+            nodes: self.nodes.clone(),
+            tls: &self.tls,
+        };
+        kubelet::start(self.checked.kubelet.clone(), &self.node, connections, term)
+    }
+
+    async fn follow(mut self, mut addresses: watch::Receiver<PerFamily<IpAddr>>, mut term: Shutdown, end: Shutdown) {
+        while let Some(Ok(())) = end.race(addresses.changed()).await {
+            host::service::stop([std::mem::take(&mut term)]).await;
+            self.node.ips = *addresses.borrow_and_update();
+            if let Err(error) = self.start(&term) {
+                tracing::error!(error = format!("{error:#}"), "cannot start the node with its new address");
+            }
+        }
+        end.triggered().await;
+        host::service::stop([term]).await;
+    }
 }

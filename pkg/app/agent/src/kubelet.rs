@@ -53,6 +53,7 @@ pub fn configure(node: &LocalNode, runtime: RuntimeChoice) -> anyhow::Result<kub
     config.eviction = options.resources.eviction();
     config.containers = options.containers.rules();
     config.pod_pids_max = options.containers.pod_pids_max();
+    config.prefers_imported_images = options.images.prefer_imported_images;
     config.image_gc = options.images.collection();
     config.credential_providers = Arc::new(options.images.providers(&node.data_dir)?);
     config.docker_config_files = kubelet_images::images::docker_config_files(&config.root_dir);

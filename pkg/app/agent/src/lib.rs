@@ -21,6 +21,7 @@ use component_base::Shutdown;
 use config::{AgentOptions, NetworkOptions};
 use host::{identity, memory, requirements, service};
 use join::node::{AgentConfig, JoinedNode};
+use tokio::sync::watch;
 
 use crate::checked_node::CheckedNode;
 use crate::components::NodeClients;
@@ -34,6 +35,7 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
     ensure!(has_joined || token.is_some(), join::Error::TokenNeeded);
     // The flags and the machine are checked before anything is written.
     CheckedNode::check(&node).await?;
+    host::claim::claim_machine(&node.name, data_dir)?;
     if !has_joined {
         requirements::check_space_to_join(data_dir)?;
     }
@@ -72,7 +74,7 @@ pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
         policies: servers.client("network-policy"),
     };
     let machine_shutdown = checked.machine_shutdown();
-    components::start(checked, &node, clients, &tls, &shutdown)?;
+    components::start(checked, &node, watch::channel(node.ips).1, clients, tls, &shutdown)?;
     memory::purge_regularly(&shutdown);
     service::notify("READY=1");
     service::wait_for_signal().await?;

@@ -1,5 +1,6 @@
 //! The node's pod network.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -37,6 +38,9 @@ pub fn start_pods(
     let backend: overlay::Backend = options.flannel_backend().parse().map_err(anyhow::Error::msg)?;
     let uplink = match &node.options.flannel_iface {
         Some(name) => overlay::Uplink::Interface(name.clone()),
+        None if *node.ips.primary() == host::moves::OFFLINE => {
+            overlay::Uplink::Addresses(IpAddr::from(Ipv4Addr::LOCALHOST).into())
+        }
         None => overlay::Uplink::Addresses(node.ips),
     };
     let pod_network = PodNetwork {

@@ -10,6 +10,7 @@ use config::{NetworkOptions, NodeOptions};
 use families::PerFamily;
 
 /// What is known about the node before it starts.
+#[derive(Clone)]
 pub struct LocalNode {
     pub name: String,
     pub ips: PerFamily<IpAddr>,
@@ -28,6 +29,7 @@ pub struct LocalNode {
 }
 
 /// What the kubelet's own API presents, and the CA of its clients.
+#[derive(Clone)]
 pub struct KubeletTls {
     pub identity: pki::TlsIdentity,
     pub clients: pki::ClientVerifier,

@@ -40,13 +40,6 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
         shutdown.spawn(proxy::remove_rules(route_localnet));
         return;
     }
-    let local = virtual_ip::LocalConfig {
-        informers: informers.clone(),
-        node_name: node.name.clone(),
-        node_address: *node.ips.primary(),
-        peers: node.peers.clone(),
-    };
-    shutdown.spawn(virtual_ip::run_local(local, shutdown.clone()));
     let config = proxy::Config {
         route_localnet,
         informers,
@@ -58,6 +51,20 @@ pub fn start_proxy(node: &LocalNode, informers: Informers, conditions: &NodeCond
     };
     let stop = shutdown.clone();
     supervise_to_end("proxy", shutdown, move || proxy::run(config.clone(), stop.clone()));
+}
+
+/// Answers for the addresses of load balancers that follow their pods.
+pub fn start_local_addresses(node: &LocalNode, informers: Informers, shutdown: &Shutdown) {
+    if node.is_disabled("proxy") {
+        return;
+    }
+    let local = virtual_ip::LocalConfig {
+        informers,
+        node_name: node.name.clone(),
+        node_address: *node.ips.primary(),
+        peers: node.peers.clone(),
+    };
+    shutdown.spawn(virtual_ip::run_local(local, shutdown.clone()));
 }
 
 pub fn start_dns(

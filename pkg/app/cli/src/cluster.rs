@@ -1,7 +1,6 @@
 //! `coracle cluster`: the machines of a `cluster.yaml`.
 
 use std::ffi::OsString;
-use std::io::IsTerminal as _;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -14,7 +13,7 @@ use config::{Cli, Command, config_file, config_keys};
 use fleet::{BinaryInfo, ClusterFile, Fleet, StoreIds};
 use serde_json::json;
 
-use crate::settings;
+use crate::{ask, settings};
 
 static CLI: LazyLock<clap::Command> = LazyLock::new(Cli::command);
 
@@ -76,16 +75,6 @@ fn init(path: &Path) -> anyhow::Result<()> {
     crate::create_private(path, &text)?;
     println!("Wrote {}. Put in your machines, then run `coracle cluster plan`.", path.display());
     Ok(())
-}
-
-/// Without a terminal, the answer is no.
-fn ask(question: &str) -> bool {
-    if !std::io::stdin().is_terminal() {
-        return false;
-    }
-    eprint!("{question} [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }
 
 /// `coracle check-settings`: checks a configuration file on its machine, as a start would, and changes nothing.

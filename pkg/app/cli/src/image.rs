@@ -1,4 +1,4 @@
-//! `coracle image`: puts images into this node's containerd, and lists them.
+//! `coracle image`: puts images into this node's containerd, lists them and removes them.
 
 use std::io::IsTerminal as _;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use config::images::{ImageArguments, ImageCommand};
 use cri::{ImageService as _, RemoteRuntime, RuntimeService as _};
 use indicatif::{ProgressBar, ProgressStyle};
-use kubelet_images::import;
+use kubelet_images::import::command::NodeImageStore;
 
 pub async fn run(arguments: ImageArguments) -> anyhow::Result<()> {
     let private = || format!("unix://{}/containerd/containerd.sock", arguments.run_dir.display());
@@ -17,9 +17,21 @@ pub async fn run(arguments: ImageArguments) -> anyhow::Result<()> {
     let remote = RemoteRuntime::new(&endpoint)?;
     let no_answer = || format!("containerd does not answer at {endpoint}; does a node run here, and are you root?");
     remote.version().await.ok().with_context(no_answer)?;
+    let root_dir = arguments.data_dir.join("agent/kubelet");
+    let store = || {
+        ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
+        Ok(NodeImageStore { runtime: remote.clone(), root_dir: root_dir.clone(), adds_short_names: false })
+    };
     match &arguments.command {
-        ImageCommand::Import { file } => import(&remote, file, &arguments.data_dir.join("agent/kubelet")).await,
+        ImageCommand::Import { file } => import(&store()?, file).await,
         ImageCommand::Ls => list(&remote).await,
+        ImageCommand::Rm { images } => {
+            for image in images {
+                store()?.remove(image).await?;
+                println!("Removed {image}");
+            }
+            Ok(())
+        }
     }
 }
 
@@ -28,24 +40,22 @@ fn bar(template: &str) -> ProgressBar {
         .with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
-async fn import(remote: &RemoteRuntime, file: &Path, root_dir: &Path) -> anyhow::Result<()> {
-    ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
-    let copy = (file == Path::new("-")).then(|| copy_input(root_dir)).transpose()?;
+async fn import(store: &NodeImageStore, file: &Path) -> anyhow::Result<()> {
+    let copy = (file == Path::new("-")).then(|| copy_input(&store.root_dir)).transpose()?;
     let bar = bar("importing {bar:40} {bytes}/{total_bytes} {bytes_per_sec}");
     let shown = bar.clone();
     let progress = Arc::new(move |bytes, total| {
         shown.set_length(total);
         shown.inc(bytes);
     });
-    let names =
-        import::one(&remote.containerd(), remote, copy.as_ref().map_or(file, |copy| copy.path()), root_dir, progress)
-            .await;
+    let names = store.import(copy.as_ref().map_or(file, |copy| copy.path()), progress).await;
     bar.finish_and_clear();
     let names = names.with_context(|| file.display().to_string())?;
-    import::keep(root_dir, &names)?;
     names.iter().for_each(|name| println!("{name}"));
     if names.iter().any(|name| name.ends_with(":latest")) {
-        eprintln!("note: pods pull the tag latest from its registry unless they have imagePullPolicy: IfNotPresent");
+        eprintln!(
+            "note: pods pull the tag latest from its registry unless they have imagePullPolicy: IfNotPresent, or the node has --prefer-imported-images"
+        );
     }
     Ok(())
 }

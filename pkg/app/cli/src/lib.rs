@@ -7,6 +7,7 @@ mod admin;
 pub mod availability;
 pub mod check_config;
 pub mod cluster;
+pub mod dev;
 pub mod image;
 pub mod installed_programs;
 pub mod keys;
@@ -20,11 +21,21 @@ pub mod store;
 pub mod token;
 pub mod volume;
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+
+/// Without a terminal, the answer is no.
+fn ask(question: &str) -> bool {
+    if !std::io::stdin().is_terminal() {
+        return false;
+    }
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
+}
 
 /// Writes a new file that only its owner can read. Fails if the file exists.
 fn create_private(path: &Path, text: &str) -> anyhow::Result<()> {

@@ -44,3 +44,13 @@ pub fn to_stderr(text: fmt::Arguments<'_>) {
 pub fn check() -> anyhow::Result<()> {
     FIRST_ERROR.get().map_or(Ok(()), |error| anyhow::bail!("cannot write the output: {error}"))
 }
+
+/// Columns of equal width, the last one without padding.
+pub fn print_table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
+    for row in rows {
+        let line: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect();
+        println!("{}", line.trim_end());
+    }
+}

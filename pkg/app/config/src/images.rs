@@ -20,6 +20,9 @@ pub struct ImageOptions {
     /// Nodes fetch images from each other. Give it to all servers; agents follow them at their next start
     #[arg(long)]
     pub embedded_registry: bool,
+    /// Images from `coracle image import` also satisfy the pull policy Always, which is the default for the tag latest
+    #[arg(long)]
+    pub prefer_imported_images: bool,
     /// CredentialProviderConfig file with programs that provide logins for registries [default:
     /// credentialprovider/config.yaml in --data-dir if it exists]
     #[arg(long, value_name = "FILE")]
@@ -156,4 +159,11 @@ pub enum ImageCommand {
     /// List the images of this node
     #[command(visible_alias = "list")]
     Ls,
+    /// Remove tags from this node, and each image with its last tag
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Names with tags, or IDs
+        #[arg(required = true, value_name = "IMAGE")]
+        images: Vec<String>,
+    },
 }

@@ -18,6 +18,7 @@ mod config_flags;
 pub mod config_keys;
 mod config_sources;
 mod config_values;
+pub mod dev;
 pub mod effective;
 pub mod files;
 pub mod images;
@@ -51,7 +52,9 @@ use snapshots::{ResetOptions, SnapshotArguments, SnapshotOptions};
 
 #[derive(Debug, Parser)]
 #[command(name = "coracle", version, about = "Lightweight Kubernetes in one binary", max_term_width = 100)]
-#[command(after_help = "To start a cluster with one node, run `coracle server`, then `coracle kubectl get nodes`.")]
+#[command(
+    after_help = "To start a cluster with one node, run `coracle server`, then `coracle kubectl get nodes`. For a development cluster, run `coracle dev up`."
+)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -64,6 +67,14 @@ pub enum Command {
     Server(ServerOptions),
     /// Run a worker node that joins existing servers
     Agent(AgentOptions),
+    /// Create and use development clusters on this machine
+    #[command(subcommand)]
+    Dev(dev::DevCommand),
+    /// Stand in for etcd and kube-apiserver in the tests of operators: KUBEBUILDER_ASSETS=$(coracle envtest DIR) go test
+    Envtest {
+        /// The directory for the links with these names
+        directory: PathBuf,
+    },
     /// Install, change and upgrade all machines of a cluster from one file, over SSH
     Cluster(cluster::ClusterArguments),
     /// Show the cluster's servers and their health; fails unless all are ready
@@ -78,7 +89,7 @@ pub enum Command {
     Certificate(keys::CertificateArguments),
     /// Encrypt Secrets in the store, and replace their key
     SecretsEncrypt(keys::SecretsArguments),
-    /// Import and list the images of this node
+    /// Import, list and remove the images of this node
     Image(images::ImageArguments),
     /// Save, list, delete, restore, test and export snapshots of the cluster
     #[command(alias = "etcd-snapshot")]
@@ -119,6 +130,9 @@ pub enum Command {
         /// The guard's directory
         directory: PathBuf,
     },
+    /// Run a process of a development cluster; `coracle dev` starts it
+    #[command(hide = true, subcommand)]
+    DevProcess(dev::DevProcess),
     /// Do one job on local volumes; the node starts it
     #[command(hide = true)]
     VolumeWorker,
@@ -286,6 +300,9 @@ pub struct ApiOptions {
         default_value = "/etc/coracle/coracle.yaml"
     )]
     pub write_kubeconfig: PathBuf,
+    /// Name of the cluster, the user and the context in that kubeconfig [default: coracle, with the user coracle-admin]
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub write_kubeconfig_name: Option<String>,
     /// File mode of that kubeconfig, in octal
     #[arg(long, value_name = "MODE", default_value = "600", value_parser = parse_mode)]
     pub write_kubeconfig_mode: u32,

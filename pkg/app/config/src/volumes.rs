@@ -114,7 +114,7 @@ pub enum VolumeCommand {
         /// Name of the claim
         claim: String,
     },
-    /// Clear the condition WritesLost of a claim, and forget its directories that were set aside; deletes nothing
+    /// Clear the condition WritesLost of a claim, forget its directories that were set aside, and accept a new directory of a hostPath volume; deletes nothing
     Acknowledge {
         /// Name of the claim
         claim: String,

@@ -3,12 +3,14 @@
 //! It must not know flags. Start reading at [`identity`] and [`service`].
 
 pub mod cgroups;
+pub mod claim;
 pub mod data_plane;
 pub mod finding;
 pub mod host_names;
 pub mod identity;
 mod interfaces;
 pub mod memory;
+pub mod moves;
 pub mod network_trial;
 pub mod open_files;
 pub mod requirements;

@@ -9,9 +9,11 @@ use config::ServerOptions;
 use registry::{Registry, ServiceOptions};
 use storage::Storage;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::admit_servers::{JoinApi, KeysApi};
-use crate::context::ServerContext;
+use crate::authentication::AuthenticationSetup;
+use crate::context::{ServerContext, token_issuer};
 use crate::security::SecuritySetup;
 use crate::snapshots::SnapshotApi;
 
@@ -39,25 +41,58 @@ pub fn build(
     has_others: bool,
     shutdown: &Shutdown,
 ) -> anyhow::Result<apiserver::Server> {
-    let registry = build_registry(&context.options, storage.clone())?;
-    let joining = JoinApi::new(context, storage, registry.clone(), keys, accepts_servers);
+    let pki = &context.pki;
+    let kubelet_tls =
+        pki::tls::client_config(pki.roots(pki::CaRole::Server), Some(context.certificates.kubelet_client()));
+    let credentials = ApiCredentials {
+        serving: pki.serving().clone(),
+        kubelet_tls: Arc::new(kubelet_tls?),
+        clients: apiserver::ClientAuthorities::of(pki),
+        service_keys: pki.service_keys(),
+    };
+    let options = &context.options;
+    let mut config = single_server(options, &context.authentication, security, storage.clone(), credentials, shutdown)?;
+    if !options.disable_apiserver {
+        config.advertise_address = context.advertised.subscribe();
+    }
+    config.name.clone_from(&context.node_name);
+    config.one_of_several = has_others;
+    config.joining = Some(Arc::new(JoinApi::new(context, storage, config.registry.clone(), keys, accepts_servers)));
+    config.snapshots = Some(Arc::new(snapshots));
+    let server = apiserver::Server::new(config, shutdown.clone());
+    Ok(server.fronting(context.certificates.request_header_client().clone()))
+}
+
+/// The keys and certificates of an API server.
+pub struct ApiCredentials {
+    pub serving: pki::TlsIdentity,
+    pub kubelet_tls: Arc<rustls::ClientConfig>,
+    pub clients: apiserver::ClientAuthorities,
+    pub service_keys: pki::ServiceKeys,
+}
+
+/// An API server that advertises the address on which it listens, and that no machine can join.
+pub fn single_server(
+    options: &ServerOptions,
+    authentication: &AuthenticationSetup,
+    security: &SecuritySetup,
+    storage: Storage,
+    ApiCredentials { serving, kubelet_tls, clients, service_keys }: ApiCredentials,
+    shutdown: &Shutdown,
+) -> anyhow::Result<apiserver::Config> {
+    let registry = build_registry(options, storage)?;
     let policy = Arc::new(auth::rbac::RbacAuthorizer::default());
     let node_graph = Arc::new(auth::node::NodeGraph::default());
     let authorizer = security.authorizer(Arc::new(auth::node::NodeAuthorizer::new(node_graph.clone())), policy.clone());
-
-    let pki = &context.pki;
-    let server_ca = pki.roots(pki::CaRole::Server);
-    let kubelet_tls = Arc::new(pki::tls::client_config(server_ca, Some(context.certificates.kubelet_client()))?);
-    let on_pod_network = !context.options.disable_agent;
+    let on_pod_network = !options.disable_agent;
     let outbound = apiserver::OutboundClient::new(registry.clone(), kubelet_tls.clone(), on_pod_network);
-    let issuer = Arc::new(context.token_issuer());
+    let issuer = Arc::new(token_issuer(options, service_keys));
     let lister = Arc::new(apiserver::reader::TokenLister(registry.clone()));
-    let tokens = context.authentication.tokens(&issuer, lister, outbound.clone(), shutdown);
-    let authenticator = context.authentication.authenticator(pki.client_verifier(), tokens.clone());
+    let tokens = authentication.tokens(&issuer, lister, outbound.clone(), shutdown);
+    let authenticator = authentication.authenticator(clients.clients.clone(), tokens.clone());
     let admission =
         Arc::new(apiserver::ChainHook::whole(&registry, authorizer.clone(), outbound, security.admission.clone())?);
-
-    let config = apiserver::Config {
+    Ok(apiserver::Config {
         registry,
         authenticator,
         authorizer,
@@ -65,27 +100,21 @@ pub fn build(
         node_graph,
         tokens,
         issuer,
-        jwks_uri: context.options.authentication.service_account_jwks_uri.clone(),
+        jwks_uri: options.authentication.service_account_jwks_uri.clone(),
         admission,
         auditor: security.auditor.clone(),
-        tls: Arc::new(pki.server_config()?),
+        tls: Arc::new(pki::tls::api_server_config(&serving)?),
         kubelet_tls,
         on_pod_network,
-        client_authorities: apiserver::ClientAuthorities::of(pki),
-        advertise_address: if context.options.disable_apiserver {
-            context.options.api_address()
-        } else {
-            context.advertised()
-        },
-        name: context.node_name.clone(),
-        one_of_several: has_others,
-        secure_port: context.options.api.https_listen_port,
-        service_address: *context.options.network.service_addresses().primary(),
-        joining: Some(Arc::new(joining)),
-        snapshots: Some(Arc::new(snapshots)),
-    };
-    let server = apiserver::Server::new(config, shutdown.clone());
-    Ok(server.fronting(context.certificates.request_header_client().clone()))
+        client_authorities: clients,
+        advertise_address: watch::channel(options.api_address()).1,
+        name: "server".to_owned(),
+        one_of_several: false,
+        secure_port: options.api.https_listen_port,
+        service_address: *options.network.service_addresses().primary(),
+        joining: None,
+        snapshots: None,
+    })
 }
 
 fn build_registry(server: &ServerOptions, storage: Storage) -> anyhow::Result<Arc<Registry>> {

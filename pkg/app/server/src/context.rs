@@ -10,9 +10,11 @@ use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::clock::SystemClock;
 use config::ServerOptions;
+use families::PerFamily;
 use pki::renewal::{ServerCertificates, ServerNames};
 use pki::{Pki, Sans};
 use storage::PEER_SERVER_NAME;
+use tokio::sync::watch;
 
 use crate::authentication::AuthenticationSetup;
 
@@ -21,7 +23,11 @@ pub const TOKEN_FILE: &str = "server/token";
 pub struct ServerContext {
     pub options: Arc<ServerOptions>,
     pub node_name: String,
-    pub node_ip: IpAddr,
+    /// The addresses of the node at the start.
+    pub first_ips: PerFamily<IpAddr>,
+    /// The addresses of the node, and the one at which other machines reach this server. They follow the machine.
+    pub node_ips: watch::Sender<PerFamily<IpAddr>>,
+    pub advertised: watch::Sender<IpAddr>,
     pub pki: Pki,
     pub certificates: ServerCertificates,
     /// The names and addresses at which clients may reach the API server.
@@ -45,18 +51,13 @@ impl ServerContext {
             .with_context(|| format!("cannot create --data-dir {}", data_dir.display()))?;
         std::fs::set_permissions(data_dir, std::fs::Permissions::from_mode(0o700))
             .with_context(|| format!("--data-dir {}", data_dir.display()))?;
-        let api_server = api_server_names(&options, node);
+        let names = server_names(&options, node);
+        let api_server = names.api_server.clone();
         let key_file = options.encryption.secrets_encryption_key_file.as_deref();
         let pki = Pki::load_with_key_file(&data_dir.join("server/tls"), &api_server, key_file)?;
         if options.member.server.is_none() && !data_dir.join("server/db").exists() {
             encrypt_new_cluster(&pki)?;
         }
-        let kubelet = Sans {
-            hostnames: vec![node.name.clone(), "localhost".into()],
-            ips: node.ips.iter().copied().chain([IpAddr::from([127, 0, 0, 1])]).collect(),
-        };
-        let names =
-            ServerNames { api_server: api_server.clone(), peer: PEER_SERVER_NAME, node: node.name.clone(), kubelet };
         let certificates = ServerCertificates::load_or_issue(&pki, names)?;
         let given = options.member.token.read()?.filter(|_| options.member.server.is_none());
         // A given token replaces an existing file only after the cluster has confirmed it.
@@ -68,7 +69,9 @@ impl ServerContext {
         }
         Ok(Self {
             node_name: node.name.clone(),
-            node_ip: *node.ips.primary(),
+            first_ips: node.ips,
+            node_ips: watch::Sender::new(node.ips),
+            advertised: watch::Sender::new(advertised(&options, node)),
             pki,
             certificates,
             api_server_names: api_server,
@@ -86,27 +89,33 @@ impl ServerContext {
         Ok(())
     }
 
-    /// The address at which other machines reach this server.
-    pub fn advertised(&self) -> IpAddr {
-        self.options.api.advertise_address.unwrap_or(self.node_ip)
-    }
-
     /// Informers for a component that has to work after a start without a quorum. The store cannot help then: it does
     /// not know which entries after its last checkpoint are committed.
     pub fn saved_informers(&self, component: &str, client: Client, shutdown: &Shutdown) -> Informers {
         let directory = self.options.common.data_dir.join("server/last-known").join(component);
         Informers::new(client, shutdown.clone()).saved_in(directory).encrypted_with(self.pki.secret_keys())
     }
+}
 
-    /// Signs tokens of ServiceAccounts.
-    pub fn token_issuer(&self) -> auth::token::TokenIssuer {
-        let issuers = account_issuers(&self.options);
-        let given = &self.options.authentication.api_audiences;
-        let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
-        let issuer =
-            auth::token::TokenIssuer::new(self.pki.service_keys(), &issuers[0], &audiences, Arc::new(SystemClock));
-        issuer.also_known_as(&issuers[1..])
-    }
+/// Signs tokens of ServiceAccounts.
+pub fn token_issuer(options: &ServerOptions, keys: pki::ServiceKeys) -> auth::token::TokenIssuer {
+    let issuers = account_issuers(options);
+    let given = &options.authentication.api_audiences;
+    let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
+    auth::token::TokenIssuer::new(keys, &issuers[0], &audiences, Arc::new(SystemClock)).also_known_as(&issuers[1..])
+}
+
+pub fn advertised(options: &ServerOptions, node: &LocalNode) -> IpAddr {
+    options.api.advertise_address.unwrap_or(*node.ips.primary())
+}
+
+pub fn server_names(options: &ServerOptions, node: &LocalNode) -> ServerNames {
+    let kubelet = Sans {
+        hostnames: vec![node.name.clone(), "localhost".into()],
+        ips: node.ips.iter().copied().chain([IpAddr::from([127, 0, 0, 1])]).collect(),
+    };
+    let api_server = api_server_names(options, node);
+    ServerNames { api_server, peer: PEER_SERVER_NAME, node: node.name.clone(), kubelet }
 }
 
 /// The issuers, and default audiences, of ServiceAccount tokens. The first one signs. The default is always among them,

@@ -9,10 +9,10 @@ use config::ServerOptions;
 use controller::{HostPort, LoadBalancerSettings};
 use host::identity;
 
-use crate::context::ServerContext;
+use crate::context::{ServerContext, token_issuer};
 use crate::lossy_links::LossyLinks;
 use crate::token_signer::token_signer;
-use crate::{clients, loops, volume_copies};
+use crate::{clients, local_node, loops, volume_copies};
 
 /// Starts the scheduler and the controllers. `has_others`: the cluster has other servers.
 pub fn start(
@@ -53,13 +53,15 @@ pub fn start(
             identity,
             failover: Some(options.failover_settings()),
             signers: None,
-            token_signer: Some(token_signer(context.token_issuer())),
+            token_signer: Some(token_signer(token_issuer(options, context.pki.service_keys()))),
             local_storage: local_storage(options)?,
             volume_copies: Some(volume_copies::settings(context)?),
             load_balancer: load_balancer(options),
         };
         let pki = context.pki.clone();
-        let names = context.api_server_names.clone();
+        let mut names = context.api_server_names.clone();
+        // Another machine may get these addresses later. The approver finds the present ones in the Node and the endpoints.
+        names.ips.retain(|ip| !local_node::may_move(options) || !context.first_ips.iter().any(|own| own == ip));
         let links = links.clone();
         let start = move |timings, stop: &Shutdown| {
             let controllers = controllers.clone();

@@ -21,8 +21,8 @@ pub fn write(options: &ServerOptions, pki: &Pki) -> anyhow::Result<()> {
     let text = Kubeconfig {
         server: &format!("https://{}", local_address(options)),
         ca_pem: &pki.roots(CaRole::Server).to_pem(),
-        cluster: "coracle",
-        user: "coracle-admin",
+        cluster: api.write_kubeconfig_name.as_deref().unwrap_or("coracle"),
+        user: api.write_kubeconfig_name.as_deref().unwrap_or("coracle-admin"),
         auth: UserAuth::Certificate(&leaf),
     }
     .to_string();

@@ -4,6 +4,7 @@
 
 mod addons;
 mod admit_servers;
+pub mod api_only;
 mod api_server;
 mod authentication;
 mod backups;
@@ -20,6 +21,7 @@ mod local_node;
 pub mod loops;
 mod lossy_links;
 mod monitoring;
+mod moves;
 mod open_store;
 pub mod quota_usage;
 mod readiness;
@@ -65,7 +67,7 @@ pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
     let PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
         check(&options, &stages.api).await?;
     let joining = join_cluster::begin(&options, &node.name).await?;
-    let context = ServerContext::prepare(options, authentication, &node)?;
+    let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
     let accepts_servers = peer_listener.is_some();
     let storage = open_store::open(&context, peer_listener, joining).await?;
     store_metrics::register_all(&storage);
@@ -156,6 +158,9 @@ async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<P
         true => None,
         false => Some(CheckedNode::check(&node).await?),
     };
+    if runnable_node.is_some() {
+        host::claim::claim_machine(&node.name, &options.common.data_dir)?;
+    }
     let listener = api_server::listen(options).await?;
     let peer_listener = open_store::listen(options).await?;
     Ok(PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener })
@@ -176,7 +181,7 @@ struct ShutdownStages {
 
 /// A server whose store is open.
 struct RunningServer<'a> {
-    context: &'a ServerContext,
+    context: &'a Arc<ServerContext>,
     server: &'a apiserver::Server,
     storage: &'a Storage,
     admin: Client,
@@ -220,7 +225,9 @@ impl RunningServer<'_> {
         let Some(checked) = node else { return Ok(()) };
         local_node::start_metadata(self.node, self.admin.clone(), shutdown);
         let clients = clients::of_node(self.server, &self.node.name);
-        components::start(checked, self.node, clients, &local_node::kubelet_tls(self.context), shutdown)
+        let addresses = self.context.node_ips.subscribe();
+        moves::start(self.context, self.node, self.storage, shutdown);
+        components::start(checked, self.node, addresses, clients, local_node::kubelet_tls(self.context), shutdown)
     }
 
     fn start_loops(&self, snapshots: SnapshotApi) -> anyhow::Result<()> {

@@ -5,6 +5,7 @@ use client::{Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::ServerOptions;
+use families::HasFamily as _;
 use host::identity;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
@@ -15,14 +16,20 @@ use crate::{kubeconfig, silent_nodes};
 /// Labels a node that also runs the control plane, as k3s does.
 pub const CONTROL_PLANE_LABEL: &str = failover::suspicion::SERVER_LABEL;
 
+/// Whether the flags leave the address of a server with a node to its machine.
+pub fn may_move(options: &ServerOptions) -> bool {
+    let is_chosen = options.node.node_ip.is_some() || !options.api.bind_address.is_unspecified();
+    !is_chosen && !options.disable_agent && options.member.server.is_none()
+}
+
 pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
+    let families = options.network.cluster_cidr.families();
+    let ips = identity::node_addresses(options.node.node_ip, families, options.member.server.as_deref())?;
+    let is_offline = ips.primary().is_loopback();
+    let first = options.network.cluster_cidr.primary().family();
     Ok(LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: identity::node_addresses(
-            options.node.node_ip,
-            options.network.cluster_cidr.families(),
-            options.member.server.as_deref(),
-        )?,
+        ips: if is_offline && may_move(options) { host::moves::or_offline(ips, first) } else { ips },
         data_dir: options.common.data_dir.clone(),
         network: options.network.clone(),
         options: options.node.clone(),

@@ -37,7 +37,7 @@ pub async fn open(
     joining: Option<JoiningServer>,
 ) -> anyhow::Result<Storage> {
     let options = &context.options;
-    let advertise = SocketAddr::new(context.advertised(), options.member.peer_port).to_string();
+    let advertise = SocketAddr::new(*context.advertised.borrow(), options.member.peer_port).to_string();
     let mut config = storage::Config::new(options.common.data_dir.join("server/db"));
     if let Some(listener) = listener {
         let (server, client) = context.pki.peer_configs(context.certificates.peer())?;

@@ -28,7 +28,8 @@ pub async fn post_for_lines(
 
 fn json_request(method: &str, path: &str, body: &Value) -> Result<Request<Vec<u8>>, kube::Error> {
     let bytes = serde_json::to_vec(body).map_err(kube::Error::SerdeError)?;
-    let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
+    let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+    let request = Request::builder().method(method).uri(path).header("content-type", content_type);
     request.body(bytes).map_err(kube::Error::HttpError)
 }
 

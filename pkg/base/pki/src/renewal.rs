@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use component_base::{Shutdown, clock};
 use rustls::pki_types::CertificateDer;
 
@@ -28,14 +29,14 @@ enum CertificatePurpose {
     /// The API server presents it to aggregated API servers, which then trust its headers.
     RequestHeaderClient,
     /// The kubelet of this machine presents it.
-    KubeletServing { node: String, sans: Sans },
+    KubeletServing { node: String },
     /// Other processes of this machine's node present it to the servers.
     NodeClient { node: String },
 }
 
 impl CertificatePurpose {
     /// Loads the certificate from disk, or issues a new one if that expires soon. Returns it with its chain.
-    fn leaf(&self, pki: &Pki) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
+    fn leaf(&self, pki: &Pki, names: &ServerNames) -> Result<(Leaf, Vec<CertificateDer<'static>>), Error> {
         let client = WantedCertificate {
             file: self.file(),
             usage: CertificateUsage::Client,
@@ -59,7 +60,7 @@ impl CertificatePurpose {
             Self::RequestHeaderClient => {
                 pki.leaf(CaRole::RequestHeader, &WantedCertificate { common_name: "system:auth-proxy", ..client })
             }
-            Self::KubeletServing { node, sans } => {
+            Self::KubeletServing { node } => {
                 let common_name = &format!("system:node:{node}");
                 pki.leaf(
                     CaRole::Server,
@@ -67,7 +68,7 @@ impl CertificatePurpose {
                         usage: CertificateUsage::Server,
                         common_name,
                         orgs: &["system:nodes"],
-                        sans,
+                        sans: &names.kubelet,
                         ..client
                     },
                 )
@@ -109,7 +110,7 @@ pub struct ServerCertificates(Arc<RenewalState>);
 
 struct RenewalState {
     pki: Pki,
-    api_server: PkiOptions,
+    names: ArcSwap<ServerNames>,
     peer: (CertificatePurpose, TlsIdentity),
     kubelet_client: (CertificatePurpose, TlsIdentity),
     request_header_client: (CertificatePurpose, TlsIdentity),
@@ -121,19 +122,19 @@ impl ServerCertificates {
     /// Loads the certificates from disk and issues those that are missing or expire soon.
     pub fn load_or_issue(pki: &Pki, names: ServerNames) -> Result<Self, Error> {
         let identity = |purpose: CertificatePurpose| -> Result<(CertificatePurpose, TlsIdentity), Error> {
-            let (leaf, chain) = purpose.leaf(pki)?;
+            let (leaf, chain) = purpose.leaf(pki, &names)?;
             let identity = TlsIdentity::new(&leaf)?;
             identity.replace_with_chain(&leaf, &chain)?;
             Ok((purpose, identity))
         };
         Ok(Self(Arc::new(RenewalState {
             pki: pki.clone(),
-            api_server: names.api_server,
             peer: identity(CertificatePurpose::Peer { name: names.peer })?,
             kubelet_client: identity(CertificatePurpose::KubeletClient)?,
             request_header_client: identity(CertificatePurpose::RequestHeaderClient)?,
             node_client: identity(CertificatePurpose::NodeClient { node: names.node.clone() })?,
-            kubelet_serving: identity(CertificatePurpose::KubeletServing { node: names.node, sans: names.kubelet })?,
+            kubelet_serving: identity(CertificatePurpose::KubeletServing { node: names.node.clone() })?,
+            names: ArcSwap::from_pointee(names),
         })))
     }
 
@@ -173,14 +174,21 @@ impl ServerCertificates {
         all.filter_map(|(file, identity)| Some((file, identity.certificate()?))).collect()
     }
 
+    /// Issues the certificates for the new addresses of a machine that has moved.
+    pub fn rename(&self, names: ServerNames) -> Result<(), Error> {
+        self.0.names.store(Arc::new(names));
+        self.renew()
+    }
+
     /// Replaces the certificates that expire soon, or that the keys of the cluster have outdated.
     pub fn renew(&self) -> Result<(), Error> {
-        let RenewalState { pki, api_server, peer, kubelet_client, request_header_client, kubelet_serving, node_client } =
+        let RenewalState { pki, names, peer, kubelet_client, request_header_client, kubelet_serving, node_client } =
             &*self.0;
-        pki.refresh_serving(api_server)?;
+        let names = names.load();
+        pki.refresh_serving(&names.api_server)?;
         [peer, kubelet_client, request_header_client, kubelet_serving, node_client].into_iter().try_for_each(
             |(purpose, identity)| {
-                let (leaf, chain) = purpose.leaf(pki)?;
+                let (leaf, chain) = purpose.leaf(pki, &names)?;
                 identity.replace_with_chain(&leaf, &chain)
             },
         )

@@ -53,7 +53,7 @@ use std::time::Duration;
 use client::election::{Election, ElectionTimings};
 use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
-use component_base::clock::Clock;
+use component_base::clock::{self, Clock, SystemClock};
 use component_base::task::supervise;
 use families::PerFamily;
 use futures::future::BoxFuture;
@@ -145,21 +145,21 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
 /// Starts every controller; they stop with `term`.
 fn start(config: &Arc<Config>, term: &Shutdown) -> Vec<JoinHandle<()>> {
     let informers = config.informers.clone().unwrap_or_else(|| Informers::new(config.client.clone(), term.clone()));
-    let start = |ControllerDescriptor { identity, name, run }| {
-        let make = config.client_for.as_ref().zip(identity);
+    let start = |controller: ControllerDescriptor| {
+        let make = config.client_for.as_ref().zip(controller.identity);
         let client = make.map_or_else(|| config.client.clone(), |(make, identity)| make(identity));
-        let recorder = Recorder::new(client.clone(), name, "", term);
-        let context = ControllerContext {
-            client,
-            informers: informers.clone(),
-            recorder,
-            clock: config.clock.clone(),
-            jumps: config.jumps.clone(),
-            shutdown: term.clone(),
-        };
-        supervise(name, term, move || run(context.clone()))
+        controller.start(client, &informers, config.clock.clone(), config.jumps.clone(), term)
     };
     all(config).into_iter().map(start).collect()
+}
+
+/// Starts only the controllers that finish deletions, without an election. They suit a server for tests, whose clients
+/// play all others.
+pub fn start_deletions(client_for: &ClientFor, informers: &Informers, shutdown: &Shutdown) {
+    for controller in deletions() {
+        let client = controller.identity.map_or_else(|| informers.client().clone(), |identity| client_for(identity));
+        controller.start(client, informers, Arc::new(SystemClock), clock::jumps(), shutdown);
+    }
 }
 
 /// The names of the controllers that this configuration starts, with the ServiceAccounts that they act as.
@@ -183,6 +183,30 @@ impl ControllerDescriptor {
     {
         Self { identity: identity.into(), name, run: Box::new(move |context| Box::pin(run(context))) }
     }
+
+    fn start(
+        self,
+        client: Client,
+        informers: &Informers,
+        clock: Arc<dyn Clock>,
+        jumps: watch::Receiver<()>,
+        term: &Shutdown,
+    ) -> JoinHandle<()> {
+        let Self { name, run, .. } = self;
+        let recorder = Recorder::new(client.clone(), name, "", term);
+        let context =
+            ControllerContext { client, informers: informers.clone(), recorder, clock, jumps, shutdown: term.clone() };
+        supervise(name, term, move || run(context.clone()))
+    }
+}
+
+fn deletions() -> [ControllerDescriptor; 4] {
+    [
+        ControllerDescriptor::new("pvc-protection-controller", "pvc-protection-controller", protection::claims),
+        ControllerDescriptor::new("pv-protection-controller", "pv-protection-controller", protection::volumes),
+        ControllerDescriptor::new("namespace-controller", "namespace-controller", namespace::run),
+        ControllerDescriptor::new("generic-garbage-collector", "garbage-collector-controller", garbage::run),
+    ]
 }
 
 fn all(config: &Config) -> Vec<ControllerDescriptor> {
@@ -219,8 +243,6 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
         ControllerDescriptor::new("attachdetach-controller", "attachdetach-controller", volume::attach::run),
         ControllerDescriptor::new("ephemeral-volume-controller", "ephemeral_volume", volume::ephemeral::run),
         ControllerDescriptor::new("expand-controller", "volume_expand", volume::expand::run),
-        ControllerDescriptor::new("pvc-protection-controller", "pvc-protection-controller", protection::claims),
-        ControllerDescriptor::new("pv-protection-controller", "pv-protection-controller", protection::volumes),
         ControllerDescriptor::new(
             "volumeattributesclass-protection-controller",
             "volumeattributesclass-protection-controller",
@@ -233,8 +255,6 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
             "endpointslicemirroring-controller",
             endpoint::mirroring::run,
         ),
-        ControllerDescriptor::new("namespace-controller", "namespace-controller", namespace::run),
-        ControllerDescriptor::new("generic-garbage-collector", "garbage-collector-controller", garbage::run),
         ControllerDescriptor::new(
             "certificate-controller",
             "certificatesigningrequest-cleaner-controller",
@@ -283,6 +303,7 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
         ControllerDescriptor::new("node-controller", permit::fencing::NAME, permit::fencing::run),
         ControllerDescriptor::new(permit::annotator::NAME, permit::annotator::NAME, permit::annotator::run),
     ];
+    all.extend(deletions());
     if let Some(signers) = config.signers.clone() {
         let identity = "certificate-controller";
         let reserved = signers.reserved.clone();

@@ -138,12 +138,7 @@ async fn converse<C: ClusterData>(server: &Server<C>, mut stream: TcpStream) -> 
             Ok::<_, std::io::Error>(question)
         };
         let question = tokio::time::timeout(IDLE, read).await??;
-        let Some((first, limit)) = server.start(&question, false) else { return Ok(()) };
-        let response = match first {
-            LocalOutcome::Done(response) => response,
-            LocalOutcome::Forward { response, question } => server.finish(response, question).await,
-        };
-        let Some(bytes) = encode(&response, limit) else { return Ok(()) };
+        let Some(bytes) = server.respond(&question, false).await else { return Ok(()) };
         let length = u16::try_from(bytes.len()).map_err(std::io::Error::other)?;
         tokio::time::timeout(IDLE, stream.write_all(&[&length.to_be_bytes()[..], &bytes].concat())).await??;
     }

@@ -61,6 +61,16 @@ impl<C: ClusterData> Server<C> {
         drop(self.connections.acquire_many(CONNECTIONS_MAX.into()).await);
     }
 
+    /// The response to a query, cut to the size that its transport allows. `None` for messages that get no response.
+    pub async fn respond(&self, query: &[u8], udp: bool) -> Option<Vec<u8>> {
+        let (first, limit) = self.start(query, udp)?;
+        let response = match first {
+            LocalOutcome::Done(response) => response,
+            LocalOutcome::Forward { response, question } => self.finish(response, question).await,
+        };
+        encode(&response, limit)
+    }
+
     /// Parses a query and answers it as far as possible without a resolver. `None` for messages that get no response.
     pub(crate) fn start(&self, bytes: &[u8], udp: bool) -> Option<(LocalOutcome, u16)> {
         let request = match Message::from_vec(bytes) {

@@ -206,6 +206,13 @@ impl Containerd {
         client.update(in_namespace(update, None)?).await?;
         Ok(())
     }
+
+    /// Removes one name of an image. CRI's own call would remove all.
+    pub async fn delete_image_name(&self, name: &str) -> Result<()> {
+        let mut client = images::images_client::ImagesClient::new(self.channel.clone());
+        client.delete(in_namespace(images::DeleteImageRequest { name: name.to_owned() }, None)?).await?;
+        Ok(())
+    }
 }
 
 /// Adds the namespace and the lease, which containerd reads from the headers of the call.

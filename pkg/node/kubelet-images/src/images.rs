@@ -44,7 +44,7 @@ pub use self::pulls::PullError;
 use self::pulls::{ImagePullRequest, RunningPulls};
 use self::records::PullRecords;
 use crate::peers::ImagePeers;
-use crate::{containerd, names};
+use crate::{containerd, import, names};
 
 /// A pull shows its image a moment before it ends. If it goes on for longer, the image came another way.
 const PULL_END_GRACE: Duration = Duration::from_secs(2);
@@ -68,6 +68,8 @@ pub struct ImageSources {
     pub containerd: Option<Containerd>,
     /// The settings of containerd, if it is the private one.
     pub private: Option<containerd::ContainerdOptions>,
+    /// An image that a command has imported also satisfies the pull policy `Always`.
+    pub prefers_imported: bool,
 }
 
 /// A pod's wait for an image. Dropping it gives up the pod's share in the pull.
@@ -80,6 +82,7 @@ struct ImageDemand {
 /// The images of this node.
 pub struct ImageManager {
     service: Arc<dyn ImageService>,
+    root_dir: PathBuf,
     /// By pod and image.
     demands: Mutex<HashMap<String, ImageDemand>>,
     /// The last failed pull, by pod and image.
@@ -117,6 +120,7 @@ impl ImageManager {
     pub fn new(service: Arc<dyn ImageService>, root_dir: &Path, sources: ImageSources) -> Arc<Self> {
         Arc::new(Self {
             service,
+            root_dir: root_dir.to_owned(),
             demands: Mutex::default(),
             failures: Mutex::default(),
             backoff: KeyedBackoff::kubernetes(),
@@ -228,7 +232,13 @@ impl ImageManager {
     /// The image, if the request can have it without a pull.
     async fn usable(&self, request: &ImagePullRequest) -> Result<Option<v1::Image>, cri::Error> {
         let found = self.find(&request.image).await?;
-        Ok(found.filter(|found| !request.needs_registry && self.records.allow(found, &request.credentials)))
+        let may_be_local = || !request.needs_registry || self.is_preferred(&request.image);
+        Ok(found.filter(|found| may_be_local() && self.records.allow(found, &request.credentials)))
+    }
+
+    fn is_preferred(&self, image: &str) -> bool {
+        let is_imported = |name| import::directory::imported_by_command(&self.root_dir).contains(&name);
+        self.sources.prefers_imported && names::stored_name(image).is_some_and(is_imported)
     }
 
     /// Waits until the request can have its image without a pull.

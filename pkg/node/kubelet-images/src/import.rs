@@ -1,6 +1,7 @@
 //! Imports images without a registry: the embedded pause image, and archives.
 
 mod archive;
+pub mod command;
 mod compression;
 pub mod directory;
 mod docker;
@@ -18,7 +19,7 @@ use cri::containerd::{Containerd, Descriptor, LEASE_LIFETIME, Lease, cri_image_l
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-pub use self::directory::{imported, keep};
+pub use self::directory::imported;
 use crate::names::{alias, repository};
 use crate::pause;
 
@@ -37,6 +38,8 @@ pub enum Error {
     /// Another node does not deliver an image.
     #[error("{0}")]
     Peer(String),
+    #[error(transparent)]
+    Record(#[from] component_base::durable::WriteError),
 }
 
 pub(crate) fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
@@ -135,18 +138,21 @@ pub(crate) async fn pause(
 /// Receives the number of bytes that an import has just written, and the size of all of its blobs.
 pub type Progress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
-/// Imports one archive; returns the names of its images. It is decompressed in `scratch_dir`, as `/tmp` may be in memory.
-pub async fn one(
+/// An archive is decompressed in `scratch_dir`, as `/tmp` may be in memory.
+async fn read_archive(path: &Path, scratch_dir: &Path) -> Result<archive::ArchiveContents, Error> {
+    let path = path.to_owned();
+    let scratch_dir = scratch_dir.to_owned();
+    let contents = tokio::task::spawn_blocking(move || archive::read(&path, &scratch_dir)).await;
+    contents.map_err(|e| Error::Format(e.to_string()))?
+}
+
+/// Returns the names of the images.
+async fn add_archive(
     containerd: &Containerd,
     images: &dyn ImageService,
-    path: &Path,
-    scratch_dir: &Path,
+    archive::ArchiveContents { parts, names, .. }: archive::ArchiveContents,
     progress: Progress,
 ) -> Result<Vec<String>, Error> {
-    let owned = path.to_owned();
-    let scratch_dir = scratch_dir.to_owned();
-    let contents = tokio::task::spawn_blocking(move || archive::read(&owned, &scratch_dir)).await;
-    let archive::ArchiveContents { parts, names, .. } = contents.map_err(|e| Error::Format(e.to_string()))??;
     let total: u64 = parts.iter().map(|part| part.source.size).sum();
     let observed = |part: ImageBlob| {
         let progress = progress.clone();

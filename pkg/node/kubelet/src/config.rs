@@ -87,6 +87,8 @@ pub struct Config {
     pub docker_config_files: Vec<PathBuf>,
     /// The nodes with which this one shares images.
     pub image_peers: Option<ImagePeers>,
+    /// An image that a command has imported also satisfies the pull policy `Always`.
+    pub prefers_imported_images: bool,
     /// Manifests in this directory are run as static pods.
     pub static_pods_dir: Option<PathBuf>,
     pub cluster_dns: Vec<IpAddr>,
@@ -189,6 +191,7 @@ impl Config {
             credential_providers: Arc::default(),
             docker_config_files: Vec::new(),
             image_peers: None,
+            prefers_imported_images: false,
             static_pods_dir: None,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".to_owned(),

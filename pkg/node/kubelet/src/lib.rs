@@ -221,6 +221,7 @@ fn image_sources(config: &Config) -> images::ImageSources {
         providers: config.credential_providers.clone(),
         docker_config_files: config.docker_config_files.clone(),
         peers: config.image_peers.clone(),
+        prefers_imported: config.prefers_imported_images,
         containerd: config.containerd.clone(),
         private: match &config.runtime {
             RuntimeChoice::Private(options) => Some((**options).clone()),

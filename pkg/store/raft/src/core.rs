@@ -45,6 +45,8 @@ pub(crate) struct MemberCore {
     pub(crate) log: LogStore,
     pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) links: Option<Arc<PeerLinks>>,
+    /// This member's address, if it has changed since the start.
+    pub(crate) moved_to: tokio::sync::watch::Sender<Option<String>>,
     batches: Arc<ProposalBatches>,
     /// In units of [`PERMIT_BYTES`].
     pub(crate) proposals: Arc<Semaphore>,
@@ -101,6 +103,7 @@ impl MemberCore {
     ) -> Arc<Self> {
         Arc::new(Self {
             store: machine.store().clone(),
+            moved_to: Default::default(),
             raft,
             machine,
             log,

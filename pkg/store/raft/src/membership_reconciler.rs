@@ -47,6 +47,7 @@ impl Default for LearnerTimeouts {
 /// Does the background duties for as long as it is polled. `own` is this member's name and address, if it has peers.
 pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, patience: LearnerTimeouts) {
     let mut metrics = core.raft.server_metrics();
+    let mut moves = core.moved_to.subscribe();
     let mut state = MembershipReconciler {
         core,
         own,
@@ -69,13 +70,19 @@ pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, pati
             state.learners.clear();
             state.joint_since = None;
         }
+        if let Some((own, address)) = state.own.as_mut().zip(moves.borrow_and_update().clone()) {
+            own.address = address;
+        }
         let waits = state.announce().await;
         let others = state.core.nodes().len() > 1;
         if (leads && others) || waits {
             // There is something to check either way.
             let _ = timeout(LOOK, metrics.changed()).await;
-        } else if metrics.changed().await.is_err() {
-            return;
+            continue;
+        }
+        tokio::select! {
+            changed = metrics.changed() => if changed.is_err() { return },
+            _ = moves.changed() => {}
         }
     }
 }

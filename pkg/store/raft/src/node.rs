@@ -407,6 +407,11 @@ impl Node {
         self.directory.lock().take();
     }
 
+    /// Announces another address of this member to the group.
+    pub fn move_to(&self, address: String) {
+        self.core.moved_to.send_replace(Some(address));
+    }
+
     /// Closes the log if it cannot write. Never returns.
     async fn give_up_failing_log(&self) {
         self.core.log.failure().await;

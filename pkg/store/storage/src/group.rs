@@ -133,6 +133,11 @@ impl Storage {
         self.node().add_member(id, name, address).await.map_err(changed)
     }
 
+    /// Announces another address of this server to the others, and to those that join later.
+    pub fn move_to(&self, address: String) {
+        self.node().move_to(address);
+    }
+
     /// Like [`Self::add_member`], for a server that never gets a vote.
     pub async fn add_non_voting(&self, id: u64, name: &str, address: &str) -> Result<(), StorageError> {
         self.node().add_non_voting(id, name, address).await.map_err(changed)

@@ -149,5 +149,19 @@ fn imports(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
         Ok(())
     })?;
     run_on(k, "piped", "agent-1", "registry.example/piped:1")?;
-    k.run("wait --for=condition=Ready pod/piped --timeout=60s").map(drop)
+    k.run("wait --for=condition=Ready pod/piped --timeout=60s")?;
+    removals(&hosts[0])
+}
+
+fn removals(host: &Host) -> anyhow::Result<()> {
+    host.coracle("ctr images tag registry.example/piped:1 registry.example/piped:2")?;
+    eventually(LIMIT, || host.coracle("image rm registry.example/piped:2"))?;
+    host.coracle("image rm registry.example/piped:1")?;
+    let listed = host.coracle("image ls")?;
+    ensure!(!listed.contains("example/piped"), "{listed}");
+    for (image, cause) in [("registry.example/dropped:1", "dropped.tar.gz"), ("registry.example/piped:1", "no image")] {
+        let refusal = host.coracle(&format!("image rm {image}")).err().map(|error| error.to_string());
+        ensure!(refusal.as_ref().is_some_and(|text| text.contains(cause)), "{refusal:?}");
+    }
+    Ok(())
 }

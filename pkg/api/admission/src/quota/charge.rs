@@ -31,6 +31,7 @@ pub struct ResourceQuota {
     locks: Vec<Arc<Mutex<()>>>,
     hasher: RandomState,
     now: fn() -> i64,
+    trusts_status: bool,
 }
 
 /// The quota changes that belong to a write.
@@ -53,7 +54,14 @@ impl ResourceQuota {
             locks: (0..LOCKS).map(|_| Arc::default()).collect(),
             hasher: RandomState::new(),
             now: unix_now,
+            trusts_status: false,
         }
+    }
+
+    /// Takes limits and usage from the status alone, as upstream does, and never counts objects itself.
+    #[must_use]
+    pub fn trusting_status(self, trusts_status: bool) -> Self {
+        Self { trusts_status, ..self }
     }
 
     /// Adds the usage of the write to every matching quota, or refuses it. Writes nothing.
@@ -134,6 +142,9 @@ impl ResourceQuota {
     /// the quota, so writes in between change its version.
     fn counted(&self, quota: &Value) -> Value {
         let mut counted = quota.clone();
+        if self.trusts_status {
+            return counted;
+        }
         // Scopes are matched with the observed limits, so these are updated from the spec.
         counted["status"]["hard"] = quota.at("spec/hard").cloned().unwrap_or_default();
         let hard = amounts(counted.at("status/hard"));

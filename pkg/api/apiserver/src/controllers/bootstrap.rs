@@ -174,7 +174,7 @@ impl LoopbackWriter<'_> {
             },
         });
         self.ensure("", "services", service).await?;
-        if config.advertise_address.is_loopback() {
+        if config.advertised().is_loopback() {
             // Pods cannot reach a loopback address, and validation refuses it in Endpoints.
             tracing::warn!("this server offers the API on a loopback address: pods cannot reach it");
             return Ok(());

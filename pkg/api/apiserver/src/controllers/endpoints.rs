@@ -103,7 +103,7 @@ fn leases(server: &ServerState) -> Vec<Value> {
 /// The addresses at startup: this server's own, and those in all existing Leases.
 pub fn at_start(server: &ServerState) -> BTreeSet<String> {
     let leases = leases(server);
-    let own = server.config.advertise_address.to_string();
+    let own = server.config.advertised().to_string();
     leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect()
 }
 
@@ -119,13 +119,14 @@ pub fn watch_leases(server: &ServerState) -> ApiResult<registry::Watch> {
 
 /// Maintains the endpoints until shutdown.
 pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
-    if server.config.advertise_address.is_loopback() {
+    if server.config.advertised().is_loopback() {
         // Pods cannot reach a loopback address, and validation refuses it in Endpoints.
         server.shutdown.triggered().await;
         return Ok(());
     }
     let own = format!("{PREFIX}{}", server.config.name);
     let mut watch = watch_leases(&server)?;
+    let mut moves = server.config.advertise_address.clone();
     let mut seen = LeaseObservations::default();
     let mut next_renewal = Instant::now();
     let mut renewed = Instant::now();
@@ -146,7 +147,7 @@ pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
             tracing::warn!(lease = dead, "server has not renewed its lease; removing its address from the endpoints");
             remove(&server, &dead).await?;
         }
-        let here = server.config.advertise_address.to_string();
+        let here = server.config.advertised().to_string();
         let addresses = seen.alive(&own, now).map(str::to_owned).chain([here]).collect();
         publish(&server, &addresses).await?;
         let wake = [several.then_some(next_renewal), seen.next_end(&own)].into_iter().flatten().min();
@@ -162,6 +163,7 @@ pub async fn run(server: Arc<ServerState>) -> ApiResult<()> {
                 None => return Ok(()),
             },
             () = timer => {}
+            Ok(()) = moves.changed() => {}
         }
     }
 }
@@ -186,7 +188,7 @@ async fn renew(server: &ServerState, own: &str) -> ApiResult<()> {
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
         "metadata": {
             "name": own, "namespace": NAMESPACE, "labels": { LABEL: LABEL_VALUE },
-            "annotations": { ADDRESS: server.config.advertise_address.to_string() },
+            "annotations": { ADDRESS: server.config.advertised().to_string() },
         },
         "spec": {
             "holderIdentity": server.config.name, "leaseDurationSeconds": ALIVE.as_secs(), "renewTime": now,
@@ -251,7 +253,7 @@ pub async fn write(writer: &LoopbackWriter<'_>, config: &Config, addresses: &BTr
                 "metadata": {
                     "name": SERVICE, "namespace": "default", "labels": { "kubernetes.io/service-name": SERVICE },
                 },
-                "addressType": if config.advertise_address.is_ipv4() { "IPv4" } else { "IPv6" },
+                "addressType": if config.advertised().is_ipv4() { "IPv4" } else { "IPv6" },
                 "endpoints": addresses.iter().map(ready).collect::<Vec<_>>(),
                 "ports": port,
             }),

@@ -28,7 +28,7 @@ pub fn start(server: &Arc<ServerState>) {
     let publishing = server.clone();
     supervise("client-authorities", &server.shutdown, move || publish_authorities(publishing.clone()));
     // There are no endpoints if this server only has a loopback address.
-    let reachable = !server.config.advertise_address.is_loopback();
+    let reachable = !server.config.advertised().is_loopback();
     for kept in KEPT.into_iter().filter(|(_, plural, ..)| reachable || !plural.starts_with("endpoint")) {
         let server = server.clone();
         let shutdown = server.shutdown.clone();

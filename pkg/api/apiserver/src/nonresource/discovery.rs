@@ -55,7 +55,7 @@ pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
     let mut document =
         if others { Cow::Owned(aggregation::with_groups(document, &remotes)) } else { Cow::Borrowed(document) };
     if path == "/api" {
-        let address = SocketAddr::new(context.server.config.advertise_address, context.server.config.secure_port);
+        let address = SocketAddr::new(context.server.config.advertised(), context.server.config.secure_port);
         document.to_mut()["serverAddressByClientCIDRs"] =
             json!([{ "clientCIDR": "0.0.0.0/0", "serverAddress": address }]);
     }

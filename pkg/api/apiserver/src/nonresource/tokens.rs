@@ -18,7 +18,7 @@ pub async fn jwks(Extension(server): Extension<Arc<ServerState>>) -> Response {
 
 pub async fn openid_configuration(Extension(server): Extension<Arc<ServerState>>) -> Response {
     let config = &server.config;
-    let own = || keys_uri(SocketAddr::new(config.advertise_address, config.secure_port));
+    let own = || keys_uri(SocketAddr::new(config.advertised(), config.secure_port));
     let uri = config.jwks_uri.clone().unwrap_or_else(own);
     let keys = config.issuer.verifying_keys();
     let document = auth::token::openid_configuration(config.issuer.name(), &uri, &keys);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use auth::authn::Authenticator;
 use auth::authz::Authorizer;
 use registry::{AdmissionHook, Registry};
+use tokio::sync::watch;
 
 use super::joining::ClusterAdminApi;
 use super::snapshots::SnapshotService;
@@ -36,8 +37,9 @@ pub struct Config {
     pub on_pod_network: bool,
     /// The CAs for client certificates, published for servers that must trust the same ones.
     pub client_authorities: ClientAuthorities,
-    /// The address where other machines reach this server: an endpoint of the `kubernetes` Service.
-    pub advertise_address: IpAddr,
+    /// The address where other machines reach this server: an endpoint of the `kubernetes` Service. It can
+    /// change, but not to or from loopback.
+    pub advertise_address: watch::Receiver<IpAddr>,
     /// Unique among the servers of the cluster.
     pub name: String,
     /// The store has other members.
@@ -49,6 +51,12 @@ pub struct Config {
     pub joining: Option<Arc<dyn ClusterAdminApi>>,
     /// Manages snapshots; `None` if there are none.
     pub snapshots: Option<Arc<dyn SnapshotService>>,
+}
+
+impl Config {
+    pub(crate) fn advertised(&self) -> IpAddr {
+        *self.advertise_address.borrow()
+    }
 }
 
 /// The CAs that sign client certificates. Extension API servers read them from the ConfigMap

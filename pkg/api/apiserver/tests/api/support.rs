@@ -258,7 +258,7 @@ impl Api {
             client_authorities: apiserver::ClientAuthorities::of(&pki),
             auditor: None,
             jwks_uri: None,
-            advertise_address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
+            advertise_address: tokio::sync::watch::channel(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1))).1,
             secure_port: 6443,
             service_address,
             name: "server".to_owned(),

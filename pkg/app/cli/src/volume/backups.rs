@@ -19,7 +19,7 @@ use volume_copy::StoredCopy;
 use volume_relay::BackupPlace;
 
 use super::cluster::{VolumeCluster, explain};
-use super::list::print_table;
+use crate::output::print_table;
 use crate::snapshot::volume_place::{in_repository, place};
 
 pub struct BackupCatalogue {

@@ -13,6 +13,7 @@ use volume_api::volume::LocalVolume;
 use super::cluster::{VolumeCluster, explain, local_volumes};
 use super::follow::activity;
 use crate::admin;
+use crate::output::print_table;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -43,16 +44,6 @@ impl VolumeRow {
             old_directories: volume.record.old_directories.clone(),
             problems: report::problems(volume, now),
         }
-    }
-}
-
-/// Columns of equal width, the last one without padding.
-pub fn print_table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
-    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
-    for row in rows {
-        let line: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}  ")).collect();
-        println!("{}", line.trim_end());
     }
 }
 

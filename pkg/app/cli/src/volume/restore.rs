@@ -84,11 +84,12 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
             let kind = OperationKind::Restore { repository: restore.repository.to_string(), replaces };
             let operation = Operation::new(id.clone(), kind, &nodes[old_node], time).among(&names, restore.volume());
             let operation = Operation { machine_is_off: options.machine_is_off, ..operation };
-            eprintln!("Restoring {} on {} from the backup of {}.", restore.claim, operation.to, format(time));
+            let begun = format!("Restoring {} on {} from the backup of {}.", restore.claim, operation.to, format(time));
             match &restore.target {
                 RestoreTarget::Existing(volume) => follow::write_request(cluster, &volume.name, operation).await?,
                 RestoreTarget::New(new) => new.create(cluster, operation).await?,
             }
+            eprintln!("{begun}");
         }
         ids.extend(names.into_iter().map(|name| (name, id.clone())));
     }

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::compression::ENDINGS;
-use super::{Error, add_other_names, one};
+use super::{Error, add_archive, add_other_names, read_archive};
 use crate::names::stored_name;
 
 const OF_DIRECTORY: &str = "imported-images.json";
@@ -119,7 +119,9 @@ async fn import_all(
             continue;
         }
         let started = std::time::Instant::now();
-        match one(containerd, images, &path, root_dir, Arc::new(|_, _| {})).await {
+        let import =
+            async { add_archive(containerd, images, read_archive(&path, root_dir).await?, Arc::new(|_, _| {})).await };
+        match import.await {
             Ok(names) => {
                 tracing::info!(path = %path.display(), ?names, took = ?started.elapsed(), "images imported");
                 record.names = names;
@@ -137,16 +139,27 @@ async fn import_all(
 /// The names of imported and listed images, which are never garbage collected.
 pub fn imported(root_dir: &Path) -> HashSet<String> {
     let of_directory: BTreeMap<PathBuf, ImportRecord> = read(&root_dir.join(OF_DIRECTORY));
-    let of_commands: BTreeSet<String> = read(&root_dir.join(OF_COMMANDS));
-    of_directory.into_values().flat_map(|record| record.names).chain(of_commands).collect()
+    of_directory.into_values().flat_map(|record| record.names).chain(imported_by_command(root_dir)).collect()
 }
 
-/// Protects images that a command has imported from garbage collection.
-pub fn keep(root_dir: &Path, names: &[String]) -> Result<(), durable::WriteError> {
-    let file = root_dir.join(OF_COMMANDS);
-    let mut all: BTreeSet<String> = read(&file);
-    all.extend(names.iter().cloned());
-    durable::write_private(&file, serde_json::json!(all).to_string().as_bytes())
+pub(crate) fn imported_by_command(root_dir: &Path) -> BTreeSet<String> {
+    read(&root_dir.join(OF_COMMANDS))
+}
+
+/// The file in the images directory that brings an image.
+pub(super) fn file_with(root_dir: &Path, name: &str) -> Option<PathBuf> {
+    let records: BTreeMap<PathBuf, ImportRecord> = read(&root_dir.join(OF_DIRECTORY));
+    let has_it = |(path, record): &(PathBuf, ImportRecord)| record.names.iter().any(|own| own == name) && path.exists();
+    records.into_iter().find(has_it).map(|(path, _)| path)
+}
+
+/// Changes the record of the images that commands have imported. Commands take turns.
+pub(super) fn edit_record(root_dir: &Path, edit: impl FnOnce(&mut BTreeSet<String>)) -> Result<(), Error> {
+    let turn = fs::File::open(root_dir).and_then(|directory| directory.lock().map(|()| directory));
+    let _turn = turn.map_err(super::io_error(format!("locking {}", root_dir.display())))?;
+    let mut all = imported_by_command(root_dir);
+    edit(&mut all);
+    Ok(durable::write_private(&root_dir.join(OF_COMMANDS), serde_json::json!(all).to_string().as_bytes())?)
 }
 
 /// An unreadable record counts as empty, so that all archives are imported again.

@@ -1,0 +1,108 @@
+//! Requests between the processes of a cluster. Each is a connection to a socket in its directory, with JSON in both
+//! directions. Only the owner of the directory and root can reach them.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{UnixListener, UnixStream};
+
+const MESSAGE_BYTES_MAX: u64 = 4 << 20;
+/// For everything but imports.
+pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// After a failed accept, most likely for lack of file descriptors.
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The name of the forwarder's socket and log. Those of a node have its name.
+pub(crate) const FORWARDER: &str = "forwarder";
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum NodeRequest {
+    Ping,
+    /// The text of a server's kubeconfig.
+    Kubeconfig,
+    /// Imports an archive in the cluster's directory, and returns the names of its images.
+    Import {
+        file: PathBuf,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ForwarderRequest {
+    Ports,
+    /// Returns the DNS response, if there is one.
+    Resolve {
+        query: Vec<u8>,
+        is_udp: bool,
+    },
+    Quit,
+}
+
+/// The path of a socket has at most 107 bytes, so it leads through an open directory.
+fn socket_path(directory: &File, name: &str) -> PathBuf {
+    format!("/proc/self/fd/{}/{name}.sock", directory.as_raw_fd()).into()
+}
+
+pub(crate) async fn call<T: DeserializeOwned>(
+    directory: &Path,
+    process: &str,
+    request: &impl Serialize,
+    limit: Duration,
+) -> anyhow::Result<T> {
+    let exchange = async {
+        let directory = File::open(directory)?;
+        let mut stream = UnixStream::connect(socket_path(&directory, process)).await?;
+        send(&mut stream, request).await?;
+        receive::<Result<T, String>>(&mut stream).await
+    };
+    let answer = tokio::time::timeout(limit, exchange).await.map_err(Into::into).flatten();
+    answer.with_context(|| format!("{process} does not answer"))?.map_err(anyhow::Error::msg)
+}
+
+/// Replaces the socket of an earlier run.
+pub(crate) fn listen(directory: &Path, process: &str) -> anyhow::Result<UnixListener> {
+    let directory = File::open(directory)?;
+    let path = socket_path(&directory, process);
+    let _ = fs::remove_file(&path);
+    let listener = UnixListener::bind(&path).with_context(|| format!("creating the socket of {process}"))?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+    std::os::unix::fs::lchown(&path, Some(directory.metadata()?.uid()), None)?;
+    Ok(listener)
+}
+
+/// Never returns.
+pub(crate) async fn serve<R, F>(listener: UnixListener, handle: impl Fn(R) -> F + Clone + Send + 'static)
+where
+    R: DeserializeOwned + Send,
+    F: Future<Output = anyhow::Result<Value>> + Send,
+{
+    loop {
+        let Ok((mut stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let handle = handle.clone();
+        tokio::spawn(async move {
+            let request = tokio::time::timeout(ANSWER_LIMIT, receive(&mut stream)).await??;
+            let answer = handle(request).await.map_err(|error| format!("{error:#}"));
+            send(&mut stream, &answer).await
+        });
+    }
+}
+
+async fn send(stream: &mut UnixStream, message: &impl Serialize) -> anyhow::Result<()> {
+    stream.write_all(&serde_json::to_vec(message)?).await?;
+    Ok(stream.shutdown().await?)
+}
+
+async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Result<T> {
+    let mut bytes = Vec::new();
+    stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes).await?;
+    Ok(serde_json::from_slice(&bytes)?)
+}

@@ -1,0 +1,104 @@
+//! Takes images to all nodes, and restarts the workloads that use them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use client::Client;
+use futures::future::try_join_all;
+use kubelet_images::names::stored_name;
+use serde_json::{Value, json};
+
+use crate::control::{self, NodeRequest};
+use crate::record::{DevCluster, DevNode};
+use crate::{Progress, program};
+
+const IMPORT_LIMIT: Duration = Duration::from_secs(3600);
+const WORKLOADS: [&str; 3] = ["deployments", "statefulsets", "daemonsets"];
+
+/// Imports a file, or an image of Docker or Podman, on these nodes. Returns the names that pods can use.
+pub async fn load(
+    cluster: &DevCluster,
+    nodes: &[DevNode],
+    image: &str,
+    progress: Progress<'_>,
+) -> anyhow::Result<Vec<String>> {
+    let scratch = tempfile::Builder::new().prefix("load-").tempdir_in(&cluster.directory)?;
+    let archive = scratch.path().join("image.tar");
+    progress(&format!("reading {image}"));
+    // After a build, `web` may be a program as well as an image.
+    if Path::new(image).is_file() && (image.contains('.') || image.starts_with('/')) {
+        let real = std::fs::canonicalize(image)?;
+        let linked = std::fs::hard_link(&real, &archive).or_else(|_| std::fs::copy(&real, &archive).map(drop));
+        linked.with_context(|| image.to_owned())?;
+    } else {
+        save(image, &archive).await?;
+    }
+    progress(&format!("importing {image}"));
+    let request = NodeRequest::Import { file: archive.strip_prefix(&cluster.directory)?.to_owned() };
+    let import = async |node: &DevNode| {
+        let names = control::call::<Vec<String>>(&cluster.directory, &node.name, &request, IMPORT_LIMIT).await;
+        names.with_context(|| format!("importing {image} on {}", node.name))
+    };
+    Ok(try_join_all(nodes.iter().map(import)).await?.pop().unwrap_or_default())
+}
+
+/// Asks the caller's own engines, whatever runs the nodes.
+async fn save(image: &str, archive: &Path) -> anyhow::Result<()> {
+    // Without a tag, Docker would save all tags.
+    let tagged = apimachinery::image::normalize(image).filter(|_| !image.starts_with('-'));
+    let tagged = tagged.with_context(|| format!("{image} is neither a file nor the name of an image"))?;
+    let mut reasons = String::new();
+    for engine in ["docker", "podman"].into_iter().filter(|engine| host::requirements::is_installed(engine)) {
+        match program::output(program::command(engine).args(["save", "--output"]).arg(archive).arg(&tagged)).await {
+            Ok(_) => return Ok(()),
+            Err(error) => reasons += &format!("\n  {error:#}"),
+        }
+    }
+    ensure!(!reasons.is_empty(), "{image} is no archive, and neither Docker nor Podman is installed");
+    bail!("{image} is no archive, and no engine has this image:{reasons}")
+}
+
+/// A Deployment, StatefulSet or DaemonSet.
+pub struct ImageUser {
+    plural: &'static str,
+    namespace: String,
+    name: String,
+}
+
+impl std::fmt::Display for ImageUser {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}/{}", self.plural.trim_end_matches('s'), self.namespace, self.name)
+    }
+}
+
+impl ImageUser {
+    /// The workloads with one of these images.
+    pub async fn all(client: &Client, images: &[String]) -> anyhow::Result<Vec<Self>> {
+        let mut users = Vec::new();
+        for plural in WORKLOADS {
+            let list: Value =
+                serde_json::from_str(&client::raw::get(client, &format!("/apis/apps/v1/{plural}")).await?)?;
+            for workload in list["items"].as_array().into_iter().flatten().filter(|item| uses(item, images)) {
+                let text = |field| workload["metadata"][field].as_str().unwrap_or_default().to_owned();
+                users.push(Self { plural, namespace: text("namespace"), name: text("name") });
+            }
+        }
+        Ok(users)
+    }
+
+    /// As `kubectl rollout restart` does, but two restarts within a second differ.
+    pub async fn restart(&self, client: &Client) -> anyhow::Result<()> {
+        let annotations = json!({"kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now()});
+        let patch = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+        let path = format!("/apis/apps/v1/namespaces/{}/{}/{}", self.namespace, self.plural, self.name);
+        client::raw::send(client, "PATCH", &path, &patch).await.with_context(|| format!("restarting {self}"))?;
+        Ok(())
+    }
+}
+
+fn uses(workload: &Value, images: &[String]) -> bool {
+    let pod = &workload["spec"]["template"]["spec"];
+    let containers = ["containers", "initContainers"].into_iter().filter_map(|list| pod[list].as_array()).flatten();
+    containers.filter_map(|container| stored_name(container["image"].as_str()?)).any(|name| images.contains(&name))
+}

@@ -1,0 +1,111 @@
+//! Imports and removals that a person asks for, from another process than the kubelet's.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+
+use cri::{ImageService as _, RemoteRuntime, RuntimeService as _, v1};
+
+use super::directory::{edit_record, file_with};
+use super::{Error, Progress, add_archive, read_archive};
+use crate::names::{full_name, repository, stored_name};
+
+#[derive(Debug, thiserror::Error)]
+pub enum RemoveError {
+    #[error("this node has no image {0}")]
+    NotFound(String),
+    #[error("a container uses {0}; delete its pod first")]
+    InUse(String),
+    #[error("every pod needs {0}")]
+    Pinned(String),
+    #[error("{name} would come back from {}; remove that file first", file.display())]
+    InDirectory { name: String, file: PathBuf },
+    #[error("containerd: {0}")]
+    Containerd(#[from] cri::Error),
+    #[error(transparent)]
+    Record(#[from] Error),
+}
+
+/// The images of a running node.
+pub struct NodeImageStore {
+    pub runtime: RemoteRuntime,
+    /// The kubelet's directory.
+    pub root_dir: PathBuf,
+    /// Podman calls an image `localhost/NAME` that its user calls `NAME`. With this, pods find it under both.
+    pub adds_short_names: bool,
+}
+
+impl NodeImageStore {
+    /// Returns the names of the archive's images. Garbage collection spares them.
+    pub async fn import(&self, archive: &Path, progress: Progress) -> Result<Vec<String>, Error> {
+        let mut contents = read_archive(archive, &self.root_dir).await?;
+        if self.adds_short_names {
+            let short = |(name, target): &(String, _)| Some((short_name(name)?, Clone::clone(target)));
+            let more: Vec<_> = contents.names.iter().filter_map(short).collect();
+            contents.names.extend(more);
+        }
+        // First, because waiting pods look at the record as soon as the image appears.
+        let mut added: Vec<String> = contents.names.iter().map(|(name, _)| name.clone()).collect();
+        edit_record(&self.root_dir, |all| added.retain(|name| all.insert(name.clone())))?;
+        let imported = add_archive(&self.runtime.containerd(), &self.runtime, contents, progress).await;
+        if imported.is_err() {
+            edit_record(&self.root_dir, |all| all.retain(|name| !added.contains(name)))?;
+        }
+        imported
+    }
+
+    /// Removes a tag, and the image with its last one. Given an ID or a digest, it removes the image with all tags.
+    pub async fn remove(&self, name: &str) -> Result<(), RemoveError> {
+        let image = self.runtime.image_status(name).await?.ok_or_else(|| RemoveError::NotFound(name.to_owned()))?;
+        let tag = stored_name(name).filter(|tag| image.repo_tags.contains(tag));
+        let tags = tag.map_or_else(|| image.repo_tags.clone(), |tag| vec![tag]);
+        if image.pinned || image.repo_tags.iter().any(|tag| tag == crate::pause::IMAGE) {
+            return Err(RemoveError::Pinned(name.to_owned()));
+        }
+        if let Some(file) = tags.iter().find_map(|tag| file_with(&self.root_dir, tag)) {
+            return Err(RemoveError::InDirectory { name: name.to_owned(), file });
+        }
+        match &tags[..] {
+            [tag] if image.repo_tags.len() > 1 => self.runtime.containerd().delete_image_name(tag).await?,
+            _ if is_among(&image, &self.used().await?) => return Err(RemoveError::InUse(name.to_owned())),
+            _ => self.runtime.remove_image(&image.id).await?,
+        }
+        Ok(edit_record(&self.root_dir, |all| all.retain(|known| !tags.contains(known)))?)
+    }
+
+    /// Removes the earlier versions of these images that have lost their tags, unless a container uses them.
+    pub async fn remove_replaced(&self, names: &[String]) -> Result<(), cri::Error> {
+        let is_named = |digest: &String| names.iter().any(|name| repository(name) == repository(digest));
+        let used = self.used().await?;
+        for image in self.runtime.list_images().await? {
+            if image.repo_tags.is_empty() && image.repo_digests.iter().any(is_named) && !is_among(&image, &used) {
+                self.runtime.remove_image(&image.id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The IDs or digests of the images of all containers.
+    async fn used(&self) -> Result<HashSet<String>, cri::Error> {
+        Ok(self.runtime.list_containers(None).await?.into_iter().map(|container| container.image_ref).collect())
+    }
+}
+
+fn is_among(image: &v1::Image, references: &HashSet<String>) -> bool {
+    references.contains(&image.id) || image.repo_digests.iter().any(|digest| references.contains(digest))
+}
+
+fn short_name(name: &str) -> Option<String> {
+    name.strip_prefix("localhost/").map(full_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_podman_have_a_short_one() {
+        assert_eq!(short_name("localhost/web:latest").as_deref(), Some("docker.io/library/web:latest"));
+        assert_eq!(short_name("localhost/team/web:1").as_deref(), Some("docker.io/team/web:1"));
+        assert_eq!(short_name("localhost:5000/web:1"), None);
+    }
+}

@@ -1,0 +1,145 @@
+//! Two development clusters side by side, from `up` to `down`. Each driver passes the same steps.
+
+use anyhow::ensure;
+
+use super::{Laptop, PATIENCE};
+use crate::host::repository;
+use crate::hosts::GATEWAY;
+use crate::kubectl::eventually;
+
+const OWN_KUBECONFIG: &str = "apiVersion: v1\nkind: Config\ncurrent-context: work\n\
+    clusters: [{name: work, cluster: {server: 'https://work.example'}}]\n\
+    contexts: [{name: work, context: {cluster: work, user: work}}]\nusers: [{name: work, user: {token: '0123'}}]\n";
+/// What `down` must leave as it was. The kernel's counters and the bridge's timers change by themselves.
+const STATE: &str = "ip -br address; ip route; nft --stateless list ruleset; cut -d' ' -f2 /proc/self/mounts; \
+    grep -r . /proc/sys/net/ipv4/conf/all /proc/sys/net/ipv4/conf/eth0 /proc/sys/vm/overcommit_memory /proc/sys/kernel/panic; \
+    ss -Hltu; find /sys/fs/cgroup /var/lib/coracle-dev /run -name '*coracle-*' ! -path /var/lib/coracle-dev; \
+    kubectl config view --raw";
+
+pub fn in_namespaces() -> anyhow::Result<()> {
+    run(&Laptop::start("namespaces")?)
+}
+
+pub fn in_podman() -> anyhow::Result<()> {
+    let laptop = Laptop::start("podman")?;
+    // Podman keeps its own chains, mounts and forwarding from its first container on.
+    laptop.up("first")?;
+    laptop.sh("coracle dev down first")?;
+    run(&laptop)
+}
+
+fn run(laptop: &Laptop) -> anyhow::Result<()> {
+    laptop.host.write("etc/kubeconfig", OWN_KUBECONFIG)?;
+    laptop.host.write("etc/project/hello", "from the host")?;
+    let before = laptop.sh(STATE)?;
+    let processes = laptop.host.processes();
+    let used = || {
+        laptop.up("big --servers 3")?;
+        laptop.up("--agents 1 --mount /etc/coracle/project:/project:ro")?;
+        [inner_loop, registry, roaming, restart, failover].iter().try_for_each(|step| step(laptop))
+    };
+    used().inspect_err(|_| laptop.explain())?;
+    let refusal = laptop.up("wrong -- --no-such-flag").err().map(|error| error.to_string()).unwrap_or_default();
+    ensure!(refusal.contains("--no-such-flag"), "{refusal}");
+    laptop.sh("coracle dev down && coracle dev down big")?;
+    let after = laptop.sh(STATE)?;
+    ensure!(after == before, "the host was:\n{before}\nand is:\n{after}\n{}", laptop.kubeconfig()?);
+    eventually(PATIENCE, || {
+        ensure!(laptop.host.processes() == processes, "processes are left: {}", laptop.sh("ps ax")?);
+        Ok(())
+    })
+}
+
+/// An image without a tag runs, answers on localhost in three ways, and changes.
+fn inner_loop(laptop: &Laptop) -> anyhow::Result<()> {
+    laptop.sh("kubectl create deployment web --image=web --replicas=2")?;
+    laptop.sh("kubectl create service nodeport web --tcp=8080 --node-port=30080")?;
+    laptop.sh("kubectl expose deployment web --name=balanced --type=LoadBalancer --port=9000 --target-port=8080")?;
+    laptop.sh("kubectl create ingress web --rule='web.localhost/*=web:8080'")?;
+    laptop.until("kubectl get pods", "Err")?;
+    laptop.sh(&format!("coracle dev load {}", laptop.web_archive("v1")?.display()))?;
+    for target in ["localhost:30080", "localhost:9000", "-H Host:web.localhost localhost"] {
+        laptop.until(&format!("curl -fsS -m 3 {target}/version"), "v1")?;
+    }
+    let listening = laptop.sh("ss -Hltu | awk '{print $5}'")?;
+    ensure!(listening.lines().all(|address| address.starts_with("127.0.0.1:")), "{listening}");
+    let said = laptop.sh(&format!("coracle dev load --restart {}", laptop.web_archive("v2")?.display()))?;
+    ensure!(said.contains("Restarted deployment default/web"), "{said}");
+    laptop.sh("kubectl rollout status deployment web --timeout=90s && kubectl delete service balanced")?;
+    laptop.until("curl -fsS -m 3 localhost:30080/version", "v2")?;
+    laptop.until("curl -s -m 3 localhost:9000; echo status $?", "status 7")
+}
+
+/// A pod from a pushed image reads a directory of the host, and knows the host's name.
+fn registry(laptop: &Laptop) -> anyhow::Result<()> {
+    let announced = laptop.sh("kubectl -n kube-public get configmap local-registry-hosting -o 'jsonpath={.data.*}'")?;
+    let image = format!("{}/team/tools:1", announced.split('"').nth(1).unwrap_or_default());
+    let archive = repository().join("build/images/busybox.tar");
+    laptop.sh(&format!(
+        "skopeo copy --quiet --dest-tls-verify=false oci-archive:{} docker://{image}",
+        archive.display()
+    ))?;
+    let pod = serde_json::json!({"spec": {
+        "volumes": [{"name": "project", "hostPath": {"path": "/project"}}],
+        "terminationGracePeriodSeconds": 0,
+        "containers": [{"name": "tools", "image": image, "command": ["sh", "-c", "cat /project/hello; echo; sleep 3600"],
+            "volumeMounts": [{"name": "project", "mountPath": "/project"}]}],
+    }});
+    laptop.sh(&format!("kubectl run tools --image={image} --overrides='{pod}'"))?;
+    works(laptop)?;
+    let host = laptop.sh("kubectl exec tools -- nslookup -type=a host.coracle.internal.")?;
+    let address = host.rsplit(' ').next().unwrap_or_default();
+    ensure!(laptop.sh("ip -br address")?.contains(&format!(" {address}/24")), "{host}");
+    laptop.sh("kubectl exec tools -- ping -c 1 -W 5 host.coracle.internal")?;
+    laptop.sh(&format!("kubectl exec tools -- ping -c 1 -W 5 {GATEWAY}")).map(drop)
+}
+
+/// Logs, exec, DNS, the pods' way to the API, and a port on localhost.
+fn works(laptop: &Laptop) -> anyhow::Result<()> {
+    laptop.until("kubectl logs tools", "from the host")?;
+    laptop.until("kubectl exec tools -- timeout 5 wget -qO- http://web:8080/version", "v2")?;
+    laptop.until("kubectl exec tools -- nc -w 3 kubernetes.default 443 -e true", "")?;
+    laptop.until("curl -fsS -m 3 localhost:30080/version", "v2")
+}
+
+/// The laptop gets another address, loses its network, and returns.
+fn roaming(laptop: &Laptop) -> anyhow::Result<()> {
+    let connect = |address: &str| {
+        format!(
+            "ip -4 address flush dev eth0 && ip address add {address}/24 dev eth0 && ip route add default via {GATEWAY}"
+        )
+    };
+    laptop.sh(&connect("172.30.8.77"))?;
+    works(laptop)?;
+    laptop.sh(&format!("kubectl exec tools -- ping -c 1 -W 5 {GATEWAY}"))?;
+    laptop.sh("ip -4 address flush dev eth0")?;
+    works(laptop)?;
+    laptop.sh(&connect(&laptop.host.address)).map(drop)
+}
+
+fn restart(laptop: &Laptop) -> anyhow::Result<()> {
+    // The files of a user without root stay theirs.
+    let log = "/var/lib/coracle-dev/clusters/dev/server-1.log";
+    laptop.sh(&format!("coracle dev stop && chown 1000 {log}"))?;
+    let listed = laptop.sh("coracle dev list | awk '{print $1, $NF}'")?;
+    ensure!(listed == "NAME STATE\nbig running\ndev stopped", "{listed}");
+    laptop.sh("coracle dev start")?;
+    ensure!(laptop.sh(&format!("stat -c %u {log}"))? == "1000", "root has taken the log");
+    works(laptop)
+}
+
+/// The other cluster wants the same port. Its pod leaves a server that loses its power.
+fn failover(laptop: &Laptop) -> anyhow::Result<()> {
+    laptop.sh("kubectl config use-context coracle-big")?;
+    laptop.sh("coracle dev load --cluster big /var/lib/coracle/web-v1.tar")?;
+    laptop.sh("kubectl cordon server-2 server-3 && kubectl create deployment web --image=web")?;
+    laptop.sh("kubectl create service nodeport web --tcp=8080 --node-port=30080")?;
+    laptop.until("coracle dev ports big", "localhost:40080")?;
+    laptop.until("curl -fsS -m 3 localhost:40080/version", "v1")?;
+    laptop.sh("kubectl uncordon server-2 server-3 && coracle dev power off server-1 --cluster big")?;
+    laptop.until("coracle dev list", "running without server-1")?;
+    laptop.until("curl -fsS -m 3 localhost:40080/version", "v1")?;
+    laptop.sh("coracle dev power on server-1 --cluster big")?;
+    laptop.until("kubectl get node server-1", " Ready")?;
+    laptop.until("curl -fsS -m 3 localhost:30080/version", "v2")
+}
