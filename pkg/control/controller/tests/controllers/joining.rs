@@ -127,6 +127,30 @@ async fn a_kubelet_serves_under_its_own_addresses_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn nodes_that_swap_addresses_get_their_certificates() {
+    let (api, shutdown) = start().await;
+    let key = KeyPair::generate().unwrap();
+    let report = async |name: &str, address: &str| {
+        let addresses = json!({ "status": { "addresses": [{ "type": "InternalIP", "address": address }] } });
+        api.merge(&format!("/api/v1/nodes/{name}/status"), &addresses).await.expect(200);
+    };
+    for name in ["n1", "n2"] {
+        api.post("/api/v1/nodes", &node_object(name)).await.expect(201);
+        report(name, "192.0.2.8").await;
+    }
+    let name = Sans { hostnames: vec!["n1".to_owned()], ips: Vec::new() };
+    let address = Sans { ips: vec!["192.0.2.8".parse().unwrap()], ..name.clone() };
+    ask(&api, node("n1"), "swapped", KUBELET_SERVING, "n1", &key, &address).await;
+    // When a later request has its answer, the first one was judged while both Nodes had the address.
+    ask(&api, node("n1"), "later", KUBELET_SERVING, "n1", &key, &name).await;
+    certificate(&api, "later").await;
+    assert_eq!(api.get(&format!("{REQUESTS}/swapped")).await.expect(200)["status"]["conditions"], Value::Null);
+    report("n2", "192.0.2.7").await;
+    certificate(&api, "swapped").await;
+    shutdown.trigger();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_token_that_has_run_out_is_removed() {
     let (api, shutdown) = start().await;
     let token = |id: &str, expiration: &str| {
