@@ -177,9 +177,7 @@ impl VolumeRepository {
     /// restored copy of this cluster.
     pub(crate) fn keep_newest(&self, count: usize, own: Timestamp) -> Result<()> {
         let others = self.snapshots()?.into_iter().rev().filter(|snapshot| snapshot.time.timestamp() != own);
-        let expired: Vec<_> = others.skip(count.saturating_sub(1)).collect();
-        // A prune reads every tree of every copy.
-        if expired.is_empty() { Ok(()) } else { self.forget(expired.into_iter(), &PruneOptions::default()) }
+        self.forget(others.skip(count.saturating_sub(1)), &PruneOptions::default())
     }
 
     /// For a repository without other writers: also deletes the packs of interrupted copies at once.
