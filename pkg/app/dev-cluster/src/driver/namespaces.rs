@@ -4,12 +4,14 @@
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use config::dev::NodeAction;
 use futures::future::join_all;
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use serde_json::{Value, json};
+use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 
 use super::host_network::{self, RUN_DIRECTORY};
@@ -19,7 +21,6 @@ use crate::program::{self, output};
 use crate::record::{DevCluster, DevNode};
 
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-const STOP_PAUSE: Duration = Duration::from_millis(50);
 /// In the order of their numbers.
 const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE \
     NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO SYS_CHROOT SYS_PTRACE SYS_PACCT \
@@ -95,24 +96,35 @@ impl NodeSandbox<'_> {
         output(&mut self.runc(&["start"])).await.map(drop)
     }
 
-    async fn state(&self) -> Option<Value> {
-        serde_json::from_str(&output(&mut self.runc(&["state"])).await.ok()?).ok()
-    }
-
     async fn stop(&self) -> anyhow::Result<()> {
         // It may be off.
         let _ = output(self.runc(&["kill"]).arg("TERM")).await;
-        let deadline = Instant::now() + STOP_LIMIT;
-        while self.state().await.is_some_and(|state| state["status"] == "running") && Instant::now() < deadline {
-            tokio::time::sleep(STOP_PAUSE).await;
-        }
+        self.ended().await;
         self.kill().await
+    }
+
+    fn is_created(&self) -> bool {
+        Path::new(RUN_DIRECTORY).join(self.cluster.id()).join(self.id()).exists()
+    }
+
+    /// Waits, up to a limit, until the last process of the node is gone. runc calls a node stopped as soon as one thread has
+    /// ended, and would then fail to remove its cgroups without a word.
+    // The condition of the deprecated `AsyncFd::new` holds: an `OwnedFd` stays open as long as its owner.
+    #[allow(deprecated)]
+    async fn ended(&self) -> Option<()> {
+        let file = self.is_created().then(|| files(self.cluster).join(&self.node.name).join("pid"))?;
+        let first = Pid::from_raw(fs::read_to_string(file).ok()?.trim().parse().ok()?)?;
+        let process = AsyncFd::new(pidfd_open(first, PidfdFlags::NONBLOCK).ok()?).ok()?;
+        tokio::time::timeout(STOP_LIMIT, process.readable()).await.ok().map(drop)
     }
 
     /// The cable goes first, so that no other node learns of closed connections.
     async fn kill(&self) -> anyhow::Result<()> {
         host_network::unplug(self.cluster, &self.node).await?;
-        if Path::new(RUN_DIRECTORY).join(self.cluster.id()).join(self.id()).exists() {
+        if self.is_created() {
+            // It may be off.
+            let _ = output(self.runc(&["kill"]).arg("KILL")).await;
+            self.ended().await;
             output(&mut self.runc(&["delete", "--force"])).await?;
         }
         Ok(())

@@ -2,7 +2,6 @@
 
 pub mod scenario;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -76,9 +75,5 @@ impl Laptop {
         let line =
             "tail -n 15 /var/lib/coracle-dev/clusters/*/*.log; kubectl --request-timeout=5s get events,pods -A; true";
         println!("{}", self.sh(line).unwrap_or_default());
-    }
-
-    fn kubeconfig(&self) -> anyhow::Result<String> {
-        Ok(fs::read_to_string(self.host.path(KUBECONFIG))?)
     }
 }

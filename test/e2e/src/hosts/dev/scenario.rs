@@ -43,7 +43,15 @@ fn run(laptop: &Laptop) -> anyhow::Result<()> {
     ensure!(refusal.contains("--no-such-flag"), "{refusal}");
     laptop.sh("coracle dev down && coracle dev down big")?;
     let after = laptop.sh(STATE)?;
-    ensure!(after == before, "the host was:\n{before}\nand is:\n{after}\n{}", laptop.kubeconfig()?);
+    let only_in = |text: &str, other: &str| {
+        text.lines().filter(|line| !other.lines().any(|same| same == *line)).collect::<Vec<_>>().join("\n")
+    };
+    ensure!(
+        after == before,
+        "the host has lost:\n{}\nand has got:\n{}",
+        only_in(&before, &after),
+        only_in(&after, &before)
+    );
     eventually(PATIENCE, || {
         ensure!(laptop.host.processes() == processes, "processes are left: {}", laptop.sh("ps ax")?);
         Ok(())
