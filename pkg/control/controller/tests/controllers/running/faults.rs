@@ -50,6 +50,8 @@ struct Own {
     manifest: Value,
     /// Patches with the paths that they go to.
     merges: Vec<(String, Value)>,
+    /// Held until the object exists. A write to another object of the case can bring the fault before that.
+    creating: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Own {
@@ -62,6 +64,7 @@ impl Own {
         let api = api.clone();
         // A task of its own, because the controllers may end meanwhile.
         let renew = async move {
+            drop(self.creating.lock().await);
             api.delete(&format!("{}{AT_ONCE}", self.path())).await;
             create(&api, &self.collection, &self.manifest).await;
             for (path, patch) in &self.merges {
@@ -132,7 +135,9 @@ impl Faults {
 
     /// The user creates an object of the case.
     pub async fn create(&self, api: &Api, number: u32, collection: &str, manifest: &Value) {
-        let own = Own { collection: collection.to_owned(), manifest: manifest.clone(), merges: Vec::new() };
+        let creating = Arc::<tokio::sync::Mutex<()>>::default();
+        let _until_created = creating.clone().lock_owned().await;
+        let own = Own { collection: collection.to_owned(), manifest: manifest.clone(), merges: Vec::new(), creating };
         self.0.lock().entry(number).and_modify(|case| case.own.push(own));
         create(api, collection, manifest).await;
     }
