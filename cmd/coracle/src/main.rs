@@ -9,8 +9,8 @@ use agent::permits;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::availability::{self, OutagePredicted};
 use cli::{
-    check_config, cluster, dev, image, installed_programs, keys, loops, output, reset, settings, snapshot, status,
-    store, token, volume,
+    check_config, cluster, dev, image, import, installed_programs, keys, loops, output, reset, settings, snapshot,
+    status, store, token, volume,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
@@ -74,6 +74,7 @@ fn run() -> anyhow::Result<()> {
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
+        Command::Import(arguments) => on_runtime("error", import::run(arguments)),
         Command::VolumeWorker => Ok(volume_copy::worker::main()?),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),
         Command::Token(arguments) => on_runtime("warn", token::run(arguments.command)),

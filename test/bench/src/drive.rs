@@ -13,7 +13,7 @@ use hyper::Method;
 use e2e::http::{Connection, Target};
 use e2e::wire::Wire;
 
-const CLIENTS: usize = 32;
+pub const CLIENTS: usize = 32;
 
 /// The end of a load.
 #[derive(Clone, Copy)]

@@ -18,6 +18,7 @@ mod group;
 mod growth;
 mod hollow;
 mod images;
+mod ingress;
 mod load;
 mod network;
 mod nginx;
@@ -53,6 +54,9 @@ enum Options {
     },
     /// Measure a node's Services, network policies, DNS and gateway
     Network {
+        /// Only the rows of the gateway
+        #[arg(long)]
+        gateway: bool,
         /// File for the rows, as JSON
         #[arg(long, default_value = "build/bench-network.json")]
         output: PathBuf,
@@ -188,7 +192,7 @@ fn main() -> ExitCode {
         Options::Dev { output } => run(dev::all, &output),
         Options::Archive { output } => run(archive::all, &output),
         Options::Volumes { quick, output } => run(|report| volumes::all(if quick { 10 } else { 1 }, report), &output),
-        Options::Network { output } => run(network::all, &output),
+        Options::Network { gateway, output } => run(|report| network::all(report, gateway), &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
         Options::Growth(options) => run(|report| growth::all(&options, report), &options.output),

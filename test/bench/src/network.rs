@@ -3,6 +3,7 @@
 //! The applications behind Services are part of this process, because the test images are not made for speed.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -14,7 +15,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-use crate::drive::{Driven, Until, drive, percentiles};
+use crate::drive::{Driven, percentiles};
+use crate::ingress::{self, ReverseProxy};
 use crate::load::{self, posts};
 use crate::nginx::Nginx;
 use crate::report::Report;
@@ -32,7 +34,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const QUERIES: usize = 32;
 const DNS_SERVER: &str = "10.43.0.10:53";
 
-pub fn all(report: &mut Report) -> anyhow::Result<()> {
+pub fn all(report: &mut Report, is_gateway_only: bool) -> anyhow::Result<()> {
     host::prepare()?;
     let mut cluster = Cluster::prepared()?;
     cluster.launch(&["--log-level=warn"])?;
@@ -44,6 +46,9 @@ pub fn all(report: &mut Report) -> anyhow::Result<()> {
     let bench = Bench { target, server: cluster.pid().into() };
     tokio::runtime::Runtime::new()?.block_on(async {
         bench.ingress(report).await?;
+        if is_gateway_only {
+            return Ok(());
+        }
         bench.names(report).await?;
         bench.pods().await?;
         let mut existing = 0;
@@ -70,15 +75,24 @@ fn application(port: u16) -> anyhow::Result<()> {
     })
 }
 
-/// Requests have no body and arrive one by one.
+/// Requests have no body and arrive one by one. `/large` has a megabyte, and `/socket` echoes after an upgrade.
 async fn respond(mut stream: TcpStream, port: u16) -> anyhow::Result<()> {
+    static LARGE: LazyLock<Vec<u8>> =
+        LazyLock::new(|| [&b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n"[..], &vec![b'a'; 1_000_000]].concat());
     stream.set_nodelay(true)?;
     let response = format!("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 5\r\n\r\n{port}");
     let mut request = Vec::with_capacity(4096);
     while stream.read_buf(&mut request).await? > 0 {
         if request.ends_with(b"\r\n\r\n") {
+            if request.starts_with(b"GET /socket") {
+                stream
+                    .write_all(b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+                    .await?;
+                let (mut reader, mut writer) = stream.split();
+                return Ok(tokio::io::copy(&mut reader, &mut writer).await.map(drop)?);
+            }
+            stream.write_all(if request.starts_with(b"GET /large") { &LARGE } else { response.as_bytes() }).await?;
             request.clear();
-            stream.write_all(response.as_bytes()).await?;
         }
     }
     Ok(())
@@ -128,19 +142,14 @@ impl Bench {
         let backend = json!({"service": {"name": "app", "port": {"number": 80}}});
         let ingress = json!({"metadata": {"name": "app"}, "spec": {"defaultBackend": backend}});
         self.create("/apis/networking.k8s.io/v1/namespaces/default/ingresses", &ingress).await?;
-        let before = self.server.cpu_micros();
-        let driven = requests(&self.target.at(&format!("{}:443", node_ip()))).await?;
-        let driven = self.with_cost(driven, before);
-        const WHAT: &str = "requests through the gateway, HTTPS, 32 clients";
-        report.load(WHAT, SERVER, &driven, "");
-        if let Some(nginx) = Nginx::start(&format!("{}:{}", node_ip(), PORTS[0]))? {
-            let workers = nginx.workers();
-            let before = workers.cpu_micros();
-            let driven = requests(&self.target.at(&nginx.address)).await?;
-            let cpu = workers.cpu_since(before, driven.latencies.len());
-            report.load(WHAT, "nginx", &Driven { cpu, ..driven }, "");
+        let gateway = self.target.at(&format!("{}:443", node_ip()));
+        let mut proxies = vec![ReverseProxy { name: SERVER, target: gateway, processes: self.server.clone() }];
+        let nginx = Nginx::start(&format!("{}:{}", node_ip(), PORTS[0]))?;
+        if let Some(nginx) = &nginx {
+            let processes = nginx.workers().await?;
+            proxies.push(ReverseProxy { name: "nginx", target: self.target.at(&nginx.address), processes });
         }
-        Ok(())
+        ingress::compare(&proxies, report).await
     }
 
     /// Measures DNS queries for a Service.
@@ -284,17 +293,6 @@ async fn until_port(address: SocketAddr, port: u16) -> anyhow::Result<()> {
         }
         ensure!(Instant::now() < deadline, "{address} does not lead to port {port}");
     }
-}
-
-/// Loads a web server once it responds.
-async fn requests(target: &Target) -> anyhow::Result<Driven> {
-    load::until(LIMIT, async || {
-        let Ok(mut connection) = target.connect().await else { return Ok(false) };
-        Ok(connection.call(Method::GET, "/", "").await.is_ok())
-    })
-    .await
-    .context("the gateway does not respond")?;
-    drive(std::slice::from_ref(target), Method::GET, Until::Elapsed(LOAD), |_| ("/".to_owned(), String::new())).await
 }
 
 /// Sends queries for the IPv4 addresses of a name.

@@ -12,6 +12,7 @@ use crate::subject::Processes;
 const PORT: u16 = 8443;
 /// As many as the machine has CPUs.
 const WORKERS: usize = 2;
+const START_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 pub struct Nginx {
     process: Child,
@@ -41,10 +42,15 @@ impl Nginx {
         Ok(Some(Self { process, address }))
     }
 
-    pub fn workers(&self) -> Processes {
+    /// Waits until all have started.
+    pub async fn workers(&self) -> anyhow::Result<Processes> {
         let own = self.process.id();
-        let children = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children")).unwrap_or_default();
-        children.split_whitespace().filter_map(|pid| pid.parse().ok()).collect()
+        let children = || {
+            let listed = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children")).unwrap_or_default();
+            listed.split_whitespace().filter_map(|pid| pid.parse().ok()).collect::<Vec<u32>>()
+        };
+        crate::load::until(START_LIMIT, async || Ok(children().len() == WORKERS)).await?;
+        Ok(children().into_iter().collect())
     }
 }
 
@@ -55,25 +61,35 @@ impl Drop for Nginx {
     }
 }
 
-/// Keeps connections open on both sides, as the gateway does.
+/// Keeps connections open on both sides and streams responses, as the gateway does. With its default buffers of 4 kB, nginx
+/// would be much slower for large responses.
 fn configuration(address: &str, application: &str) -> String {
     format!(
         "daemon off;
 worker_processes {WORKERS};
 pid nginx.pid;
 error_log error.log;
-events {{ worker_connections 4096; }}
+events {{ worker_connections 25000; }}
 http {{
     access_log off;
     upstream application {{ server {application}; keepalive 64; keepalive_requests 1000000; }}
     server {{
-        listen {address} ssl;
+        listen {address} ssl http2 reuseport;
+        ssl_protocols TLSv1.3;
         ssl_certificate tls.crt;
         ssl_certificate_key tls.key;
         keepalive_requests 1000000;
+        proxy_http_version 1.1;
+        proxy_buffering off;
+        location /socket {{
+            proxy_pass http://application;
+            proxy_set_header Connection upgrade;
+            proxy_set_header Upgrade $http_upgrade;
+        }}
         location / {{
             proxy_pass http://application;
-            proxy_http_version 1.1;
+            proxy_buffer_size 64k;
+            proxy_buffers 4 64k;
             proxy_set_header Connection \"\";
             proxy_set_header Host $host;
             proxy_set_header X-Forwarded-For $remote_addr;

@@ -81,6 +81,14 @@ impl Target {
         Self { tls: tls.into(), is_http2: true, ..self.clone() }
     }
 
+    /// Makes every connection begin with a whole handshake.
+    #[must_use]
+    pub fn without_resumption(&self) -> Self {
+        let mut tls = ClientConfig::clone(&self.tls);
+        tls.resumption = rustls::client::Resumption::disabled();
+        Self { tls: tls.into(), ..self.clone() }
+    }
+
     pub fn is_http2(&self) -> bool {
         self.is_http2
     }
@@ -109,7 +117,7 @@ impl Target {
         Ok(Connection { sender, target: self.clone() })
     }
 
-    async fn stream(&self) -> anyhow::Result<TlsStream<TcpStream>> {
+    pub async fn stream(&self) -> anyhow::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(&self.authority).await.with_context(|| self.authority.clone())?;
         stream.set_nodelay(true)?;
         let host = self.authority.rsplit_once(':').map_or(&*self.authority, |(host, _)| host);

@@ -49,7 +49,7 @@ const LAYERS: &[(u8, &[&str])] = &[
         ],
     ),
     (5, &["apiserver", "volume-relay"]),
-    (6, &["availability", "host"]),
+    (6, &["availability", "host", "import"]),
     (7, &["config"]),
     (8, &["agent", "dev-cluster"]),
     (9, &["server"]),

@@ -124,8 +124,10 @@ async fn assert_same_objects(directory: &Path, data: &Path) {
             differences.push(format!("{name}\n  was {old}\n  is  {new}"));
         }
     }
-    // Newer versions add roles and a ConfigMap of their own.
-    let is_own = |object: &Value| is_default(object) || object["metadata"]["name"].as_str() == Some(TRACKING);
+    // Newer versions add roles, a ConfigMap and the definitions of HelmCharts.
+    let is_own = |object: &Value| {
+        is_default(object) || object["metadata"]["name"] == TRACKING || object["spec"]["group"] == "helm.cattle.io"
+    };
     found.retain(|_, object| !is_own(object) && !is_for_metrics(object));
     differences.extend(found.keys().map(|name| format!("{name} is new")));
     assert!(differences.is_empty(), "{}", differences.join("\n"));

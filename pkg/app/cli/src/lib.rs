@@ -9,6 +9,7 @@ pub mod check_config;
 pub mod cluster;
 pub mod dev;
 pub mod image;
+pub mod import;
 pub mod installed_programs;
 pub mod keys;
 pub mod loops;

@@ -22,6 +22,7 @@ pub mod dev;
 pub mod effective;
 pub mod files;
 pub mod images;
+pub mod import;
 pub mod invocation;
 pub mod joining;
 pub mod k3s;
@@ -96,6 +97,8 @@ pub enum Command {
     Snapshot(SnapshotArguments),
     /// Back up, restore and move the data of local volumes
     Volume(volumes::VolumeArguments),
+    /// Copy the objects and local volumes of another cluster, such as one of k3s, into this one
+    Import(import::ImportArguments),
     /// Run only the scheduler, against any API server
     Scheduler(SchedulerOptions),
     /// Run only the controllers, against any API server
@@ -139,7 +142,7 @@ pub enum Command {
     /// Print the manual page docs/flags.md
     #[command(hide = true)]
     Flags {
-        /// Print docs/from-k3s.md instead
+        /// Print docs/k3s-settings.md instead
         #[arg(long)]
         k3s: bool,
     },
@@ -203,6 +206,12 @@ pub struct ServerOptions {
     /// Do not run the controllers in this process
     #[arg(long, help_heading = "Parts")]
     pub disable_controller_manager: bool,
+    /// Do not install the charts of HelmChart objects; use it on every server
+    #[arg(long, help_heading = "Parts")]
+    pub disable_helm_controller: bool,
+    /// Image that runs Helm for HelmCharts without a jobImage
+    #[arg(long, value_name = "IMAGE", default_value = addons::helm::DEFAULT_IMAGE, help_heading = "Parts")]
+    pub helm_job_image: String,
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClasses local-path and standby),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets

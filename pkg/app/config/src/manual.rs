@@ -24,7 +24,7 @@ Files in `/etc/coracle/config.yaml.d/` apply afterwards, in order of their names
 with a plus, such as `tls-san+`, appends to a list. Servers and agents can share a file: each reads the keys that it has a
 flag for. The other commands read the keys that name directories, files and sockets, and `node-name`.
 
-`yes`, `no`, `on` and `off` are booleans, too. [Settings of k3s](from-k3s.md), such as `kubelet-arg`, work as keys and as flags.
+`yes`, `no`, `on` and `off` are booleans, too. [Settings of k3s](k3s-settings.md), such as `kubelet-arg`, work as keys and as flags.
 The command line takes precedence over the configuration file, and the file over environment variables.
 [`coracle settings`](#coracle-settings) prints the result.
 ";

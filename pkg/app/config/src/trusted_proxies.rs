@@ -1,4 +1,4 @@
-//! The flags for proxies and tunnels in front of the gateway.
+//! The flags for the way into the gateway: proxies and tunnels in front of it, and the redirect to HTTPS.
 
 use clap::Args;
 use http::HeaderName;
@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use join::protocol::SharedSettings;
 
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Proxies in front of Ingresses and Gateways")]
+#[command(next_help_heading = "Ingresses and Gateways")]
 pub struct TrustedProxyOptions {
     /// Addresses or CIDRs of HTTP proxies and tunnels, the same on every server. Their X-Forwarded-For, -Proto, -Host and
     /// -Port count for address lists, redirects and backends
@@ -20,6 +20,9 @@ pub struct TrustedProxyOptions {
     /// every server
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
     pub proxy_protocol_from: Vec<IpNet>,
+    /// Answer all requests on port 80 with a redirect to HTTPS, except those for ACME challenges; the same on every server
+    #[arg(long)]
+    pub redirect_to_https: bool,
 }
 
 impl TrustedProxyOptions {
@@ -39,6 +42,7 @@ impl TrustedProxyOptions {
             ("--trusted-proxies".to_owned(), shown(&self.trusted_proxies)),
             ("--trusted-proxy-header".to_owned(), self.for_gateway().client_header.to_string()),
             ("--proxy-protocol-from".to_owned(), shown(&self.proxy_protocol_from)),
+            ("--redirect-to-https".to_owned(), self.redirect_to_https.to_string()),
         ])
     }
 }

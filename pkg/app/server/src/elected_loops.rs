@@ -2,8 +2,11 @@
 
 use std::path::Component;
 
+use ::addons::helm::{self, HelmControllerConfig, HelmJobSettings};
+use agent::node::LocalNode;
 use apimachinery::UserInfo;
-use client::election::{ElectionTimings, lease_timings};
+use client::Client;
+use client::election::{Election, ElectionTimings, lease_timings};
 use component_base::Shutdown;
 use config::ServerOptions;
 use controller::{HostPort, LoadBalancerSettings};
@@ -14,10 +17,11 @@ use crate::lossy_links::LossyLinks;
 use crate::token_signer::token_signer;
 use crate::{clients, local_node, loops, volume_copies};
 
-/// Starts the scheduler and the controllers. `has_others`: the cluster has other servers.
+/// Starts the scheduler, the controllers and the loop for HelmCharts. `has_others`: the cluster has other servers.
 pub fn start(
     context: &ServerContext,
     server: &apiserver::Server,
+    node: &LocalNode,
     has_others: bool,
     links: &LossyLinks,
     shutdown: &Shutdown,
@@ -37,6 +41,14 @@ pub fn start(
         let start = move |timings, stop: &Shutdown| {
             let config = scheduler::Config { timings, ..config.clone() };
             vec![links.run_elected(stop, move |term| loops::start_scheduler(config.clone(), term))]
+        };
+        lease_timings::run_loops(admin.clone(), has_others, apiserver::SERVER_LEASES, shutdown, start);
+    }
+    if !options.disable_apiserver && !options.disable_helm_controller {
+        let config = helm_controller(context, node, admin.clone(), &identity);
+        let start = move |timings, stop: &Shutdown| {
+            let election = Election { timings, ..config.election.clone() };
+            vec![stop.spawn(helm::run(HelmControllerConfig { election, ..config.clone() }, stop.clone()))]
         };
         lease_timings::run_loops(admin.clone(), has_others, apiserver::SERVER_LEASES, shutdown, start);
     }
@@ -75,6 +87,16 @@ pub fn start(
         lease_timings::run_loops(admin, has_others, apiserver::SERVER_LEASES, shutdown, start);
     }
     Ok(())
+}
+
+fn helm_controller(context: &ServerContext, node: &LocalNode, client: Client, identity: &str) -> HelmControllerConfig {
+    let jobs = HelmJobSettings {
+        image: context.options.helm_job_image.clone(),
+        api_port: context.options.api.https_listen_port,
+        proxy_variables: node.proxies().variables(),
+    };
+    let election = Election::new("helm-controller", identity, ElectionTimings::default());
+    HelmControllerConfig { client, election, node: context.node_name.clone(), jobs }
 }
 
 /// Runs the controllers with the current CAs, and starts them again when those change. No node may get a

@@ -41,6 +41,7 @@ pub fn start(
         has_pool: !options.virtual_addresses.load_balancer_addresses.is_empty(),
         virtual_address: options.virtual_addresses.vip,
         trusted_proxies: options.proxies_in_front.for_gateway(),
+        redirects_to_https: options.proxies_in_front.redirect_to_https,
         peers: node.peers.clone(),
         has_detour: true,
         has_routes,

@@ -241,7 +241,7 @@ impl RunningServer<'_> {
             ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         }
         backups::start(snapshots, &self.context.options, self.admin.clone(), shutdown, &self.stages.archive);
-        elected_loops::start(self.context, self.server, !self.storage.is_alone(), &self.links, shutdown)
+        elected_loops::start(self.context, self.server, self.node, !self.storage.is_alone(), &self.links, shutdown)
     }
 
     async fn stop(self, machine: Option<kubelet::shutdown::ShutdownSettings>) {

@@ -25,7 +25,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tower::{BoxError, Service, ServiceBuilder};
 
-use crate::connect::{Https, transport};
+use crate::connect::{HttpVersions, Https, transport};
 use crate::refusals::reporting_client;
 use crate::servers::{HEAD_START, ServerList};
 
@@ -55,7 +55,7 @@ pub struct ServerBalancer {
 impl ServerBalancer {
     /// `tls` must trust the cluster's servers; it also has the client's own identity.
     pub fn new(servers: ServerList, tls: rustls::ClientConfig) -> Self {
-        let transport = transport(tls, FailoverConnector(servers.clone()), PING_AFTER);
+        let transport = transport(tls, FailoverConnector(servers.clone()), PING_AFTER, HttpVersions::All);
         Self { servers, transport }
     }
 

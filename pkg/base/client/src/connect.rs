@@ -84,7 +84,12 @@ pub async fn from_kubeconfig(path: &Path) -> Result<Client, Error> {
 
 /// The same, with the user agent `agent`.
 pub async fn from_kubeconfig_with_agent(path: &Path, agent: &str) -> Result<Client, Error> {
-    client_of(&read_config(path).await?, agent)
+    client_of(&read_config(path).await?, agent, HttpVersions::All)
+}
+
+/// A client that speaks only HTTP/1, which a request needs to switch to WebSocket.
+pub async fn from_kubeconfig_for_upgrades(path: &Path) -> Result<Client, Error> {
+    client_of(&read_config(path).await?, "coracle", HttpVersions::Http1)
 }
 
 /// A client for a webhook whose kubeconfig has its whole URL as the server, and the path and query of that URL.
@@ -93,7 +98,10 @@ pub async fn webhook_from_kubeconfig(path: &Path) -> Result<(Client, String), Er
     let mut url = config.cluster_url.clone().into_parts();
     let target = url.path_and_query.replace(http::uri::PathAndQuery::from_static("/"));
     config.cluster_url = http::Uri::from_parts(url).unwrap_or(config.cluster_url);
-    Ok((client_of(&config, "kube-apiserver")?, target.map_or_else(|| "/".to_owned(), |target| target.to_string())))
+    Ok((
+        client_of(&config, "kube-apiserver", HttpVersions::All)?,
+        target.map_or_else(|| "/".to_owned(), |target| target.to_string()),
+    ))
 }
 
 async fn read_config(path: &Path) -> Result<Config, Error> {
@@ -102,13 +110,13 @@ async fn read_config(path: &Path) -> Result<Config, Error> {
     Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(kubeconfig_error)
 }
 
-fn client_of(config: &Config, agent: &str) -> Result<Client, Error> {
+fn client_of(config: &Config, agent: &str, versions: HttpVersions) -> Result<Client, Error> {
     let mut http = HttpConnector::new();
     http.enforce_http(false);
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
     let connector = tower::service_fn(move |url| proxy::connect(http.clone(), url));
-    let transport = transport(tls_config(config)?, connector, KEEP_ALIVE);
+    let transport = transport(tls_config(config)?, connector, KEEP_ALIVE, versions);
 
     let auth = |e| Error::Auth(Box::new(e));
     let agent = HeaderValue::from_str(agent).unwrap_or(HeaderValue::from_static("coracle"));
@@ -125,6 +133,12 @@ fn client_of(config: &Config, agent: &str) -> Result<Client, Error> {
     Ok(reporting_client(service, &config.default_namespace))
 }
 
+#[derive(Clone, Copy)]
+pub(crate) enum HttpVersions {
+    All,
+    Http1,
+}
+
 pub(crate) type Https<C> = hyper_rustls::HttpsConnector<C>;
 
 /// An HTTP client on the connections that `connector` opens, with HTTP/2 if the server supports it. It probes a
@@ -133,6 +147,7 @@ pub(crate) fn transport<C>(
     tls: rustls::ClientConfig,
     connector: C,
     keep_alive: Duration,
+    versions: HttpVersions,
 ) -> legacy::Client<Https<C>, Body>
 where
     C: Service<http::Uri> + Clone + Send + Sync + 'static,
@@ -140,11 +155,11 @@ where
     C::Future: Send + 'static,
     C::Error: Into<BoxError>,
 {
-    let https = hyper_rustls::HttpsConnectorBuilder::new()
-        .with_tls_config(tls)
-        .https_or_http()
-        .enable_all_versions()
-        .wrap_connector(connector);
+    let builder = hyper_rustls::HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    let https = match versions {
+        HttpVersions::All => builder.enable_all_versions().wrap_connector(connector),
+        HttpVersions::Http1 => builder.enable_http1().wrap_connector(connector),
+    };
     legacy::Client::builder(TokioExecutor::new())
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())

@@ -31,7 +31,10 @@ mod store;
 
 pub use balanced::ServerBalancer;
 pub use cached::{Cached, ListWatchSource, ObjectKey, WatchScope, null_as_empty, percent_encode};
-pub use connect::{Error, authority, from_kubeconfig, from_kubeconfig_with_agent, in_process, webhook_from_kubeconfig};
+pub use connect::{
+    Error, authority, from_kubeconfig, from_kubeconfig_for_upgrades, from_kubeconfig_with_agent, in_process,
+    webhook_from_kubeconfig,
+};
 pub use informer::{Informer, Informers};
 pub use kube::Client;
 pub use queue::WorkQueue;

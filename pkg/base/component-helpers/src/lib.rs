@@ -7,6 +7,8 @@
 
 pub mod crds;
 pub mod gateways;
+pub mod helm;
+pub mod ingress_classes;
 pub mod meta;
 pub mod namespaces;
 pub mod nodes;

@@ -14,7 +14,7 @@ const OF_THE_MOMENT: [&str; 9] = [
     "CertificateSigningRequest",
     "PodCertificateRequest",
 ];
-const OF_ALL: [&str; 10] = [
+const OF_ALL: [&str; 9] = [
     "/status",
     "/metadata/uid",
     "/metadata/resourceVersion",
@@ -24,9 +24,9 @@ const OF_ALL: [&str; 10] = [
     "/metadata/ownerReferences",
     "/metadata/deletionTimestamp",
     "/metadata/deletionGracePeriodSeconds",
-    // A server-side apply would put all defaults into it, and the next plain `kubectl apply` would try to remove them.
-    "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration",
 ];
+/// A server-side apply would put all defaults into it, and the next plain `kubectl apply` would try to remove them.
+const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 const OF_JOBS: [&str; 5] = [
     "/spec/selector",
     "/metadata/labels/controller-uid",
@@ -39,6 +39,10 @@ const BINDING: [&str; 2] = [
     "/metadata/annotations/pv.kubernetes.io~1bound-by-controller",
 ];
 
+pub fn is_transient(kind: &str) -> bool {
+    OF_THE_MOMENT.contains(&kind)
+}
+
 /// Whether a controller creates the object again, or it is of no use later.
 pub fn is_generated(object: &Value) -> bool {
     let kind = object["kind"].as_str().unwrap_or_default();
@@ -48,7 +52,7 @@ pub fn is_generated(object: &Value) -> bool {
         "PersistentVolumeClaim" => false,
         "ConfigMap" if metadata["name"] == "kube-root-ca.crt" => true,
         "Endpoints" if !metadata["labels"]["endpoints.kubernetes.io/managed-by"].is_null() => true,
-        _ => kind.is_empty() || OF_THE_MOMENT.contains(&kind) || owners.any(|owner| owner["controller"] == true),
+        _ => kind.is_empty() || is_transient(kind) || owners.any(|owner| owner["controller"] == true),
     }
 }
 
@@ -64,6 +68,21 @@ pub fn is_finished(object: &Value) -> bool {
     }
 }
 
+/// Removes the fields that no other cluster can take over. A custom resource may have the name of a built-in kind.
+pub fn remove_assigned(object: &mut Value, is_custom: bool) {
+    let assigned: &[&str] = match object["kind"].as_str().unwrap_or_default() {
+        _ if is_custom => &[],
+        "Pod" => &["/spec/nodeName", "/spec/ephemeralContainers"],
+        "Job" if object["spec"]["manualSelector"] != true => &OF_JOBS,
+        "PersistentVolume" => &["/spec/claimRef/uid", "/spec/claimRef/resourceVersion"],
+        "Secret" if object["type"] == "kubernetes.io/service-account-token" => {
+            &["/data", "/metadata/annotations/kubernetes.io~1service-account.uid"]
+        }
+        _ => &[],
+    };
+    OF_ALL.iter().chain(&BINDING).chain(assigned).for_each(|pointer| remove(object, pointer));
+}
+
 /// Removes the fields that the cluster assigns. `all` has the volumes.
 pub fn cleaned(mut object: Value, all: &[Value], notes: &mut Vec<String>) -> Value {
     let spec = &object["spec"];
@@ -73,16 +92,11 @@ pub fn cleaned(mut object: Value, all: &[Value], notes: &mut Vec<String>) -> Val
     }
     let assigned: &[&str] = match object["kind"].as_str().unwrap_or_default() {
         "Service" if spec["clusterIP"] != "None" => &["/spec/clusterIP", "/spec/clusterIPs"],
-        "Pod" => &["/spec/nodeName", "/spec/ephemeralContainers"],
-        "Job" if spec["manualSelector"] != true => &OF_JOBS,
-        "PersistentVolume" => &["/spec/claimRef/uid", "/spec/claimRef/resourceVersion"],
-        "Secret" if object["type"] == "kubernetes.io/service-account-token" => {
-            &["/data", "/metadata/annotations/kubernetes.io~1service-account.uid"]
-        }
         "PersistentVolumeClaim" if spec["volumeName"].is_string() => of_claim(&object, all, notes),
         _ => &[],
     };
-    OF_ALL.iter().chain(&BINDING).chain(assigned).for_each(|pointer| remove(&mut object, pointer));
+    assigned.iter().chain(&[LAST_APPLIED]).for_each(|pointer| remove(&mut object, pointer));
+    remove_assigned(&mut object, false);
     object
 }
 

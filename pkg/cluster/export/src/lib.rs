@@ -7,12 +7,15 @@ use storage::Encryption;
 
 mod fields;
 
+pub use fields::{is_finished, is_transient, remove_assigned};
+
 /// Kinds that others need, in the order in which they must be applied.
-const FIRST: [&str; 10] = [
+const FIRST: [&str; 11] = [
     "CustomResourceDefinition",
     "Namespace",
     "StorageClass",
     "PriorityClass",
+    "RuntimeClass",
     "PersistentVolume",
     "ServiceAccount",
     "Secret",
@@ -21,8 +24,25 @@ const FIRST: [&str; 10] = [
     "Service",
 ];
 /// They would refuse objects that existed before them, or that their own servers need.
-const LAST: [&str; 4] =
-    ["LimitRange", "ResourceQuota", "MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
+const LAST: [&str; 7] = [
+    "LimitRange",
+    "ResourceQuota",
+    "APIService",
+    "MutatingAdmissionPolicyBinding",
+    "ValidatingAdmissionPolicyBinding",
+    "MutatingWebhookConfiguration",
+    "ValidatingWebhookConfiguration",
+];
+
+/// Objects must be created in the order of this number.
+pub fn apply_order(kind: &str) -> usize {
+    let place = |kinds: &[&str]| kinds.iter().position(|one| *one == kind);
+    place(&FIRST).unwrap_or_else(|| FIRST.len() + place(&LAST).map_or(0, |at| at + 1))
+}
+
+pub fn is_applied_last(kind: &str) -> bool {
+    LAST.contains(&kind)
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -92,10 +112,7 @@ fn render(all: Vec<Value>, namespace: Option<&str>) -> Result<Export, Error> {
     }
     let mut objects: Vec<Value> =
         wanted.into_iter().map(|object| fields::cleaned(object.clone(), &all, &mut notes)).collect();
-    objects.sort_by_key(|object| {
-        let place = |kinds: &[&str]| kinds.iter().position(|kind| object["kind"] == *kind);
-        place(&FIRST).unwrap_or_else(|| FIRST.len() + place(&LAST).map_or(0, |at| at + 1))
-    });
+    objects.sort_by_key(|object| apply_order(object["kind"].as_str().unwrap_or_default()));
     let documents = objects.iter().map(|object| serde_saphyr::to_string(object).map(|text| format!("---\n{text}")));
     Ok(Export { yaml: documents.collect::<Result<_, _>>().map_err(|error| Error::Yaml(error.to_string()))?, notes })
 }

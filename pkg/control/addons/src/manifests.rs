@@ -38,10 +38,7 @@ pub struct ManifestsConfig {
 enum ObjectError {
     #[error("an object needs apiVersion, kind and metadata.name")]
     Incomplete,
-    #[error(
-        "Coracle has no Helm controller; install the chart with `helm install`, or put the output of `helm template` here"
-    )]
-    HelmChart,
+
     #[error("the cluster does not serve this kind in {0}")]
     UnknownKind(String),
     #[error("{}", match .0 { kube::Error::Api(status) => status.message.clone(), other => raw::root_cause(other) })]
@@ -155,11 +152,7 @@ async fn apply(
         None => pinned_kind(client, &wanted).await.map_err(|error| {
             let is_missing = matches!(&error, kube::Error::Api(status) if status.code == 404)
                 || matches!(error, kube::Error::Discovery(_));
-            match (is_missing, group) {
-                (true, "helm.cattle.io") => ObjectError::HelmChart,
-                (true, _) => ObjectError::UnknownKind(api_version.to_owned()),
-                (false, _) => error.into(),
-            }
+            if is_missing { ObjectError::UnknownKind(api_version.to_owned()) } else { error.into() }
         })?,
     };
     let namespace = Some(object.str_at("metadata/namespace")).filter(|name| !name.is_empty()).unwrap_or("default");

@@ -5,20 +5,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderName, Method, StatusCode};
-use ipnet::IpNet;
 
+use crate::affinity::CookieAffinity;
+use crate::annotation_reader::{AnnotationReader, NGINX, TRAEFIK, flag, list, ranges};
 use crate::backend::BackendProtocol;
+use crate::canary::CanaryPolicy;
+use crate::class::IngressDialect;
+use crate::client_limits::ClientLimitSettings;
+use crate::cors::CorsPolicy;
 use crate::external_auth::AuthSettings;
 use crate::guard::SourceRanges;
 use crate::notices::EventNotice;
-use crate::protections::{asks_for_protection, is_of_controller, may_protect};
-use crate::ranges::parse_range;
+use crate::protections::{asks_for_protection, is_of_controller};
 use crate::rewrites::{RewriteTarget, Rewrites};
 use crate::rule::RequestLimits;
+use crate::service_settings::ServiceSettings;
+use crate::target::is_host;
+use crate::traefik_routers::RouterSettings;
 use crate::variables::VariableTemplate;
 
-pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
-const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
+/// The gateway streams all bodies, and has room for large headers, so these have nothing to change.
+const BUFFERING: [&str; 5] = [
+    "proxy-buffer",
+    "proxy-request-buffering",
+    "proxy-busy-buffers-size",
+    "proxy-max-temp-file-size",
+    "client-body-buffer-size",
+];
 
 #[derive(Debug)]
 pub struct PasswordSource {
@@ -34,12 +47,15 @@ pub enum HttpsUse {
     Optional,
     /// HTTP is redirected for the hosts in `spec.tls`.
     RedirectIfListed,
+    /// The same, also for the hosts that another Ingress lists.
+    RedirectIfCertified,
     Redirect,
     Only,
 }
 
 #[derive(Debug, Default)]
 pub struct IngressSettings {
+    pub dialect: IngressDialect,
     /// Whether the Ingress has any annotation of an ingress controller.
     pub is_annotated: bool,
     pub notices: Vec<EventNotice>,
@@ -51,204 +67,211 @@ pub struct IngressSettings {
     pub rewrites: Rewrites,
     pub protocol: Option<BackendProtocol>,
     pub limits: RequestLimits,
+    pub cors: Option<Arc<CorsPolicy>>,
+    pub client_limits: Option<ClientLimitSettings>,
+    pub affinity: Option<CookieAffinity>,
+    pub canary: Option<CanaryPolicy>,
+    pub app_root: Option<String>,
+    pub aliases: Vec<String>,
+    pub redirects_www: bool,
+    pub passes_tls: bool,
+    /// Only for the class `traefik`.
+    pub router: RouterSettings,
 }
 
 impl IngressSettings {
-    pub fn read(annotations: &BTreeMap<String, String>) -> Self {
-        let left = annotations.iter().filter(|(key, _)| is_of_controller(key));
-        let left: BTreeMap<_, _> = left.map(|(key, value)| (key.as_str(), value.trim())).collect();
-        if left.is_empty() {
-            return Self::default();
+    pub fn read(annotations: &BTreeMap<String, String>, dialect: IngressDialect) -> Self {
+        let of_controllers = || annotations.iter().filter(|(key, _)| is_of_controller(key));
+        let mut reader = AnnotationReader::new(of_controllers().filter(|(key, _)| counts(key, dialect)));
+        for (key, _) in of_controllers().filter(|(key, _)| !counts(key, dialect)) {
+            reader.report(false, format!("the class traefik does not read the annotation {key}"));
         }
-        let mut reader = AnnotationReader { left, notices: Vec::new() };
+        if reader.is_empty() {
+            let https = usual_https(dialect);
+            return Self { dialect, https, notices: reader.finish(), ..Self::default() };
+        }
         if has_client_certificates_off(annotations) {
-            reader.left.retain(|key, _| !key.strip_prefix(NGINX).is_some_and(|name| name.starts_with("auth-tls-")));
+            reader.skip(&format!("{NGINX}auth-tls-"));
         }
-        let seconds = |text: &str| {
-            text.trim_end_matches('s').parse().ok().filter(|s| *s > 0).map(|s: u32| Duration::from_secs(s.into()))
+        BUFFERING.iter().for_each(|name| reader.skip(&format!("{NGINX}{name}")));
+        let router = match dialect {
+            IngressDialect::Traefik => RouterSettings::read(&mut reader),
+            _ => RouterSettings::default(),
         };
-        let settings = Self {
+        let is_path = |text: &str| text.starts_with('/') && text != "/" && VariableTemplate::new(text).is_ok();
+        Self {
+            dialect,
             is_annotated: true,
-            notices: Vec::new(),
-            ranges: Arc::new(reader.ranges()),
-            passwords: reader.passwords(),
-            external: reader.external().map(Arc::new),
-            https: reader.https(),
+            router,
+            ranges: Arc::new(source_ranges(&mut reader)),
+            passwords: passwords(&mut reader),
+            external: external(&mut reader).map(Arc::new),
+            https: if router.serves_http { https(&mut reader, dialect) } else { HttpsUse::Only },
             uses_regex: reader.nginx("use-regex", flag) == Some(true),
-            rewrites: reader.rewrites(),
+            rewrites: rewrites(&mut reader),
             protocol: reader.nginx("backend-protocol", protocol),
-            limits: RequestLimits {
-                body_size: reader.nginx("proxy-body-size", size).filter(|size| *size > 0),
-                connect: reader.nginx("proxy-connect-timeout", seconds),
-                send: reader.nginx("proxy-send-timeout", seconds),
-                read: reader.nginx("proxy-read-timeout", seconds),
-            },
-        };
-        Self { notices: reader.finish(), ..settings }
+            limits: limits(&mut reader),
+            cors: CorsPolicy::read(&mut reader).map(Arc::new),
+            client_limits: ClientLimitSettings::read(&mut reader),
+            affinity: CookieAffinity::of_nginx(&mut reader),
+            canary: CanaryPolicy::read(&mut reader),
+            app_root: reader.nginx("app-root", |text| is_path(text).then(|| text.to_owned())),
+            aliases: reader.nginx("server-alias", aliases).unwrap_or_default(),
+            redirects_www: reader.nginx("from-to-www-redirect", flag) == Some(true),
+            passes_tls: reader.nginx("ssl-passthrough", flag) == Some(true),
+            notices: reader.finish(),
+        }
+    }
+
+    /// Whether some clients are kept out.
+    pub fn protects(&self) -> bool {
+        let is_closed = self.notices.iter().any(|notice| matches!(notice, EventNotice::Closed(_)));
+        is_closed || !self.ranges.is_empty() || self.passwords.is_some() || self.external.is_some()
     }
 
     /// The annotation with which an Ingress protects all paths of its hosts, including those of other Ingresses.
-    pub fn find_protection_of_host(annotations: &BTreeMap<String, String>) -> Option<&str> {
+    pub fn find_protection_of_host(annotations: &BTreeMap<String, String>, dialect: IngressDialect) -> Option<&str> {
         let covers_host = |key: &str| match key.strip_prefix(NGINX) {
             Some("auth-tls-secret") => !has_client_certificates_off(annotations),
-            name => name == Some("server-snippet"),
+            name => name == Some("server-snippet") && counts(key, dialect),
         };
         let found = annotations.iter().find(|(key, value)| covers_host(key) && asks_for_protection(key, value.trim()));
         found.map(|(key, _)| key.as_str())
     }
 }
 
+/// An annotation that the gateway would not apply.
+pub struct AnnotationProblem {
+    pub text: String,
+    pub closes_routes: bool,
+}
+
+/// Judges the annotations of an Ingress of this class, or of a Service, without a cluster.
+pub fn check_annotations(annotations: &BTreeMap<String, String>, class: Option<&str>) -> Vec<AnnotationProblem> {
+    let notices = match class {
+        Some(class) => {
+            IngressSettings::read(annotations, IngressDialect::of_undefined(class).unwrap_or_default()).notices
+        }
+        None => ServiceSettings::of_annotations(annotations, "").notices,
+    };
+    let problem = |notice| match notice {
+        EventNotice::Closed(text) => Some(AnnotationProblem { text, closes_routes: true }),
+        EventNotice::Ignored(text) => Some(AnnotationProblem { text, closes_routes: false }),
+        _ => None,
+    };
+    notices.into_iter().filter_map(problem).collect()
+}
+
+/// Charts often have annotations for several controllers, and Traefik reads only its own. Those of ingress-nginx that
+/// name who may enter count all the same.
+fn counts(key: &str, dialect: IngressDialect) -> bool {
+    let admits = |name: &str| name.starts_with("auth-") || name.ends_with("-source-range");
+    dialect != IngressDialect::Traefik || key.starts_with(TRAEFIK) || key.strip_prefix(NGINX).is_some_and(admits)
+}
+
 fn has_client_certificates_off(annotations: &BTreeMap<String, String>) -> bool {
     annotations.get(&format!("{NGINX}auth-tls-verify-client")).is_some_and(|value| value == "off")
 }
 
-struct AnnotationReader<'a> {
-    /// The annotations that nothing has applied yet.
-    left: BTreeMap<&'a str, &'a str>,
-    notices: Vec<EventNotice>,
+fn limits(reader: &mut AnnotationReader<'_>) -> RequestLimits {
+    let seconds = |text: &str| {
+        text.trim_end_matches('s').parse().ok().filter(|s| *s > 0).map(|s: u32| Duration::from_secs(s.into()))
+    };
+    RequestLimits {
+        body_size: reader.nginx("proxy-body-size", size).filter(|size| *size > 0),
+        connect: reader.nginx("proxy-connect-timeout", seconds),
+        send: reader.nginx("proxy-send-timeout", seconds),
+        read: reader.nginx("proxy-read-timeout", seconds),
+    }
 }
 
-impl AnnotationReader<'_> {
-    fn take<T>(&mut self, key: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
-        let text = self.left.remove(key).filter(|text| !text.is_empty())?;
-        let parsed = parse(text);
-        if parsed.is_none() {
-            self.report(may_protect(key), format!("the annotation {key} has a value that the gateway cannot apply"));
+/// Without its target or redirect, a route would expose paths of the backend that nobody could reach before.
+fn rewrites(reader: &mut AnnotationReader<'_>) -> Rewrites {
+    let target = reader
+        .text("rewrite-target")
+        .and_then(|text| Some(RewriteTarget { template: reader.parse_template("rewrite-target", &text, true)?, text }));
+    let temporal = redirect(reader, "temporal-redirect", StatusCode::FOUND);
+    Rewrites {
+        target,
+        host: reader.template("upstream-vhost", false),
+        forwarded_prefix: reader.template("x-forwarded-prefix", false),
+        redirect: temporal.or(redirect(reader, "permanent-redirect", StatusCode::MOVED_PERMANENTLY)),
+    }
+}
+
+fn redirect(
+    reader: &mut AnnotationReader<'_>,
+    name: &str,
+    usual: StatusCode,
+) -> Option<(StatusCode, VariableTemplate)> {
+    let location = reader.template(name, true)?;
+    let status = reader.nginx(&format!("{name}-code"), |text| text.parse().ok().filter(StatusCode::is_redirection));
+    Some((status.unwrap_or(usual), location))
+}
+
+fn source_ranges(reader: &mut AnnotationReader<'_>) -> SourceRanges {
+    let new = reader.nginx("allowlist-source-range", ranges);
+    let old = reader.nginx("whitelist-source-range", ranges);
+    SourceRanges { allowed: new.or(old), denied: reader.nginx("denylist-source-range", ranges).unwrap_or_default() }
+}
+
+/// Without `auth-type`, the other annotations stay unread, and so close the route.
+fn passwords(reader: &mut AnnotationReader<'_>) -> Option<PasswordSource> {
+    reader.nginx("auth-type", |text| (text == "basic").then_some(()))?;
+    let secret = reader.text("auth-secret").unwrap_or_default();
+    let is_map =
+        reader.nginx("auth-secret-type", |text| matches!(text, "auth-map" | "auth-file").then(|| text == "auth-map"));
+    Some(PasswordSource { secret, is_map: is_map == Some(true), realm: reader.template("auth-realm", false) })
+}
+
+fn external(reader: &mut AnnotationReader<'_>) -> Option<AuthSettings> {
+    let url_text = reader.text("auth-url")?;
+    let url = reader.parse_template("auth-url", &url_text, true)?;
+    let parameter = reader.text("auth-signin-redirect-param");
+    let parameter = parameter.as_deref().unwrap_or("rd");
+    let sign_in = reader.text("auth-signin").and_then(|mut text| {
+        if ![format!("?{parameter}="), format!("&{parameter}=")].iter().any(|given| text.contains(given)) {
+            let mark = if text.contains('?') { '&' } else { '?' };
+            text = format!("{text}{mark}{parameter}=$scheme://$http_host$escaped_request_uri");
         }
-        parsed
-    }
+        reader.parse_template("auth-signin", &text, true)
+    });
+    let name = |text: &str| text.parse::<HeaderName>().ok().filter(|name| !crate::headers::is_framing(name));
+    let passed_headers = reader.nginx("auth-response-headers", |text| list(text).map(name).collect());
+    let method = reader.nginx("auth-method", |text| text.parse().ok()).unwrap_or(Method::GET);
+    Some(AuthSettings {
+        url,
+        url_text,
+        method,
+        sign_in,
+        request_redirect: reader.template("auth-request-redirect", true),
+        always_sets_cookies: reader.nginx("auth-always-set-cookie", flag) == Some(true),
+        passed_headers: passed_headers.unwrap_or_default(),
+    })
+}
 
-    fn nginx<T>(&mut self, name: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
-        self.take(&format!("{NGINX}{name}"), parse)
-    }
+fn usual_https(dialect: IngressDialect) -> HttpsUse {
+    if dialect == IngressDialect::Nginx { HttpsUse::RedirectIfCertified } else { HttpsUse::Optional }
+}
 
-    fn text(&mut self, name: &str) -> Option<String> {
-        self.nginx(name, |text| Some(text.to_owned()))
-    }
-
-    /// Reads a text with variables. If that fails, `closes` tells whether the route must not work without it.
-    fn template(&mut self, name: &str, closes: bool) -> Option<VariableTemplate> {
-        let text = self.text(name)?;
-        self.parse_template(name, &text, closes)
-    }
-
-    fn parse_template(&mut self, name: &str, text: &str, closes: bool) -> Option<VariableTemplate> {
-        let report = |error| self.report(closes, format!("the annotation {NGINX}{name} cannot be applied: {error}"));
-        VariableTemplate::new(text).map_err(report).ok()
-    }
-
-    fn report(&mut self, closes: bool, problem: String) {
-        self.notices.push(if closes { EventNotice::Closed(problem) } else { EventNotice::Ignored(problem) });
-    }
-
-    fn finish(mut self) -> Vec<EventNotice> {
-        for (key, value) in std::mem::take(&mut self.left) {
-            self.report(
-                asks_for_protection(key, value),
-                format!("the gateway does not implement the annotation {key}"),
-            );
+fn https(reader: &mut AnnotationReader<'_>, dialect: IngressDialect) -> HttpsUse {
+    let is_secure_only = !RouterSettings::read_ports(reader).serves_http;
+    let refuses_http = reader.take("kubernetes.io/ingress.allow-http", flag) == Some(false);
+    let older = reader.take("ingress.kubernetes.io/ssl-redirect", flag);
+    match (reader.nginx("force-ssl-redirect", flag), reader.nginx("ssl-redirect", flag).or(older)) {
+        (Some(true), _) => HttpsUse::Redirect,
+        (_, Some(true) | None) if dialect == IngressDialect::Nginx && !is_secure_only && !refuses_http => {
+            usual_https(dialect)
         }
-        self.notices
-    }
-
-    /// Without its target or redirect, a route would expose paths of the backend that nobody could reach before.
-    fn rewrites(&mut self) -> Rewrites {
-        let target = self.text("rewrite-target").and_then(|text| {
-            Some(RewriteTarget { template: self.parse_template("rewrite-target", &text, true)?, text })
-        });
-        let temporal = self.redirect("temporal-redirect", StatusCode::FOUND);
-        Rewrites {
-            target,
-            host: self.template("upstream-vhost", false),
-            forwarded_prefix: self.template("x-forwarded-prefix", false),
-            redirect: temporal.or(self.redirect("permanent-redirect", StatusCode::MOVED_PERMANENTLY)),
-        }
-    }
-
-    fn redirect(&mut self, name: &str, usual: StatusCode) -> Option<(StatusCode, VariableTemplate)> {
-        let location = self.template(name, true)?;
-        let status = self.nginx(&format!("{name}-code"), |text| text.parse().ok().filter(StatusCode::is_redirection));
-        Some((status.unwrap_or(usual), location))
-    }
-
-    fn ranges(&mut self) -> SourceRanges {
-        let new = self.nginx("allowlist-source-range", ranges);
-        let old = self.nginx("whitelist-source-range", ranges);
-        SourceRanges { allowed: new.or(old), denied: self.nginx("denylist-source-range", ranges).unwrap_or_default() }
-    }
-
-    /// Without `auth-type`, the other annotations stay unread, and so close the route.
-    fn passwords(&mut self) -> Option<PasswordSource> {
-        self.nginx("auth-type", |text| (text == "basic").then_some(()))?;
-        let secret = self.text("auth-secret").unwrap_or_default();
-        let is_map =
-            self.nginx("auth-secret-type", |text| matches!(text, "auth-map" | "auth-file").then(|| text == "auth-map"));
-        Some(PasswordSource { secret, is_map: is_map == Some(true), realm: self.template("auth-realm", false) })
-    }
-
-    fn external(&mut self) -> Option<AuthSettings> {
-        let url_text = self.text("auth-url")?;
-        let url = self.parse_template("auth-url", &url_text, true)?;
-        let parameter = self.text("auth-signin-redirect-param");
-        let parameter = parameter.as_deref().unwrap_or("rd");
-        let sign_in = self.text("auth-signin").and_then(|mut text| {
-            if ![format!("?{parameter}="), format!("&{parameter}=")].iter().any(|given| text.contains(given)) {
-                let mark = if text.contains('?') { '&' } else { '?' };
-                text = format!("{text}{mark}{parameter}=$scheme://$http_host$escaped_request_uri");
-            }
-            self.parse_template("auth-signin", &text, true)
-        });
-        let name = |text: &str| text.parse::<HeaderName>().ok().filter(|name| !crate::headers::is_framing(name));
-        let passed_headers = self.nginx("auth-response-headers", |text| list(text).map(name).collect());
-        let method = self.nginx("auth-method", |text| text.parse().ok()).unwrap_or(Method::GET);
-        Some(AuthSettings {
-            url,
-            url_text,
-            method,
-            sign_in,
-            request_redirect: self.template("auth-request-redirect", true),
-            always_sets_cookies: self.nginx("auth-always-set-cookie", flag) == Some(true),
-            passed_headers: passed_headers.unwrap_or_default(),
-        })
-    }
-
-    fn https(&mut self) -> HttpsUse {
-        // Other entry points of Traefik are ports that the gateway does not have.
-        let is_secure_only = self.take(&format!("{TRAEFIK}router.entrypoints"), |text| {
-            let has = |name| list(text).any(|point| point == name);
-            (has("web") || has("websecure")).then(|| !has("web"))
-        });
-        let needs_tls = self.take(&format!("{TRAEFIK}router.tls"), flag);
-        let refuses_http = self.take("kubernetes.io/ingress.allow-http", flag).map(|is_allowed| !is_allowed);
-        let older = self.take("ingress.kubernetes.io/ssl-redirect", flag);
-        match (self.nginx("force-ssl-redirect", flag), self.nginx("ssl-redirect", flag).or(older)) {
-            (Some(true), _) => HttpsUse::Redirect,
-            _ if [is_secure_only, needs_tls, refuses_http].contains(&Some(true)) => HttpsUse::Only,
-            (_, Some(true)) => HttpsUse::RedirectIfListed,
-            _ => HttpsUse::Optional,
-        }
+        _ if is_secure_only || refuses_http => HttpsUse::Only,
+        (_, Some(true)) => HttpsUse::RedirectIfListed,
+        _ => HttpsUse::Optional,
     }
 }
 
-fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
-pub fn is_canary(annotations: &BTreeMap<String, String>) -> bool {
-    annotations.get("nginx.ingress.kubernetes.io/canary").and_then(|text| flag(text.trim())) == Some(true)
-}
-
-/// The spellings of Go's `strconv.ParseBool`.
-fn flag(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" => Some(true),
-        "false" | "f" | "0" => Some(false),
-        _ => None,
-    }
-}
-
-fn ranges(text: &str) -> Option<Vec<IpNet>> {
-    list(text).map(parse_range).collect()
+fn aliases(text: &str) -> Option<Vec<String>> {
+    let is_name = |name: &str| !name.contains(['~', ':']) && is_host(name.trim_start_matches("*.").as_bytes());
+    list(text).flat_map(str::split_whitespace).map(|name| is_name(name).then(|| name.to_ascii_lowercase())).collect()
 }
 
 fn protocol(text: &str) -> Option<BackendProtocol> {
@@ -284,8 +307,8 @@ mod tests {
             "closed nginx.ingress.kubernetes.io/enable-owasp-core-rules true",
             "closed haproxy.router.openshift.io/ip_whitelist 192.0.2.1",
             "ignored nginx.ingress.kubernetes.io/enable-global-auth False",
-            "ignored nginx.ingress.kubernetes.io/limit-whitelist 192.0.2.0/24",
-            "ignored nginx.ingress.kubernetes.io/limit-allowlist 192.0.2.0/24",
+            "silent nginx.ingress.kubernetes.io/limit-whitelist 192.0.2.0/24",
+            "silent nginx.ingress.kubernetes.io/limit-allowlist 192.0.2.0/24",
             "ignored nginx.ingress.kubernetes.io/auth-realm Home",
             "ignored nginx.ingress.kubernetes.io/upstream-vhost $proxy_host",
             "silent nginx.ingress.kubernetes.io/use-regex 1",
@@ -297,20 +320,27 @@ mod tests {
             "closed traefik.ingress.kubernetes.io/router.entrypoints internal",
             "closed haproxy.org/allow-list 192.0.2.0/24",
             "ignored nginx.ingress.kubernetes.io/enable-modsecurity false",
-            "ignored nginx.ingress.kubernetes.io/affinity cookie",
+            "silent nginx.ingress.kubernetes.io/affinity cookie",
             "ignored nginx.ingress.kubernetes.io/cors-allow-origin *",
             "ignored nginx.ingress.kubernetes.io/proxy-body-size much",
             "silent nginx.ingress.kubernetes.io/proxy-body-size 8M",
             "silent traefik.ingress.kubernetes.io/router.entrypoints web, websecure",
+            "silent nginx.ingress.kubernetes.io/proxy-buffer-size 16k",
+            "ignored nginx.ingress.kubernetes.io/limit-rate 100",
+            "ignored nginx.ingress.kubernetes.io/limit-rps many",
+            "ignored nginx.ingress.kubernetes.io/server-alias ~^www",
             "silent cert-manager.io/cluster-issuer authority",
         ] {
             let [expected, key, value] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
-            let found = match &IngressSettings::read(&[(key.to_owned(), value.to_owned())].into()).notices[..] {
-                [] => "silent",
-                [EventNotice::Closed(text)] if text.contains(key) => "closed",
-                [EventNotice::Ignored(text)] if text.contains(key) => "ignored",
-                notices => panic!("{line}: {notices:?}"),
-            };
+            let found =
+                match &IngressSettings::read(&[(key.to_owned(), value.to_owned())].into(), IngressDialect::Coracle)
+                    .notices[..]
+                {
+                    [] => "silent",
+                    [EventNotice::Closed(text)] if text.contains(key) => "closed",
+                    [EventNotice::Ignored(text)] if text.contains(key) => "ignored",
+                    notices => panic!("{line}: {notices:?}"),
+                };
             assert_eq!(found, expected, "{line}");
         }
     }

@@ -89,9 +89,12 @@ impl Backend {
 
     /// Looks up the name of an ExternalName Service if its addresses are old. They stay if the lookup fails.
     pub async fn refresh(&self) {
-        if self.endpoints.load().name.is_none() {
-            return;
+        if self.endpoints.load().name.is_some() {
+            Box::pin(self.look_up()).await;
         }
+    }
+
+    async fn look_up(&self) {
         let mut looked_up = match self.looked_up.try_lock() {
             Ok(free) => free,
             Err(_) if self.endpoints.load().addresses.is_empty() => self.looked_up.lock().await,
@@ -151,9 +154,8 @@ pub fn find_endpoints(wanted: &BackendPort, service: &Service, slices: &[Arc<End
     Endpoints { protocol, addresses: of_one_family(if ready.is_empty() { serving } else { ready }), nodes, name: None }
 }
 
-/// The protocol that an annotation of a Service asks for.
-pub fn annotated_protocol(key: &str, value: &str) -> Option<BackendProtocol> {
-    match (key == "traefik.ingress.kubernetes.io/service.serversscheme").then_some(value)? {
+pub fn scheme_protocol(scheme: &str) -> Option<BackendProtocol> {
+    match scheme {
         "http" => Some(BackendProtocol::Http1),
         "https" => Some(BackendProtocol::Https),
         "h2c" => Some(BackendProtocol::Http2),
@@ -161,9 +163,22 @@ pub fn annotated_protocol(key: &str, value: &str) -> Option<BackendProtocol> {
     }
 }
 
+/// The protocol that an annotation of a Service asks for.
+pub fn annotated_protocol(service: &Service) -> Option<BackendProtocol> {
+    let is_scheme = |key: &str| key.eq_ignore_ascii_case("traefik.ingress.kubernetes.io/service.serversscheme");
+    scheme_protocol(service.metadata.annotations.iter().find(|(key, _)| is_scheme(key))?.1.trim())
+}
+
+/// Traefik does not read `appProtocol`, and takes the number or the name of the port as a sign of TLS.
+pub fn traefik_protocol(service: &Service, wanted: &PortReference) -> BackendProtocol {
+    let (number, name) = wanted.find(service).map_or((wanted.number, ""), |port| (port.port, &port.name));
+    let usual =
+        if number == 443 || name.starts_with("https") { BackendProtocol::Https } else { BackendProtocol::Http1 };
+    annotated_protocol(service).unwrap_or(usual)
+}
+
 fn protocol_of(service: &Service, app_protocol: &str) -> BackendProtocol {
-    if let Some(protocol) = service.metadata.annotations.iter().find_map(|(key, value)| annotated_protocol(key, value))
-    {
+    if let Some(protocol) = annotated_protocol(service) {
         return protocol;
     }
     match app_protocol {

@@ -4,17 +4,34 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use client::Client;
+use component_helpers::ingress_classes::{AbsentController, GATEWAY_CONTROLLER as CONTROLLER, IngressClass};
 use k8s_openapi::api::networking::v1::IngressClass as ApiIngressClass;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use serde_json::json;
 
-use crate::types::{Ingress, IngressClass};
+use crate::types::Ingress;
 
 const CLASS: &str = "coracle";
-const CONTROLLER: &str = "coracle.dev/ingress";
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
-/// The older way to name the class.
-const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+
+/// The controller whose rules for paths, redirects and TLS to pods an Ingress expects.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum IngressDialect {
+    #[default]
+    Coracle,
+    Traefik,
+    Nginx,
+}
+
+impl IngressDialect {
+    /// That of a class which no IngressClass defines.
+    pub fn of_undefined(class: &str) -> Option<Self> {
+        Some(match AbsentController::ALL.into_iter().find(|controller| controller.class() == class)? {
+            AbsentController::Traefik => Self::Traefik,
+            AbsentController::Nginx => Self::Nginx,
+        })
+    }
+}
 
 /// The classes of this controller.
 #[derive(Debug, Default)]
@@ -22,6 +39,7 @@ pub struct OwnClasses {
     names: HashSet<String>,
     /// Whether Ingresses without a class belong to one of them.
     has_default: bool,
+    absent: Vec<AbsentController>,
 }
 
 impl OwnClasses {
@@ -39,15 +57,26 @@ impl OwnClasses {
         Self {
             names: own.map(|class| class.metadata.name.clone()).collect(),
             has_default: default.is_some_and(|class| class.spec.controller == CONTROLLER),
+            absent: AbsentController::find(classes),
         }
     }
 
-    pub fn include(&self, ingress: &Ingress) -> bool {
-        let annotated = ingress.metadata.annotations.get(CLASS_ANNOTATION);
-        match annotated.or(ingress.spec.ingress_class_name.as_ref()) {
-            Some(name) => self.names.contains(name),
-            None => self.has_default,
+    pub fn stands_in_for(&self, controller: AbsentController) -> bool {
+        self.absent.contains(&controller)
+    }
+
+    /// `None` if the Ingress is not the gateway's. A controller can run without an IngressClass; its status shows it.
+    pub fn dialect(&self, ingress: &Ingress) -> Option<IngressDialect> {
+        let Some(name) = ingress.class() else { return self.has_default.then_some(IngressDialect::Coracle) };
+        if self.names.contains(name) {
+            return Some(IngressDialect::Coracle);
         }
+        let is_absent = self.absent.iter().any(|controller| controller.class() == name);
+        IngressDialect::of_undefined(name).filter(|_| is_absent && !ingress.has_foreign_status())
+    }
+
+    pub fn include(&self, ingress: &Ingress) -> bool {
+        self.dialect(ingress).is_some()
     }
 }
 
@@ -55,7 +84,16 @@ impl OwnClasses {
 pub fn find_missing_class(ingress: &Ingress, classes: &[Arc<IngressClass>]) -> Option<String> {
     let is_default =
         |class: &Arc<IngressClass>| class.metadata.annotations.get(DEFAULT_CLASS).is_some_and(|is| is == "true");
-    match ingress.metadata.annotations.get(CLASS_ANNOTATION).or(ingress.spec.ingress_class_name.as_ref()) {
+    match ingress.class() {
+        Some(name)
+            if ingress.has_foreign_status()
+                && AbsentController::find(classes).iter().any(|one| one.class() == name) =>
+        {
+            Some(format!(
+                "the IngressClass {name:?} does not exist, and another controller has written addresses. If that one is gone, \
+                 remove status.loadBalancer, and Coracle's gateway takes over"
+            ))
+        }
         _ if !ingress.status.load_balancer.ingress.is_empty() => None,
         Some(name) if !classes.iter().any(|class| class.metadata.name == *name) => {
             Some(format!("the IngressClass {name:?} does not exist. Name the class {CLASS:?} to use Coracle's gateway"))
@@ -134,12 +172,13 @@ mod tests {
             (None, Some("coracle"), true, true),
             (None, Some("nginx"), false, false),
             (Some("missing"), None, false, false),
+            (Some("traefik"), None, true, true),
         ];
         for (name, annotation, is_ours, is_ours_beside) in cases {
             let mut ingress = Ingress::default();
             ingress.spec.ingress_class_name = name.map(str::to_owned);
             ingress.metadata.annotations =
-                annotation.map(|a| (CLASS_ANNOTATION.to_owned(), a.to_owned())).into_iter().collect();
+                annotation.map(|a| ("kubernetes.io/ingress.class".to_owned(), a.to_owned())).into_iter().collect();
             assert_eq!(alone.include(&ingress), is_ours, "{name:?} {annotation:?}");
             assert_eq!(beside.include(&ingress), is_ours_beside, "{name:?} {annotation:?}, beside another default");
         }

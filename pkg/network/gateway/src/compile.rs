@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use client::ObjectKey;
 
-use crate::annotations::is_canary;
+use crate::canary::is_canary;
+use crate::hosts::covers;
 use crate::locations::{Location, Locations, PathType};
 use crate::notices::EventNotice;
 use crate::table::{PathMatch, RoutingTable};
-use crate::types::{Ingress, IngressBackend, IngressPath, IngressTls, ServiceBackend};
+use crate::types::{Ingress, IngressBackend, IngressPath, IngressTls, PortReference, ServiceBackend};
 
 /// The paths of cert-manager's solver. An authority asks there over HTTP and without a password.
-const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
+pub const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
 
 /// Puts the oldest first: its routes and certificates count if others claim the same host and path. Canaries
-/// come last: the gateway does not split requests for them, so the main Ingress must keep its paths.
+/// come last, because the main Ingress keeps its paths and gives them their share.
 pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
     ingresses.sort_by(|a, b| {
         let [a, b] = [&a.metadata, &b.metadata].map(|meta| (is_canary(&meta.annotations), meta.creation_order()));
@@ -25,6 +26,7 @@ pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
 }
 
 /// A path or the default backend of an Ingress.
+#[derive(Clone, Copy)]
 pub struct PathClaim<'a> {
     pub ingress: &'a Ingress,
     pub host: &'a str,
@@ -32,7 +34,34 @@ pub struct PathClaim<'a> {
     pub service: &'a ServiceBackend,
 }
 
-impl PathClaim<'_> {
+impl<'a> PathClaim<'a> {
+    /// A backend that is no Service has no endpoints here.
+    fn new(ingress: &'a Ingress, host: &'a str, path: Option<&'a IngressPath>, backend: &'a IngressBackend) -> Self {
+        static NO_SERVICE: ServiceBackend =
+            ServiceBackend { name: String::new(), port: PortReference { name: String::new(), number: 0 } };
+        Self { ingress, host, path, service: backend.service.as_ref().unwrap_or(&NO_SERVICE) }
+    }
+
+    pub fn of_paths(ingress: &'a Ingress) -> impl Iterator<Item = Self> {
+        ingress.spec.rules.iter().flat_map(move |rule| {
+            rule.http.paths.iter().map(move |path| Self::new(ingress, &rule.host, Some(path), &path.backend))
+        })
+    }
+
+    pub fn of_default_backend(ingress: &'a Ingress) -> Option<Self> {
+        Some(Self::new(ingress, "", None, ingress.spec.default_backend.as_ref()?))
+    }
+
+    pub fn service_key(&self) -> ObjectKey {
+        ObjectKey::new(&self.ingress.metadata.namespace, &self.service.name)
+    }
+
+    /// Whether its Ingress has a certificate for its host.
+    pub fn has_tls(&self) -> bool {
+        let has_host = |tls: &IngressTls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, self.host));
+        self.ingress.spec.tls.iter().any(has_host)
+    }
+
     pub fn is_challenge(&self) -> bool {
         self.path.is_some_and(|path| path.path.starts_with(ACME_CHALLENGE))
     }
@@ -52,20 +81,16 @@ impl PathClaim<'_> {
 /// The notices about protected paths whose requests an open path gets.
 type Shadowed<'a> = Vec<(&'a Ingress, EventNotice)>;
 
-/// Returns the routes of `ingresses`. `route` creates one, and says which requests it matches.
-pub fn compile_routes<R: Clone>(
-    ingresses: &[Arc<Ingress>],
+/// Returns the routes of `ingresses`. `route` creates one, and says which requests it matches. Ingresses of
+/// another class protect a path of each of `protected_hosts`.
+pub fn compile_routes<'a, R: Clone>(
+    ingresses: &'a [Arc<Ingress>],
+    protected_hosts: &HashSet<String>,
     mut route: impl FnMut(&PathClaim<'_>) -> (R, Location),
-) -> (RoutingTable<R>, Shadowed<'_>) {
+) -> (RoutingTable<R>, Shadowed<'a>) {
     let mut table = RoutingTable::of_ingresses();
-    // A backend that is no Service has no endpoints here.
     let mut find = |ingress: &Ingress, host: &str, path: Option<&IngressPath>, wanted: &IngressBackend| {
-        route(&PathClaim {
-            ingress,
-            host,
-            path,
-            service: wanted.service.as_ref().unwrap_or(&ServiceBackend::default()),
-        })
+        route(&PathClaim::new(ingress, host, path, wanted))
     };
     let mut hosts = BTreeMap::<&str, Vec<_>>::new();
     let mut with_default = HashSet::new();
@@ -92,8 +117,11 @@ pub fn compile_routes<R: Clone>(
         let Some(default) = &ingress.spec.default_backend else { continue };
         // Otherwise any other name would lead around the protection that another Ingress gives to a path of the host.
         let named = ingress.spec.rules.iter().filter(|rule| !rule.host.is_empty());
+        let is_protected_elsewhere = named.clone().any(|rule| protected_hosts.contains(&rule.host));
         let mut neighbours = named.filter_map(|rule| hosts.get(rule.host.as_str())).flatten();
-        if !neighbours.any(|(owner, location, _)| location.is_protected && !std::ptr::eq(*owner, &**ingress)) {
+        if !is_protected_elsewhere
+            && !neighbours.any(|(owner, location, _)| location.is_protected && !std::ptr::eq(*owner, &**ingress))
+        {
             table.add_default("", find(ingress, "", None, default).0);
         }
     }
@@ -178,7 +206,7 @@ mod tests {
 
     fn compile(mut ingresses: Vec<Arc<Ingress>>) -> RoutingTable<String> {
         sort_by_age(&mut ingresses);
-        compile_routes(&ingresses, |claim| {
+        compile_routes(&ingresses, &HashSet::new(), |claim| {
             (format!("{}/{}", claim.ingress.metadata.namespace, claim.service.name), claim.location())
         })
         .0

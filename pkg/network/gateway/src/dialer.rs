@@ -14,6 +14,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use ipnet::IpNet;
 use tokio::net::{TcpSocket, TcpStream};
+use tokio_rustls::client::TlsStream;
 
 use crate::connection::watch_over;
 
@@ -22,7 +23,7 @@ const DEFAULT_LIMIT: Duration = Duration::from_secs(1);
 const OUTSIDE_LIMIT: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
-    /// The route's own time for connecting. The pool of connections passes only an address on to the dialer.
+    /// The route's own time for connecting. The pools of connections pass only an address on to the dialer.
     pub static CONNECT_LIMIT: Option<Duration>;
 }
 
@@ -91,6 +92,13 @@ impl Dialer {
         }
         Err(failure)
     }
+}
+
+/// The certificates of pods are not verified.
+pub async fn with_tls(stream: TcpStream, address: SocketAddr, protocol: &[u8]) -> io::Result<TlsStream<TcpStream>> {
+    let mut tls = pki::any_certificate::client_config().map_err(io::Error::other)?;
+    tls.alpn_protocols = vec![protocol.to_vec()];
+    tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(address.ip().into(), stream).await
 }
 
 /// The addresses that the API refuses for endpoints, too.

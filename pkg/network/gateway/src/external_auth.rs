@@ -6,8 +6,9 @@ use http::header::{CONTENT_LENGTH, HOST, HeaderName, LOCATION, SET_COOKIE, WWW_A
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 
 use crate::backend::Backend;
-use crate::body::{RequestBody, ResponseBody};
 use crate::refusal::RequestRefusal;
+use crate::request_body::RequestBody;
+use crate::response_body::ResponseBody;
 use crate::variables::{RequestVariables, VariableTemplate};
 
 pub const FAILED: RequestRefusal =

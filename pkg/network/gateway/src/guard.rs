@@ -60,7 +60,12 @@ pub struct AccessGuard {
 impl AccessGuard {
     /// Whether some clients are kept out.
     pub fn protects(&self) -> bool {
-        self.is_closed || !self.ranges.is_empty() || self.basic.is_some() || self.external.is_some()
+        self.needs_requests() || !self.ranges.is_empty()
+    }
+
+    /// Whether it takes more than the client's address to decide.
+    pub fn needs_requests(&self) -> bool {
+        self.is_closed || self.basic.is_some() || self.external.is_some()
     }
 
     /// Checks all that depends only on the connection.

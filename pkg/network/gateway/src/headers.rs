@@ -33,6 +33,13 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(http::header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
+/// The value of a request's cookie.
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let pairs = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+    pairs.find(|(sent, _)| *sent == name).map(|(_, value)| value)
+}
+
 fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|found| found.trim().eq_ignore_ascii_case(token))
@@ -46,6 +53,10 @@ pub fn wanted_upgrade(headers: &HeaderMap, version: Version) -> Option<HeaderVal
 }
 
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    // A look at each name is cheaper than a search for each.
+    if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+        return;
+    }
     // With both, the length is not that of the body (RFC 9112, section 6.3).
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
@@ -74,8 +85,8 @@ pub fn rewrite(headers: &mut HeaderMap, host: Option<&HeaderValue>, origin: &Cli
     }
     join_cookies(headers);
     remove_claims(headers);
-    let client = origin.client.to_string();
-    if let Ok(client) = HeaderValue::from_str(&client) {
+    headers.reserve(5);
+    if let Ok(client) = HeaderValue::try_from(origin.client.to_string()) {
         headers.insert(REAL_IP, client.clone());
         headers.insert(FORWARDED_FOR, client);
     }

@@ -9,14 +9,16 @@ use std::sync::Arc;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 
-use crate::body::{RequestBody, Stream};
 use crate::connection::{CONNECTION_WINDOW, HEADERS_MAX, STREAM_WINDOW};
-use crate::dialer::Dialer;
+use crate::dialer::{Dialer, with_tls};
+use crate::request_body::RequestBody;
 
 /// Streams per connection. Servers should accept at least this many (RFC 9113, section 6.5.2).
 const STREAMS_MAX: usize = 100;
+
+/// A place among the streams of a connection.
+pub type Stream = Arc<()>;
 
 struct PooledConnection {
     sender: SendRequest<RequestBody>,
@@ -56,7 +58,7 @@ impl Http2Pool {
         self.forget_closed();
         let stream = self.dialer.connect(address).await?;
         let sender = if is_tls {
-            handshake(with_tls(stream, address).await?, address).await
+            handshake(with_tls(stream, address, b"h2").await?, address).await
         } else {
             handshake(stream, address).await
         }?;
@@ -72,12 +74,6 @@ impl Http2Pool {
             Arc::strong_count(connections) > 1 || connections.try_lock().is_ok_and(|list| is_open(&list))
         });
     }
-}
-
-async fn with_tls(stream: TcpStream, address: SocketAddr) -> io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
-    let mut tls = pki::any_certificate::client_config().map_err(io::Error::other)?;
-    tls.alpn_protocols = vec![b"h2".to_vec()];
-    tokio_rustls::TlsConnector::from(Arc::new(tls)).connect(address.ip().into(), stream).await
 }
 
 async fn handshake<S>(stream: S, address: SocketAddr) -> io::Result<SendRequest<RequestBody>>

@@ -6,28 +6,34 @@ use std::sync::Arc;
 use client::ObjectKey;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::annotations::{HttpsUse, IngressSettings, NGINX, PasswordSource};
+use crate::annotation_reader::NGINX;
+use crate::annotations::{HttpsUse, IngressSettings, PasswordSource};
 use crate::backend::{Backend, BackendPort, BackendProtocol};
+use crate::canary::Canary;
+use crate::class::IngressDialect;
+use crate::client_limits::{ClientLimitSettings, ClientLimits};
 use crate::compile::PathClaim;
 use crate::external_auth::{AuthSettings, ExternalAuth, ExternalAuthTarget};
 use crate::guard::{AccessGuard, BasicAuth, PlainHttp};
-use crate::hosts::covers;
 use crate::locations::{Location, PathType, literal_start};
 use crate::notices::EventNotice;
 use crate::passwords::BasicAuthPasswords;
 use crate::rule::Rule;
+use crate::service_settings::ServiceSettings;
 use crate::types::{Ingress, PortReference, Secret};
 use crate::variables::RouteVariables;
 
 /// The memory of one regular expression, compiled and for matching.
 const PATTERN_SIZE_MAX: usize = 256 << 10;
 
-/// Regular expressions and passwords, which are costly to prepare. Those that a round does not use are forgotten.
+/// Regular expressions and passwords, which are costly to prepare, and the counts of rate limits. Those that a round does
+/// not use are forgotten.
 #[derive(Default)]
 pub struct CompiledAnnotationCache {
     patterns: [HashMap<String, Option<Regex>>; 2],
     /// By the Secret, its version, and whether it is a map.
     passwords: [HashMap<(ObjectKey, String, bool), Arc<BasicAuthPasswords>>; 2],
+    client_limits: [HashMap<(ObjectKey, ClientLimitSettings), Arc<ClientLimits>>; 2],
 }
 
 /// Returns a value of this round or the previous one, or else makes it.
@@ -40,6 +46,7 @@ impl CompiledAnnotationCache {
     pub fn begin(&mut self) {
         self.patterns[1] = std::mem::take(&mut self.patterns[0]);
         self.passwords[1] = std::mem::take(&mut self.passwords[0]);
+        self.client_limits[1] = std::mem::take(&mut self.client_limits[0]);
     }
 
     /// Adds the regular expression that a path is, or becomes beside another one.
@@ -55,7 +62,8 @@ impl CompiledAnnotationCache {
         Location { regex, ..location }
     }
 
-    fn pattern(&mut self, text: &str) -> Option<Regex> {
+    /// It ignores case, unless it begins with `(?-i)`.
+    pub fn pattern(&mut self, text: &str) -> Option<Regex> {
         reuse(&mut self.patterns, text.to_owned(), || {
             let mut builder = RegexBuilder::new(text);
             builder.unicode(false).case_insensitive(true).dot_matches_new_line(true);
@@ -75,21 +83,40 @@ impl CompiledAnnotationCache {
     }
 }
 
+/// What a path gets from outside of its Ingress.
+pub struct PathContext {
+    pub backend: Arc<Backend>,
+    pub service: ServiceSettings,
+    pub canary: Option<Canary>,
+    /// A reason to close the path.
+    pub closure: Option<String>,
+    /// Whether any Ingress has a certificate for the host.
+    pub has_certificate: bool,
+}
+
+impl PathContext {
+    pub fn is_plain(&self) -> bool {
+        self.canary.is_none() && self.closure.is_none() && self.service.affinity.is_none() && !self.service.hides_host
+    }
+}
+
 /// What the paths of one Ingress share.
 pub struct IngressRules {
     pub settings: IngressSettings,
     basic: Option<BasicAuth>,
     auth_target: Option<ExternalAuthTarget>,
+    client_limits: Option<Arc<ClientLimits>>,
 }
 
 impl IngressRules {
     pub fn new(
         ingress: &Ingress,
+        dialect: IngressDialect,
         prepared: &mut CompiledAnnotationCache,
         find_secret: impl Fn(&ObjectKey) -> Option<Arc<Secret>>,
         find_backend: impl FnOnce(&ObjectKey, BackendPort) -> Arc<Backend>,
     ) -> Self {
-        let mut settings = IngressSettings::read(&ingress.metadata.annotations);
+        let mut settings = IngressSettings::read(&ingress.metadata.annotations, dialect);
         let mut close = |problem| settings.notices.push(EventNotice::Closed(problem));
         let namespace = &ingress.metadata.namespace;
         let basic = settings.passwords.as_ref().map(|source| basic_auth(namespace, source, prepared, find_secret));
@@ -101,24 +128,31 @@ impl IngressRules {
         if let Some(count @ 1..) = basic.as_ref().map(|basic| basic.passwords.count_unusable()) {
             settings.notices.push(EventNotice::Ignored(format!("{count} password hashes are of no supported kind")));
         }
-        Self { settings, basic, auth_target }
+        let client_limits = settings.client_limits.clone().map(|limits| {
+            let key = (ObjectKey::of(ingress), limits.clone());
+            reuse(&mut prepared.client_limits, key, || Arc::new(ClientLimits::new(limits)))
+        });
+        Self { settings, basic, auth_target, client_limits }
     }
 
-    /// Returns the rule of a path, and which requests it matches. `closure` is a reason outside of the Ingress to close it.
+    /// Returns the rule of a path, and which requests it matches.
     pub fn rule(
         &mut self,
         claim: &PathClaim<'_>,
-        backend: Arc<Backend>,
-        closure: Option<String>,
+        context: PathContext,
         prepared: &mut CompiledAnnotationCache,
     ) -> (Rule, Location) {
-        let mut guard = self.guard(claim);
+        let PathContext { backend, service, canary, closure, has_certificate } = context;
+        let mut guard = self.guard(claim, has_certificate);
         let settings = &mut self.settings;
         if let Some(reason) = closure.filter(|_| !guard.is_closed) {
             guard.is_closed = true;
             settings.notices.push(EventNotice::PathClosed(reason));
         }
-        let plain = claim.location();
+        let mut plain = claim.location();
+        if settings.dialect == IngressDialect::Nginx && plain.path_type == PathType::ImplementationSpecific {
+            plain.path_type = PathType::Characters;
+        }
         let may_be_pattern = claim.path.is_some() && !claim.is_challenge();
         let mut rewrites = settings.rewrites.clone();
         // As in ingress-nginx, a target that equals the path changes nothing.
@@ -130,11 +164,27 @@ impl IngressRules {
             guard.is_closed = true;
             settings.notices.push(close_literal_start(&mut location, prepared));
         }
-        let variables = route_variables(claim, &location);
-        (Rule { guard: Some(guard), limits: settings.limits, rewrites, variables, ..Rule::to(backend) }, location)
+        let mut affinity = settings.affinity.clone().or(service.affinity).map(Box::new);
+        // A browser would not send the cookie back for a pattern.
+        if let Some(affinity) = affinity.as_mut().filter(|_| location.regex.is_none() && !location.text.is_empty()) {
+            affinity.path.get_or_insert_with(|| location.text.replace(';', "%3B"));
+        }
+        let rule = Rule {
+            guard: Some(guard),
+            limits: settings.limits,
+            client_limits: self.client_limits.clone(),
+            cors: settings.cors.clone(),
+            affinity,
+            canary: canary.map(Box::new),
+            hides_host: service.hides_host,
+            rewrites,
+            variables: route_variables(claim, &location),
+            ..Rule::to(backend)
+        };
+        (rule, location)
     }
 
-    fn guard(&self, claim: &PathClaim<'_>) -> AccessGuard {
+    fn guard(&self, claim: &PathClaim<'_>, has_certificate: bool) -> AccessGuard {
         let settings = &self.settings;
         let is_closed = settings.notices.iter().any(|notice| matches!(notice, EventNotice::Closed(_)));
         let guard = AccessGuard { is_closed, ranges: settings.ranges.clone(), ..AccessGuard::default() };
@@ -144,7 +194,8 @@ impl IngressRules {
         let plain_http = match settings.https {
             HttpsUse::Only => PlainHttp::Refused,
             HttpsUse::Redirect => PlainHttp::Redirected,
-            HttpsUse::RedirectIfListed if has_tls(claim) => PlainHttp::Redirected,
+            HttpsUse::RedirectIfListed if claim.has_tls() => PlainHttp::Redirected,
+            HttpsUse::RedirectIfCertified if has_certificate => PlainHttp::Redirected,
             _ => PlainHttp::Served,
         };
         let external = self.auth_target.clone().zip(settings.external.clone());
@@ -175,15 +226,6 @@ fn route_variables(claim: &PathClaim<'_>, location: &Location) -> RouteVariables
         location_path: location.text.clone(),
         regex: location.regex.clone(),
     }
-}
-
-fn has_tls(claim: &PathClaim<'_>) -> bool {
-    claim
-        .ingress
-        .spec
-        .tls
-        .iter()
-        .any(|tls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, claim.host)))
 }
 
 fn basic_auth(

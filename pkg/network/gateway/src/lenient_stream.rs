@@ -6,12 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use http::Uri;
-use hyper_util::client::legacy::connect::{Connected, Connection};
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tower::Service;
 
 /// A longer head goes to hyper without a wait for its end.
 const HEAD_MAX: usize = 16 << 10;
@@ -28,7 +23,7 @@ pub struct LenientResponseStream<S> {
 }
 
 impl<S> LenientResponseStream<S> {
-    fn new(stream: S) -> Self {
+    pub fn new(stream: S) -> Self {
         Self { stream, start: Some(Vec::new()), unread: Bytes::new(), has_written: false, reader: None }
     }
 
@@ -138,30 +133,5 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for LenientResponseStream<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
-impl<S> Connection for LenientResponseStream<S> {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
-/// Makes the connections of another connector tolerant.
-#[derive(Clone)]
-pub struct TolerantConnector<C>(pub C);
-
-impl<C: Service<Uri, Future: Send + 'static>> Service<Uri> for TolerantConnector<C> {
-    type Response = TokioIo<LenientResponseStream<TokioIo<C::Response>>>;
-    type Error = C::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, C::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), C::Error>> {
-        self.0.poll_ready(cx)
-    }
-
-    fn call(&mut self, url: Uri) -> Self::Future {
-        let connecting = self.0.call(url);
-        Box::pin(async { Ok(TokioIo::new(LenientResponseStream::new(TokioIo::new(connecting.await?)))) })
     }
 }

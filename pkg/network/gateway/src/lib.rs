@@ -8,15 +8,19 @@
 //! replaced separately: a new pod costs nothing for the routes. Services, EndpointSlices and Secrets are followed, and
 //! ports are taken, only while there is something to serve.
 
+mod affinity;
+mod annotation_reader;
 mod annotations;
 mod backend;
 mod backends;
-mod body;
+mod canary;
 mod certificates;
 mod changes;
 mod class;
+mod client_limits;
 mod compile;
 mod connection;
+mod cors;
 mod detour;
 mod dialer;
 mod external_auth;
@@ -24,7 +28,9 @@ mod filters;
 mod gateway_api;
 mod guard;
 mod headers;
+mod host_aliases;
 mod hosts;
+mod http1_pool;
 mod http2_pool;
 mod ingress_routes;
 mod ingress_rules;
@@ -34,16 +40,22 @@ mod locations;
 mod metrics;
 mod notices;
 mod origin;
+mod passthrough;
 mod passwords;
+mod path_routes;
 mod ports;
 mod protections;
 mod proxy;
 mod proxy_protocol;
 mod ranges;
 mod refusal;
+mod request_body;
+mod response_body;
 mod rewrites;
 mod routes;
 mod rule;
+mod service_settings;
+mod shares;
 mod site;
 mod sources;
 mod status;
@@ -52,6 +64,8 @@ mod table;
 mod target;
 #[cfg(test)]
 mod tests;
+mod traefik_routers;
+mod traefik_values;
 mod transport;
 mod trusted_proxies;
 mod types;
@@ -68,6 +82,7 @@ use component_base::task::supervise;
 use reachability::Peers;
 use tokio::sync::watch;
 
+pub use crate::annotations::{AnnotationProblem, check_annotations};
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
 use crate::ports::ListeningPorts;
@@ -96,6 +111,8 @@ pub struct Config {
     /// The address of all servers together.
     pub virtual_address: Option<IpAddr>,
     pub trusted_proxies: TrustedProxies,
+    /// Whether the port for HTTP sends all clients to HTTPS.
+    pub redirects_to_https: bool,
     /// Tells which nodes cannot be reached.
     pub peers: Peers,
     /// Whether rules of the kernel take care of new connections between a shutdown and the next start.

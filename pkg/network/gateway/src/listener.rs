@@ -23,8 +23,9 @@ use tokio_rustls::TlsAcceptor;
 use crate::connection::{CONNECTION_WINDOW, HEADER_LINES_MAX, HEADERS_MAX, STREAM_WINDOW, watch_over};
 use crate::origin::ClientConnection;
 use crate::proxy::Proxy;
+use crate::rule::Rule;
 use crate::site::{ListenerHandle, ListenerHandles};
-use crate::{proxy_protocol, ranges};
+use crate::{passthrough, proxy_protocol, ranges};
 
 const STREAMS_MAX: u32 = 250;
 /// Connections that wait to be accepted.
@@ -151,6 +152,18 @@ impl ListenerState {
                 return;
             }
         }
+        if let Some(hosts) = listener_handle.tls.as_ref().and_then(|_| self.proxy.passthrough_hosts(&site)) {
+            let peeking = tokio::time::timeout(HANDSHAKE_LIMIT, passthrough::peek_server_name(&stream));
+            let Some(Ok(Ok(name))) = listener_handle.stop.race(peeking).await else { return };
+            // Only the requests of a trusted proxy tell who its visitors are.
+            let is_proxy = ranges::contains(&self.proxy.trusted_proxies.by_headers, origin.client);
+            let can_judge = |rule: &&Arc<Rule>| !is_proxy || !rule.judges_addresses();
+            if let Some(rule) = name.and_then(|name| hosts.passthrough.get(&name)).filter(can_judge) {
+                let _running = activity.begin();
+                listener_handle.stop.race(Box::pin(self.proxy.pass_through(stream, rule, &origin))).await;
+                return;
+            }
+        }
         let ended = match &listener_handle.tls {
             Some((_, config)) => {
                 let acceptor = TlsAcceptor::from(config.clone());
@@ -229,12 +242,14 @@ impl ListenerHandle {
         finish: impl Fn(Pin<&mut C>),
         activity: &ConnectionActivity,
     ) -> hyper::Result<()> {
+        // Each poll takes the lock of its signal, so connections do not share one.
+        let stop = self.stop.child();
         let drained = async {
-            self.stop.triggered().await;
+            stop.triggered().await;
             tokio::time::sleep(DRAIN_LIMIT).await;
         };
         tokio::select! {
-            ended = activity.drive(connection, finish, HEAD_LIMIT, self.stop.triggered()) => ended.unwrap_or(Ok(())),
+            ended = activity.drive(connection, finish, HEAD_LIMIT, stop.triggered()) => ended.unwrap_or(Ok(())),
             () = drained => Ok(()),
         }
     }

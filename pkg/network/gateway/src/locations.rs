@@ -27,6 +27,8 @@ pub enum PathType {
     #[default]
     Prefix,
     ImplementationSpecific,
+    /// The meaning of `ImplementationSpecific` in ingress-nginx: `/foo` matches `/foobar`.
+    Characters,
     /// `/a` on behalf of the prefix `/a/`.
     WithoutSlash,
 }
@@ -47,7 +49,10 @@ impl Location {
     /// Whether a lookup of the text alone gives the right answer. Clients may encode other characters.
     pub fn is_simple(&self) -> bool {
         let is_plain = |byte| byte == b'/' || crate::target::is_unreserved(byte);
-        !self.is_pattern && !self.is_protected && self.text.bytes().all(is_plain)
+        !self.is_pattern
+            && !self.is_protected
+            && self.path_type != PathType::Characters
+            && self.text.bytes().all(is_plain)
     }
 
     /// `sent` is the path of a request, and `path` is its decoded form.
@@ -63,6 +68,7 @@ impl Location {
         is_start
             && match self.path_type {
                 PathType::WithoutSlash => rest.is_empty(),
+                PathType::Characters => true,
                 PathType::ImplementationSpecific if self.is_protected => true,
                 _ if self.is_protected && has_patterns => true,
                 PathType::Exact => rest.is_empty(),

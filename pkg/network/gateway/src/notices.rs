@@ -7,7 +7,7 @@ use client::{EventType, ObjectReference, Recorder};
 use component_helpers::meta::DetailedMeta;
 use tokio::time::Instant;
 
-use crate::types::{Ingress, Service};
+use crate::types::Ingress;
 
 /// Events expire after an hour, but a closed route stays closed.
 const REPEAT_AFTER: Duration = Duration::from_mins(30);
@@ -24,6 +24,8 @@ pub enum EventNotice {
     NotServed(String),
     NoBackend(String),
     BadCertificate(String),
+    /// The values of a HelmChartConfig that only the real Traefik reads.
+    ValuesIgnored(String),
 }
 
 /// By the UID and the name of the object.
@@ -35,13 +37,17 @@ pub struct PendingNotices(ByObject);
 
 impl PendingNotices {
     pub fn add(&mut self, ingress: &Ingress, notices: impl IntoIterator<Item = EventNotice>) {
-        notices
-            .into_iter()
-            .for_each(|notice| self.insert("networking.k8s.io/v1", "Ingress", &ingress.metadata, notice));
+        self.add_for("networking.k8s.io/v1", "Ingress", &ingress.metadata, notices);
     }
 
-    pub fn add_for_service(&mut self, service: &Service, notices: impl Iterator<Item = EventNotice>) {
-        notices.for_each(|notice| self.insert("v1", "Service", &service.metadata, notice));
+    pub fn add_for(
+        &mut self,
+        api_version: &str,
+        kind: &str,
+        metadata: &DetailedMeta,
+        notices: impl IntoIterator<Item = EventNotice>,
+    ) {
+        notices.into_iter().for_each(|notice| self.insert(api_version, kind, metadata, notice));
     }
 
     fn insert(&mut self, api_version: &str, kind: &str, metadata: &DetailedMeta, notice: EventNotice) {
@@ -107,6 +113,9 @@ impl NoticeRecorder {
                 format!("Clients will not trust the host because of the Secret in spec.tls: {why}"),
             ),
             EventNotice::Ignored(why) => ("AnnotationIgnored", format!("A setting has no effect: {why}")),
+            EventNotice::ValuesIgnored(names) => {
+                ("ValuesIgnored", format!("Coracle's gateway stands in for Traefik, and does not apply {names}"))
+            }
             EventNotice::NotServed(why) => ("NoIngressClass", format!("No controller serves this Ingress: {why}")),
         };
         self.recorder.event(regarding, EventType::Warning, reason, &message);

@@ -1,43 +1,44 @@
 //! Handles a request: finds its route, sends it to an endpoint and passes the response on.
 
+mod forwarding;
 mod guarding;
 
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use component_base::Shutdown;
-use http::header::{CONNECTION, HOST, HeaderMap, LOCATION, UPGRADE};
+use http::header::{CONNECTION, HOST, HeaderMap, LOCATION, SET_COOKIE, UPGRADE};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use http_body::Body as _;
-use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use reachability::Peers;
 
-use crate::backend::{Backend, BackendProtocol};
-use crate::body::{BodyIdleTimer, RequestBody, ResponseBody};
-use crate::dialer::{CONNECT_LIMIT, Dialer, SourceIdentity};
-use crate::filters::Mirror;
+use self::forwarding::Destination;
+use crate::backend::BackendProtocol;
+use crate::client_limits::RequestPermit;
+use crate::compile::ACME_CHALLENGE;
+use crate::dialer::{Dialer, SourceIdentity};
+use crate::filters::Redirect;
 use crate::headers::{is_grpc, remove_hop_by_hop, rewrite, wanted_upgrade};
 use crate::origin::ClientConnection;
 use crate::refusal::RequestRefusal;
-use crate::routes::{MatchedRule, Routes};
-use crate::rule::{Rule, WeightedBackend, part_of};
+use crate::request_body::{BodyIdleTimer, RequestBody};
+use crate::response_body::ResponseBody;
+use crate::routes::{HostRules, MatchedRule, Routes};
+use crate::rule::{Rule, WeightedBackend};
+use crate::site::ListenerAddress;
 use crate::table::host_name;
-use crate::target::{AMBIGUOUS_PATH, host_of, leads_upwards, normalize};
-use crate::transport::{BackendTransport, RESPONSE_LIMIT, SendError};
+use crate::target::{AMBIGUOUS_PATH, host_of, leads_upwards, normalize, with_merged_slashes};
+use crate::transport::BackendTransport;
 use crate::trusted_proxies::TrustedProxies;
 use crate::variables::RequestVariables;
-
-/// How often a request is sent at most, each time to the next endpoint.
-const ATTEMPTS_MAX: usize = 3;
-/// The time for a copy of a request, whose response nobody reads.
-const MIRROR_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long a client may pause within a body. Streams of gRPC have no such limit.
 const BODY_SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -50,6 +51,8 @@ struct RequestInfo<'a> {
     /// The length of the matched part of the path.
     prefix: usize,
     origin: &'a ClientConnection,
+    /// The origin for address lists and limits. As in Traefik, the proxies in its values do not count for them.
+    visitor: &'a ClientConnection,
 }
 
 impl RequestInfo<'_> {
@@ -68,6 +71,14 @@ impl RequestInfo<'_> {
         let is_rewritten = rule.rewrites.target.is_some() || rule.filters.path.is_some();
         if is_rewritten && leads_upwards(request.uri.path()) { Err(AMBIGUOUS_PATH) } else { Ok(()) }
     }
+}
+
+/// What belongs to any response of a route, whoever makes it.
+#[derive(Default)]
+struct ResponseAdditions {
+    /// Those of an authentication service and of an affinity.
+    cookies: HeaderMap,
+    permit: Option<RequestPermit>,
 }
 
 type Outcome = Result<Response<ResponseBody>, RequestRefusal>;
@@ -110,56 +121,78 @@ impl Proxy {
         self.routes.store(Arc::new(routes));
     }
 
-    pub async fn handle(&self, request: Request<Incoming>, origin: &ClientConnection) -> Response<ResponseBody> {
-        let is_head = component_base::http::needs_empty_body(&request);
-        let response = self.respond(request, origin).await;
-        if is_head { response.map(|_| ResponseBody::default()) } else { response }
+    /// `None` if the site passes no TLS connection through.
+    pub fn passthrough_hosts(&self, site: &ListenerAddress) -> Option<Arc<HostRules>> {
+        let routes = self.routes.load();
+        Some(&routes.sites.get(site)?.hosts).filter(|hosts| !hosts.passthrough.is_empty()).cloned()
     }
 
-    async fn respond(&self, mut request: Request<Incoming>, origin: &ClientConnection) -> Response<ResponseBody> {
-        let started = Instant::now();
+    pub async fn handle(&self, request: Request<Incoming>, origin: &ClientConnection) -> Response<ResponseBody> {
+        let is_head = component_base::http::needs_empty_body(&request);
         let is_grpc = is_grpc(request.headers());
-        if request.method() == Method::CONNECT {
-            return RequestRefusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported").response(is_grpc);
-        }
-        let host = match host_of(&request).and_then(|host| normalize(request.uri_mut()).map(|()| host)) {
-            Ok(host) => host,
-            Err(refusal) => return refusal.response(is_grpc),
-        };
-        let origin = &match self.trusted_proxies.origin(origin, host.as_ref(), request.headers()) {
-            Ok(origin) => origin,
-            Err(refusal) => return refusal.response(is_grpc),
-        };
-        let name = host_name(host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default());
-        let found = self.routes.load().find(origin, &name, &request);
-        let MatchedRule { rule, prefix, metrics } = match found {
-            Ok(found) => found,
-            Err(refusal) => return refusal.response(is_grpc),
-        };
-        let asked = RequestInfo { host: host.as_ref(), name: &name, prefix, origin };
         let is_http1 = request.version() < Version::HTTP_2;
-        let mut cookies = HeaderMap::new();
-        let served = self.serve(request, &rule, asked, &mut cookies).await;
-        let mut response = served.unwrap_or_else(|refusal| refusal.response(is_grpc));
-        for (name, value) in &cookies {
-            response.headers_mut().append(name, value.clone());
-        }
+        let outcome = self.respond(request, origin, is_grpc).await;
+        let mut response = outcome.unwrap_or_else(|refusal| refusal.response(is_grpc));
         if is_http1 && self.is_leaving.load(Ordering::Relaxed) {
             response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
         }
-        metrics.record(response.status(), started.elapsed());
-        response
+        if is_head { response.map(|_| ResponseBody::default()) } else { response }
     }
 
-    /// `cookies` receives those of an authentication service, which belong into any response.
+    async fn respond(&self, mut request: Request<Incoming>, connection: &ClientConnection, is_grpc: bool) -> Outcome {
+        let started = Instant::now();
+        if request.method() == Method::CONNECT {
+            return Err(RequestRefusal(StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not supported"));
+        }
+        let host = host_of(&request)?;
+        let merged = with_merged_slashes(request.uri());
+        normalize(request.uri_mut())?;
+        let routes = self.routes.load();
+        let seen_by = |proxies: &TrustedProxies| proxies.origin(connection, host.as_ref(), request.headers());
+        let visitor = &*seen_by(&self.trusted_proxies)?;
+        let forwarded = routes.trusted_proxies.as_ref().map(seen_by).transpose()?;
+        let origin = forwarded.as_deref().unwrap_or(visitor);
+        let name = host_name(host.as_ref().and_then(|host| host.to_str().ok()).unwrap_or_default());
+        let is_redirected = !origin.is_tls && routes.redirecting_port == Some(origin.site.port);
+        let is_challenge = |path: &str| path.starts_with(ACME_CHALLENGE) && !leads_upwards(path);
+        if is_redirected && !is_challenge(request.uri().path()) {
+            // As in Traefik. After a 301, a client would repeat any other request as a GET.
+            let is_get = request.method() == Method::GET;
+            let status = if is_get { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
+            return redirected_to_https(status, &name, merged.as_ref().unwrap_or(request.uri()), origin);
+        }
+        // Traefik merges slashes before it looks for a route, and the backend gets that path.
+        if let Some(merged) = merged.filter(|uri| routes.is_for_traefik(&origin.site, &name, uri.path(), &request)) {
+            *request.uri_mut() = merged;
+        }
+        let MatchedRule { rule, prefix, metrics } = routes.find(origin, &name, &request)?;
+        drop(routes);
+        let asked = RequestInfo { host: host.as_ref(), name: &name, prefix, origin, visitor };
+        let cors = rule.cors.as_ref().map(|cors| (cors, cors.allowed_origin(request.headers())));
+        let mut additions = ResponseAdditions::default();
+        let served = self.serve(request, &rule, asked, &mut additions).await;
+        let mut response = served.unwrap_or_else(|refusal| refusal.response(is_grpc));
+        for (name, value) in &additions.cookies {
+            response.headers_mut().append(name, value.clone());
+        }
+        if let Some((cors, allowed_origin)) = cors {
+            cors.add_headers(allowed_origin, response.headers_mut());
+        }
+        metrics.record(response.status(), started.elapsed());
+        Ok(match additions.permit {
+            Some(_permit) => response.map(|body| ResponseBody::Counted { body: Box::new(body), _permit }),
+            None => response,
+        })
+    }
+
     async fn serve(
         &self,
         mut request: Request<Incoming>,
         rule: &Rule,
         asked: RequestInfo<'_>,
-        cookies: &mut HeaderMap,
+        additions: &mut ResponseAdditions,
     ) -> Outcome {
-        let RequestInfo { host, name, prefix, origin } = asked;
+        let RequestInfo { host, name, prefix, origin, .. } = asked;
         if let Some(redirect) = &rule.filters.redirect {
             return redirected(redirect.status, redirect.location(name, request.uri(), prefix, origin));
         }
@@ -182,19 +215,29 @@ impl Proxy {
             parts.headers.insert(HOST, host.clone());
         }
         if let Some(guard) = &rule.guard {
-            match Box::pin(self.guard(guard, rule, &mut parts, &asked)).await? {
-                ControlFlow::Break(response) => return Ok(response),
-                ControlFlow::Continue(headers) => *cookies = headers,
+            if let Some(response) = guarding::screen(guard, rule, &parts, &asked, additions)? {
+                return Ok(response);
+            }
+            if guard.needs_requests() {
+                match Box::pin(self.authenticate(guard, rule, &mut parts, &asked)).await? {
+                    ControlFlow::Break(response) => return Ok(response),
+                    ControlFlow::Continue(headers) => additions.cookies = headers,
+                }
             }
         }
         if let Some((status, location)) = rule.rewrites.redirect(&asked.variables(&parts, rule)) {
             return redirected(status, location);
         }
+        if rule.hides_host {
+            parts.headers.remove(HOST);
+        }
         asked.change(&mut parts, rule, target)?;
         if rule.limits.body_size.is_some_and(|limit| body.size_hint().lower() > limit) {
             return Err(RequestRefusal::TOO_LARGE);
         }
-        let is_stream = matches!(backend.endpoints().protocol, BackendProtocol::Http2 | BackendProtocol::Http2Tls);
+        let destination = Destination::choose(rule, backend, &parts);
+        let is_stream =
+            matches!(destination.backend.endpoints().protocol, BackendProtocol::Http2 | BackendProtocol::Http2Tls);
         let body = RequestBody::new(body, rule.limits.body_size, (!is_stream).then_some(BODY_SILENCE_MAX));
         if let Some(protocol) = upgrade {
             parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -202,12 +245,16 @@ impl Proxy {
         } else {
             self.mirror(rule.filters.mirrors.iter().chain(&target.filters.mirrors), &parts, &body);
         }
-        let forwarded = self.forward(backend, parts, body, rule);
-        let response = match rule.request_limit {
+        let forwarded = pin!(self.forward(destination, parts, body, rule));
+        let (response, endpoint) = match rule.request_limit {
             None => forwarded.await?,
             Some(limit) => tokio::time::timeout(limit, forwarded).await.unwrap_or(Err(RequestRefusal::SLOW))?,
         };
-        let mut response = self.pass_on(response, client)?;
+        let affinity = rule.affinity.as_ref().filter(|_| destination.pinned != Some(endpoint));
+        if let Some(cookie) = affinity.and_then(|affinity| affinity.cookie_for(endpoint, origin.is_tls)) {
+            additions.cookies.append(SET_COOKIE, cookie);
+        }
+        let mut response = self.pass_on(response, client, additions)?;
         for filters in [&rule.filters, &target.filters] {
             filters.response_headers.apply(response.headers_mut());
         }
@@ -217,81 +264,13 @@ impl Proxy {
         Ok(response)
     }
 
-    /// Sends a request to an endpoint, and to another if the first cannot have processed it.
-    async fn forward(&self, backend: &Backend, parts: Parts, body: RequestBody, rule: &Rule) -> Outcome {
-        backend.refresh().await;
-        let limit = rule.attempt_limit.unwrap_or(RESPONSE_LIMIT);
-        let limits = rule.limits;
-        let first = backend.next();
-        let may_repeat = parts.method.is_idempotent();
-        let mut outcome = RequestRefusal(StatusCode::SERVICE_UNAVAILABLE, "no endpoint of the Service is ready");
-        let mut tried = Vec::new();
-        let mut unreachable = self.peers.subscribe();
-        while tried.len() < ATTEMPTS_MAX {
-            // Read each time: a pod that has just gone is not tried again.
-            let endpoints = backend.endpoints();
-            let Some(address) = endpoints.choose(first, &tried, &unreachable.borrow()) else { break };
-            let request = Request::from_parts(parts.clone(), body.clone());
-            let sending =
-                CONNECT_LIMIT.scope(limits.connect, self.transport.send(address, endpoints.protocol, request, limit));
-            let error = tokio::select! {
-                biased;
-                sent = sending => match sent {
-                    Ok(response) => return Ok(response),
-                    Err(error) => error,
-                },
-                () = body.until_overdue(limits.send, limits.read) => SendError::Slow,
-                // An open connection to a dead machine would stay silent for many minutes.
-                Ok(_) = unreachable.wait_for(|nodes| endpoints.is_avoided(address, nodes)) => {
-                    SendError::Interrupted("its node cannot be reached".into())
-                }
-            };
-            body.fault().map_or(Ok(()), Err)?;
-            tried.push(address);
-            if client::should_log(("endpoint", address, std::mem::discriminant(&error))) {
-                tracing::warn!(%address, node = endpoints.nodes.get(&address), %error, "an endpoint did not respond");
-            }
-            outcome = match error {
-                SendError::Slow => RequestRefusal::SLOW,
-                _ => RequestRefusal(StatusCode::BAD_GATEWAY, "the endpoint did not respond"),
-            };
-            let is_unseen = matches!(error, SendError::Unreachable(_));
-            let is_harmless = matches!(error, SendError::Interrupted(_)) && may_repeat;
-            if body.is_started() || !(is_unseen || is_harmless) {
-                break;
-            }
-        }
-        Err(outcome)
-    }
-
-    /// Sends copies of the request and drops their responses.
-    fn mirror<'a>(&self, mirrors: impl Iterator<Item = &'a Mirror>, parts: &Parts, body: &RequestBody) {
-        for Mirror { backend, share: (wanted, of) } in mirrors {
-            let endpoints = backend.endpoints();
-            let Some(address) = endpoints.choose(backend.next(), &[], &self.peers.unreachable()) else { continue };
-            if part_of(*of).is_none_or(|place| place >= *wanted) {
-                continue;
-            }
-            let transport = self.transport.clone();
-            let shutdown = self.shutdown.clone();
-            let request = Request::from_parts(parts.clone(), body.copied());
-            self.shutdown.spawn(async move {
-                let sending = async {
-                    let response = transport.send(address, endpoints.protocol, request, MIRROR_LIMIT).await?;
-                    let mut body = response.into_body();
-                    // Reading to the end lets the connection be used again.
-                    while let Some(Ok(_)) = body.frame().await {}
-                    Ok::<_, SendError>(())
-                };
-                if let Some(Ok(Err(error))) = shutdown.race(tokio::time::timeout(MIRROR_LIMIT, sending)).await {
-                    tracing::debug!(%address, %error, "a copy of a request was not delivered");
-                }
-            });
-        }
-    }
-
     /// Prepares a backend's response for the client. `client` is its connection if it wants another protocol.
-    fn pass_on(&self, mut response: Response<ResponseBody>, client: Option<OnUpgrade>) -> Outcome {
+    fn pass_on(
+        &self,
+        mut response: Response<ResponseBody>,
+        client: Option<OnUpgrade>,
+        additions: &mut ResponseAdditions,
+    ) -> Outcome {
         // The version is that of each connection, not of the message.
         *response.version_mut() = Version::HTTP_11;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -304,7 +283,9 @@ impl Proxy {
         };
         let backend = hyper::upgrade::on(&mut response);
         let shutdown = self.shutdown.clone();
+        let permit = additions.permit.take();
         self.shutdown.spawn(async move {
+            let _permit = permit;
             let Ok((client, backend)) = tokio::try_join!(client, backend) else { return };
             let mut client = TokioIo::new(client);
             let mut backend = TokioIo::new(backend);
@@ -312,6 +293,11 @@ impl Proxy {
         });
         Ok(response)
     }
+}
+
+fn redirected_to_https(status: StatusCode, host: &str, uri: &Uri, origin: &ClientConnection) -> Outcome {
+    let redirect = Redirect { status, scheme: Some("https".to_owned()), host: None, port: None, path: None };
+    redirected(status, redirect.location(host, uri, 0, origin))
 }
 
 fn redirected(status: StatusCode, location: String) -> Outcome {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::{Request, StatusCode};
 
 use crate::guard::AccessGuard;
-use crate::hosts::{ByHost, preferred};
+use crate::hosts::{ByHost, Rank, preferred};
 use crate::locations::literal_start;
 use crate::metrics::RouteMetrics;
 use crate::origin::ClientConnection;
@@ -15,12 +15,31 @@ use crate::rule::{Route, Rule};
 use crate::site::ListenerAddress;
 use crate::table::RoutingTable;
 use crate::target::{AMBIGUOUS_PATH, lenient_readings};
+use crate::traefik_routers::TraefikRouters;
+use crate::trusted_proxies::TrustedProxies;
 
 /// A path of an Ingress.
 #[derive(Clone, Debug)]
 pub struct IngressRoute {
     pub rule: Arc<Rule>,
     pub metrics: Arc<RouteMetrics>,
+    /// The length of its fixed text, or of all its text if it is protected. It decides between Ingresses of different classes.
+    pub path_length: usize,
+}
+
+/// The settings of Ingresses that concern a whole host.
+#[derive(Debug)]
+pub struct HostRules {
+    /// The redirects of the path `/`.
+    pub app_roots: ByHost<IngressRoute>,
+    /// The hosts whose pods end TLS themselves.
+    pub passthrough: HashMap<String, Arc<Rule>>,
+}
+
+impl Default for HostRules {
+    fn default() -> Self {
+        Self { app_roots: ByHost::with_short_wildcards(), passthrough: HashMap::new() }
+    }
 }
 
 /// The routes of Ingresses.
@@ -42,11 +61,19 @@ pub struct PortRoutes {
     /// By the listeners' own hosts. A request belongs to the most precise one only.
     pub listeners: ByHost<ListenerTable>,
     pub ingresses: Option<Arc<IngressTable>>,
+    /// Those of the class `traefik`.
+    pub traefik: TraefikRouters<IngressRoute>,
+    pub hosts: Arc<HostRules>,
 }
 
 impl Default for PortRoutes {
     fn default() -> Self {
-        Self { listeners: ByHost::with_long_wildcards(), ingresses: None }
+        Self {
+            listeners: ByHost::with_long_wildcards(),
+            ingresses: None,
+            traefik: TraefikRouters::default(),
+            hosts: Arc::default(),
+        }
     }
 }
 
@@ -56,6 +83,18 @@ impl PortRoutes {
     fn is_misdirected(&self, server_name: &str, host: &str) -> bool {
         let listener = |host| self.listeners.find(host).next().map(|(_, table)| std::ptr::from_ref(table));
         server_name != host && listener(server_name) != listener(host)
+    }
+
+    /// Between classes, the more precise host counts, then the longer path, then a protection. A default backend comes last.
+    fn find_ingress(&self, host: &str, path: &str) -> Option<(Rank, &IngressRoute)> {
+        let own = self.ingresses.as_ref().and_then(|table| table.find(host, path, Some));
+        let order = |(rank, route): &(Rank, &IngressRoute)| {
+            let is_protected = route.rule.guard.as_ref().is_some_and(AccessGuard::protects);
+            (route.path_length > 0 || is_protected, *rank, route.path_length, is_protected)
+        };
+        let found = self.traefik.find(host, path).into_iter().chain(own).max_by_key(order);
+        let app_root = (path == "/").then(|| self.hosts.app_roots.find(host).next()).flatten();
+        app_root.filter(|(rank, _)| found.is_none_or(|(other, _)| *rank >= other)).or(found)
     }
 
     /// Returns the route with the more precise host if both an Ingress and a route of a Gateway match. With equal hosts,
@@ -71,11 +110,8 @@ impl PortRoutes {
             let (of_route, found) = table.find(host, path, first)?;
             Some((rank.max(of_route), found))
         });
-        let of_ingress = self.ingresses.as_ref().and_then(|table| {
-            table.find(host, path, |route| {
-                let IngressRoute { rule, metrics } = route.clone();
-                Some(MatchedRule { rule, prefix: 0, metrics })
-            })
+        let of_ingress = self.find_ingress(host, path).map(|(rank, IngressRoute { rule, metrics, .. })| {
+            (rank, MatchedRule { rule: rule.clone(), prefix: 0, metrics: metrics.clone() })
         });
         if let (Some((_, route)), Some((_, MatchedRule { rule, .. }))) = (&of_gateway, &of_ingress)
             && rule.guard.as_ref().is_some_and(AccessGuard::protects)
@@ -87,11 +123,25 @@ impl PortRoutes {
     }
 }
 
-/// By site. The whole is replaced at once.
+/// The whole is replaced at once.
 #[derive(Debug, Default)]
-pub struct Routes(pub HashMap<ListenerAddress, PortRoutes>);
+pub struct Routes {
+    pub sites: HashMap<ListenerAddress, PortRoutes>,
+    /// The port that sends all clients to HTTPS.
+    pub redirecting_port: Option<u16>,
+    /// Those of the flags together with those in the values for Traefik.
+    pub trusted_proxies: Option<TrustedProxies>,
+}
 
 impl Routes {
+    /// Whether the request would reach a route of the class `traefik` if it had this path.
+    pub fn is_for_traefik<B>(&self, site: &ListenerAddress, host: &str, path: &str, request: &Request<B>) -> bool {
+        self.sites.get(site).is_some_and(|port| {
+            let both = port.traefik.find(host, path).zip(port.find(host, path, request));
+            both.is_some_and(|((_, route), found)| Arc::ptr_eq(&found.rule, &route.rule))
+        })
+    }
+
     /// Returns the rule for a request. `host` is in the form of [`host_name`](crate::table::host_name).
     pub fn find<B>(
         &self,
@@ -99,7 +149,7 @@ impl Routes {
         host: &str,
         request: &Request<B>,
     ) -> Result<MatchedRule, RequestRefusal> {
-        let port = self.0.get(&origin.site);
+        let port = self.sites.get(&origin.site);
         if let (Some(port), Some(name)) = (port, &origin.server_name)
             && port.is_misdirected(name, host)
         {

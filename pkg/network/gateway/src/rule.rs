@@ -1,17 +1,22 @@
 //! What happens to the requests of a route: filters, and backends with weights.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request};
 
+use crate::affinity::CookieAffinity;
 use crate::backend::Backend;
+use crate::canary::Canary;
+use crate::client_limits::ClientLimits;
+use crate::cors::CorsPolicy;
 use crate::filters::RouteFilters;
 use crate::guard::AccessGuard;
 use crate::metrics::RouteMetrics;
 use crate::rewrites::Rewrites;
+use crate::shares::part_of;
 use crate::variables::RouteVariables;
 
 /// Conditions besides host and path.
@@ -81,6 +86,12 @@ pub struct RequestLimits {
 pub struct Rule {
     pub guard: Option<AccessGuard>,
     pub limits: RequestLimits,
+    pub client_limits: Option<Arc<ClientLimits>>,
+    pub cors: Option<Arc<CorsPolicy>>,
+    pub affinity: Option<Box<CookieAffinity>>,
+    pub canary: Option<Box<Canary>>,
+    /// Whether the endpoint gets its own address as the host.
+    pub hides_host: bool,
     pub rewrites: Rewrites,
     pub variables: RouteVariables,
     pub filters: RouteFilters,
@@ -98,29 +109,23 @@ impl Rule {
         Self { targets: vec![target], ..Self::default() }
     }
 
+    pub fn judges_addresses(&self) -> bool {
+        self.client_limits.is_some() || self.guard.as_ref().is_some_and(|guard| !guard.ranges.is_empty())
+    }
+
     /// Returns the target of the next request, unless all weights are zero.
     pub fn next_target(&self) -> Option<&WeightedBackend> {
         if let [target] = &self.targets[..] {
             return Some(target).filter(|target| target.weight > 0);
         }
-        let mut place = part_of(self.targets.iter().map(|target| target.weight).sum())?;
+        static TURN: AtomicU32 = AtomicU32::new(0);
+        let mut place = part_of(&TURN, self.targets.iter().map(|target| target.weight).sum())?;
         self.targets.iter().find(|target| {
             let is_here = place < target.weight;
             place = place.saturating_sub(target.weight);
             is_here
         })
     }
-}
-
-/// Returns a number below `total`, each equally often. Successive numbers are far apart, so that already a few requests
-/// are distributed as wanted.
-pub fn part_of(total: u32) -> Option<u32> {
-    /// 2³² divided by the golden ratio.
-    const STEP: u32 = 0x9e37_79b9;
-    static TURN: AtomicU32 = AtomicU32::new(0);
-    let turn = TURN.fetch_add(1, Ordering::Relaxed).wrapping_mul(STEP);
-    let place = (u64::from(turn) * u64::from(total)) >> 32;
-    u32::try_from(place).ok().filter(|_| total > 0)
 }
 
 #[cfg(test)]

@@ -2,15 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Handler, Index, Informers, ObjectKey, Store, WatchScope};
+use component_helpers::helm::{HelmChartConfig, TRAEFIK_CONFIG};
 use component_helpers::services::EndpointSlice;
 
 use crate::backend::{BackendPort, Endpoints, alias_of, annotated_protocol, external_endpoints, find_endpoints};
 use crate::changes::{PendingChanges, on_change};
 use crate::gateway_api::{PortUse, UsedPorts};
 use crate::notices::{EventNotice, PendingNotices};
+use crate::service_settings::ServiceSettings;
 use crate::types::{PortReference, Secret, Service};
+
+/// How long Ingresses wait for the values of Traefik, which an older server does not let the gateway read.
+const TRAEFIK_CONFIG_WAIT: Duration = Duration::from_secs(3);
 
 /// The objects behind Ingresses, followed only while there are any to serve.
 pub struct IngressSources {
@@ -20,7 +26,8 @@ pub struct IngressSources {
     pub aliases: Index<Service>,
     cluster_domain: String,
     pub secrets: Store<Secret>,
-    _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>),
+    traefik_config: Store<HelmChartConfig>,
+    _handlers: (Handler<Service>, Handler<EndpointSlice>, Handler<Secret>, Handler<HelmChartConfig>),
 }
 
 impl IngressSources {
@@ -28,7 +35,9 @@ impl IngressSources {
         let services = informers.get::<Service>(WatchScope::all());
         let slices = informers.get::<EndpointSlice>(WatchScope::all());
         let secrets = informers.get::<Secret>(WatchScope::all());
-        tokio::join!(services.synced(), slices.synced(), secrets.synced());
+        let config = informers.get::<HelmChartConfig>(WatchScope::object(TRAEFIK_CONFIG.0, TRAEFIK_CONFIG.1));
+        let has_config = tokio::time::timeout(TRAEFIK_CONFIG_WAIT, config.synced_if_served());
+        let _ = tokio::join!(services.synced(), slices.synced(), secrets.synced(), has_config);
         let by_service = slices.store().index("service", |slice: &EndpointSlice| {
             slice.service().map(|name| format!("{}/{name}", slice.metadata.namespace).into()).into_iter().collect()
         });
@@ -54,6 +63,7 @@ impl IngressSources {
                 let mut secrets = change.old.iter().chain(&change.new);
                 changes.routes |= secrets.any(|secret| !secret.data.is_empty());
             }),
+            on_change(&config, pending, |changes, _| changes.routes = true),
         );
         let cluster_domain = cluster_domain.to_owned();
         Self {
@@ -62,8 +72,13 @@ impl IngressSources {
             aliases,
             cluster_domain,
             secrets: secrets.store(),
+            traefik_config: config.store(),
             _handlers: handlers,
         }
+    }
+
+    pub fn traefik_config(&self) -> Option<Arc<HelmChartConfig>> {
+        self.traefik_config.get(TRAEFIK_CONFIG.0, TRAEFIK_CONFIG.1)
     }
 
     pub fn endpoints(&self, service: &ObjectKey, port: &BackendPort) -> Endpoints {
@@ -78,9 +93,7 @@ impl IngressSources {
         // The machine's resolver does not know the names of the cluster.
         match alias_of(&external, &self.cluster_domain).zip(outside.name.as_ref()) {
             Some((target, (_, number))) => {
-                let annotated =
-                    external.metadata.annotations.iter().find_map(|(key, value)| annotated_protocol(key, value));
-                let protocol = port.protocol.or(annotated);
+                let protocol = port.protocol.or(annotated_protocol(&external));
                 of_pods(
                     &target,
                     &BackendPort { port: PortReference { name: String::new(), number: *number }, protocol },
@@ -105,11 +118,12 @@ impl IngressSources {
 
     pub fn report_annotations(&self, key: &ObjectKey, findings: &mut PendingNotices) {
         let Some(service) = self.services.get_key(key) else { return };
-        let ignored =
-            service.metadata.annotations.iter().filter(|(key, value)| annotated_protocol(key, value).is_none());
-        let notices =
-            ignored.map(|(key, _)| EventNotice::Ignored(format!("the gateway does not apply the annotation {key}")));
-        findings.add_for_service(&service, notices);
+        // The Ingresses of the Service tell that they are closed.
+        let notices = ServiceSettings::read(&service).notices.into_iter().map(|notice| match notice {
+            EventNotice::Closed(why) => EventNotice::Ignored(why),
+            other => other,
+        });
+        findings.add_for("v1", "Service", &service.metadata, notices);
     }
 
     /// The ports of the nodes that lead to Services.

@@ -6,18 +6,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Client, Informer, Informers, WatchScope};
+use component_helpers::ingress_classes::{GATEWAY_MANAGER as MANAGER, IngressClass};
 use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use k8s_openapi::api::networking::v1::Ingress as ApiIngress;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
-use crate::class::OwnClasses;
-use crate::types::{Ingress, IngressClass};
+use crate::class::{IngressDialect, OwnClasses};
+use crate::types::Ingress;
 use crate::writes::{RETRY, StatusWrites};
-
-/// The field manager by which a status of the gateway is recognized.
-const MANAGER: &str = "coracle-ingress";
 
 /// Keeps the status of all own Ingresses up to date.
 pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Result<(), Infallible> {
@@ -37,8 +35,10 @@ pub async fn run(informers: Informers, virtual_address: Option<IpAddr>) -> Resul
         let all = if addresses.is_empty() { Vec::new() } else { ingresses.store().list() };
         writes.forget_old();
         let mut is_done = true;
-        for ingress in all.iter().filter(|ingress| classes_of_ours.include(ingress)) {
-            is_done &= update(informers.client(), ingress, &addresses, &mut writes).await;
+        let none = BTreeSet::new();
+        for ingress in all.iter().filter(|ingress| classes_of_ours.include(ingress) || was_stood_in_for(ingress)) {
+            let wanted = if classes_of_ours.include(ingress) { &addresses } else { &none };
+            is_done &= update(informers.client(), ingress, wanted, &mut writes).await;
         }
         tokio::select! {
             _ = changes.0.next() => {}
@@ -54,7 +54,7 @@ async fn wait_for_own(ingresses: &Informer<Ingress>, classes: &Informer<IngressC
     let mut changes = (ingresses.subscribe(), classes.subscribe());
     loop {
         let own = OwnClasses::find(&classes.store().list());
-        if ingresses.store().list().iter().any(|ingress| own.include(ingress)) {
+        if ingresses.store().list().iter().any(|ingress| own.include(ingress) || was_stood_in_for(ingress)) {
             return;
         }
         tokio::select! {
@@ -86,7 +86,7 @@ pub fn find_live_addresses(nodes: &[Arc<Node>], virtual_address: Option<IpAddr>)
 /// Returns false if it has to be tried again.
 async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>, writes: &mut StatusWrites) -> bool {
     let current = ingress.status.load_balancer.ingress.iter().map(|address| &address.ip);
-    if current.eq(addresses) || is_foreign(ingress) {
+    if current.eq(addresses) || ingress.has_foreign_status() {
         return true;
     }
     let DetailedMeta { namespace, name, resource_version, .. } = &ingress.metadata;
@@ -98,9 +98,11 @@ async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>
     writes.write(&format!("Ingress {namespace}/{name}"), &status, api.patch_status(name, &parameters, &patch)).await
 }
 
-/// Whether somebody else has set the addresses. They stay.
-fn is_foreign(ingress: &Ingress) -> bool {
-    !ingress.status.load_balancer.ingress.is_empty() && !ingress.metadata.has_status_manager(MANAGER)
+/// Whether the gateway has given its addresses to an Ingress of another controller's class. It takes them back when that
+/// controller arrives, whose Service then gets the ports 80 and 443.
+fn was_stood_in_for(ingress: &Ingress) -> bool {
+    ingress.metadata.has_status_manager(MANAGER)
+        && ingress.class().is_some_and(|class| IngressDialect::of_undefined(class).is_some())
 }
 
 #[cfg(test)]
@@ -131,9 +133,9 @@ mod tests {
             }))
             .unwrap()
         };
-        assert!(is_foreign(&ingress(&["192.0.2.1"], "other")));
-        assert!(!is_foreign(&ingress(&["192.0.2.1"], MANAGER)));
-        assert!(!is_foreign(&ingress(&[], "other")));
+        assert!(ingress(&["192.0.2.1"], "other").has_foreign_status());
+        assert!(!ingress(&["192.0.2.1"], MANAGER).has_foreign_status());
+        assert!(!ingress(&[], "other").has_foreign_status());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::{Handler, Informer, Informers, ObjectChange, ObjectKey, WatchScope};
+use component_helpers::ingress_classes::{AbsentController, IngressClass};
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
@@ -17,7 +18,8 @@ use crate::changes::{PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::{find_tls_hosts, sort_by_age};
 use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
-use crate::ingress_routes::IngressRoutes;
+use crate::host_aliases;
+use crate::ingress_routes::{IngressRoutes, ServedIngresses};
 use crate::ingress_rules::CompiledAnnotationCache;
 use crate::notices::{EventNotice, NoticeRecorder, PendingNotices};
 use crate::ports::ListeningPorts;
@@ -25,7 +27,8 @@ use crate::proxy::Proxy;
 use crate::routes::{PortRoutes, Routes};
 use crate::site::ListenerAddress;
 use crate::sources::IngressSources;
-use crate::types::{Ingress, IngressClass, Service};
+use crate::traefik_values::TraefikValues;
+use crate::types::{Ingress, Service};
 
 /// The shortest and the longest interval between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -55,7 +58,8 @@ pub struct RouteController {
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
-    /// Whether an Ingress admits clients by their addresses.
+    redirects_to_https: bool,
+    /// Whether an Ingress or a value for Traefik depends on the addresses of clients.
     pub has_address_lists: bool,
     cluster_domain: String,
     proxy: Arc<Proxy>,
@@ -83,6 +87,7 @@ impl RouteController {
             on_change(&classes, &pending, |changes, _| changes.routes = true),
         );
         Ok(Self {
+            redirects_to_https: config.redirects_to_https,
             gateway_api: GatewayApi::new(config, &pending, patches),
             has_gateways: false,
             has_address_lists: false,
@@ -172,7 +177,11 @@ impl RouteController {
         self.certificates.begin();
         self.prepared.begin();
         let mut findings = PendingNotices::default();
-        self.add_ingresses(&ingresses, &mut routes, &mut sites, &mut findings);
+        let values = self.traefik_values(&own, &mut findings);
+        let redirects = host_aliases::expand(&mut ingresses, &own, &mut findings);
+        let traefik_closure = values.closure.as_deref();
+        let served = ServedIngresses { all: &ingresses, classes: &own, redirects: &redirects, traefik_closure };
+        self.add_ingresses(&served, &mut routes, &mut sites, &mut findings);
         for ingress in &others {
             findings.add(ingress, find_missing_class(ingress, &classes).map(EventNotice::NotServed));
         }
@@ -187,7 +196,7 @@ impl RouteController {
         }
         self.notices.set(findings);
         tracing::debug!(ingresses = ingresses.len(), services = self.backends.len(), "replaced the routes");
-        self.proxy.set_routes(Routes(routes));
+        self.set_routes(routes, values);
         self.ports.set(sites).await?;
         if let (Some(snapshot), Some(plan)) = (&snapshot, &plan) {
             self.gateway_api.publish(snapshot, plan, self.ports.failed());
@@ -195,23 +204,42 @@ impl RouteController {
         Ok(())
     }
 
+    fn traefik_values(&self, classes: &OwnClasses, findings: &mut PendingNotices) -> TraefikValues {
+        let sources = self.sources.as_ref().filter(|_| classes.stands_in_for(AbsentController::Traefik));
+        let Some(config) = sources.and_then(IngressSources::traefik_config) else { return TraefikValues::default() };
+        let values = TraefikValues::read(&config);
+        let notice = (!values.ignored.is_empty()).then(|| EventNotice::ValuesIgnored(values.ignored.join(", ")));
+        findings.add_for("helm.cattle.io/v1", "HelmChartConfig", &config.metadata, notice);
+        values
+    }
+
+    fn set_routes(&mut self, sites: HashMap<ListenerAddress, PortRoutes>, values: TraefikValues) {
+        let trusted_proxies = (!values.trusted_proxies.is_empty()).then(|| {
+            let mut all = self.proxy.trusted_proxies.clone();
+            all.by_headers.extend(values.trusted_proxies);
+            all
+        });
+        self.has_address_lists |= trusted_proxies.is_some();
+        let redirecting_port =
+            (self.redirects_to_https || values.redirects_to_https).then_some(self.ingress_ports.http);
+        self.proxy.set_routes(Routes { sites, redirecting_port, trusted_proxies });
+    }
+
     fn add_ingresses(
         &mut self,
-        ingresses: &[Arc<Ingress>],
+        served: &ServedIngresses<'_>,
         routes: &mut HashMap<ListenerAddress, PortRoutes>,
         sites: &mut BTreeMap<ListenerAddress, Option<ServerNames>>,
         findings: &mut PendingNotices,
     ) {
         self.has_address_lists = false;
+        let ingresses = served.all;
         let Some(sources) = self.sources.as_ref().filter(|_| !ingresses.is_empty()) else { return };
         let IngressPorts { http, https } = self.ingress_ports;
         let [http, https] = [http, https].map(ListenerAddress::shared);
-        let IngressRoutes { table, has_address_lists } =
-            IngressRoutes::new(ingresses, sources, &mut self.backends, &mut self.prepared, findings);
-        self.has_address_lists = has_address_lists;
-        for site in [http, https] {
-            routes.entry(site).or_default().ingresses = Some(table.clone());
-        }
+        let built = IngressRoutes::new(served, sources, &mut self.backends, &mut self.prepared, findings);
+        self.has_address_lists = built.has_address_lists;
+        routes.extend([(http, built.http), (https, built.https)]);
         let hosts = find_tls_hosts(ingresses);
         let fallback = self.self_signed.clone();
         let find = |secret: &ObjectKey| sources.secrets.get_key(secret);
@@ -274,8 +302,10 @@ impl gateway_api::RouteBackends for RouteBackends<'_> {
     }
 }
 
-/// Whether more than the status has changed.
+/// Whether more than the gateway's own status has changed.
 fn affects_routes(change: &ObjectChange<Ingress>) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else { return true };
-    old.spec != new.spec || old.metadata.annotations != new.metadata.annotations
+    old.spec != new.spec
+        || old.metadata.annotations != new.metadata.annotations
+        || old.has_foreign_status() != new.has_foreign_status()
 }

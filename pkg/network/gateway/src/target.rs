@@ -69,6 +69,19 @@ pub fn normalize(uri: &mut Uri) -> Result<(), RequestRefusal> {
     Ok(())
 }
 
+/// The target with single slashes, and then [normalized](normalize). `None` if it has no two in a row.
+pub fn with_merged_slashes(uri: &Uri) -> Option<Uri> {
+    let path = Some(uri.path()).filter(|path| path.contains("//"))?;
+    let mut target = merged(path);
+    target.extend(uri.query().into_iter().flat_map(|query| ["?", query]));
+    let mut uri = PathAndQuery::try_from(target).ok()?.into();
+    normalize(&mut uri).ok().map(|()| uri)
+}
+
+fn merged(path: &str) -> String {
+    without_dots(path.split('/').filter(|part| !part.is_empty()).chain(path.ends_with('/').then_some("")))
+}
+
 fn without_dots<'a>(segments: impl Iterator<Item = &'a str>) -> String {
     let mut kept = Vec::new();
     let mut ends_with_dots = false;
@@ -108,10 +121,7 @@ pub fn lenient_readings(path: &str) -> Vec<String> {
         let changed = readings.iter().filter_map(|reading| Some(habit(reading)).filter(|new| new != reading));
         readings.extend(changed.collect::<Vec<_>>());
     }
-    let merged = |reading: &String| {
-        without_dots(reading.split('/').filter(|part| !part.is_empty()).chain(reading.ends_with('/').then_some("")))
-    };
-    readings.iter().map(merged).filter(|reading| reading != path).collect()
+    readings.iter().map(|reading| merged(reading)).filter(|reading| reading != path).collect()
 }
 
 /// Whether any backend could find the segment `..` in a path.

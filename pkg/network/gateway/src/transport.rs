@@ -7,25 +7,21 @@ use std::time::Duration;
 use client::raw::root_cause;
 use http::header::{HOST, TRANSFER_ENCODING};
 use http::uri::{PathAndQuery, Scheme, Uri};
-use http::{Request, Response, Version};
+use http::{HeaderValue, Request, Response, Version};
 use http_body::Body as _;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::Connect;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::backend::BackendProtocol;
-use crate::body::{BoxError, RequestBody, ResponseBody};
-use crate::connection::HEADER_LINES_MAX;
 use crate::dialer::{Dialer, connect_limit};
+use crate::http1_pool::{Http1Pool, IDLE_LIMIT};
 use crate::http2_pool::Http2Pool;
-use crate::lenient_stream::TolerantConnector;
+use crate::request_body::{BoxError, RequestBody};
+use crate::response_body::{PoolShare, ResponseBody};
 
 /// Time from the start of a request to the head of its response. Large uploads and long polls fit.
 pub const RESPONSE_LIMIT: Duration = Duration::from_secs(24 * 3600);
-/// How long an unused HTTP/1 connection is kept. Few servers close them earlier.
-const IDLE_LIMIT: Duration = Duration::from_secs(4);
-const IDLE_MAX: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
@@ -38,52 +34,16 @@ pub enum SendError {
     Slow,
 }
 
-type Http1Client<C> = Client<TolerantConnector<C>, RequestBody>;
-type HttpsClient = Http1Client<HttpsConnector<Dialer>>;
-
 pub struct BackendTransport {
-    dialer: Dialer,
-    http1: Http1Client<Dialer>,
-    /// Created for the first request with TLS.
-    https: OnceLock<HttpsClient>,
-    outside: OnceLock<HttpsClient>,
+    http1: Http1Pool,
     http2: Http2Pool,
-}
-
-fn http1_client<C>(connector: C) -> Http1Client<C>
-where
-    TolerantConnector<C>: Connect + Clone,
-{
-    Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE_LIMIT)
-        .pool_max_idle_per_host(IDLE_MAX)
-        .http1_max_headers(HEADER_LINES_MAX)
-        // Old devices know `Content-Length` and `SOAPAction` only in this spelling.
-        .http1_preserve_header_case(true)
-        .http1_title_case_headers(true)
-        .http1_allow_spaces_after_header_name_in_responses(true)
-        .http1_allow_obsolete_multiline_headers_in_responses(true)
-        .http1_ignore_invalid_headers_in_responses(true)
-        .build(TolerantConnector(connector))
+    /// Created for the first request.
+    outside: OnceLock<Client<HttpsConnector<Dialer>, RequestBody>>,
 }
 
 impl BackendTransport {
     pub fn new(dialer: Dialer) -> Self {
-        let http1 = http1_client(dialer.clone());
-        let http2 = Http2Pool::new(dialer.clone());
-        Self { dialer, http1, https: OnceLock::new(), outside: OnceLock::new(), http2 }
-    }
-
-    /// The client for endpoints with TLS.
-    fn https(&self) -> Result<&HttpsClient, SendError> {
-        if let Some(client) = self.https.get() {
-            return Ok(client);
-        }
-        let tls = pki::any_certificate::client_config().map_err(|error| SendError::Unreachable(error.into()))?;
-        let builder = HttpsConnectorBuilder::new().with_tls_config(tls);
-        let connector = builder.https_only().enable_http1().wrap_connector(self.dialer.clone());
-        Ok(self.https.get_or_init(|| http1_client(connector)))
+        Self { http1: Http1Pool::new(dialer.clone()), http2: Http2Pool::new(dialer), outside: OnceLock::new() }
     }
 
     /// Sends a request to its URL. The machine's authorities must know the server's certificate.
@@ -96,10 +56,14 @@ impl BackendTransport {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             let builder = HttpsConnectorBuilder::new()
                 .with_tls_config(versions.with_root_certificates(roots).with_no_client_auth());
-            http1_client(builder.https_or_http().enable_http1().wrap_connector(Dialer::Outside))
+            Client::builder(TokioExecutor::new())
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(IDLE_LIMIT)
+                .http1_title_case_headers(true)
+                .build(builder.https_or_http().enable_http1().wrap_connector(Dialer::Outside))
         });
         let response = client.request(request).await.map_err(|error| SendError::Interrupted(error.into()))?;
-        Ok(response.map(|body| ResponseBody::Backend { body, _stream: None }))
+        Ok(response.map(|body| ResponseBody::Backend { body, _share: PoolShare::None }))
     }
 
     /// Sends a request and waits for the head of its response, at most for `limit`.
@@ -112,10 +76,12 @@ impl BackendTransport {
     ) -> Result<Response<ResponseBody>, SendError> {
         let sending = async {
             match protocol {
-                BackendProtocol::Http1 => send_http1(&self.http1, Scheme::HTTP, address, request).await,
-                BackendProtocol::Https => send_http1(self.https()?, Scheme::HTTPS, address, request).await,
-                BackendProtocol::Http2 => self.send_http2(Scheme::HTTP, address, request).await,
-                BackendProtocol::Http2Tls => self.send_http2(Scheme::HTTPS, address, request).await,
+                BackendProtocol::Http1 | BackendProtocol::Https => {
+                    self.send_http1(address, protocol == BackendProtocol::Https, request).await
+                }
+                // Every request moves its future several times, so the rare parts stay out of it.
+                BackendProtocol::Http2 => Box::pin(self.send_http2(Scheme::HTTP, address, request)).await,
+                BackendProtocol::Http2Tls => Box::pin(self.send_http2(Scheme::HTTPS, address, request)).await,
             }
         };
         tokio::time::timeout(limit, sending).await.unwrap_or(Err(SendError::Slow))
@@ -142,32 +108,63 @@ impl BackendTransport {
             true => SendError::Unreachable(error.into()),
             false => SendError::Interrupted(error.into()),
         })?;
-        Ok(response.map(|body| ResponseBody::Backend { body, _stream: Some(stream) }))
+        Ok(response.map(|body| ResponseBody::Backend { body, _share: PoolShare::Stream { _place: stream } }))
+    }
+
+    async fn send_http1(
+        &self,
+        address: SocketAddr,
+        is_tls: bool,
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<ResponseBody>, SendError> {
+        prepare_http1(&mut request, address);
+        let endpoint = (address, is_tls);
+        loop {
+            let idle = self.http1.take_idle(endpoint);
+            let is_new = idle.is_none();
+            let mut sender = match idle {
+                Some(sender) => sender,
+                None => Box::pin(self.http1.connect(endpoint))
+                    .await
+                    .map_err(|error| SendError::Unreachable(error.into()))?,
+            };
+            let mut failure = match sender.try_send_request(request).await {
+                Ok(response) => {
+                    let _share = PoolShare::Connection { _lease: self.http1.lease(endpoint, sender) };
+                    return Ok(response.map(|body| ResponseBody::Backend { body, _share }));
+                }
+                Err(failure) => failure,
+            };
+            match failure.take_message() {
+                // The endpoint has just closed the idle connection.
+                Some(unsent) if !is_new => request = unsent,
+                Some(_) => return Err(SendError::Unreachable(failure.into_error().into())),
+                None => return Err(SendError::Interrupted(failure.into_error().into())),
+            }
+        }
     }
 }
 
-async fn send_http1<C: Connect + Clone + Send + Sync + 'static>(
-    client: &Client<C, RequestBody>,
-    scheme: Scheme,
-    address: SocketAddr,
-    mut request: Request<RequestBody>,
-) -> Result<Response<ResponseBody>, SendError> {
-    *request.uri_mut() = target(request.uri(), scheme, &address.to_string())?;
+fn prepare_http1(request: &mut Request<RequestBody>, address: SocketAddr) {
+    if request.uri().authority().is_some() {
+        *request.uri_mut() = path_of(request.uri()).into();
+    }
     *request.version_mut() = Version::HTTP_11;
+    if !request.headers().contains_key(HOST) {
+        request.headers_mut().extend(HeaderValue::try_from(address.to_string()).map(|host| (HOST, host)));
+    }
     // Without the header, hyper leaves out such a body of a GET request.
     if !request.body().is_end_stream() && request.body().size_hint().exact().is_none() {
-        request.headers_mut().insert(TRANSFER_ENCODING, http::HeaderValue::from_static("chunked"));
+        request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
-    let response = client.request(request).await.map_err(|error| match error.is_connect() {
-        true => SendError::Unreachable(error.into()),
-        false => SendError::Interrupted(error.into()),
-    })?;
-    Ok(response.map(|body| ResponseBody::Backend { body, _stream: None }))
+}
+
+fn path_of(uri: &Uri) -> PathAndQuery {
+    uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"))
 }
 
 /// The same path at another authority.
 fn target(uri: &Uri, scheme: Scheme, authority: &str) -> Result<Uri, SendError> {
-    let path = uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
-    let built = Uri::builder().scheme(scheme).authority(authority).path_and_query(path).build();
+    let built = Uri::builder().scheme(scheme).authority(authority).path_and_query(path_of(uri)).build();
     built.map_err(|error| SendError::Interrupted(error.into()))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_helpers::ingress_classes::GATEWAY_MANAGER;
 use component_helpers::meta::{DetailedMeta, ObjectMeta};
 use component_helpers::services::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::ByteString;
@@ -13,24 +14,23 @@ use crate::protections::is_of_controller;
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct IngressClass {
-    pub metadata: DetailedMeta,
-    pub spec: IngressClassSpec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct IngressClassSpec {
-    pub controller: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub struct Ingress {
     pub metadata: DetailedMeta,
     pub spec: IngressSpec,
     /// It has the form of a Service's.
     pub status: ServiceStatus,
+}
+
+impl Ingress {
+    /// The name of its class. The annotation is the older way to give it.
+    pub fn class(&self) -> Option<&String> {
+        self.metadata.annotations.get("kubernetes.io/ingress.class").or(self.spec.ingress_class_name.as_ref())
+    }
+
+    /// Whether somebody else has set the addresses. They stay.
+    pub fn has_foreign_status(&self) -> bool {
+        !self.status.load_balancer.ingress.is_empty() && !self.metadata.has_status_manager(GATEWAY_MANAGER)
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -173,7 +173,6 @@ impl From<BTreeMap<String, String>> for SecretData {
     }
 }
 
-client::cached!(IngressClass, "networking.k8s.io", "v1", "ingressclasses", at metadata);
 client::cached!(Ingress, "networking.k8s.io", "v1", "ingresses", at metadata);
 client::cached!(Service, "", "v1", "services", at metadata);
 client::cached!(Secret, "", "v1", "secrets", at metadata);

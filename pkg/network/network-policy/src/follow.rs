@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use client::{Cached, Informer, Informers, ListWatchSource, ObjectChange, Subscription, WatchScope};
 use component_helpers::crds::CustomResourceDefinition;
+use component_helpers::ingress_classes::IngressClass;
 use component_helpers::namespaces::Namespace;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 
@@ -32,6 +33,8 @@ pub struct PeerWatches {
     pub pods: FollowedInformer<Pod>,
     pub namespaces: FollowedInformer<Namespace>,
     pub servers: FollowedInformer<Node>,
+    /// Nothing waits for their list, which an older server refuses.
+    pub classes: FollowedInformer<IngressClass>,
     /// Whether the state has the complete lists.
     pub is_known: bool,
 }
@@ -42,6 +45,7 @@ pub enum WatchEvent {
     Pod(ObjectChange<Pod>),
     Namespace(ObjectChange<Namespace>),
     Server(ObjectChange<Node>),
+    IngressClass,
 }
 
 impl PeerWatches {
@@ -52,6 +56,7 @@ impl PeerWatches {
             pods: FollowedInformer::new(informers),
             namespaces: FollowedInformer::new(informers),
             servers,
+            classes: FollowedInformer::new(informers),
             is_known: false,
         }
     }
@@ -80,6 +85,7 @@ impl PeerWatches {
             Some(change) = peers.pods.changes.next() => WatchEvent::Pod(change),
             Some(change) = peers.namespaces.changes.next() => WatchEvent::Namespace(change),
             Some(change) = peers.servers.changes.next() => WatchEvent::Server(change),
+            Some(_) = peers.classes.changes.next() => WatchEvent::IngressClass,
             // The informers have stopped.
             else => std::future::pending().await,
         }

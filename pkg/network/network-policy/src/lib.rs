@@ -13,6 +13,7 @@ mod gate;
 mod objects;
 mod policy;
 mod saved;
+mod stand_ins;
 mod state;
 mod sync;
 mod table;

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use component_helpers::ingress_classes::AbsentController;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
 use crate::compile::{Contents, IsolatedAddress, SetMembers};
-use crate::policy::Policy;
+use crate::policy::{PeerPods, Policy};
+use crate::stand_ins;
 use crate::types::{Labels, Pod};
 
 /// A pod, from the API and from this node's kubelet. The kubelet knows the address first.
@@ -43,6 +45,8 @@ pub struct ClusterObjects {
     pub policies: BTreeMap<(String, String), Policy>,
     /// In the order of their precedence.
     pub cluster_policies: Vec<ClusterPolicy>,
+    /// The ingress controllers that the gateway stands in for.
+    pub absent_controllers: Vec<AbsentController>,
 }
 
 impl ClusterObjects {
@@ -74,6 +78,11 @@ impl ClusterObjects {
         isolated
     }
 
+    fn names_absent_controller(&self, peer: &PeerPods) -> bool {
+        let labels = |controller| self.namespaces.get(stand_ins::namespace_of(controller));
+        self.absent_controllers.iter().any(|controller| stand_ins::is_named_by(*controller, peer, labels(*controller)))
+    }
+
     /// The elements of an address in sets with these members.
     pub fn elements_of(&self, address: IpAddr, sets: &BTreeMap<String, SetMembers>) -> Contents {
         let mut elements = Contents::default();
@@ -83,7 +92,9 @@ impl ClusterObjects {
             for (set, members) in sets {
                 match members {
                     SetMembers::Pods(peer) => {
-                        if peer.matches(namespace, self.namespaces.get(namespace), &pod.metadata.labels) {
+                        if peer.matches(namespace, self.namespaces.get(namespace), &pod.metadata.labels)
+                            || (pod.is_gateway() && self.names_absent_controller(peer))
+                        {
                             elements.insert(set.clone(), address.to_string(), String::new());
                         }
                     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use component_base::durable;
+use component_helpers::ingress_classes::AbsentController;
 use component_helpers::namespaces::Namespace;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,8 @@ pub struct SavedPolicies {
     pub namespaces: Vec<Namespace>,
     /// The pods that the policies name.
     pub pods: Vec<Pod>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub absent_controllers: Vec<AbsentController>,
 }
 
 /// Writes the file so that a power cut leaves the old or the new contents.

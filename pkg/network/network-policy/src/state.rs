@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use component_helpers::ingress_classes::AbsentController;
 use families::Family;
 
 use crate::cluster_policy::ClusterPolicy;
@@ -117,7 +118,8 @@ impl EnforcerState {
             None => self.objects.namespaces.remove(name),
         };
         // Rare, so it may look at all pods.
-        let is_inside = |known: &&PodEntry| known.pod().is_some_and(|pod| pod.metadata.namespace == name);
+        let is_inside =
+            |known: &&PodEntry| known.pod().is_some_and(|pod| pod.metadata.namespace == name || pod.is_gateway());
         let pods = self.objects.pods.values().filter(is_inside);
         let addresses: Vec<IpAddr> = pods.flat_map(PodEntry::addresses).collect();
         self.mark_changed(addresses);
@@ -125,6 +127,16 @@ impl EnforcerState {
         if !self.objects.cluster_policies.is_empty() {
             self.mark_policies();
         }
+    }
+
+    pub fn set_absent_controllers(&mut self, controllers: Vec<AbsentController>) {
+        self.objects.absent_controllers = controllers;
+        let gateways = self.objects.pods.values().filter(|known| known.pod().is_some_and(|pod| pod.is_gateway()));
+        self.mark_changed(gateways.flat_map(PodEntry::addresses).collect::<Vec<_>>());
+    }
+
+    pub fn absent_controllers(&self) -> &[AbsentController] {
+        &self.objects.absent_controllers
     }
 
     /// Replaces all ClusterNetworkPolicies.

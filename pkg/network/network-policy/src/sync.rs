@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use client::{ObjectChange, Store};
 use component_base::Shutdown;
+use component_helpers::ingress_classes::AbsentController;
 use families::Family;
 use nft::Error;
 use tokio::time::Instant;
@@ -95,7 +96,9 @@ struct Enforcer {
 impl Enforcer {
     fn new(config: &Config) -> Self {
         let mut state = EnforcerState::new(&config.families, &config.node_name, &config.dns);
-        let SavedPolicies { policies, cluster_policies, namespaces, pods } = saved::read(&config.file);
+        let SavedPolicies { policies, cluster_policies, namespaces, pods, absent_controllers } =
+            saved::read(&config.file);
+        state.set_absent_controllers(absent_controllers);
         policies.iter().for_each(|policy| set_policy(&mut state, policy));
         namespaces.into_iter().for_each(|one| state.set_namespace(&one.metadata.name, Some(one.metadata.labels)));
         let mut restored = BTreeSet::new();
@@ -192,6 +195,9 @@ impl Enforcer {
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(Arc::new(pod)));
                 }
             }
+            WatchEvent::IngressClass => {
+                self.state.set_absent_controllers(AbsentController::find(&peers.classes.informer.store().list()));
+            }
             WatchEvent::Namespace(change) => {
                 let labels = namespaces.get_key(&change.key).map(|namespace| namespace.metadata.labels.clone());
                 self.state.set_namespace(&change.key.name, labels);
@@ -248,6 +254,7 @@ impl Enforcer {
         let saved = SavedPolicies {
             policies: saved::copies(&policies.informer.store().list()),
             cluster_policies: self.cluster_policies.clone(),
+            absent_controllers: self.state.absent_controllers().to_vec(),
             namespaces: peers.map(|p| saved::copies(&p.namespaces.informer.store().list())).unwrap_or_default(),
             pods: peers.map(|p| p.all_pods().filter(is_peer).map(|p| Pod::clone(&p)).collect()).unwrap_or_default(),
         };

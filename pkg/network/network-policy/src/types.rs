@@ -56,16 +56,23 @@ pub struct PodIp {
     pub ip: IpAddr,
 }
 
+/// The start of the UIDs of the pods that represent the gateway.
+const GATEWAY_UID: &str = "coracle-gateway-";
+
 impl Pod {
     /// Policies that allow an ingress controller name its pods, so a made-up pod represents the gateway. Its requests come
     /// from the address of the node's bridge.
     pub fn of_gateway(server: &Node) -> Self {
         let mut pod = Self::default();
-        pod.metadata.uid = format!("coracle-gateway-{}", server.metadata.name);
+        pod.metadata.uid = format!("{GATEWAY_UID}{}", server.metadata.name);
         "kube-system".clone_into(&mut pod.metadata.namespace);
         pod.metadata.labels.insert("app.kubernetes.io/name".to_owned(), "coracle-gateway".to_owned());
         pod.status.pod_ips.extend(server.pod_ranges().map(|range| PodIp { ip: families::address_at(&range, 1) }));
         pod
+    }
+
+    pub fn is_gateway(&self) -> bool {
+        self.metadata.uid.starts_with(GATEWAY_UID)
     }
 
     pub fn has_ended(&self) -> bool {

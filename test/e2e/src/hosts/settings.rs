@@ -129,10 +129,9 @@ fn events(k: &Kubectl, expected: &str) -> anyhow::Result<()> {
 
 fn manifests(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
     eventually(LIMIT, || k.run("get colour blue"))?;
-    events(
-        k,
-        "Cannot apply chart.yaml: HelmChart \"grafana\": Coracle has no Helm controller; install the chart with `helm",
-    )?;
+    k.until(LIMIT, "get helmchart grafana -o 'jsonpath={.status.conditions[*].message}'", |text| {
+        text.contains("needs spec.chart")
+    })?;
     server.write("data/server/manifests/a.yaml", &MANIFESTS[0].1.replace("blue}", "blue, labels: {shade: dark}}"))?;
     k.until(LIMIT, "get colour blue -o jsonpath={.metadata.labels.shade}", |text| text == "dark")?;
     server.write("data/server/manifests/b/names.yaml", NAMES)

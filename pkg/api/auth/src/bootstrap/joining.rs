@@ -41,7 +41,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
         "coracle:network-policy",
         &[
             ("list,watch", "", "namespaces,nodes,pods", ""),
-            ("list,watch", "networking.k8s.io", "networkpolicies", ""),
+            ("list,watch", "networking.k8s.io", "ingressclasses,networkpolicies", ""),
             ("list,watch", "apiextensions.k8s.io", "customresourcedefinitions", ""),
             ("list,watch", "policy.networking.k8s.io", "clusternetworkpolicies", ""),
         ],
@@ -54,6 +54,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
             ("create,list,watch", "networking.k8s.io", "ingressclasses", ""),
             ("list,watch", "networking.k8s.io", "ingresses", ""),
             ("patch", "networking.k8s.io", "ingresses/status", ""),
+            ("list,watch", "helm.cattle.io", "helmchartconfigs", "traefik"),
             ("list,watch", "apiextensions.k8s.io", "customresourcedefinitions", ""),
             ("create,list,watch", GATEWAY_API, "gatewayclasses", ""),
             ("list,watch", GATEWAY_API, "gateways,grpcroutes,httproutes,referencegrants", ""),

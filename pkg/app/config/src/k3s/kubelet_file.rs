@@ -48,7 +48,7 @@ impl K3sTranslation {
                 inner.iter().for_each(|(key, value)| self.field(&format!("{path}.{key}"), value, file))
             }
             (None, _) => {
-                self.problems.push(format!("{source} is not supported; docs/from-k3s.md lists the fields that are"))
+                self.problems.push(format!("{source} is not supported; docs/k3s-settings.md lists the fields that are"))
             }
         }
     }

@@ -1,11 +1,11 @@
-//! The manual page `docs/from-k3s.md`: the steps in `steps.txt`, and the table. `hack/fix` writes the file.
+//! The manual page `docs/k3s-settings.md`: `introduction.txt`, and the table. `hack/fix` writes the file.
 
 use std::fmt::Write as _;
 
 use super::table::{K3S, K3sFlagRow, K3sFlagRule, ROWS};
 
 pub fn page() -> String {
-    let mut text = include_str!("steps.txt").to_owned();
+    let mut text = include_str!("introduction.txt").to_owned();
     for rows in ROWS.chunk_by(|one, next| one.component == next.component) {
         let title = match rows[0].component {
             K3S => "Settings of k3s".to_owned(),

@@ -98,7 +98,7 @@ registerWithTaints: [{key: a, effect: NoSchedule}]
 #[test]
 fn a_usual_file_reaches_the_typed_settings() {
     let expanded = run([USUAL, KUBELET], &["server", "--kubelet-arg", "pod-max-pids=100", "--debug"]).expect("good");
-    assert_eq!(expanded.notes.len(), 2, "{:?}", expanded.notes);
+    assert_eq!(expanded.notes.len(), 1, "{:?}", expanded.notes);
     let options = server(expanded);
     assert_eq!(options.disable, ["ingress", "servicelb", "dns", "network-policy"]);
     assert_eq!(options.disable_on_agents, ["dns", "network-policy"]);
@@ -144,6 +144,9 @@ fn all_problems_come_together_without_secrets() {
 
 #[test]
 fn the_page_in_the_manual_is_that_of_this_program() {
-    let written = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/from-k3s.md"));
-    assert!(written.is_ok_and(|text| text == super::manual::page()), "docs/from-k3s.md is out of date: run hack/fix");
+    let written = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/k3s-settings.md"));
+    assert!(
+        written.is_ok_and(|text| text == super::manual::page()),
+        "docs/k3s-settings.md is out of date: run hack/fix"
+    );
 }

@@ -1,5 +1,6 @@
 //! Ingresses that some nodes serve themselves. Once there is one, these nodes need ports 80 and 443.
 
+use component_helpers::ingress_classes::GATEWAY_MANAGER;
 use component_helpers::meta::DetailedMeta;
 use serde::Deserialize;
 
@@ -27,9 +28,10 @@ pub struct IngressSpec {
 client::cached!(Ingress, "networking.k8s.io", "v1", "ingresses", at metadata);
 
 impl Ingress {
-    /// Whether a node of this class serves the Ingress.
+    /// Whether the nodes serve the Ingress, under their own class or another one.
     pub fn is_served(&self, class: &str) -> bool {
-        self.spec.ingress_class_name == class && !self.status.load_balancer.ingress.is_empty()
+        (self.spec.ingress_class_name == class || self.metadata.has_status_manager(GATEWAY_MANAGER))
+            && !self.status.load_balancer.ingress.is_empty()
     }
 
     pub fn is_served_by(&self, host: &LoadBalancerHost) -> bool {

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::request::Parts;
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 
-use super::{Outcome, Proxy, RequestInfo, redirected};
-use crate::body::{RequestBody, ResponseBody};
+use super::forwarding::Destination;
+use super::{Outcome, Proxy, RequestInfo, ResponseAdditions, redirected_to_https};
 use crate::external_auth::{ExternalAuthTarget, FAILED};
-use crate::filters::Redirect;
 use crate::guard::{AccessGuard, PlainHttp};
 use crate::refusal::RequestRefusal;
+use crate::request_body::RequestBody;
+use crate::response_body::ResponseBody;
 use crate::rule::Rule;
 
 /// The time for the decision of an authentication service.
@@ -21,22 +22,40 @@ const DECISION_LIMIT: Duration = Duration::from_secs(60);
 /// The response for a request that ends here, or else headers for the backend's response.
 type Verdict = ControlFlow<Response<ResponseBody>, HeaderMap>;
 
+/// Applies all that comes before authentication. Returns the response for a request that ends here.
+pub(super) fn screen(
+    guard: &AccessGuard,
+    rule: &Rule,
+    request: &Parts,
+    asked: &RequestInfo<'_>,
+    additions: &mut ResponseAdditions,
+) -> Result<Option<Response<ResponseBody>>, RequestRefusal> {
+    let RequestInfo { name, origin, visitor, .. } = *asked;
+    guard.check_client(visitor)?;
+    if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
+        return redirected_to_https(StatusCode::PERMANENT_REDIRECT, name, &request.uri, origin).map(Some);
+    }
+    // A browser sends no credentials with its preflight request.
+    let cors = rule.cors.as_ref().filter(|_| request.method == Method::OPTIONS);
+    if cors.is_some_and(|cors| cors.allowed_origin(&request.headers).is_some()) {
+        let mut response = Response::new(ResponseBody::default());
+        *response.status_mut() = StatusCode::NO_CONTENT;
+        return Ok(Some(response));
+    }
+    if let Some(limits) = &rule.client_limits {
+        additions.permit = limits.admit(visitor.client, tokio::time::Instant::now())?;
+    }
+    Ok(None)
+}
+
 impl Proxy {
-    pub(super) async fn guard(
+    pub(super) async fn authenticate(
         &self,
         guard: &AccessGuard,
         rule: &Rule,
         request: &mut Parts,
         asked: &RequestInfo<'_>,
     ) -> Result<Verdict, RequestRefusal> {
-        let RequestInfo { name, origin, .. } = *asked;
-        guard.check_client(origin)?;
-        if !origin.is_tls && guard.plain_http == PlainHttp::Redirected {
-            let status = StatusCode::PERMANENT_REDIRECT;
-            let scheme = Some("https".to_owned());
-            let redirect = Redirect { status, scheme, host: None, port: None, path: None };
-            return redirected(status, redirect.location(name, &request.uri, 0, origin)).map(ControlFlow::Break);
-        }
         if let Some(basic) = &guard.basic {
             // The backend does not get the password.
             let is_accepted = match request.headers.remove(AUTHORIZATION) {
@@ -73,19 +92,18 @@ impl Proxy {
         match auth_target {
             ExternalAuthTarget::Service(backend) => {
                 let (parts, body) = question.into_parts();
-                self.forward(backend, parts, body, &Rule::default()).await
+                Ok(self.forward(Destination::any_of(backend), parts, body, &Rule::default()).await?.0)
             }
             ExternalAuthTarget::OwnHost => {
                 let found = self.routes.load().find(asked.origin, asked.name, &question)?;
                 // A route with authentication cannot decide: it may be the one that asks.
-                let is_open =
-                    |guard: &AccessGuard| !guard.is_closed && guard.basic.is_none() && guard.external.is_none();
+                let is_open = |guard: &AccessGuard| !guard.needs_requests();
                 let target = found.rule.next_target().filter(|_| found.rule.guard.as_ref().is_none_or(is_open));
                 let target = target.ok_or(FAILED)?;
                 let backend = target.backend.as_ref().ok_or(FAILED)?;
                 let (mut parts, body) = question.into_parts();
                 RequestInfo { prefix: found.prefix, ..*asked }.change(&mut parts, &found.rule, target)?;
-                self.forward(backend, parts, body, &found.rule).await
+                Ok(self.forward(Destination::any_of(backend), parts, body, &found.rule).await?.0)
             }
             ExternalAuthTarget::Outside => self.transport.send_outside(question).await.map_err(|error| {
                 if client::should_log("authentication service") {

@@ -51,6 +51,9 @@ impl Api {
             object["metadata"]["generation"] = (generation + 1).into();
             if let (None, Some(old)) = (object.get("status"), old) {
                 object["status"] = old["status"].clone();
+                if let Some(managers) = old["metadata"].get("managedFields") {
+                    object["metadata"]["managedFields"] = managers.clone();
+                }
             }
             Ok(object)
         })
@@ -126,7 +129,8 @@ impl Api {
             self.state.lock().writes.push((format!("{} {path}", head.method), body.clone()));
             self.revision.send_modify(|_| {});
             if let Some(path) = path.strip_suffix("/status") {
-                status = self.patch_status(path, &body).err().unwrap_or(status);
+                let manager = query.split('&').find_map(|part| part.strip_prefix("fieldManager="));
+                status = self.patch_status(path, manager.unwrap_or_default(), &body).err().unwrap_or(status);
             } else {
                 self.apply(&path, body);
             }
@@ -148,7 +152,7 @@ impl Api {
     }
 
     /// `path` is that of the object.
-    fn patch_status(&self, path: &str, patch: &Value) -> Result<(), StatusCode> {
+    fn patch_status(&self, path: &str, manager: &str, patch: &Value) -> Result<(), StatusCode> {
         let (collection, name) = path.rsplit_once('/').unwrap();
         let (collection, key) = match collection.split_once("/namespaces/") {
             Some((group, rest)) => {
@@ -165,6 +169,7 @@ impl Api {
             for (field, value) in patch["status"].as_object().unwrap() {
                 object["status"][field] = value.clone();
             }
+            object["metadata"]["managedFields"] = json!([{ "manager": manager, "subresource": "status" }]);
             Ok(object)
         })
     }
@@ -194,7 +199,7 @@ fn key(metadata: &Value) -> String {
 }
 
 fn is_selected(selected: &Option<String>, key: &str) -> bool {
-    selected.as_ref().is_none_or(|selected| selected == key)
+    selected.as_ref().is_none_or(|selected| key.ends_with(selected))
 }
 
 fn once(body: &Value) -> Chunks {

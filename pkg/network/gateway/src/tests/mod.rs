@@ -41,6 +41,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
             by_headers: vec!["127.0.0.1/32".parse().unwrap()],
             ..Default::default()
         },
+        redirects_to_https: false,
         peers: Peers::default(),
         has_detour: false,
         has_routes: tokio::sync::watch::Sender::default(),
@@ -162,6 +163,28 @@ async fn a_backend_with_http_1_0_does_not_slow_clients_down() {
     };
     let (response, ()) = tokio::join!(fetch(gateway.http, Wire::Http1, None, get("/")), serving);
     assert_eq!((response.version(), &response.body()[..]), (Version::HTTP_11, &b"old"[..]));
+}
+
+#[tokio::test]
+async fn a_connection_to_an_endpoint_is_kept_until_the_endpoint_closes_it() {
+    let gateway = Gateway::start();
+    let endpoint = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    gateway.route_to(&[endpoint.local_addr().unwrap()], BackendProtocol::Http1);
+    let serving = async {
+        for requests in [3, 1] {
+            let mut stream = endpoint.accept().await.unwrap().0;
+            for _ in 0..requests {
+                read_head(&mut stream).await;
+                stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap();
+            }
+        }
+    };
+    let asking = async {
+        for _ in 0..4 {
+            assert_eq!(fetch(gateway.http, Wire::Http1, None, get("/")).await.body(), "ok");
+        }
+    };
+    tokio::join!(serving, asking);
 }
 
 #[tokio::test]

@@ -103,14 +103,15 @@ impl Gateway {
 
     pub fn route_by(&self, rule: Rule) {
         let mut table = IngressTable::of_ingresses();
-        table
-            .entry("", PathMatch::Prefix("/"))
-            .or_insert(IngressRoute { rule: Arc::new(rule), metrics: RouteMetrics::of("Ingress", "default", "test") });
+        table.entry("", PathMatch::Prefix("/")).or_insert(IngressRoute {
+            rule: Arc::new(rule),
+            metrics: RouteMetrics::of("Ingress", "default", "test"),
+            path_length: 1,
+        });
         let table = Arc::new(table);
         let routes = || PortRoutes { ingresses: Some(table.clone()), ..PortRoutes::default() };
-        self.proxy.set_routes(Routes(
-            [self.http, self.https].map(|address| (ListenerAddress::shared(address.port()), routes())).into(),
-        ));
+        let sites = [self.http, self.https].map(|address| (ListenerAddress::shared(address.port()), routes())).into();
+        self.proxy.set_routes(Routes { sites, ..Routes::default() });
     }
 }
 

@@ -128,7 +128,7 @@ pub const CASES: &[Case] = &[
                   name: secure
                   annotations:
                     traefik.ingress.kubernetes.io/service.serversscheme: https
-                    traefik.ingress.kubernetes.io/service.sticky.cookie: 'true'
+                    traefik.ingress.kubernetes.io/service.nativelb: 'true'
                 spec: {ports: [{name: web, port: 80}]}
                 status: {}",
             expected: "

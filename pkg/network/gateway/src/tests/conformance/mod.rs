@@ -10,9 +10,12 @@ mod guards;
 mod ingresses;
 mod listeners;
 mod matching;
+mod nginx_class;
 mod references;
 mod routes;
+mod short_form;
 mod table;
+mod traefik_class;
 mod world;
 
 use self::world::World;
@@ -47,7 +50,7 @@ macro_rules! topics {
     };
 }
 
-topics!(gateways, listeners, references, routes, matching, filters, grpc, ingresses, annotations, guards; addresses);
+topics!(gateways, listeners, references, routes, matching, filters, grpc, ingresses, annotations, guards, nginx_class, traefik_class; addresses);
 
 async fn run(cases: &[Case], has_pool: bool) {
     for case in cases {

@@ -15,6 +15,7 @@ use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use super::short_form;
 use crate::backend::BackendProtocol;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
@@ -37,6 +38,7 @@ fn collection(kind: &str) -> String {
         "ReferenceGrant" => format!("{GROUP}/referencegrants"),
         "Ingress" => "/apis/networking.k8s.io/v1/ingresses".to_owned(),
         "IngressClass" => "/apis/networking.k8s.io/v1/ingressclasses".to_owned(),
+        "HelmChartConfig" => "/apis/helm.cattle.io/v1/namespaces/kube-system/helmchartconfigs".to_owned(),
         "EndpointSlice" => "/apis/discovery.k8s.io/v1/endpointslices".to_owned(),
         "CustomResourceDefinition" => "/apis/apiextensions.k8s.io/v1/customresourcedefinitions".to_owned(),
         core => format!("/api/v1/{}s", core.to_ascii_lowercase()),
@@ -143,10 +145,13 @@ impl World {
     }
 
     /// Creates or replaces objects. `SERVER one` stands for the port of the endpoint of that Service, and `LISTENER 81` for
-    /// the real port of listeners with that one.
+    /// the real port of listeners with that one. A line that begins with `ingress` has one in its [short form](short_form::ingress).
     pub fn apply(&self, documents: &str) {
         // Markers begin their line, which the tables do not.
-        let lines = documents.lines().map(|line| if line.trim() == "---" { "---" } else { line });
+        let lines = documents.lines().map(|line| match line.trim().strip_prefix("ingress ") {
+            Some(short) => format!("---\n{}\n", short_form::ingress(short)),
+            None => if line.trim() == "---" { "---" } else { line }.to_owned(),
+        });
         let mut documents = lines.collect::<Vec<_>>().join("\n");
         for (name, address) in &self.servers {
             documents = documents.replace(&format!("SERVER {name}}}"), &format!("{}}}", address.port()));
@@ -200,6 +205,7 @@ impl World {
     /// GET https://web.example/path version=2 => two path=/other x-added=yes <location=http://…
     /// GET / => 404
     /// 100 GET / => one=70 two=30
+    /// sticky GET / => route; Path=/
     /// received two=1
     /// event web RouteClosed
     /// closed 8080
@@ -267,6 +273,9 @@ impl World {
             return Ok(());
         }
         let (request, expected) = line.split_once(" => ").unwrap();
+        if let Some(request) = request.strip_prefix("sticky ") {
+            return self.stick(request, expected).await;
+        }
         if let Some((count, request)) = request.split_once(' ').filter(|(count, _)| count.parse::<u32>().is_ok()) {
             return self.share(count.parse().unwrap(), request, expected).await;
         }
@@ -311,6 +320,21 @@ impl World {
             true => Ok(()),
             false => Err(format!("the shares are {counts:?}")),
         }
+    }
+
+    /// Compares the cookie of a response, without its value. With that cookie, more requests must reach the same server.
+    async fn stick(&self, request: &str, expected: &str) -> Result<(), String> {
+        let first = self.send(request).await?;
+        let header = |name| first.headers().get(name).and_then(|value| value.to_str().ok()).ok_or(format!("no {name}"));
+        let (pair, attributes) = header("set-cookie")?.split_once(';').ok_or("no attributes")?;
+        let found = format!("{};{attributes}", pair.split('=').next().unwrap_or_default());
+        assert_eq!(found, expected);
+        for _ in 0..4 {
+            let next = self.send(&format!("{request} cookie={pair}")).await?;
+            assert_eq!(next.headers()["served-by"], header("served-by")?);
+            assert_eq!(next.headers().get("set-cookie"), None);
+        }
+        Ok(())
     }
 
     /// Replaces `:PORT` by the real port.

@@ -1,4 +1,4 @@
-//! Bodies on their way through the proxy, frame by frame.
+//! The body of a request on its way through the proxy, frame by frame.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use http_body_util::Full;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -34,7 +33,7 @@ impl BodyIdleTimer {
         Self { limit, timer: None }
     }
 
-    fn is_too_long<T>(&mut self, polled: &Poll<T>, cx: &mut Context<'_>) -> bool {
+    pub fn is_too_long<T>(&mut self, polled: &Poll<T>, cx: &mut Context<'_>) -> bool {
         let Some(limit) = self.limit.filter(|_| polled.is_pending()) else {
             self.timer = None;
             return false;
@@ -215,69 +214,6 @@ impl BodyInput {
             Self::Client(incoming) => incoming.is_end_stream(),
             Self::Copy { is_over, .. } => *is_over,
             Self::Empty => true,
-        }
-    }
-}
-
-/// A place among the streams of an HTTP/2 connection.
-pub type Stream = Arc<()>;
-
-/// The body of a response.
-pub enum ResponseBody {
-    Own(Full<Bytes>),
-    /// From a backend. The stream is released with the body.
-    Backend {
-        body: Incoming,
-        _stream: Option<Stream>,
-    },
-    /// One that ends with an error if the backend is silent for too long.
-    Watched(Box<Self>, BodyIdleTimer),
-}
-
-impl From<Bytes> for ResponseBody {
-    fn from(bytes: Bytes) -> Self {
-        Self::Own(Full::new(bytes))
-    }
-}
-
-impl Default for ResponseBody {
-    fn default() -> Self {
-        Self::Own(Full::default())
-    }
-}
-
-impl Body for ResponseBody {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        match self.get_mut() {
-            Self::Own(body) => Pin::new(body).poll_frame(cx).map_err(|never| match never {}),
-            Self::Backend { body, .. } => Pin::new(body).poll_frame(cx).map_err(Into::into),
-            Self::Watched(body, silence) => {
-                let polled = Pin::new(&mut **body).poll_frame(cx);
-                if silence.is_too_long(&polled, cx) {
-                    Poll::Ready(Some(Err(RequestRefusal::SLOW.1.into())))
-                } else {
-                    polled
-                }
-            }
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Own(body) => body.is_end_stream(),
-            Self::Backend { body, .. } => body.is_end_stream(),
-            Self::Watched(body, _) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Own(body) => body.size_hint(),
-            Self::Backend { body, .. } => body.size_hint(),
-            Self::Watched(body, _) => body.size_hint(),
         }
     }
 }

@@ -1,0 +1,60 @@
+//! What an import tells its caller.
+
+use client::raw::root_cause;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    #[error("{0}")]
+    Kubeconfig(client::Error),
+    #[error("{server}: {}", explain(.error))]
+    Api { server: String, error: Box<kube::Error> },
+    #[error("the old and the new cluster are the same")]
+    SameCluster,
+    #[error("it is no file of `coracle import --save`: {0}")]
+    NoInventory(serde_json::Error),
+    #[error("--node: the {cluster} cluster has no node {name}")]
+    UnknownNode { cluster: &'static str, name: String },
+    #[error("--skip-data: the old cluster has no claim {0}")]
+    UnknownClaim(String),
+    #[error("the new cluster has no node for the volumes of {0}; join one, or name one with --node")]
+    NoNode(String),
+    #[error("{0}")]
+    Blocked(String),
+    #[error("gave up waiting: {0}")]
+    Timeout(String),
+    #[error("a command in the pod {pod} failed: {cause}")]
+    Command { pod: String, cause: String },
+    #[error("{}", .0.join("\n"))]
+    Incomplete(Vec<String>),
+}
+
+fn explain(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        other => format!("no answer ({})", root_cause(other)),
+    }
+}
+
+impl ImportError {
+    /// The status of the API's answer, if there was one.
+    pub(crate) fn code(&self) -> Option<u16> {
+        let Self::Api { error, .. } = self else { return None };
+        if let kube::Error::Api(status) = &**error { Some(status.code) } else { None }
+    }
+
+    /// The text without the name of the server.
+    pub(crate) fn cause(&self) -> String {
+        if let Self::Api { error, .. } = self { explain(error) } else { self.to_string() }
+    }
+}
+
+pub enum ImportProgress {
+    /// Something that has happened.
+    Done(String),
+    /// What is going on now.
+    Activity(String),
+    /// `total` is an estimate.
+    Copying { claim: String, done: u64, total: u64 },
+}
+
+pub type Reporter<'a> = &'a dyn Fn(ImportProgress);

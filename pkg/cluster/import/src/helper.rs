@@ -1,0 +1,166 @@
+//! A pod that holds one directory of a node, and the commands for it. They need only busybox.
+
+use std::time::Duration;
+
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::text;
+use serde_json::{Value, json};
+
+use crate::cluster::{Awaited, ClusterApi, member, wait_for};
+use crate::error::ImportError;
+use crate::exec::PodCommand;
+
+/// Pod Security and quotas seldom apply there.
+const PODS: &str = "/api/v1/namespaces/kube-system/pods";
+const NAME: &str = "coracle-import";
+/// It includes the pull of the image.
+const START_LIMIT: Duration = Duration::from_secs(300);
+/// Covers the names, kinds, owners, modes and contents of all entries, and the targets of links. tar leaves out sockets,
+/// and busybox does not restore the owner of a link.
+const CHECKSUM: &str = "cd /data; { \
+    find . -path ./lost+found -prune -o ! -type s ! -type l -exec stat -c '%n %u %g %f' {} +; \
+    find . -path ./lost+found -prune -o -type l -exec stat -c %N {} +; \
+    find . -path ./lost+found -prune -o -type f -exec sha256sum {} +; } | LC_ALL=C sort | sha256sum";
+const ENTRIES: &str = "find /data -mindepth 1 -maxdepth 1 ! -name lost+found";
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum DirectoryUse {
+    Read,
+    Write,
+}
+
+pub struct HelperPod<'a> {
+    cluster: &'a ClusterApi,
+    path: String,
+}
+
+/// Removes the pods of this run and of an interrupted one. Their commands must not write any more afterwards.
+pub async fn remove_all(cluster: &ClusterApi) -> Result<(), ImportError> {
+    let all = format!("{PODS}?labelSelector=app.kubernetes.io/name%3D{NAME}");
+    wait_for(START_LIMIT, async || {
+        let pods = cluster.list(&all).await?;
+        for pod in pods.iter().filter(|pod| !pod.is_deleting()) {
+            // A pod that has not started may wait for a node that is gone.
+            let grace = u8::from(pod["status"]["phase"] != "Pending");
+            match cluster.send("DELETE", &member(PODS, pod.name()), &json!({"gracePeriodSeconds": grace})).await {
+                Err(error) if error.code() != Some(404) => return Err(error),
+                _ => {}
+            }
+        }
+        let writer = pods.iter().find(|pod| pod["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] != true);
+        Ok(writer.map_or(Awaited::Ready(()), |pod| {
+            Awaited::Pending(format!("the pod kube-system/{} does not end", pod.name()))
+        }))
+    })
+    .await
+}
+
+fn pod(image: &str, node: &str, directory: &str, access: DirectoryUse) -> Value {
+    let kind = if access == DirectoryUse::Read { "Directory" } else { "DirectoryOrCreate" };
+    json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"generateName": format!("{NAME}-"), "labels": {"app.kubernetes.io/name": NAME}},
+        "spec": {
+            "nodeName": node,
+            // It needs no network, and the pod network may be among the stopped workloads.
+            "hostNetwork": true,
+            "automountServiceAccountToken": false,
+            "restartPolicy": "Never",
+            "tolerations": [{"operator": "Exists"}],
+            "securityContext": {"runAsUser": 0, "runAsGroup": 0, "seLinuxOptions": {"type": "spc_t"}},
+            "volumes": [{"name": "data", "hostPath": {"path": directory, "type": kind}}],
+            "containers": [{
+                "name": "copy",
+                "image": image,
+                "imagePullPolicy": "IfNotPresent",
+                "command": ["sh", "-c", "trap exit TERM; sleep 604800 & wait"],
+                "volumeMounts": [{"name": "data", "mountPath": "/data", "readOnly": access == DirectoryUse::Read}],
+            }],
+        },
+    })
+}
+
+impl<'a> HelperPod<'a> {
+    pub async fn start(
+        cluster: &'a ClusterApi,
+        image: &str,
+        node: &str,
+        directory: &str,
+        access: DirectoryUse,
+    ) -> Result<Self, ImportError> {
+        let created = cluster.send("POST", PODS, &pod(image, node, directory, access)).await?;
+        let path = member(PODS, created.name());
+        wait_for(START_LIMIT, async || {
+            let pod = cluster.get(&path).await?;
+            let state = &pod["status"]["containerStatuses"][0]["state"];
+            let problem = |cause: &str| {
+                format!("the pod kube-system/{} does not run {image} with {node}:{directory}: {cause}", pod.name())
+            };
+            match (pod.str_at("status/phase"), text(&state["waiting"]["reason"])) {
+                ("Running", _) => Ok(Awaited::Ready(())),
+                ("Pending", "ImagePullBackOff" | "InvalidImageName") => Err(ImportError::Blocked(problem(
+                    "the node cannot pull the image; name another with --helper-image",
+                ))),
+                ("Pending", _) => Ok(Awaited::Pending(problem("the node or the directory may be gone"))),
+                _ => Err(ImportError::Blocked(problem(&format!(
+                    "{} {}",
+                    pod.str_at("status/message"),
+                    state["terminated"]["message"]
+                )))),
+            }
+        })
+        .await?;
+        Ok(Self { cluster, path })
+    }
+
+    async fn run(&self, script: &str) -> Result<String, ImportError> {
+        PodCommand::start(self.cluster, &self.path, script, false).await?.finish().await
+    }
+
+    pub async fn checksum(&self) -> Result<String, ImportError> {
+        let line = self.run(CHECKSUM).await?;
+        match line.split(' ').next().filter(|digits| digits.len() == 64) {
+            Some(digits) => Ok(format!("sha256:{digits}")),
+            None => Err(ImportError::Command { pod: self.path.clone(), cause: format!("{line:?} is no checksum") }),
+        }
+    }
+
+    pub async fn is_empty(&self) -> Result<bool, ImportError> {
+        Ok(self.run(&format!("{ENTRIES} | wc -l")).await? == "0")
+    }
+
+    /// A share of a NAS may have the same path on an old and a new node. Clearing it would delete the only copy.
+    pub async fn shares_directory_with(&self, other: &Self) -> Result<bool, ImportError> {
+        let probe = format!("/data/.{}", self.path.rsplit('/').next().unwrap_or_default());
+        self.run(&format!("rm -f /data/.{NAME}-*; touch {probe}")).await?;
+        let answer = other.run(&format!("if [ -e {probe} ]; then echo yes; else echo no; fi")).await;
+        self.run(&format!("rm {probe}")).await?;
+        Ok(answer? != "no")
+    }
+
+    /// The word of a line at this place, as a number of KiB.
+    async fn bytes(&self, script: &str, place: usize) -> Result<u64, ImportError> {
+        let line = self.run(script).await?;
+        let kibibytes = line.split_whitespace().nth(place).and_then(|word| word.parse::<u64>().ok());
+        let cause = || format!("{line:?} has no size");
+        kibibytes.map(|size| size << 10).ok_or_else(|| ImportError::Command { pod: self.path.clone(), cause: cause() })
+    }
+
+    pub async fn used_bytes(&self) -> Result<u64, ImportError> {
+        self.bytes("du -sk /data", 0).await
+    }
+
+    /// Empties the directory, and returns the free space of its disk.
+    pub async fn clear(&self) -> Result<u64, ImportError> {
+        self.bytes(&format!("{ENTRIES} -exec rm -rf {{}} +; df -Pk /data"), 3).await
+    }
+
+    pub async fn pack(&self) -> Result<PodCommand, ImportError> {
+        PodCommand::start(self.cluster, &self.path, "tar -c -f - -C /data .", false).await
+    }
+
+    pub async fn unpack(&self) -> Result<PodCommand, ImportError> {
+        PodCommand::start(self.cluster, &self.path, "tar -x --numeric-owner -f - -C /data; sync -f /data", true).await
+    }
+}

@@ -1,0 +1,31 @@
+//! `coracle import`: brings the objects and the local volumes of another cluster into this one, through the APIs of both.
+//!
+//! Every step compares the two clusters and does what is missing, so a second run goes on where the first one ended. The
+//! old cluster's volumes are only ever mounted read-only. Its nodes have no worker of Coracle, so the data travels as
+//! `tar` between two pods, and not through the pipeline of backups.
+//!
+//! It must not know flags or the terminal. Start reading at [`ImportPlan`].
+
+mod cluster;
+mod copy;
+mod difference;
+mod error;
+mod exec;
+mod helper;
+mod inventory;
+mod managers;
+mod objects;
+mod plan;
+mod prepare;
+mod problems;
+mod selection;
+mod switch;
+mod volumes;
+pub mod workloads;
+
+pub use cluster::ClusterApi;
+pub use error::{ImportError, ImportProgress, Reporter};
+pub use inventory::Inventory;
+pub use plan::{ImportOptions, ImportPlan};
+pub use problems::ImportProblem;
+pub use volumes::VolumeCopy;

@@ -1,0 +1,226 @@
+//! What will not work in the new cluster as it did in the old one, each with its remedy.
+
+use std::collections::BTreeMap;
+
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::{items, text};
+use serde_json::Value;
+
+use crate::cluster::describe;
+use crate::inventory::{Inventory, group_of};
+use crate::selection::{SYSTEM, annotation, label};
+use crate::volumes::{self, pod_spec};
+
+const REAL_TRAEFIK: &str = "install the real Traefik, as docs/from-k3s.md shows";
+const TRAEFIK_GROUPS: [&str; 2] = ["traefik.io", "traefik.containo.us"];
+
+#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ImportProblem {
+    pub subject: String,
+    pub problem: String,
+    pub remedy: String,
+}
+
+impl ImportProblem {
+    pub(crate) fn of(object: &Value, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { subject: describe(object), problem: problem.into(), remedy: remedy.into() }
+    }
+}
+
+/// `objects` are those of the users, whether the import or Git brings them.
+pub fn find(old: &Inventory, objects: &[&Value], new_nodes: &[Value]) -> Vec<ImportProblem> {
+    let classes: Vec<_> = objects.iter().copied().filter(|object| object.kind() == "IngressClass").collect();
+    let has_traefik = classes.iter().any(|class| class.str_at("spec/controller").starts_with("traefik.io/"));
+    let mut problems = of_k3s(old);
+    for object in objects {
+        match (group_of(object.api_version()), object.kind()) {
+            (group, _) if TRAEFIK_GROUPS.contains(&group) && !has_traefik => {
+                problems.push(ImportProblem::of(
+                    object,
+                    "Coracle's gateway does not read Traefik's own kinds",
+                    REAL_TRAEFIK,
+                ));
+            }
+            ("networking.k8s.io", "Ingress") => problems.extend(of_ingress(object, &classes)),
+            ("", "Service") => problems.extend(of_service(object, !classes.is_empty())),
+            ("", "Secret") if object["type"] == "kubernetes.io/service-account-token" => {
+                problems.push(ImportProblem::of(
+                    object,
+                    "it gets a new token",
+                    "give that to the programs outside of the cluster",
+                ));
+            }
+            ("helm.cattle.io", _) => problems.extend(of_helm(object, has_traefik)),
+            ("apps" | "batch", _) | ("", "Pod" | "ReplicationController") => {
+                problems.extend(of_workload(object, new_nodes))
+            }
+            _ => {}
+        }
+    }
+    problems
+}
+
+fn of_k3s(old: &Inventory) -> Vec<ImportProblem> {
+    let plans = old.of("plans.upgrade.cattle.io").iter();
+    let mut problems: Vec<_> = plans
+        .map(|plan| ImportProblem::of(plan, "it upgrades k3s, and is left out", "upgrade as docs/upgrade.md shows"))
+        .collect();
+    let paths = old.get("configmaps", SYSTEM, "local-path-config");
+    if let Some(paths) = paths.filter(|map| !text(&map["data"]["config.json"]).contains("/var/lib/rancher/k3s/storage"))
+    {
+        let remedy = "name your directories in the new cluster's ConfigMap of this name before the import";
+        problems.push(ImportProblem::of(paths, "it is left out, so volumes go to the data directory", remedy));
+    }
+    problems
+}
+
+fn of_annotations(object: &Value, class: Option<&str>) -> Vec<ImportProblem> {
+    let annotations: BTreeMap<String, String> =
+        apimachinery::tree::typed(&object["metadata"]["annotations"]).unwrap_or_default();
+    let found = gateway::check_annotations(&annotations, class).into_iter();
+    let problem = |found: gateway::AnnotationProblem| {
+        let remedy = if found.text.contains("traefik.ingress") { REAL_TRAEFIK } else { "install that controller" };
+        let (effect, otherwise) = match found.closes_routes {
+            true => (", so its routes answer 503", "remove the annotation if it protects nothing"),
+            false if found.text.contains("certresolver") => {
+                (", so its hosts get a self-signed certificate", "let cert-manager issue one for spec.tls")
+            }
+            false => ("", "remove the annotation"),
+        };
+        ImportProblem::of(object, format!("{}{effect}", found.text), format!("{remedy}, or {otherwise}"))
+    };
+    found.map(problem).collect()
+}
+
+fn of_ingress(ingress: &Value, classes: &[&Value]) -> Vec<ImportProblem> {
+    let annotated = Some(annotation(ingress, "kubernetes.io/ingress.class")).filter(|name| !name.is_empty());
+    match annotated.unwrap_or(ingress.str_at("spec/ingressClassName")) {
+        name if classes.iter().any(|class| class.name() == name) => Vec::new(),
+        name @ ("" | "coracle" | "nginx" | "traefik") => of_annotations(ingress, Some(name)),
+        name => {
+            vec![ImportProblem::of(ingress, format!("no controller serves its class {name}"), "name the class coracle")]
+        }
+    }
+}
+
+fn of_service(service: &Value, has_controller: bool) -> Vec<ImportProblem> {
+    let mut problems = if has_controller { Vec::new() } else { of_annotations(service, None) };
+    let addresses: Vec<_> =
+        service.array_at("status/loadBalancer/ingress").iter().map(|one| text(&one["ip"])).collect();
+    if !addresses.is_empty() {
+        let problem = format!("it may get other addresses than {}", addresses.join(", "));
+        let remedy =
+            "point clients at the new ones, or keep them with load-balancer-addresses or your own load balancer";
+        problems.push(ImportProblem::of(service, problem, remedy));
+    }
+    problems
+}
+
+fn of_helm(object: &Value, has_traefik: bool) -> Option<ImportProblem> {
+    if object.str_at("spec/chart").contains("/static/") && object.str_at("spec/chartContent").is_empty() {
+        return Some(ImportProblem::of(
+            object,
+            "Coracle serves no static charts",
+            "put the archive into spec.chartContent",
+        ));
+    }
+    let is_for_gateway =
+        object.kind() == "HelmChartConfig" && (object.namespace(), object.name()) == (SYSTEM, "traefik");
+    let problem = "the gateway applies only its redirect to HTTPS and its trusted proxies";
+    (is_for_gateway && !has_traefik)
+        .then(|| ImportProblem::of(object, problem, format!("for other values, {REAL_TRAEFIK}")))
+}
+
+fn of_workload(workload: &Value, new_nodes: &[Value]) -> Vec<ImportProblem> {
+    let spec = pod_spec(workload);
+    let mut problems = Vec::new();
+    let mut add = |problem: String, remedy: &str| problems.push(ImportProblem::of(workload, problem, remedy));
+    if !new_nodes.iter().any(|node| fits(spec, node, workload.kind() == "Pod")) {
+        add(
+            "no new node has the name or the labels that it asks for".to_owned(),
+            "label a node, or change the workload",
+        );
+    }
+    let is_daemon = workload.kind() == "DaemonSet";
+    let paths = items(&spec["volumes"]).iter().filter_map(|volume| volume["hostPath"]["path"].as_str());
+    let is_of_system = |path: &str| {
+        ["/dev", "/proc", "/run", "/sys", "/var/log", "/var/run"].iter().any(|start| path.starts_with(start))
+    };
+    for path in paths {
+        if path.contains("/k3s") {
+            add(format!("its hostPath {path} belongs to k3s"), "use Coracle's path from docs/add-ons.md");
+        } else if !is_daemon && !is_of_system(path) {
+            add(format!("its hostPath {path} is not copied"), "copy it yourself if the machine is another one");
+        }
+    }
+    // Most such volumes are scratch space, and only the name tells.
+    let is_for_data = |volume: &&Value| {
+        ["data", "db", "storage"].iter().any(|word| text(&volume["name"]).split('-').any(|part| part == *word))
+    };
+    let ends_with_pod = |volume: &&Value| volume["emptyDir"].is_object() || volume["ephemeral"].is_object();
+    for volume in items(&spec["volumes"]).iter().filter(ends_with_pod).filter(is_for_data) {
+        add(
+            format!("its volume {} ends with its pods, in both clusters", text(&volume["name"])),
+            "save that data first if you need it",
+        );
+    }
+    let runs =
+        |name: &str| is_daemon && items(&spec["containers"]).iter().any(|one| text(&one["image"]).contains(name));
+    if runs("cilium/cilium") || runs("calico/node") {
+        add(
+            "it is a pod network".to_owned(),
+            "start the new cluster with flannel-backend: none, and install it there first",
+        );
+    }
+    if runs("kube-vip") || runs("metallb/speaker") {
+        add(
+            "it goes on announcing its addresses in the old cluster".to_owned(),
+            "stop the old machines before `coracle import start`",
+        );
+    }
+    problems
+}
+
+/// Judges the conditions that name something. A bare pod's node was the scheduler's choice.
+fn fits(spec: &Value, node: &Value, is_pod: bool) -> bool {
+    let mut selector =
+        spec["nodeSelector"].as_object().into_iter().flatten().filter(|(key, _)| *key != crate::switch::STOPPED);
+    let terms = spec.array_at("affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms");
+    let is_met = |one: &Value| match text(&one["operator"]) {
+        "In" => items(&one["values"]).iter().any(|value| value == label(node, text(&one["key"]))),
+        "Exists" => !node["metadata"]["labels"][text(&one["key"])].is_null(),
+        _ => true,
+    };
+    (is_pod || ["", node.name()].contains(&text(&spec["nodeName"])))
+        && selector.all(|(key, value)| node["metadata"]["labels"][key] == *value)
+        && (terms.is_empty() || terms.iter().any(|term| items(&term["matchExpressions"]).iter().all(is_met)))
+}
+
+/// For a volume that has data and is not copied.
+pub fn of_volume(volume: &Value, is_same_machine: bool) -> ImportProblem {
+    let (problem, remedy) = match (volumes::directory(volume), volumes::claim_of(volume)) {
+        (Some(path), None) if volumes::is_provisioned(volume) => {
+            (format!("it has no claim, so {path} is left out"), "bind it to a claim first if you need its data")
+        }
+        (Some(_), Some(claim)) if volumes::is_provisioned(volume) => {
+            (format!("its data is not copied, so {claim} starts empty"), "copy the data yourself if you need it")
+        }
+        (Some(path), _) if is_same_machine && path.starts_with("/var/lib/rancher/") => (
+            format!("the new cluster uses {path} in place, and k3s-uninstall.sh deletes it"),
+            "move the data before you uninstall k3s",
+        ),
+        (Some(path), _) if is_same_machine => {
+            (format!("the new cluster uses {path} in place"), "keep a copy if you may go back")
+        }
+        (Some(path), _) => (format!("{path} is not copied"), "mount or copy that directory on the new nodes"),
+        (None, _) if volume["spec"]["nfs"].is_object() => (
+            "the new cluster writes to the same share".to_owned(),
+            "let its nodes mount it, and keep a copy if you may go back",
+        ),
+        (None, _) => (
+            "its data is not copied; the volume is imported with the policy Retain".to_owned(),
+            "if its storage lives inside the old cluster, as with Longhorn, delete the new claim and volume, and restore them from that system's backup",
+        ),
+    };
+    ImportProblem::of(volume, problem, remedy)
+}

@@ -1,0 +1,356 @@
+//! Gives each HelmChart the Job that its inputs ask for, and the permissions of that Job while it runs.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use apimachinery::meta::ObjectExt as _;
+use client::{Cached, Client, EventType, Handler, Informer, Informers, ObjectKey, Recorder, WatchScope, raw};
+use component_base::Shutdown;
+use component_base::backoff::Backoff;
+use component_helpers::helm::HelmChartConfig;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
+use kube::api::{Patch, PatchParams};
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+
+use super::chart::{CHART_LABEL, FINALIZER, HASH, HelmChart, HelmJob, INSTALLED, UNMANAGED};
+use super::job::{HelmRun, SERVER_IMAGE};
+use super::{HelmControllerConfig, RETRY_FIRST, RETRY_MAX, is_for_gateway};
+
+const MANAGER: &str = "helm-controller";
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+
+#[derive(Debug, thiserror::Error)]
+enum ChartError {
+    #[error("{0}")]
+    Invalid(&'static str),
+    #[error("the Secret {0} in valuesSecrets does not exist, or lacks the key {1}")]
+    MissingValues(String, String),
+    #[error("{}", match .0 { kube::Error::Api(status) => status.message.clone(), other => raw::root_cause(other) })]
+    Api(#[from] kube::Error),
+}
+
+/// An informer that wakes the loop.
+struct WakingInformer<T: Cached> {
+    informer: Informer<T>,
+    _handler: Handler<T>,
+}
+
+struct ChartController<'a> {
+    config: &'a HelmControllerConfig,
+    informers: Informers,
+    changed: Arc<Notify>,
+    recorder: Recorder,
+    configs: WakingInformer<HelmChartConfig>,
+    jobs: WakingInformer<HelmJob>,
+    bindings: WakingInformer<ClusterRoleBinding>,
+    /// The Secrets with values. A round forgets those that it does not read.
+    secrets: [HashMap<ObjectKey, WakingInformer<Secret>>; 2],
+    /// The bindings that this round's Jobs need.
+    needed: HashSet<String>,
+    /// The UIDs of the HelmChartConfigs that an Event has called unused.
+    unused: HashSet<String>,
+}
+
+async fn follow<T: Cached>(informers: &Informers, scope: WatchScope, changed: &Arc<Notify>) -> WakingInformer<T> {
+    let informer = informers.get::<T>(scope);
+    informer.synced().await;
+    let changed = changed.clone();
+    WakingInformer { _handler: informer.handle(move |_| changed.notify_one()), informer }
+}
+
+/// Looks at all charts after any change: a cluster has few. Runs until it is dropped.
+pub async fn run(config: &HelmControllerConfig, term: &Shutdown) {
+    let informers = Informers::new(config.client.clone(), term.clone());
+    let changed = Arc::new(Notify::new());
+    let charts = follow::<HelmChart>(&informers, WatchScope::all(), &changed).await;
+    let mut controller = ChartController {
+        config,
+        recorder: Recorder::new(config.client.clone(), MANAGER, &config.node, term),
+        configs: follow(&informers, WatchScope::all(), &changed).await,
+        jobs: follow(&informers, WatchScope::all().labels(CHART_LABEL), &changed).await,
+        bindings: follow(&informers, WatchScope::all().labels(CHART_LABEL), &changed).await,
+        secrets: Default::default(),
+        needed: HashSet::new(),
+        unused: HashSet::new(),
+        informers,
+        changed: changed.clone(),
+    };
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+    loop {
+        let is_done = controller.sync_all(&charts.informer.store().list()).await;
+        if is_done {
+            backoff.reset();
+        }
+        tokio::select! {
+            () = changed.notified() => {}
+            () = backoff.wait(), if !is_done => {}
+        }
+    }
+}
+
+/// Applies an object on the server's side.
+pub async fn apply(client: &Client, collection: &str, object: &Value) -> Result<(), kube::Error> {
+    let parameters = PatchParams::apply(MANAGER).force();
+    let request = kube::core::Request::new(collection).patch(object.name(), &parameters, &Patch::Apply(object));
+    client.request_text(request.map_err(kube::Error::BuildRequest)?).await.map(drop)
+}
+
+/// A write that finds its object changed or gone needs no second attempt: that change wakes the loop.
+fn unless_outdated(outcome: Result<Value, kube::Error>) -> Result<(), kube::Error> {
+    match outcome {
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
+        outcome => outcome.map(drop),
+    }
+}
+
+fn path_of(chart: &HelmChart) -> String {
+    format!("/apis/helm.cattle.io/v1/namespaces/{}/helmcharts/{}", chart.metadata.namespace, chart.metadata.name)
+}
+
+fn jobs_of(chart: &HelmChart) -> String {
+    format!("/apis/batch/v1/namespaces/{}/jobs", chart.metadata.namespace)
+}
+
+fn readiness(is_ready: bool) -> Value {
+    let message = "Helm has not succeeded yet; see the log of the Job";
+    match is_ready {
+        true => json!({"type": "Ready", "status": "True"}),
+        false => json!({"type": "Ready", "status": "False", "reason": "Job not complete", "message": message}),
+    }
+}
+
+impl ChartController<'_> {
+    /// Returns false if something has to be tried again.
+    async fn sync_all(&mut self, charts: &[Arc<HelmChart>]) -> bool {
+        self.secrets[1] = std::mem::take(&mut self.secrets[0]);
+        self.needed.clear();
+        let mut is_done = true;
+        for chart in charts {
+            let outcome = self.sync(chart).await;
+            is_done &= !matches!(outcome, Err(ChartError::Api(_)));
+            is_done &= self.report(chart, outcome.err()).await.is_ok();
+        }
+        self.secrets[1].clear();
+        for binding in self.bindings.informer.store().list() {
+            if binding.name().starts_with("helm:") && !self.needed.contains(binding.name()) {
+                let options = json!({"preconditions": {"uid": binding.metadata.uid}});
+                let path = format!("{BINDINGS}/{}", binding.name());
+                is_done &= unless_outdated(raw::send(&self.config.client, "DELETE", &path, &options).await).is_ok();
+            }
+        }
+        self.report_unused_configs(charts);
+        is_done
+    }
+
+    fn job(&self, chart: &HelmChart, uninstalls: bool) -> Option<Arc<HelmJob>> {
+        self.jobs.informer.store().get(&chart.metadata.namespace, &chart.job_name(uninstalls))
+    }
+
+    async fn sync(&mut self, chart: &HelmChart) -> Result<(), ChartError> {
+        let jobs = [false, true].map(|uninstalls| self.job(chart, uninstalls));
+        if jobs.iter().flatten().any(|job| !job.has_ended()) {
+            self.needed.insert(chart.binding_name());
+        }
+        let [install, uninstall] = jobs;
+        let is_managed = !chart.metadata.annotations.contains_key(UNMANAGED);
+        let config = self.configs.informer.store().get(&chart.metadata.namespace, &chart.metadata.name);
+        let run = HelmRun { chart, config: config.as_ref().map(|config| &config.spec) };
+        match (chart.is_deleting(), chart.has_finalizer()) {
+            (true, true) if is_managed => self.uninstall(&run, install, uninstall).await,
+            (true, true) => self.set_finalizer(chart, false).await,
+            (true, false) => Ok(()),
+            (false, _) if !is_managed => Ok(()),
+            (false, has_finalizer) => {
+                chart.find_fault().map_or(Ok(()), |fault| Err(ChartError::Invalid(fault)))?;
+                let secret_values = self.secret_values(&run).await?;
+                match uninstall {
+                    _ if !has_finalizer => self.set_finalizer(chart, true).await,
+                    // It belongs to an earlier chart of this name.
+                    Some(job) => self.remove(chart, &job).await,
+                    None => self.ensure_job(&run, install.as_deref(), &secret_values).await.map(drop),
+                }
+            }
+        }
+    }
+
+    async fn uninstall(
+        &mut self,
+        run: &HelmRun<'_>,
+        install: Option<Arc<HelmJob>>,
+        uninstall: Option<Arc<HelmJob>>,
+    ) -> Result<(), ChartError> {
+        if let Some(job) = install {
+            return self.remove(run.chart, &job).await;
+        }
+        match self.ensure_job(run, uninstall.as_deref(), &[]).await {
+            Ok(false) => Ok(()),
+            Ok(true) => self.set_finalizer(run.chart, false).await,
+            // No Job can run in a namespace that is being deleted, and the deletion must not wait for ever.
+            Err(ChartError::Api(kube::Error::Api(status)))
+                if status.message.contains("because it is being terminated") =>
+            {
+                let release = run.chart.metadata.key();
+                tracing::warn!(%release, "the namespace of a HelmChart is being deleted, so its release is not uninstalled");
+                self.set_finalizer(run.chart, false).await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether the Job for these inputs is complete. Two never run at once: an outdated one goes first.
+    async fn ensure_job(
+        &mut self,
+        run: &HelmRun<'_>,
+        existing: Option<&HelmJob>,
+        secret_values: &[ByteString],
+    ) -> Result<bool, ChartError> {
+        let wanted = run.job(&self.config.jobs, secret_values);
+        let hash = &wanted["metadata"]["annotations"][HASH];
+        if let Some(installed) = run.chart.metadata.annotations.get(INSTALLED).filter(|_| !run.chart.is_deleting()) {
+            if hash != installed.as_str() {
+                let value = (installed == "true").then_some(hash);
+                self.patch_metadata(run.chart, json!({"annotations": {INSTALLED: value}})).await?;
+            }
+            return Ok(false);
+        }
+        let Some(job) = existing else { return self.start(run, &wanted).await.map(|()| false) };
+        let is_same = |key| wanted["metadata"]["annotations"][key] == job.annotation(key);
+        let is_complete = job.has_ended_as("Complete");
+        if !is_same(HASH) || !(is_complete || is_same(SERVER_IMAGE)) {
+            return self.remove(run.chart, job).await.map(|()| false);
+        }
+        if !job.has_ended() && self.bindings.informer.store().get("", &run.chart.binding_name()).is_none() {
+            apply(&self.config.client, BINDINGS, &run.binding()).await?;
+        }
+        Ok(is_complete)
+    }
+
+    async fn start(&mut self, run: &HelmRun<'_>, job: &Value) -> Result<(), ChartError> {
+        let client = &self.config.client;
+        let chart = run.chart;
+        for (resource, object) in run.inputs() {
+            apply(client, &format!("/api/v1/namespaces/{}/{resource}", chart.metadata.namespace), &object).await?;
+        }
+        // A binding for a Job that is refused would come and go, and wake the loop each time.
+        match raw::send(client, "POST", &format!("{}?dryRun=All", jobs_of(chart)), job).await {
+            // The informer has not seen the last round's Job yet.
+            Err(kube::Error::Api(status)) if status.code == 409 => {
+                self.needed.insert(chart.binding_name());
+                return Ok(());
+            }
+            accepted => accepted?,
+        };
+        self.needed.insert(chart.binding_name());
+        apply(client, BINDINGS, &run.binding()).await?;
+        raw::send(client, "POST", &jobs_of(chart), job).await?;
+        let (reason, verb) = if chart.is_deleting() { ("RemoveJob", "Uninstalling") } else { ("ApplyJob", "Applying") };
+        self.event(
+            chart,
+            EventType::Normal,
+            reason,
+            &format!("{verb} HelmChart using Job {}/{}", job.namespace(), job.name()),
+        );
+        if !chart.is_deleting() && run.failure_policy() == "reinstall" {
+            let text = "If Helm fails, the Job uninstalls the release, and so deletes the claims that the chart has made. \
+                        Set failurePolicy to abort or retry to keep them";
+            self.event(chart, EventType::Warning, "ReinstallsOnFailure", text);
+        }
+        Ok(())
+    }
+
+    /// The Job stays visible until its pods are gone.
+    async fn remove(&self, chart: &HelmChart, job: &HelmJob) -> Result<(), ChartError> {
+        if job.metadata.deletion_timestamp.is_some() {
+            return Ok(());
+        }
+        let options = json!({"propagationPolicy": "Foreground", "preconditions": {"uid": job.metadata.uid}});
+        let path = format!("{}/{}", jobs_of(chart), job.metadata.name);
+        Ok(unless_outdated(raw::send(&self.config.client, "DELETE", &path, &options).await)?)
+    }
+
+    async fn set_finalizer(&self, chart: &HelmChart, is_wanted: bool) -> Result<(), ChartError> {
+        let others = chart.metadata.finalizers.iter().map(String::as_str).filter(|one| *one != FINALIZER);
+        let finalizers: Vec<_> = others.chain(is_wanted.then_some(FINALIZER)).collect();
+        self.patch_metadata(chart, json!({"finalizers": finalizers})).await
+    }
+
+    async fn patch_metadata(&self, chart: &HelmChart, mut metadata: Value) -> Result<(), ChartError> {
+        metadata["resourceVersion"] = chart.metadata.resource_version.as_str().into();
+        let patch = json!({"metadata": metadata});
+        Ok(unless_outdated(raw::send(&self.config.client, "PATCH", &path_of(chart), &patch).await)?)
+    }
+
+    async fn secret_values(&mut self, run: &HelmRun<'_>) -> Result<Vec<ByteString>, ChartError> {
+        let mut values = Vec::new();
+        for wanted in run.values_secrets().filter(|secret| !secret.ignore_updates) {
+            let key = ObjectKey::new(&run.chart.metadata.namespace, &wanted.name);
+            let followed = match self.secrets.iter_mut().find_map(|round| round.remove(&key)) {
+                Some(followed) => followed,
+                None if !apimachinery::validation::is_dns1123_subdomain(&wanted.name).is_empty() => {
+                    return Err(ChartError::Invalid("a name in valuesSecrets is not the name of a Secret"));
+                }
+                None => follow(&self.informers, WatchScope::object(&key.namespace, &key.name), &self.changed).await,
+            };
+            let secret = followed.informer.store().get_key(&key);
+            self.secrets[0].insert(key, followed);
+            for name in &wanted.keys {
+                let value = secret.as_ref().and_then(|secret| secret.data.as_ref()?.get(name).cloned());
+                values.push(value.ok_or_else(|| ChartError::MissingValues(wanted.name.clone(), name.clone()))?);
+            }
+        }
+        Ok(values)
+    }
+
+    /// Writes the status, with the conditions that k3s has and `Ready`.
+    async fn report(&self, chart: &HelmChart, error: Option<ChartError>) -> Result<(), kube::Error> {
+        let job = self.job(chart, chart.is_deleting());
+        let name = job.as_ref().map(|job| job.metadata.key());
+        let failure = match (error, &name) {
+            (Some(error), _) => Some(("Job create failed", error.to_string())),
+            (None, Some(name)) if job.as_ref().is_some_and(|job| job.has_ended_as("Failed")) => {
+                Some(("Job failed", format!("the Job {name} has failed too often; delete that Job to try again")))
+            }
+            (None, Some(_)) => None,
+            (None, None) if chart.metadata.annotations.contains_key(INSTALLED) => None,
+            (None, None) => return Ok(()),
+        };
+        let condition = |kind: &str, cause: Option<(&str, String)>| match cause {
+            Some((reason, message)) => json!({"type": kind, "status": "True", "reason": reason, "message": message}),
+            None => json!({"type": kind, "status": "False"}),
+        };
+        let created = name.as_ref().map(|name| ("Job created", format!("Applying HelmChart using Job {name}")));
+        let is_ready = failure.is_none() && job.as_ref().is_none_or(|job| job.has_ended_as("Complete"));
+        let conditions = [condition("JobCreated", created), condition("Failed", failure.clone()), readiness(is_ready)];
+        let status = json!({"jobName": name.as_ref().map_or("", |name| &name.name), "conditions": conditions});
+        if status == chart.status {
+            return Ok(());
+        }
+        if let Some((_, message)) = failure {
+            self.event(chart, EventType::Warning, "JobFailed", &format!("Cannot apply the HelmChart: {message}"));
+        }
+        let patch = json!({"metadata": {"uid": chart.metadata.uid}, "status": status});
+        unless_outdated(raw::send(&self.config.client, "PATCH", &format!("{}/status", path_of(chart)), &patch).await)
+    }
+
+    fn event(&self, chart: &HelmChart, kind: EventType, reason: &str, message: &str) {
+        self.recorder.event(&chart.metadata.reference("helm.cattle.io/v1", "HelmChart"), kind, reason, message);
+    }
+
+    fn report_unused_configs(&mut self, charts: &[Arc<HelmChart>]) {
+        let told = std::mem::take(&mut self.unused);
+        for config in self.configs.informer.store().list() {
+            if is_for_gateway(&config) || charts.iter().any(|chart| chart.metadata.key() == config.metadata.key()) {
+                continue;
+            }
+            if !told.contains(&config.metadata.uid) {
+                let reference = config.metadata.reference("helm.cattle.io/v1", "HelmChartConfig");
+                let text = "These values have no effect until a HelmChart has the same namespace and name";
+                self.recorder.event(&reference, EventType::Warning, "NoHelmChart", text);
+            }
+            self.unused.insert(config.metadata.uid.clone());
+        }
+    }
+}

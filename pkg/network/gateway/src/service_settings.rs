@@ -1,0 +1,44 @@
+//! The annotations that Traefik reads on a Service.
+//! See <https://doc.traefik.io/traefik/reference/routing-configuration/kubernetes/ingress/#on-service>.
+
+use std::collections::BTreeMap;
+
+use crate::affinity::CookieAffinity;
+use crate::annotation_reader::{AnnotationReader, flag};
+use crate::backend::scheme_protocol;
+use crate::notices::EventNotice;
+use crate::protections::is_of_controller;
+use crate::types::Service;
+
+#[derive(Debug, Default)]
+pub struct ServiceSettings {
+    pub affinity: Option<CookieAffinity>,
+    /// Whether the pod gets its own address as the host.
+    pub hides_host: bool,
+    pub notices: Vec<EventNotice>,
+}
+
+impl ServiceSettings {
+    pub fn read(service: &Service) -> Self {
+        Self::of_annotations(&service.metadata.annotations, &service.metadata.key().to_string())
+    }
+
+    pub fn of_annotations(annotations: &BTreeMap<String, String>, service: &str) -> Self {
+        let mut reader = AnnotationReader::new(annotations.iter().filter(|(key, _)| is_of_controller(key)));
+        // The endpoints have it, also for the routes of Gateways.
+        reader.traefik("service.serversscheme", scheme_protocol);
+        Self {
+            affinity: CookieAffinity::of_traefik(&mut reader, service),
+            hides_host: reader.traefik("service.passhostheader", flag) == Some(false),
+            notices: reader.finish(),
+        }
+    }
+
+    /// Why no Ingress may lead to the Service.
+    pub fn closure(&self) -> Option<&str> {
+        self.notices.iter().find_map(|notice| match notice {
+            EventNotice::Closed(why) => Some(why.as_str()),
+            _ => None,
+        })
+    }
+}

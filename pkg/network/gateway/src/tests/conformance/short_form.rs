@@ -1,0 +1,30 @@
+//! Ingresses in one line each, so that a table of cases stays short.
+
+use serde_json::{Value, json};
+
+use crate::annotation_reader::{NGINX, TRAEFIK};
+
+/// Reads `NAME CLASS TYPE:HOST/PATH SERVICE[:PORT]`, then `tls`, `n/ANNOTATION=VALUE` for ingress-nginx, and
+/// `t/ANNOTATION=VALUE` for Traefik.
+pub fn ingress(line: &str) -> Value {
+    let words: Vec<_> = line.split_whitespace().collect();
+    let [name, class, route, service, rest @ ..] = &words[..] else { panic!("{line}") };
+    let (path_type, route) = route.split_once(':').unwrap();
+    let path_type = if path_type == "Specific" { "ImplementationSpecific" } else { path_type };
+    let (host, path) = route.split_at(route.find('/').unwrap());
+    let (service, port) = service.split_once(':').map_or((*service, 80), |(name, port)| (name, port.parse().unwrap()));
+    let backend = json!({ "service": { "name": service, "port": { "number": port } } });
+    let rule =
+        json!({ "host": host, "http": { "paths": [{ "path": path, "pathType": path_type, "backend": backend }] } });
+    let mut ingress = json!({ "kind": "Ingress", "metadata": { "name": name }, "spec": { "ingressClassName": class, "rules": [rule] } });
+    for word in rest {
+        match word.split_once('=') {
+            Some((key, value)) => {
+                let key = format!("{}{}", if key.starts_with("t/") { TRAEFIK } else { NGINX }, &key[2..]);
+                ingress["metadata"]["annotations"][key] = value.into();
+            }
+            None => ingress["spec"]["tls"] = json!([{ "hosts": [host], "secretName": word }]),
+        }
+    }
+    ingress
+}

@@ -1,0 +1,114 @@
+//! The HelmChartConfig `kube-system/traefik`, with which users of k3s configure the packaged Traefik. While the gateway
+//! stands in for Traefik, it applies the redirect to HTTPS and the trusted proxies, and names all other values.
+
+use apimachinery::decode::decode_yaml_documents;
+use component_helpers::helm::HelmChartConfig;
+use ipnet::IpNet;
+use serde_json::Value;
+
+use crate::annotation_reader::ranges;
+
+#[derive(Debug, Default, PartialEq)]
+pub struct TraefikValues {
+    pub redirects_to_https: bool,
+    pub trusted_proxies: Vec<IpNet>,
+    /// Why all routes of the class are closed.
+    pub closure: Option<String>,
+    /// The values without an effect.
+    pub ignored: Vec<String>,
+}
+
+impl TraefikValues {
+    pub fn read(config: &HelmChartConfig) -> Self {
+        let spec = &config.spec.values;
+        let mut values = Self::default();
+        let mut settings = Vec::new();
+        match decode_yaml_documents(&spec.values_content) {
+            Ok(documents) => documents.iter().for_each(|document| flatten("", document, &mut settings)),
+            Err(_) => values.close_for("valuesContent, which is not YAML"),
+        }
+        flatten("", &spec.values, &mut settings);
+        if !spec.values_secrets.is_empty() {
+            values.close_for("valuesSecrets");
+        }
+        for (name, value) in settings {
+            if !values.apply(&name, &value) && !values.ignored.contains(&name) {
+                values.ignored.push(name);
+            }
+        }
+        values
+    }
+
+    /// Values that the gateway cannot read may hold a protection.
+    fn close_for(&mut self, unread: &str) {
+        self.closure = Some(format!("the gateway cannot read all values of the HelmChartConfig traefik: {unread}"));
+        self.ignored.push(unread.to_owned());
+    }
+
+    /// The chart has spelt these values in several ways, and each has a flag of Traefik too.
+    fn apply(&mut self, name: &str, value: &str) -> bool {
+        let key = name.to_ascii_lowercase();
+        let of_port = key.strip_prefix("ports.").or(key.strip_prefix("--entrypoints."));
+        let of_port = of_port.and_then(|rest| rest.split_once('.')).filter(|(port, _)| port.starts_with("web"));
+        let (port, setting) = of_port.unwrap_or_default();
+        let setting = setting.trim_start_matches("http.");
+        if ["middlewares", "tls.options"].contains(&setting) || key.starts_with("tlsoptions.default.clientauth") {
+            self.closure = Some(format!("the gateway does not apply {name} of the HelmChartConfig traefik"));
+            return false;
+        }
+        if port == "web" && setting.starts_with("redirect") {
+            self.redirects_to_https = true;
+            return true;
+        }
+        let proxies = ranges(value).filter(|_| setting == "forwardedheaders.trustedips");
+        proxies.map(|proxies| self.trusted_proxies.extend(proxies)).is_some()
+    }
+}
+
+/// Lists the leaves of a tree by their paths, and the arguments for Traefik by their flags.
+fn flatten(path: &str, value: &Value, settings: &mut Vec<(String, String)>) {
+    match value {
+        Value::Null => {}
+        Value::Object(fields) => {
+            let dot = if path.is_empty() { "" } else { "." };
+            fields.iter().for_each(|(name, value)| flatten(&format!("{path}{dot}{name}"), value, settings));
+        }
+        Value::Array(items) => items.iter().for_each(|item| flatten(path, item, settings)),
+        Value::String(text) if text.is_empty() => {}
+        Value::String(text) if path.ends_with("Arguments") => {
+            let (flag, value) = text.split_once('=').unwrap_or((text, ""));
+            settings.push((flag.to_owned(), value.to_owned()));
+        }
+        Value::String(text) => settings.push((path.to_owned(), text.clone())),
+        other => settings.push((path.to_owned(), other.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn redirects_and_proxies_apply_and_protections_close() {
+        for (content, expected) in [
+            ("ports: {web: {redirectTo: websecure}}", "redirect"),
+            ("ports: {web: {redirections: {entryPoint: {to: websecure, scheme: https}}}}", "redirect"),
+            ("additionalArguments: ['--entryPoints.web.http.redirections.entryPoint.to=:443']", "redirect"),
+            ("ports: {web: {redirections: {}, redirectTo: ''}}", ""),
+            ("ports: {websecure: {forwardedHeaders: {trustedIPs: [10.0.0.0/8, '::1']}}}", "10.0.0.0/8 ::1/128"),
+            ("ports: {web: {forwardedHeaders: {insecure: true}}}", "ports.web.forwardedHeaders.insecure"),
+            ("ports: {websecure: {middlewares: [a, b]}}", "closed ports.websecure.middlewares"),
+            ("logs: {access: {enabled: true}}", "logs.access.enabled"),
+            ("ports: [", "closed valuesContent, which is not YAML"),
+        ] {
+            let config = serde_json::from_value(json!({ "spec": { "valuesContent": content } })).unwrap();
+            let TraefikValues { redirects_to_https, trusted_proxies, closure, ignored } = TraefikValues::read(&config);
+            let mut words: Vec<_> = redirects_to_https.then(|| "redirect".to_owned()).into_iter().collect();
+            words.extend(trusted_proxies.iter().map(IpNet::to_string));
+            words.extend(closure.map(|_| "closed".to_owned()).into_iter().chain(ignored));
+            assert_eq!(words.join(" "), expected, "{content}");
+        }
+    }
+}
