@@ -1,6 +1,7 @@
-# Runs upstream's kube-apiserver and etcd on loopback. Source it after lab.sh.
+# Runs upstream's kube-apiserver and etcd on loopback, or on API_ADDRESS. Source it after lab.sh.
 # shellcheck shell=bash
 port=${PORT:-16443}
+api_address=${API_ADDRESS:-127.0.0.1}
 folder=$(mktemp -d)
 cleanup() {
     jobs -p | xargs --no-run-if-empty kill 2>/dev/null || true
@@ -42,14 +43,14 @@ start_upstream() {
     openssl genrsa -out "$folder/accounts.key" 2048 2>/dev/null
     token=$(openssl rand -hex 16)
     echo "$token,admin,admin,system:masters" >"$folder/tokens"
-    start kube-apiserver "$programs/bin/kube-apiserver" --etcd-servers "$etcd" --secure-port "$port" --bind-address 127.0.0.1 \
-        --advertise-address 127.0.0.1 --cert-dir "$folder/tls" --token-auth-file "$folder/tokens" --authorization-mode RBAC \
+    start kube-apiserver "$programs/bin/kube-apiserver" --etcd-servers "$etcd" --secure-port "$port" --bind-address "$api_address" \
+        --advertise-address "$api_address" --cert-dir "$folder/tls" --token-auth-file "$folder/tokens" --authorization-mode RBAC \
         --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$folder/accounts.key" \
         --service-account-signing-key-file "$folder/accounts.key" --service-cluster-ip-range 10.43.0.0/16 --endpoint-reconciler-type none "$@"
     cat >"$folder/kubeconfig" <<YAML
 apiVersion: v1
 kind: Config
-clusters: [{name: upstream, cluster: {server: "https://127.0.0.1:$port", certificate-authority: "$folder/tls/apiserver.crt"}}]
+clusters: [{name: upstream, cluster: {server: "https://$api_address:$port", certificate-authority: "$folder/tls/apiserver.crt"}}]
 users: [{name: admin, user: {token: "$token"}}]
 contexts: [{name: upstream, context: {cluster: upstream, user: admin}}]
 current-context: upstream

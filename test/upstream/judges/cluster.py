@@ -9,6 +9,7 @@ from pathlib import Path
 from images import LAB
 from server import Json
 
+SERVER = "172.30.8.11"
 AGENT = "172.30.8.12"
 PATIENCE_SECONDS = 300
 
@@ -17,8 +18,24 @@ class NotSeen(Exception):
     """A program did not do its job."""
 
 
+def output(*command: str, stdin: str | None = None) -> str:
+    return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True).stdout.strip()
+
+
 def kubectl(*words: str, stdin: str | None = None) -> str:
-    return subprocess.run(["kubectl", *words], input=stdin, capture_output=True, text=True, check=True).stdout.strip()
+    return output("kubectl", *words, stdin=stdin)
+
+
+def gateway_get(host: str, path: str) -> str:
+    """The body of a response on port 80 of the server, or nothing."""
+    curl = ["curl", "--silent", "--noproxy", "*", "--max-time", "2", "--header", f"Host: {host}", f"http://{SERVER}{path}"]
+    return subprocess.run(curl, capture_output=True, text=True, check=False).stdout.strip()
+
+
+def check(text: str, holds: bool, evidence: object = "") -> None:
+    if not holds:
+        raise NotSeen(f"not seen: {text}: {evidence}")
+    print(f"  {text}", flush=True)
 
 
 def field(namespace: str, name: str, path: str) -> str:

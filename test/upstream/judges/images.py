@@ -66,6 +66,15 @@ def build(name: str, paths: list[Path], texts: dict[str, str], config: Json, lin
     return target
 
 
+def postgresql_image() -> Path:
+    home = max(Path("/usr/lib/postgresql").iterdir())
+    programs = [home / "bin" / name for name in ("initdb", "pg_isready", "postgres", "psql")]
+    modules = [home / "lib" / name for name in ("dict_snowball.so", "plpgsql.so")]
+    paths = [*with_libraries(*programs, *modules), Path("/usr/share/postgresql") / home.name]
+    config = {"Env": [f"PATH={home}/bin:/bin"]}
+    return build("programs.test/postgresql:1", paths, {"etc/passwd": "db:x:1001:0::/tmp:/bin/sh\n"}, config)
+
+
 def start_registry() -> None:
     """Starts a registry that ends with the lab. Its storage stays, so that the next run need not fill it again."""
     config = {

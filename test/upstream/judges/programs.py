@@ -6,7 +6,7 @@ from pathlib import Path
 
 from add_ons import ADD_ONS
 from cluster import AGENT, NotSeen, field, kubectl, until
-from images import build, publish, start_registry, with_libraries
+from images import build, postgresql_image, publish, start_registry, with_libraries
 
 HERE = Path(__file__).parent
 BUILD = HERE.parents[2] / "build"
@@ -14,12 +14,7 @@ BUILD = HERE.parents[2] / "build"
 
 def postgresql() -> None:
     """A user without a group of its own writes to a claim and to parts of one emptyDir, on a read-only root."""
-    home = max(Path("/usr/lib/postgresql").iterdir())
-    programs = [home / "bin" / name for name in ("initdb", "pg_isready", "postgres", "psql")]
-    modules = [home / "lib" / name for name in ("dict_snowball.so", "plpgsql.so")]
-    paths = [*with_libraries(*programs, *modules), Path("/usr/share/postgresql") / home.name]
-    config = {"Env": [f"PATH={home}/bin:/bin"]}
-    publish(build("programs.test/postgresql:1", paths, {"etc/passwd": "db:x:1001:0::/tmp:/bin/sh\n"}, config))
+    publish(postgresql_image())
     kubectl("apply", "-f", str(HERE / "postgresql.yaml"))
 
     def query(text: str) -> str:
