@@ -71,6 +71,13 @@ const SMALL: DataSet = DataSet {
     ],
 };
 
+/// The API's latencies during the backups of each program.
+#[derive(Default)]
+struct BackupLatencies {
+    own: Vec<Duration>,
+    restic: Vec<Duration>,
+}
+
 /// `divisor` shrinks the data.
 pub fn all(divisor: usize, report: &mut Report) -> anyhow::Result<()> {
     hosts::prepare()?;
@@ -81,14 +88,18 @@ pub fn all(divisor: usize, report: &mut Report) -> anyhow::Result<()> {
             std::thread::sleep(Duration::from_secs(15));
             Ok(())
         })?;
-        let mut meanwhile = Vec::new();
+        let mut meanwhile = BackupLatencies::default();
         for set in [LARGE, SMALL] {
-            meanwhile.extend(compare(host, &DataSet { files: set.files / divisor, ..set }, report)?);
+            compare(host, &DataSet { files: set.files / divisor, ..set }, &mut meanwhile, report)?;
         }
-        meanwhile.sort();
-        for (what, latencies) in [("p99 of a GET, idle", idle), ("p99 of a GET during these backups", meanwhile)] {
+        for (what, name, mut latencies) in [
+            ("p99 of a GET, idle", "coracle", idle),
+            ("p99 of a GET during these backups", "coracle", meanwhile.own),
+            ("p99 of a GET during these backups", "restic", meanwhile.restic),
+        ] {
+            latencies.sort();
             let p99 = latencies.get(latencies.len() * 99 / 100).context("no request was answered")?;
-            report.add(what, "coracle", p99.as_secs_f64() * 1000.0, "ms", percentiles(&latencies, &[50, 100]));
+            report.add(what, name, p99.as_secs_f64() * 1000.0, "ms", percentiles(&latencies, &[50, 100]));
         }
         pause(host, 1_000_000_000 / divisor, report)
     })
@@ -120,8 +131,7 @@ fn settle() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the API's latencies during Coracle's backups.
-fn compare(host: &Host, set: &DataSet, report: &mut Report) -> anyhow::Result<Vec<Duration>> {
+fn compare(host: &Host, set: &DataSet, latencies: &mut BackupLatencies, report: &mut Report) -> anyhow::Result<()> {
     let directory = create_volume(host, set.claim)?;
     let paths: Vec<PathBuf> = (0..set.files).map(|at| host.path(&format!("{directory}/{}/{at}", at / 200))).collect();
     paths.iter().try_for_each(|path| fill(path, set.file_bytes))?;
@@ -132,24 +142,27 @@ fn compare(host: &Host, set: &DataSet, report: &mut Report) -> anyhow::Result<Ve
         command
     };
     run_measured(restic(&["init"]), Some)?;
-    let mut latencies = Vec::new();
     for [time_row, memory_row] in set.rows {
         settle()?;
         let mut backup = host.command(&binary());
         backup.args(["volume", "backup", set.claim]);
         let (own, meanwhile) = with_requests(host, || run_measured(backup, |_| host.volume_worker()))?;
-        latencies.extend(meanwhile);
+        latencies.own.extend(meanwhile);
         settle()?;
-        let (theirs, _) = with_requests(host, || run_measured(restic(&["backup", &directory]), Some))?;
-        for (name, (seconds, megabytes)) in [("coracle", own), ("restic", theirs)] {
-            report.add(time_row, name, seconds, "s", "");
+        let (theirs, meanwhile) = with_requests(host, || run_measured(restic(&["backup", &directory]), Some))?;
+        latencies.restic.extend(meanwhile);
+        // Each of Coracle's backups includes this step.
+        let (pruning, _) = run_measured(restic(&["prune"]), Some)?;
+        let notes = [String::new(), format!("(and {pruning:.2} s for restic prune)")];
+        for ((name, (seconds, megabytes)), note) in [("coracle", own), ("restic", theirs)].into_iter().zip(notes) {
+            report.add(time_row, name, seconds, "s", note);
             report.add(memory_row, name, megabytes, "MB", "");
         }
         for path in paths.iter().step_by(set.changed_one_in) {
             File::options().write(true).open(path)?.write_all_at(&rand::random::<[u8; 32]>(), 1000)?;
         }
     }
-    Ok(latencies)
+    Ok(())
 }
 
 /// Returns the command's time in seconds, and the peak memory of the process that `measured` finds from the command's.
@@ -169,7 +182,7 @@ fn run_measured(mut command: Command, measured: impl Fn(u32) -> Option<u32>) -> 
     }
 }
 
-/// Sends requests at a steady pace while `work` runs. Returns their sorted latencies.
+/// Sends requests at a steady pace while `work` runs. Returns their latencies.
 fn with_requests<T>(host: &Host, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<(T, Vec<Duration>)> {
     let target = host.target()?;
     let has_ended = AtomicBool::new(false);
@@ -182,7 +195,6 @@ fn with_requests<T>(host: &Host, work: impl FnOnce() -> anyhow::Result<T>) -> an
             latencies.push(begun.elapsed());
             tokio::time::sleep(REQUEST_EVERY).await;
         }
-        latencies.sort();
         anyhow::Ok(latencies)
     };
     std::thread::scope(|scope| {
