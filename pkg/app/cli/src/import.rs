@@ -57,7 +57,7 @@ pub async fn run(arguments: ImportArguments) -> anyhow::Result<()> {
     drop(display);
     if let (Err(_), Some(from)) = (&outcome, &arguments.from) {
         let command = format!("coracle import start --kubeconfig {}", from.display());
-        eprintln!("The old cluster's workloads are stopped. `{command}` brings them back.");
+        eprintln!("The old cluster's workloads may be stopped. `{command}` starts them again.");
     }
     match outcome {
         Err(ImportError::Incomplete(failures)) => {
