@@ -99,7 +99,7 @@ class Generator:
         return {key: copy.deepcopy(self.chance.choice(values)) for key, values in choices.items() if self.chance.random() < 0.3}
 
     def spec(self) -> Json:
-        volumes = [{"name": f"v{at}", **self.volume()} for at in range(self.chance.randrange(4))]
+        volumes = [{"name": f"v{at}", **self.volume(at)} for at in range(self.chance.randrange(4))]
         names = [volume["name"] for volume in volumes]
         spec = self.some(
             hostname=["own-name"],
@@ -128,12 +128,14 @@ class Generator:
             seccompProfile=[{"type": "RuntimeDefault"}, {"type": "Unconfined"}],
         )
 
-    def volume(self) -> Json:
+    def volume(self, number: int) -> Json:
         mode = self.some(defaultMode=[0o400, 0o440, 0o755, 0o777, 0])
         items = self.some(items=[[{"key": "one", "path": "deep/er/one", **self.some(mode=[0o600, 0o111])}]])
         cpu = {"containerName": "main0", "resource": "requests.cpu", "divisor": "1m"}
         facts = [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}, {"path": "a/cpu", "resourceFieldRef": cpu}]
-        parts = [{"configMap": {"name": SOURCE, **items}}, {"downwardAPI": {"items": facts}}, {"serviceAccountToken": {"path": "token"}}]
+        # Upstream caches one token for equal requests, and rewrites the other volume while the container lists it.
+        token = {"path": "token", "expirationSeconds": 3600 + 60 * number}
+        parts = [{"configMap": {"name": SOURCE, **items}}, {"downwardAPI": {"items": facts}}, {"serviceAccountToken": token}]
         return self.chance.choice([
             {"emptyDir": self.some(medium=["Memory"], sizeLimit=["16Mi"])},
             {"configMap": {"name": SOURCE, **mode, **items}},
