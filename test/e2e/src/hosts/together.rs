@@ -333,10 +333,10 @@ fn a_node_leaves(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     for host in rest {
         eventually(LIMIT, || {
             ensure!(!leads_there(host)?, "{} still leads to {range}", host.name);
+            let forwarding = host.command(Path::new("bridge")).args(["fdb", "show"]).output()?;
+            ensure!(!String::from_utf8_lossy(&forwarding.stdout).contains(&gone.address), "{} remembers it", host.name);
             Ok(())
         })?;
-        let forwarding = host.command(Path::new("bridge")).args(["fdb", "show"]).output()?;
-        ensure!(!String::from_utf8_lossy(&forwarding.stdout).contains(&gone.address), "{} remembers it", host.name);
     }
     Ok(())
 }
