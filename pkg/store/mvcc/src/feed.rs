@@ -2,8 +2,8 @@
 //!
 //! Watchers of one prefix share a group, and so do those that chose the same value of an attribute within it. A change
 //! is queued once in every group that it concerns, whatever the number of watchers; each watcher has only a position in
-//! the queue. The queues contain only events that the ring still holds, so slow watchers cost no memory; one whose
-//! position has left the ring is told that it lagged.
+//! the queue. The queues contain only revisions, and the ring has their events, so slow watchers cost no memory; one
+//! whose position has left the ring is told that it lagged.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,28 +27,17 @@ pub(crate) struct WatchFeed {
 
 impl WatchFeed {
     /// Queues an event and collects the wakers to call. Called in revision order, before the revision is published.
-    pub(crate) fn publish(&self, event: &Arc<Event>, wake: &mut Vec<Waker>) {
+    pub(crate) fn publish(&self, event: &Event, floor: Revision, wake: &mut Vec<Waker>) {
         if self.group_count.load(Ordering::Relaxed) == 0 {
             return;
         }
         self.groups.lock().each_of(event, |group| {
             let mut state = group.state.lock();
-            state.queue.push_back(event.clone());
-            wake.extend(state.waiting.drain().map(|(_, waker)| waker));
-        });
-    }
-
-    /// Drops an event that left the ring.
-    pub(crate) fn forget(&self, event: &Event) {
-        if self.group_count.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-        self.groups.lock().each_of(event, |group| {
-            let mut state = group.state.lock();
-            while state.queue.front().is_some_and(|front| front.revision() <= event.revision()) {
-                state.queue.pop_front();
+            while state.queue.pop_front_if(|front| *front <= floor).is_some() {
                 state.front += 1;
             }
+            state.queue.push_back(event.revision());
+            wake.extend(state.waiting.drain().map(|(_, waker)| waker));
         });
     }
 
@@ -89,14 +78,14 @@ impl WatchFeed {
         // The queue usually reaches back far enough; otherwise the watcher first reads the ring, up to where the queue
         // begins.
         let (position, catch_up) = if from >= state.since {
-            let skip = state.queue.partition_point(|event| event.revision() <= from);
+            let skip = state.queue.partition_point(|revision| *revision <= from);
             (state.front + skip as u64, None)
         } else {
             (state.back(), Some(CatchUp { done: from, until: current }))
         };
         drop(state);
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        Watcher { store, group, id, position, catch_up, from }
+        Watcher { store, group, id, position, catch_up, from, next: Vec::new() }
     }
 
     fn leave(&self, group: &Arc<WatchGroup>, id: u64) {
@@ -119,9 +108,6 @@ struct CatchUp {
     until: Revision,
 }
 
-/// Events examined per step when catching up, so that no lock is held for long.
-const CATCH_UP_STEP: usize = 512;
-
 /// A reader's position in the changes of a prefix. Waiting costs nothing; dropping it leaves the group.
 pub struct Watcher {
     store: Arc<Store>,
@@ -131,6 +117,8 @@ pub struct Watcher {
     catch_up: Option<CatchUp>,
     /// Events up to this revision are skipped. It may be in the future.
     from: Revision,
+    /// A buffer for the revisions of one call of [`poll`](Self::poll).
+    next: Vec<Revision>,
 }
 
 impl Watcher {
@@ -143,9 +131,14 @@ impl Watcher {
     ) -> Poll<Result<(), WatchEnd>> {
         while self.catch_up.is_some() {
             let before = out.len();
-            self.step_catch_up(max, out)?;
+            let has_unpacked = self.step_catch_up(max, out)?;
             if out.len() > before {
                 return Poll::Ready(Ok(()));
+            }
+            // Hundreds of blocks may follow, and other tasks need the thread.
+            if has_unpacked {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
             }
         }
         let mut state = self.group.state.lock();
@@ -157,7 +150,7 @@ impl Watcher {
         }
         let mut skip = (self.position - state.front) as usize;
         // Happens only if the watch started from a future revision.
-        while state.queue.get(skip).is_some_and(|event| event.revision() <= self.from) {
+        while state.queue.get(skip).is_some_and(|revision| *revision <= self.from) {
             skip += 1;
             self.position += 1;
         }
@@ -166,31 +159,33 @@ impl Watcher {
             state.waiting.insert(self.id, context.waker().clone());
             return Poll::Pending;
         }
-        out.extend(state.queue.range(skip..skip + taken).cloned());
-        self.position += taken as u64;
+        self.next.clear();
+        self.next.extend(state.queue.range(skip..skip + taken));
+        // Writers lock the store first, and then the group.
+        drop(state);
+        self.position += self.store.events_at(&self.next, out).ok_or(WatchEnd::Lagged)? as u64;
         Poll::Ready(Ok(()))
     }
 
-    fn step_catch_up(&mut self, max: usize, out: &mut VecDeque<Arc<Event>>) -> Result<(), WatchEnd> {
-        let Some(CatchUp { done, until }) = &mut self.catch_up else { return Ok(()) };
-        let before = out.len();
-        let found = self.store.events_after(*done, CATCH_UP_STEP, |event| {
-            if event.revision() > *until || out.len() - before >= max {
+    /// Returns whether the step has unpacked a block.
+    fn step_catch_up(&mut self, max: usize, out: &mut VecDeque<Arc<Event>>) -> Result<bool, WatchEnd> {
+        let Some(CatchUp { done, until }) = &mut self.catch_up else { return Ok(false) };
+        let after = *done;
+        let mut room = max;
+        let is_wanted = |revision: Revision, key: &[u8]| {
+            if revision > *until || room == 0 {
                 return false;
             }
-            *done = event.revision();
-            if concerns(&self.group.prefix, event.key()) {
-                out.push_back(event.clone());
-            }
-            true
-        });
-        if !found {
-            return Err(WatchEnd::Lagged);
-        }
+            *done = revision;
+            let is_wanted = concerns(&self.group.prefix, key);
+            room -= usize::from(is_wanted);
+            is_wanted
+        };
+        let has_unpacked = self.store.events_after(after, is_wanted, out).ok_or(WatchEnd::Lagged)?;
         if *done >= *until {
             self.catch_up = None;
         }
-        Ok(())
+        Ok(has_unpacked)
     }
 
     /// A revision up to which [`poll`](Self::poll) has returned all of the prefix's events. `None` if the watcher
@@ -201,16 +196,17 @@ impl Watcher {
         }
         // Read before the queue, because an event is queued before its revision is published.
         let published = self.store.revision();
+        let floor = self.store.compacted();
         let state = self.group.state.lock();
         if state.end.is_some() {
             return None;
         }
         let skip = self.position.checked_sub(state.front)? as usize;
-        Some(match state.queue.get(skip) {
+        match state.queue.get(skip) {
             // The revision before the next event. This is exact, because every revision has an event.
-            Some(event) => Revision::new(event.revision().get() - 1),
-            None => published,
-        })
+            Some(next) => (*next > floor).then(|| Revision::new(next.get() - 1)),
+            None => Some(published),
+        }
     }
 }
 

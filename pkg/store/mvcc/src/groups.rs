@@ -45,7 +45,8 @@ pub(crate) struct GroupState {
     pub since: Revision,
     /// Position of the queue's front; positions only grow.
     pub front: u64,
-    pub queue: VecDeque<Arc<Event>>,
+    /// The revisions of the events. Those that have left the ring are removed when the next one arrives.
+    pub queue: VecDeque<Revision>,
     pub watchers: usize,
     pub waiting: HashMap<u64, Waker>,
     pub end: Option<WatchEnd>,

@@ -2,8 +2,8 @@
 //!
 //! Every committed write has a revision of its own: n writes are n events, in order. The live state is a persistent
 //! ordered map, so a snapshot costs one reference count. Recent changes are kept in a ring with limits on bytes and
-//! age, from which watches are replayed and older revisions are reconstructed. Changes that have left the ring are
-//! compacted.
+//! age, from which watches are replayed and older revisions are reconstructed. Its older part is compressed. Changes
+//! that have left the ring are compacted.
 //!
 //! A value is an opaque body plus opaque attributes. A body is changed in only one way, by its *stamp*: the revision
 //! that wrote it is inserted as decimal text at an offset chosen by the writer, so that bodies can be served as they
@@ -18,7 +18,9 @@ mod codec;
 mod digest;
 mod feed;
 mod groups;
+mod history;
 mod map;
+mod packed;
 mod record;
 mod revision;
 mod ring;

@@ -13,14 +13,14 @@ use crate::map::{RecordMap, RetiredNodes};
 use crate::record::RecordParts;
 use crate::ring::EventRing;
 use crate::{
-    Event, EventKind, Operation, Precondition, Record, Revision, Snapshot, StateDigest, Transaction,
-    TransactionOutcome, WatchEnd, Watcher,
+    Event, EventKind, Operation, Precondition, Record, Revision, Snapshot, Transaction, TransactionOutcome, WatchEnd,
+    Watcher,
 };
 
 /// How much history is kept.
 #[derive(Clone, Debug)]
 pub struct HistoryLimits {
-    /// Memory limit for recent changes.
+    /// Memory limit for recent changes, which count with their size before compression.
     pub ring_bytes_max: usize,
     /// How long changes are kept.
     pub ring_age_max: Duration,
@@ -82,7 +82,7 @@ const NODES_A_STEP: usize = 4;
 
 /// The state machine. It is entirely in memory; the caller's log and checkpoint make it durable.
 pub struct Store {
-    state: RwLock<StoreState>,
+    pub(crate) state: RwLock<StoreState>,
     /// The newest revision, readable without the lock. May lag behind the state's, but is never ahead.
     published: AtomicU64,
     /// Memory use of the newest versions and the ring, readable without the lock.
@@ -91,10 +91,10 @@ pub struct Store {
     limits: HistoryLimits,
 }
 
-struct StoreState {
+pub(crate) struct StoreState {
     map: RecordMap,
-    revision: Revision,
-    ring: EventRing,
+    pub(crate) revision: Revision,
+    pub(crate) ring: EventRing,
     pins: VecDeque<PinnedSnapshot>,
     /// Discarded pinned states, freed step by step.
     garbage: RetiredNodes,
@@ -171,28 +171,26 @@ impl Store {
         let mut events = Vec::with_capacity(transaction.operations.len());
         for operation in &transaction.operations {
             if let Some(event) = state.change(operation) {
-                self.feed.publish(&event, &mut wake);
+                self.feed.publish(&event, state.ring.floor(), &mut wake);
                 state.ring.push(event.clone(), now);
                 events.push(event);
             }
         }
         self.compact(&mut state, now);
-        self.used.store(state.used(), Ordering::Relaxed);
         self.published.store(state.revision.get(), Ordering::Release);
         drop(state);
         wake.into_iter().for_each(Waker::wake);
         TransactionOutcome::Committed(events)
     }
 
-    /// Discards what exceeds the limits, a few events and nodes per write, so that no single write is slow.
-    fn compact(&self, state: &mut StoreState, now: Instant) {
-        state.garbage.free(NODES_A_STEP);
-        for _ in 0..EVENTS_A_STEP {
-            let Some(event) = state.ring.pop_excess(self.limits.ring_bytes_max, self.limits.ring_age_max, now) else {
-                break;
-            };
-            self.feed.forget(&event);
-        }
+    /// Discards what exceeds the limits, a few events and nodes per write, so that no single write is slow. Returns false
+    /// if there were none.
+    pub(crate) fn compact(&self, state: &mut StoreState, now: Instant) -> bool {
+        let HistoryLimits { ring_bytes_max, ring_age_max, .. } = self.limits;
+        let nodes = state.garbage.free(NODES_A_STEP);
+        let events =
+            (0..EVENTS_A_STEP).take_while(|_| state.ring.pop_excess(ring_bytes_max, ring_age_max, now)).count();
+        self.used.store(state.used(), Ordering::Relaxed);
         while let Some(pin) = state.pins.front() {
             let excess = state.pins.len() > self.limits.pins_max
                 || now.saturating_duration_since(pin.at) > self.limits.ring_age_max
@@ -204,6 +202,7 @@ impl Store {
                 state.garbage.add(pin.snapshot.map);
             }
         }
+        nodes + events > 0
     }
 
     /// The newest version of a key.
@@ -231,63 +230,11 @@ impl Store {
         self.state.read().snapshot()
     }
 
-    /// The state at an earlier revision.
-    pub fn snapshot_at(&self, revision: u64) -> Result<Snapshot, OutOfRange> {
-        let state = self.state.read();
-        if revision > state.revision.get() {
-            return Err(OutOfRange::Future { current: state.revision });
-        }
-        if revision == state.revision.get() {
-            return Ok(state.snapshot());
-        }
-        if let Some(pin) = state.pins.iter().find(|pin| pin.snapshot.revision.get() == revision) {
-            return Ok(pin.snapshot.clone());
-        }
-        if revision < state.ring.floor().get() {
-            return Err(OutOfRange::Compacted { floor: state.ring.floor() });
-        }
-        // Reverts later changes, newest first, on a copy that shares everything unchanged. The events are collected
-        // first, so that writers need not wait for this.
-        let mut snapshot = state.snapshot();
-        let later: Vec<_> = state.ring.after(revision).cloned().collect();
-        drop(state);
-        for event in later.iter().rev() {
-            match &event.previous {
-                Some(previous) => snapshot.map.insert(previous.clone()),
-                None => snapshot.map.remove(event.key()),
-            };
-        }
-        snapshot.revision = Revision::new(revision);
-        Ok(snapshot)
-    }
-
-    /// The digest of the state at an earlier revision.
-    pub fn digest_at(&self, revision: u64) -> Result<StateDigest, OutOfRange> {
-        let state = self.state.read();
-        if revision > state.revision.get() {
-            return Err(OutOfRange::Future { current: state.revision });
-        }
-        if revision < state.ring.floor().get() {
-            return Err(OutOfRange::Compacted { floor: state.ring.floor() });
-        }
-        let mut digest = state.map.digest();
-        for event in state.ring.after(revision) {
-            if event.kind != EventKind::Deleted {
-                digest -= event.record.digest();
-            }
-            if let Some(previous) = &event.previous {
-                digest += previous.digest();
-            }
-        }
-        Ok(digest)
-    }
-
     /// Keeps a snapshot available to [`snapshot_at`](Self::snapshot_at), because a paged read will continue from it.
     pub fn pin(&self, snapshot: &Snapshot, now: Instant) {
         let mut state = self.state.write();
-        let at = state.pins.iter().position(|pin| pin.snapshot.revision == snapshot.revision);
         // Later pages keep the time of the first, so that nothing is pinned forever.
-        if at.is_none() {
+        if state.pinned(snapshot.revision.get()).is_none() {
             let retired_bytes = state.retired_bytes;
             state.pins.push_back(PinnedSnapshot { snapshot: snapshot.clone(), at: now, retired_bytes });
         }
@@ -314,26 +261,6 @@ impl Store {
         }
         let prefix = Bytes::copy_from_slice(prefix);
         Ok(self.feed.join(self.clone(), prefix, choice, Revision::new(from), state.revision))
-    }
-
-    /// Passes at most `limit` events after `revision` to `visit`, until it returns false. Returns false if they were
-    /// compacted.
-    pub(crate) fn events_after(
-        &self,
-        revision: Revision,
-        limit: usize,
-        mut visit: impl FnMut(&Arc<Event>) -> bool,
-    ) -> bool {
-        let state = self.state.read();
-        if revision < state.ring.floor() {
-            return false;
-        }
-        for event in state.ring.after(revision.get()).take(limit) {
-            if !visit(event) {
-                break;
-            }
-        }
-        true
     }
 
     pub(crate) fn feed(&self) -> &WatchFeed {
@@ -364,7 +291,11 @@ impl StoreState {
         self.map.bytes() + self.ring.bytes() as u64
     }
 
-    fn snapshot(&self) -> Snapshot {
+    pub(crate) fn pinned(&self, revision: u64) -> Option<&Snapshot> {
+        self.pins.iter().map(|pin| &pin.snapshot).find(|snapshot| snapshot.revision.get() == revision)
+    }
+
+    pub(crate) fn snapshot(&self) -> Snapshot {
         Snapshot { map: self.map.clone(), revision: self.revision }
     }
 

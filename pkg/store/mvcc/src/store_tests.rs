@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::StateDigest;
 
 fn put(key: u64, size: usize) -> Operation {
     let key = Bytes::from(format!("/k/{key:05}"));

@@ -160,15 +160,7 @@ impl TransactionOutcome {
             Self::Committed(events) => {
                 out.put_u8(0);
                 out.put_u32_le(events.len() as u32);
-                for event in events {
-                    out.put_u8(match event.kind {
-                        EventKind::Created => 0,
-                        EventKind::Updated => 1,
-                        EventKind::Deleted => 2,
-                    });
-                    put_record(&mut out, Some(&event.record));
-                    put_record(&mut out, event.previous.as_deref());
-                }
+                events.iter().for_each(|event| put_event(&mut out, event));
             }
             Self::Conflict { precondition, current } => {
                 out.put_u8(1);
@@ -190,14 +182,7 @@ impl TransactionOutcome {
             0 => {
                 let mut events = Vec::new();
                 for _ in 0..reader.u32()? {
-                    let kind = match reader.u8()? {
-                        0 => EventKind::Created,
-                        1 => EventKind::Updated,
-                        2 => EventKind::Deleted,
-                        _ => return Err(MalformedData("unknown kind of event")),
-                    };
-                    let record = get_record(&mut reader)?.ok_or(MalformedData("event without a record"))?;
-                    events.push(Arc::new(Event { kind, record, previous: get_record(&mut reader)? }));
+                    events.push(Arc::new(get_event(&mut reader)?));
                 }
                 Self::Committed(events)
             }
@@ -208,6 +193,27 @@ impl TransactionOutcome {
         reader.end()?;
         Ok(outcome)
     }
+}
+
+pub(crate) fn put_event(out: &mut Vec<u8>, event: &Event) {
+    out.put_u8(match event.kind {
+        EventKind::Created => 0,
+        EventKind::Updated => 1,
+        EventKind::Deleted => 2,
+    });
+    put_record(out, Some(&event.record));
+    put_record(out, event.previous.as_deref());
+}
+
+pub(crate) fn get_event(reader: &mut ByteReader) -> Result<Event, MalformedData> {
+    let kind = match reader.u8()? {
+        0 => EventKind::Created,
+        1 => EventKind::Updated,
+        2 => EventKind::Deleted,
+        _ => return Err(MalformedData("unknown kind of event")),
+    };
+    let record = get_record(reader)?.ok_or(MalformedData("event without a record"))?;
+    Ok(Event { kind, record, previous: get_record(reader)? })
 }
 
 fn put_record(out: &mut Vec<u8>, record: Option<&Record>) {

@@ -34,8 +34,8 @@ const SEAL: &str = "seal";
 /// once, and the log's syncs wait for it.
 const STEP_RECORDS: usize = 1024;
 const STEP_BYTES: usize = 4 << 20;
-/// The state is in memory, so redb needs a cache only for writing.
-const CACHE_BYTES: usize = 8 << 20;
+/// The state is in memory, so redb needs a cache only for writing. Changes are written in the order of their keys.
+const CACHE_BYTES: usize = 2 << 20;
 
 /// Changes by key: the newest version, or none for a deletion.
 pub(crate) type Changes = HashMap<Bytes, Option<Arc<Record>>>;

@@ -4,7 +4,7 @@
 //! A write is acknowledged when its log entry is on stable storage on a quorum and applied. Entries of all concurrent
 //! callers go to disk in one frame with one fdatasync. The state is in memory; checkpoints of it go to redb in the
 //! background, with the applied index in the same transaction, and the log before a checkpoint is dropped. A single
-//! server is a group of one from its first start. It needs no timers, so an idle node does nothing.
+//! server is a group of one from its first start. It needs no heartbeats and no elections.
 //!
 //! Every member accepts writes and consistent reads. A write is forwarded to the leader and returns when the member
 //! that received it has applied it too, so clients can read their writes there. It is sent to a second leader only if
@@ -51,6 +51,7 @@ mod disk;
 mod election;
 mod erase;
 mod errors;
+mod history;
 mod identity;
 mod integrity;
 mod integrity_state;

@@ -19,6 +19,7 @@ use crate::directory::{DataDirectory, OpenError, unlikely_twice};
 use crate::disk::{Disk, RealDisk};
 use crate::election::run_timers;
 use crate::errors::ProposeError;
+use crate::history::keep_history_small;
 use crate::identity::MemberIdentity;
 use crate::integrity::keep_watch;
 use crate::integrity_state::{IntegrityReport, StateReport};
@@ -453,7 +454,8 @@ impl Node {
         let watch = tokio::spawn(keep_watch(self.core.clone(), config.compare_every));
         let timers = tokio::spawn(run_timers(self.core.clone()));
         let checkpoints = tokio::spawn(keep_checkpointing(self.core.clone()));
-        self.tasks.lock().extend([care, watch, timers, checkpoints]);
+        let history = tokio::spawn(keep_history_small(self.core.clone()));
+        self.tasks.lock().extend([care, watch, timers, checkpoints, history]);
     }
 }
 
