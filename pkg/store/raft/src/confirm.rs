@@ -1,11 +1,17 @@
 //! The leader's part of a linearizable read: it finds the index to wait for, and a quorum confirms that it still leads.
 //!
+//! A member confirms that by naming its term after the read has begun. If no member of a quorum is in a later term, no
+//! successor had been elected when the read began. A follower names its term when it asks for the index, so in a group
+//! of three its read takes one round trip.
+//!
 //! openraft has a confirmation of its own, which is not safe: it takes the reply to a request in the stream of entries
 //! for a reply to every later request that ends at the same entry. A reply that the network has delayed then confirms a
 //! leader that has a successor. Here each reply belongs to one call.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -13,21 +19,32 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::AppendEntriesRequest;
 use openraft::raft::linearizable_read::LinearizerOption;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
 
+use crate::complete::complete;
 use crate::core::MemberCore;
 use crate::errors::{ProposeError, not_sent};
-use crate::peer::{PeerLink, wire};
+use crate::peer::{PeerLink, proto, wire};
 use crate::types::TypeConfig;
+
+/// The members of the last quorum are asked first, and the others only after this time.
+const HEAD_START: Duration = Duration::from_millis(2);
 
 fn unconfirmed() -> ProposeError {
     ProposeError::NotLeader { leader: None }
 }
 
+/// The index that a read has to wait for if the leader of this term has no successor.
+struct UnconfirmedIndex {
+    term: u64,
+    index: u64,
+}
+
 impl MemberCore {
     /// As the leader, the index that a read beginning now has to wait for. Shared by all concurrent callers.
     pub(crate) async fn leader_read_index(self: &Arc<Self>) -> Result<u64, ProposeError> {
-        // A read would send heartbeats.
+        // A read may send heartbeats.
         if self.pauses_heartbeats() {
             return Err(unconfirmed());
         }
@@ -35,28 +52,52 @@ impl MemberCore {
         self.leader_reads.join(move || core.clone().confirmed_index()).await
     }
 
-    /// Runs in the task of its round, so nobody drops the call into openraft half way.
-    async fn confirmed_index(self: Arc<Self>) -> Result<u64, ProposeError> {
-        let limit = self.timeouts.election();
-        let within_lease = LinearizerOption::new(None, true).with_wait_timeout(limit);
-        let read = match self.raft.get_read_log_id(within_lease).await {
-            Ok((read, _)) => read,
-            Err(RaftError::APIError(error)) => return Err(ProposeError::NotLeader { leader: Some(error.to_string()) }),
-            Err(RaftError::Fatal(error)) => return Err(ProposeError::Stopped(error.to_string())),
-        };
-        let is_confirmed = timeout(limit, self.quorum_follows(read.committed_leader_id().term)).await;
-        if is_confirmed == Ok(true) { Ok(read.index()) } else { Err(unconfirmed()) }
+    /// The same for a member that was in `term` after its read began.
+    pub(crate) async fn read_index_for(self: &Arc<Self>, member: u64, term: u64) -> Result<u64, ProposeError> {
+        let pair = BTreeSet::from([self.identity.id(), member]);
+        if self.form_quorum(&pair) && !self.pauses_heartbeats() {
+            let read = complete(self.clone().unconfirmed_index()).await?;
+            // The members may have changed meanwhile.
+            if term <= read.term && self.form_quorum(&pair) {
+                return Ok(read.index);
+            }
+        }
+        self.leader_read_index().await
     }
 
-    /// Whether a quorum accepts a heartbeat of this term that is sent after the call. While members change, both the old
-    /// and the new quorum must.
+    fn form_quorum(&self, members: &BTreeSet<u64>) -> bool {
+        let metrics = self.raft.server_metrics();
+        is_quorum(members, metrics.borrow_watched().membership_config.membership().get_joint_config())
+    }
+
+    /// Must not be dropped half way.
+    async fn unconfirmed_index(self: Arc<Self>) -> Result<UnconfirmedIndex, ProposeError> {
+        let within_lease = LinearizerOption::new(None, true).with_wait_timeout(self.timeouts.election());
+        match self.raft.get_read_log_id(within_lease).await {
+            Ok((read, _)) => Ok(UnconfirmedIndex { term: read.committed_leader_id().term, index: read.index() }),
+            Err(RaftError::APIError(error)) => Err(ProposeError::NotLeader { leader: Some(error.to_string()) }),
+            Err(RaftError::Fatal(error)) => Err(ProposeError::Stopped(error.to_string())),
+        }
+    }
+
+    /// Runs in the task of its round, so nobody drops the call into openraft half way.
+    async fn confirmed_index(self: Arc<Self>) -> Result<u64, ProposeError> {
+        let read = self.clone().unconfirmed_index().await?;
+        let is_confirmed = timeout(self.timeouts.election(), self.quorum_follows(read.term)).await;
+        if is_confirmed == Ok(true) { Ok(read.index) } else { Err(unconfirmed()) }
+    }
+
+    /// Whether a quorum is in no later term after the call. While members change, both the old and the new quorum must be.
     async fn quorum_follows(self: &Arc<Self>, term: u64) -> bool {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         let ask = |link: Arc<PeerLink>| async move {
+            if !self.last_quorum.lock().contains(&link.id) {
+                sleep(HEAD_START).await;
+            }
             let core = self.clone();
             let peer = link.clone();
-            let followed = link.heartbeats.join(move || core.clone().followed_term(peer.clone())).await;
-            (followed == Ok(term)).then_some(link.id)
+            let theirs = link.term_requests.join(move || core.clone().term_of(peer.clone())).await;
+            theirs.is_ok_and(|theirs| theirs <= term).then_some(link.id)
         };
         let links = members.voter_ids().filter(|id| *id != self.identity.id());
         let mut replies: FuturesUnordered<_> = links.filter_map(|id| self.links.as_ref()?.find(id)).map(ask).collect();
@@ -65,31 +106,42 @@ impl MemberCore {
             let Some(reply) = replies.next().await else { return false };
             followers.extend(reply);
         }
+        *self.last_quorum.lock() = followers;
         true
     }
 
-    /// Sends one heartbeat. Returns its term if the member accepts it.
-    async fn followed_term(self: Arc<Self>, link: Arc<PeerLink>) -> Result<u64, ProposeError> {
-        let vote = self.vote();
-        if !vote.committed || vote.leader_id.voted_for != self.identity.id() {
-            return Err(unconfirmed());
-        }
-        let heartbeat =
-            AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    /// Asks a member for its term.
+    async fn term_of(self: Arc<Self>, link: Arc<PeerLink>) -> Result<u64, ProposeError> {
         let call = async {
-            let request = link.request(futures::stream::iter([wire::append_request(&heartbeat)]));
-            let failed = |status| link.failed(&status);
-            let mut replies = link.client().await?.append(request).await.map_err(failed)?.into_inner();
-            let reply = replies.message().await.map_err(failed)?;
-            // A stream that is dropped before its end costs the peer a reset.
-            replies.message().await.map_err(failed)?;
-            Ok(reply.and_then(|reply| wire::read_append_reply(reply).ok()))
+            match link.client().await?.term(link.request(proto::TermRequest {})).await {
+                Ok(reply) => Ok(Some(reply.get_ref().term)),
+                Err(status) if status.code() == Code::Unimplemented => self.term_by_heartbeat(&link).await,
+                Err(status) => Err(link.failed(&status)),
+            }
         };
         match timeout(self.timeouts.limits.election_timeout_max, call).await {
-            Ok(Ok(Some(Ok(_)))) => Ok(vote.leader_id.term),
+            Ok(Ok(Some(term))) => Ok(term),
             Ok(Err(error)) => Err(not_sent(error)),
             _ => Err(unconfirmed()),
         }
+    }
+
+    /// Sends a heartbeat to a member of an earlier version. Returns its term if the member accepts it.
+    pub(crate) async fn term_by_heartbeat(&self, link: &Arc<PeerLink>) -> io::Result<Option<u64>> {
+        let vote = self.vote();
+        if !vote.committed || vote.leader_id.voted_for != self.identity.id() {
+            return Ok(None);
+        }
+        let heartbeat =
+            AppendEntriesRequest::<TypeConfig> { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let request = link.request(futures::stream::iter([wire::append_request(&heartbeat)]));
+        let failed = |status| link.failed(&status);
+        let mut replies = link.client().await?.append(request).await.map_err(failed)?.into_inner();
+        let reply = replies.message().await.map_err(failed)?;
+        // A stream that is dropped before its end costs the peer a reset.
+        replies.message().await.map_err(failed)?;
+        let is_accepted = matches!(reply.map(wire::read_append_reply), Some(Ok(Ok(_))));
+        Ok(is_accepted.then_some(vote.leader_id.term))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Operations of the local member, and forwarding to the leader what only the leader can do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -59,6 +59,8 @@ pub(crate) struct MemberCore {
     /// Shared requests for a read index: those of this member, and those of all members to the leader.
     reads: Arc<CoalescedRequests>,
     pub(crate) leader_reads: Arc<CoalescedRequests>,
+    /// The members that confirmed this leader's last read.
+    pub(crate) last_quorum: Mutex<BTreeSet<u64>>,
     /// Since when this member has been the leader.
     pub(crate) leads_since: Mutex<Option<Instant>>,
     /// Held during a membership change.
@@ -118,6 +120,7 @@ impl MemberCore {
             alone: AtomicBool::new(false),
             reads: Arc::default(),
             leader_reads: Arc::default(),
+            last_quorum: Mutex::default(),
             leads_since: Mutex::new(None),
             changing: tokio::sync::Mutex::default(),
             read_rounds: AtomicU64::new(0),
@@ -379,7 +382,8 @@ impl MemberCore {
 
     async fn ask_read_index(&self, link: &Arc<PeerLink>, deadline: Instant) -> Result<u64, ProposeError> {
         let mut client = link.client().await.map_err(not_sent)?;
-        let asking = client.read_index(link.request(crate::peer::proto::ReadIndexRequest {}));
+        let term = Some(self.log.term());
+        let asking = client.read_index(link.request(crate::peer::proto::ReadIndexRequest { term }));
         // Asking twice does no harm, so every failure can be retried.
         let late = |_| ProposeError::NotLeader { leader: None };
         let reply = timeout_at(deadline, asking).await.map_err(late)?;

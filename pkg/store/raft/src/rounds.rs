@@ -35,7 +35,10 @@ impl CoalescedRequests {
             let rounds = self.clone();
             // In a task of its own: the first caller may give up while others still wait.
             tokio::spawn(async move {
-                while let Some(waiting) = rounds.next() {
+                loop {
+                    // Lets requests that have arrived meanwhile join this round. Costs next to nothing when there are none.
+                    tokio::task::yield_now().await;
+                    let Some(waiting) = rounds.next() else { return };
                     let answer = ask().await;
                     for one in waiting {
                         let _ = one.send(answer.clone());

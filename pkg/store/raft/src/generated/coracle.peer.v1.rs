@@ -247,7 +247,18 @@ pub struct ProposeManyRequest {
     pub transactions: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReadIndexRequest {}
+pub struct TermRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TermReply {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadIndexRequest {
+    /// The sender's term after its reads began. Absent in earlier versions.
+    #[prost(uint64, optional, tag = "1")]
+    pub term: ::core::option::Option<u64>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexReply {
     #[prost(uint64, tag = "1")]
@@ -639,6 +650,27 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ReadIndex"));
             self.inner.unary(req, path, codec).await
         }
+        /// The member's term, by which a leader learns that it has no successor. Earlier versions do not know it.
+        pub async fn term(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TermRequest>,
+        ) -> std::result::Result<tonic::Response<super::TermReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/Term",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("coracle.peer.v1.Peer", "Term"));
+            self.inner.unary(req, path, codec).await
+        }
         /// A change of members for the leader.
         pub async fn change(
             &mut self,
@@ -797,6 +829,11 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::ReadIndexRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadIndexReply>, tonic::Status>;
+        /// The member's term, by which a leader learns that it has no successor. Earlier versions do not know it.
+        async fn term(
+            &self,
+            request: tonic::Request<super::TermRequest>,
+        ) -> std::result::Result<tonic::Response<super::TermReply>, tonic::Status>;
         /// A change of members for the leader.
         async fn change(
             &self,
@@ -1235,6 +1272,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadIndexSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/coracle.peer.v1.Peer/Term" => {
+                    #[allow(non_camel_case_types)]
+                    struct TermSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::TermRequest>
+                    for TermSvc<T> {
+                        type Response = super::TermReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TermRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::term(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TermSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -234,6 +234,11 @@ impl LogStore {
         self.shared.state.lock().last
     }
 
+    /// The term of the newest vote. Unlike openraft's metrics, it changes before any other member can learn of that vote.
+    pub(crate) fn term(&self) -> u64 {
+        self.shared.state.lock().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
     pub(crate) fn purged_log_id(&self) -> Option<LogId> {
         self.shared.state.lock().purged
     }

@@ -119,7 +119,7 @@ impl PeerLinks {
             address: address.to_owned(),
             links: self.clone(),
             writes: Arc::default(),
-            heartbeats: Arc::default(),
+            term_requests: Arc::default(),
             state: Arc::default(),
             failing: AtomicBool::new(false),
         };
@@ -184,8 +184,8 @@ pub(crate) struct PeerLink {
     links: Arc<PeerLinks>,
     /// Writes on their way to this peer.
     pub(crate) writes: Arc<ProposalBatches>,
-    /// The heartbeats for reads; one is on its way at a time.
-    pub(crate) heartbeats: Arc<CoalescedRequests>,
+    /// The requests that confirm reads; one is on its way at a time.
+    pub(crate) term_requests: Arc<CoalescedRequests>,
     /// Locked while connecting, so that only one connection is opened.
     state: Arc<tokio::sync::Mutex<LinkState>>,
 }

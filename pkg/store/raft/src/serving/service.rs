@@ -266,15 +266,23 @@ impl Peer for PeerService {
         &self,
         request: Request<proto::ReadIndexRequest>,
     ) -> Result<Response<proto::ReadIndexReply>, Status> {
-        self.admit(&request, PeerRequestKind::Member)?;
+        let from = self.admit(&request, PeerRequestKind::Member)?;
         let asked = async {
             self.only_leader()?;
-            self.core.leader_read_index().await
+            match request.get_ref().term {
+                Some(term) => self.core.read_index_for(from, term).await,
+                None => self.core.leader_read_index().await,
+            }
         };
         Ok(Response::new(match asked.await {
             Ok(index) => proto::ReadIndexReply { index, refusal: None },
             Err(error) => proto::ReadIndexReply { index: 0, refusal: Some(wire::refusal(&error)) },
         }))
+    }
+
+    async fn term(&self, request: Request<proto::TermRequest>) -> Result<Response<proto::TermReply>, Status> {
+        self.admit(&request, PeerRequestKind::Following)?;
+        Ok(Response::new(proto::TermReply { term: self.core.log.term() }))
     }
 
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeReply>, Status> {

@@ -22,6 +22,7 @@ mod net;
 mod offline;
 mod packet_loss;
 mod promises;
+mod reads;
 mod sim_disk;
 mod snapshots;
 mod suite;
