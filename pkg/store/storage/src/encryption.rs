@@ -10,6 +10,7 @@ use mvcc::{Operation, Record};
 use pki::SecretKeys;
 
 use crate::StoredObject;
+use crate::forms::RecordForms;
 
 const MARK: &[u8] = b"sealed:";
 
@@ -56,16 +57,31 @@ impl Encryption {
     /// The object of a record. If that cannot be decrypted, its body is no JSON: clients must get an error, not an empty
     /// or missing object.
     pub fn open(&self, record: Arc<Record>) -> StoredObject {
-        let Some(text) = encrypted(&record) else { return StoredObject::new(record) };
+        let plain = encrypted(&record).and_then(|text| self.decrypt(&record, text));
+        opened(record, plain)
+    }
+
+    /// Like [`Self::open`], for a record that many watchers read: only the first one decrypts it.
+    pub(crate) fn open_shared(&self, record: Arc<Record>) -> StoredObject {
+        let plain = encrypted(&record).and_then(|text| {
+            let decrypt = || self.decrypt(&record, text);
+            RecordForms::of(&record).map_or_else(decrypt, |forms| forms.plaintext(decrypt))
+        });
+        opened(record, plain)
+    }
+
+    fn decrypt(&self, record: &Record, text: &[u8]) -> Option<Arc<Record>> {
         let plain = self.keys.decrypt(record.key(), text).inspect_err(|error| {
             tracing::error!(key = %String::from_utf8_lossy(record.key()), error = error.to_string(), "cannot decrypt a stored object");
         });
-        match plain.as_deref().ok().and_then(<[u8]>::split_first_chunk) {
-            Some((stamp_at, body)) => {
-                let plain = record.rewritten(record.attributes(), body, u32::from_le_bytes(*stamp_at) as usize);
-                StoredObject::decrypted(plain, record)
-            }
-            None => StoredObject::new(record),
-        }
+        let (stamp_at, body) = plain.as_deref().ok()?.split_first_chunk()?;
+        Some(Arc::new(record.rewritten(record.attributes(), body, u32::from_le_bytes(*stamp_at) as usize)))
+    }
+}
+
+fn opened(record: Arc<Record>, plain: Option<Arc<Record>>) -> StoredObject {
+    match plain {
+        Some(plain) => StoredObject::decrypted(plain, record),
+        None => StoredObject::new(record),
     }
 }

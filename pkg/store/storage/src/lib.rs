@@ -17,9 +17,9 @@
 //! Start reading at [`Storage`]; then [`NewObject::encode`] for the stored form.
 
 mod attributes;
-mod encodings;
 mod encryption;
 mod error;
+mod forms;
 mod group;
 mod list;
 mod object;
@@ -33,6 +33,7 @@ mod watch;
 pub use attributes::{SelectorAttributes, StoredAttributes};
 pub use encryption::{Encryption, key_ids_in};
 pub use error::StorageError;
+pub use forms::EncodedPart;
 pub use list::{ListOptions, ListRevision, Predicate, StoredPage};
 pub use mvcc::{EventKind, Revision};
 pub use object::{CompanionWrite, NewObject, StoredObject};

@@ -6,7 +6,7 @@ use mvcc::{Record, Revision};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value};
 
-use crate::encodings::EncodingSlot;
+use crate::forms::{EncodedPart, RecordForms};
 use crate::{SelectorAttributes, StoredAttributes};
 
 /// An object to be stored. It is encoded once, before the write is proposed, with an empty slot for its
@@ -121,7 +121,7 @@ pub struct StoredObject {
 }
 
 static DECODES: LazyLock<Counter> = LazyLock::new(|| {
-    let help = "Stored objects that were parsed. Reads in the stored version and in JSON need no parsing.";
+    let help = "Stored objects that were parsed. Reads in the stored version need no parsing.";
     component_base::metrics::register("coracle_storage_object_decodes", help, Counter::default())
 });
 
@@ -138,8 +138,8 @@ impl StoredObject {
         Self { record, encrypted: None }
     }
 
-    pub(crate) fn decrypted(plain: Record, encrypted: Arc<Record>) -> Self {
-        Self { record: Arc::new(plain), encrypted: Some(encrypted) }
+    pub(crate) fn decrypted(plain: Arc<Record>, encrypted: Arc<Record>) -> Self {
+        Self { record: plain, encrypted: Some(encrypted) }
     }
 
     pub(crate) fn record(&self) -> &Arc<Record> {
@@ -171,12 +171,12 @@ impl StoredObject {
         StoredAttributes::new(self.record.attributes())
     }
 
-    /// The object in a second encoding (protobuf). It is made at the first call and shared by all users of the object,
-    /// as long as the cache for encodings has room for it.
-    pub fn encoding(&self, make: impl FnOnce(&Self) -> Bytes) -> Bytes {
-        match self.encrypted.as_ref().unwrap_or(&self.record).extension(EncodingSlot::default) {
-            Some(slot) => slot.get_or_make(|| make(self)),
-            None => make(self),
+    /// The object or its metadata in a second encoding (protobuf). It is made at the first call and shared by all users
+    /// of the object, as long as the cache for encodings has room for it. `None` if `make` fails.
+    pub fn encoding(&self, part: EncodedPart, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
+        match RecordForms::of(self.encrypted.as_ref().unwrap_or(&self.record)) {
+            Some(forms) => forms.encoding(part, make),
+            None => make(),
         }
     }
 

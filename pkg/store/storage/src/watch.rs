@@ -10,7 +10,7 @@ pub use mvcc::WatchEnd;
 
 use crate::{Encryption, StoredObject};
 
-/// Events fetched from the store at once. They are shared, so this limits only pointers.
+/// Events fetched from the store at once. Recent ones are shared; older ones are copies from one compressed block.
 const BATCH: usize = 64;
 
 /// One change of one object.
@@ -67,8 +67,8 @@ impl Stream for Watch {
         this.last = Some(event.revision());
         Poll::Ready(Some(Ok(WatchEvent {
             kind: event.kind,
-            object: this.encryption.open(event.record.clone()),
-            previous: event.previous.clone().map(|record| this.encryption.open(record)),
+            object: this.encryption.open_shared(event.record.clone()),
+            previous: event.previous.clone().map(|record| this.encryption.open_shared(record)),
             revision: event.revision(),
         })))
     }

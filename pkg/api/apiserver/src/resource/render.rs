@@ -8,7 +8,7 @@ use apimachinery::compact::JsonCursor;
 use apimachinery::{ApiError, ApiResult, GroupVersion};
 use bytes::Bytes;
 use http::StatusCode;
-use registry::{StoredObject, VersionedResource};
+use registry::{EncodedPart, StoredObject, VersionedResource};
 use schema::Type;
 use schema::protobuf::{self, ProtobufEnvelope};
 use serde_json::Value;
@@ -55,7 +55,11 @@ pub fn is_message(media: NegotiatedMedia) -> bool {
 pub fn message(found: VersionedResource<'_>, stored: &StoredObject) -> ApiResult<Bytes> {
     let type_ = type_of(found).ok_or_else(ApiError::page_not_found)?;
     if found.is_stored_form() {
-        return Ok(stored.encoding(|stored| protobuf::message(type_, &stored.decode()).into()));
+        let direct = || protobuf::message_of_json(type_, stored.body());
+        // Objects of earlier versions may be nested too deeply for the direct way. One that cannot be decrypted has no tree.
+        let by_tree = || Some(stored.decode()).filter(Value::is_object).map(|tree| protobuf::message(type_, &tree));
+        let make = || direct().or_else(by_tree).map(Bytes::from);
+        return stored.encoding(EncodedPart::Whole, make).ok_or_else(malformed);
     }
     Ok(protobuf::message(type_, &tree_of(found, stored.body())?).into())
 }
@@ -71,9 +75,12 @@ pub fn stored(
     if !is_message(media) {
         return object(context, found, stored.body().clone(), code, media);
     }
-    let message = message(found, stored)?;
+    Ok(enveloped(found, &message(found, stored)?, code))
+}
+
+fn enveloped(found: VersionedResource<'_>, message: &[u8], code: StatusCode) -> Response {
     let envelope = ProtobufEnvelope { api_version: &api_version(found), kind: found.resource.kind };
-    Ok(respond::protobuf_bytes(code, envelope.around(&message)))
+    respond::protobuf_bytes(code, envelope.around(message))
 }
 
 /// A response with one object, given as stored bytes.
@@ -86,6 +93,12 @@ pub fn object(
 ) -> ApiResult<Response> {
     if is_verbatim(found, media) {
         return Ok(respond::json_bytes(code, body));
+    }
+    if is_message(media)
+        && found.is_stored_form()
+        && let Some(message) = type_of(found).and_then(|type_| protobuf::message_of_json(type_, &body))
+    {
+        return Ok(enveloped(found, &message, code));
     }
     tree(context, found, tree_of(found, &body)?, code, media)
 }
@@ -153,8 +166,13 @@ pub fn cut(body: &[u8], version: MetaVersion) -> ApiResult<Vec<u8>> {
 }
 
 /// The same as a protobuf message.
-pub fn partial_message(body: &[u8]) -> ApiResult<Bytes> {
-    protobuf::partial_object_metadata(&mut at_metadata(body)?).map(Bytes::from).ok_or_else(malformed)
+fn partial_message_of(body: &[u8]) -> Option<Bytes> {
+    protobuf::partial_object_metadata(&mut at_metadata(body).ok()?).map(Bytes::from)
+}
+
+/// The metadata of a stored object as a protobuf message, which is cached like that of the whole object.
+pub fn partial_message(stored: &StoredObject) -> ApiResult<Bytes> {
+    stored.encoding(EncodedPart::Metadata, || partial_message_of(stored.body())).ok_or_else(malformed)
 }
 
 /// Returns true if the response is protobuf, and can be made of the stored metadata.
@@ -212,7 +230,7 @@ mod tests {
         let object = json!({ "data": { "metadata": "{}" }, "metadata": metadata, "spec": {} });
         let envelope = ProtobufEnvelope { api_version: "meta.k8s.io/v1", kind: "PartialObjectMetadata" };
         let kind = GroupVersion::parse(envelope.api_version).with_kind(envelope.kind);
-        let direct = envelope.around(&partial_message(object.to_string().as_bytes()).unwrap());
+        let direct = envelope.around(&partial_message_of(object.to_string().as_bytes()).unwrap());
         let by_tree = protobuf::encode(&partial(&object, MetaVersion::V1)).unwrap();
         assert_eq!(direct.len(), by_tree.len());
         assert_eq!(protobuf::decode(&direct, &kind), protobuf::decode(&by_tree, &kind));

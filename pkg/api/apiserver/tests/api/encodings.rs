@@ -337,3 +337,31 @@ async fn large_answers_are_compressed_in_both_encodings() {
         assert!(plain.len() > 180_000);
     }
 }
+
+#[tokio::test]
+async fn a_secret_without_its_key_is_an_error_in_protobuf_until_the_key_returns() {
+    let dir = std::sync::Arc::new(tempfile::tempdir().unwrap());
+    let start = async |keys: &pki::SecretKeys| {
+        let mut config = storage::Config::new(dir.path().join("db"));
+        config.encryption = storage::Encryption { prefix: registry::SECRET_KEYS, keys: keys.clone() };
+        let store = storage::Storage::open(config).await.unwrap();
+        let api = Api::on(store.clone(), dir.clone(), &[]);
+        api.server.start().await.unwrap();
+        (api, store)
+    };
+    let key = pki::SecretKey::generate().unwrap();
+    let keys = pki::SecretKeys::default();
+    keys.set(Some(key.clone()), Vec::new());
+    let (api, store) = start(&keys).await;
+    let secrets = "/api/v1/namespaces/default/secrets";
+    api.post(secrets, &json!({"metadata": {"name": "a"}, "stringData": {"key": "plain"}})).await.expect(201);
+    api.shutdown.trigger();
+    store.shutdown().await;
+
+    let keys = pki::SecretKeys::default();
+    let (api, _store) = start(&keys).await;
+    let read = async || api.get_as(&format!("{secrets}/a"), PROTOBUF).await;
+    assert_eq!(read().await.code, 500);
+    keys.set(Some(key), Vec::new());
+    assert!(read().await.bytes.windows(5).any(|text| text == b"plain"));
+}

@@ -43,9 +43,6 @@ async fn reads_do_not_parse_stored_objects() {
     }
     let before = parsed();
     let protobuf = "application/vnd.kubernetes.protobuf";
-    assert_eq!(api.get_as(&format!("{MAPS}/a"), protobuf).await.code, 200);
-    let once = parsed();
-    assert_eq!(once, before + 1, "the first request in another encoding parses the objects");
     for _ in 0..10 {
         api.get(&format!("{MAPS}/a")).await.expect(200);
         assert_eq!(names(&api.get(MAPS).await.expect(200)), ["a", "b", "c"]);
@@ -54,7 +51,9 @@ async fn reads_do_not_parse_stored_objects() {
         assert_eq!(names(&api.get(&chosen).await.expect(200)), ["a", "c"]);
         assert_eq!(api.get_as(&format!("{MAPS}/a"), protobuf).await.code, 200);
     }
-    assert_eq!(parsed(), once);
+    assert_eq!(parsed(), before);
+    api.merge(&format!("{MAPS}/a"), &config_map("a", "2")).await.expect(200);
+    assert!(parsed() > before, "a write parses the object");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 
 mod access;
 mod aggregation;
+mod allocations;
 mod apply;
 mod backends;
 mod bodies;

@@ -254,6 +254,16 @@ fn every_field_of_every_kind_is_read_and_written_as_go_does() {
     });
 }
 
+#[test]
+fn stored_json_gives_the_same_message_as_its_tree() {
+    for set in [Set::Everything, Set::Nothing] {
+        with_every_kind(set, |gvk, type_, object, _| {
+            let direct = super::message_of_json(type_, object.to_string().as_bytes());
+            if direct == Some(super::message(type_, &object)) { String::new() } else { format!("{gvk}\n") }
+        });
+    }
+}
+
 /// Removes values that Go writes as `null` and this version omits: unset times, and lists that older nodes cannot read.
 fn without_unsaid(value: &mut Value) {
     if let Value::Object(map) = value {

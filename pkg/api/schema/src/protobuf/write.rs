@@ -8,11 +8,10 @@ use serde_json::{Map, Value};
 use super::wire::{put_bytes, put_double, put_nested, put_number};
 use crate::table::{BaseType, Field, Type, TypeContainer};
 
-/// A field that the tree has, with the rest of its field numbers.
-struct PresentField<'a> {
-    wire: &'static [u8],
-    field: Field,
-    value: &'a Value,
+/// A field that an object has, with its field numbers.
+pub(super) struct PresentField<T> {
+    pub(super) wire: &'static [u8],
+    pub(super) content: T,
 }
 
 /// The message of an object in canonical form, without an envelope. Values of a wrong type are omitted; canonical form
@@ -26,31 +25,31 @@ pub fn message(type_: Type, object: &Value) -> Vec<u8> {
 }
 
 fn structure(type_: Type, map: &Map<String, Value>, out: &mut Vec<u8>) {
-    let mut present: Vec<PresentField<'_>> = map
-        .iter()
-        .filter_map(|(name, value)| {
-            let field = type_.field(name)?;
-            Some(PresentField { wire: field.wire(), field, value })
-        })
-        .filter(|present| {
-            !present.wire.is_empty() && (!present.value.is_null() || present.field.base() == BaseType::Any)
-        })
+    let known = map.iter().filter_map(|(name, value)| Some((type_.field(name)?, value)));
+    let mut present: Vec<_> = known
+        .filter(|(of, value)| !of.wire().is_empty() && (!value.is_null() || of.base() == BaseType::Any))
+        .map(|content| PresentField { wire: content.0.wire(), content })
         .collect();
-    // Ordered by number like upstream's, which also groups the fields of an embedded message.
+    in_order(&mut present, out, &|(of, value), number, out| field(*of, number, value, out));
+}
+
+/// Writes fields ordered by number like upstream's, which also groups the fields of an embedded message. `put` gets a
+/// field's content and its last number.
+pub(super) fn in_order<T>(present: &mut [PresentField<T>], out: &mut Vec<u8>, put: &impl Fn(&T, u8, &mut Vec<u8>)) {
     present.sort_unstable_by_key(|p| p.wire);
-    fields(&present, 0, out);
+    fields(present, 0, out, put);
 }
 
 /// Writes fields whose first `depth` numbers are equal.
-fn fields(mut present: &[PresentField<'_>], depth: usize, out: &mut Vec<u8>) {
+fn fields<T>(mut present: &[PresentField<T>], depth: usize, out: &mut Vec<u8>, put: &impl Fn(&T, u8, &mut Vec<u8>)) {
     while let [first, ..] = present {
         let number = first.wire[depth];
         let count = present.iter().take_while(|p| p.wire[depth] == number).count();
         let (group, rest) = present.split_at(count);
         if first.wire.len() == depth + 1 {
-            field(first.field, number, first.value, out);
+            put(&first.content, number, out);
         } else {
-            put_nested(out, number, |out| fields(group, depth + 1, out));
+            put_nested(out, number, |out| fields(group, depth + 1, out, put));
         }
         present = rest;
     }
@@ -89,7 +88,7 @@ fn inner_list(field: Field, list: &Value, out: &mut Vec<u8>) {
     list.as_array().into_iter().flatten().for_each(|item| put(field, 1, item, out));
 }
 
-fn put(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
+pub(super) fn put(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
     match (field.base(), value) {
         (BaseType::String, Value::String(text)) => put_bytes(out, number, text.as_bytes()),
         (BaseType::Bool, Value::Bool(truth)) => put_number(out, number, u64::from(*truth)),
@@ -119,7 +118,7 @@ fn put(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn instant(text: &str, out: &mut Vec<u8>) {
+fn instant(text: &str, out: &mut Vec<u8>) {
     let Some(at) = time::parse(text) else { return };
     // Before 1970 the fraction is negative, but never on the wire.
     let nanos = at.as_nanosecond();
