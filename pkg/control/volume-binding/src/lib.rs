@@ -1,7 +1,7 @@
 //! Rules that match PersistentVolumes with claims. The controller that binds them and the scheduler that chooses nodes
 //! use the same rules, and the same compact forms of the objects. Follows `k8s.io/component-helpers/storage/volume`.
 //!
-//! The crate does not know its callers and writes nothing. Start reading at [`find`].
+//! The crate does not know its callers and writes nothing. Start reading at [`VolumeIndex::best_for`].
 
 mod claim;
 mod class;
@@ -14,7 +14,7 @@ mod wire;
 pub use claim::{Claim, ClaimPhase};
 pub use class::{NO_PROVISIONER, allows, default_class, is_default, waits_for_consumer};
 pub use known::VolumeIndex;
-pub use matching::{VolumeCandidates, VolumeMismatch, find, satisfies};
+pub use matching::{VolumeCandidates, VolumeMismatch, satisfies};
 pub use volume::{ClaimRef, CsiSource, ReclaimPolicy, SourceKind, Volume, VolumePhase};
 pub use wire::AccessModes;
 

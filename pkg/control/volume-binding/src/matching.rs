@@ -4,6 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use compact_str::CompactString;
+
 use crate::claim::Claim;
 use crate::volume::Volume;
 
@@ -45,7 +47,7 @@ pub fn satisfies(volume: &Volume, claim: &Claim) -> Result<(), VolumeMismatch> {
 }
 
 /// Requirements that also apply to volumes reserved for the claim.
-fn can_hold(volume: &Volume, claim: &Claim) -> bool {
+pub(crate) fn can_hold(volume: &Volume, claim: &Claim) -> bool {
     volume.bytes.unwrap_or(0) >= claim.request
         && volume.is_block == claim.is_block
         && volume.attributes_class == claim.attributes_class
@@ -53,27 +55,23 @@ fn can_hold(volume: &Volume, claim: &Claim) -> bool {
 }
 
 /// Whether any claim like this one may have the volume.
-fn is_on_offer(volume: &Volume, claim: &Claim) -> bool {
+pub(crate) fn is_on_offer(volume: &Volume, claim: &Claim) -> bool {
     volume.is_free()
         && volume.class == claim.class_name()
         && volume.modes.contains(claim.modes)
         && claim.selector.as_ref().is_none_or(|selector| selector.matches(&|key| volume.label(key)))
 }
 
-/// The volume to which the controller binds a claim that names none: one that is reserved for it, or else the smallest
-/// one with the fewest access modes. With `is_delayed` the latter choice is left to the scheduler.
-pub fn find<'a>(
-    claim: &Claim,
-    volumes: impl Iterator<Item = &'a Arc<Volume>>,
-    is_delayed: bool,
-) -> Option<&'a Arc<Volume>> {
-    volumes
-        .filter(|volume| can_hold(volume, claim))
-        .filter(|volume| match volume.is_bound_to(claim) {
-            true => volume.modes.contains(claim.modes),
-            false => !is_delayed && is_on_offer(volume, claim),
-        })
-        .min_by_key(|volume| (volume.claim.is_none(), volume.modes.count(), volume.bytes, &volume.name))
+/// Whether the volume waits for this claim, and suits it.
+pub(crate) fn is_reserved_for(volume: &Volume, claim: &Claim) -> bool {
+    volume.is_bound_to(claim) && can_hold(volume, claim) && volume.modes.contains(claim.modes)
+}
+
+/// Sorts first the volume that claims get first.
+pub(crate) type VolumePreference = (u32, Option<i64>, CompactString);
+
+pub(crate) fn preference(volume: &Volume) -> VolumePreference {
+    (volume.modes.count(), volume.bytes, volume.name.clone())
 }
 
 /// The volumes that the scheduler may choose from for one claim. Created once per pod and queried for each node.
@@ -252,7 +250,9 @@ mod tests {
             ("not yet on offer", none.clone(), only(json!({ "status": { "phase": "Pending" } })), false, None),
             ("released", none, only(json!({ "status": { "phase": "Released" } })), false, None),
         ] {
-            let found = find(&claim(claim_more), volumes.iter(), delayed);
+            let mut index = crate::VolumeIndex::default();
+            volumes.into_iter().for_each(|volume| index.set(volume));
+            let found = index.best_for(&claim(claim_more), delayed);
             assert_eq!(found.map(|volume| volume.name.as_str()), expected, "{case}");
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::storage::v1::StorageClass;
-use volume_binding::{Claim, ClaimPhase, Volume, VolumeIndex, default_class, find, satisfies, waits_for_consumer};
+use volume_binding::{Claim, ClaimPhase, Volume, VolumeIndex, default_class, satisfies, waits_for_consumer};
 
 use super::{EventNote, migration};
 
@@ -103,7 +103,7 @@ fn unbound(
     let named = |class: &&Arc<StorageClass>| class.metadata.name.as_deref() == Some(claim.class_name());
     let class = classes.iter().find(named);
     let is_delayed = class.is_some_and(|class| waits_for_consumer(class));
-    if let Some(volume) = find(claim, volumes.for_claim(claim), is_delayed) {
+    if let Some(volume) = volumes.best_for(claim, is_delayed) {
         return ClaimPlan { step: ClaimStep::Bind(volume.clone()), note: None };
     }
     if claim.class.is_none()
