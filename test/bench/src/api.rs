@@ -5,26 +5,18 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::ValueEnum as _;
 
-use e2e::http::Target;
-
 use crate::api_rows::{self, Row};
 use crate::load::Size;
 use crate::report::Report;
 use crate::server::Server;
-use crate::subject::{Processes, Subject};
+use crate::subject::Subject;
 use crate::{ApiOptions, definitions, load, node};
 
 /// Measures a server without a node, then one with a thousand custom definitions.
 pub async fn all(options: &ApiOptions, report: &mut Report) -> anyhow::Result<()> {
     let _ = std::fs::remove_dir_all(e2e::host::repository().join("build/bench"));
     let size = if options.quick { Size::QUICK } else { Size::FULL };
-    let peer = match options.peer.as_ref().zip(options.token.as_ref()) {
-        Some((url, token)) => {
-            let processes = Processes::find(&options.peer_processes)?;
-            Some(Subject::new(Target::with_token("peer", url, token)?, processes, is_http2(options)).await?)
-        }
-        None => None,
-    };
+    let peer = options.peer.subject(is_http2(options)).await?;
     let outcome = rows(options, size, peer.as_ref(), report).await;
     if let Some(peer) = peer {
         peer.leave().await?;

@@ -9,8 +9,11 @@ mod api;
 mod api_rows;
 mod archive;
 mod build;
+mod chart;
 mod churn;
 mod claims;
+mod compare;
+mod corpus;
 mod definitions;
 mod dev;
 mod drive;
@@ -20,6 +23,7 @@ mod hollow;
 mod images;
 mod ingress;
 mod load;
+mod mix;
 mod network;
 mod nginx;
 mod node;
@@ -46,6 +50,14 @@ use crate::report::Report;
 enum Options {
     /// Measure the API server and the scheduler
     Api(ApiOptions),
+    /// Measure a load that looks like use: rollouts and installations, with all loops and the watches of operators
+    ///
+    /// A peer needs its controllers and its scheduler. It keeps all objects, so use a new one for each run.
+    Mix(mix::Options),
+    /// Run a part with two binaries in turns, and print the ratio of each row with its spread
+    Compare(compare::Options),
+    /// Draw the ratios of runs beside a peer
+    Chart(chart::Options),
     /// Measure a node: startup, pods, idle cost
     Node {
         /// File for the rows, as JSON
@@ -139,15 +151,8 @@ struct GroupOptions {
 
 #[derive(clap::Args)]
 struct ApiOptions {
-    /// Another API server to measure under the same load: https://HOST:PORT
-    #[arg(long, value_name = "URL", requires = "token")]
-    peer: Option<String>,
-    /// Bearer token for the peer, with all permissions
-    #[arg(long, value_name = "TOKEN", env = "CORACLE_BENCH_TOKEN", hide_env_values = true)]
-    token: Option<String>,
-    /// Process IDs or program names of the peer, if it runs on this machine: measures their CPU time and memory
-    #[arg(long, value_name = "PROCESS", value_delimiter = ',', requires = "peer")]
-    peer_processes: Vec<String>,
+    #[command(flatten)]
+    peer: subject::PeerOptions,
     /// Measure with controllers and scheduler running; the peer must have its own. Without this option, no server has
     /// them, except for the rows schedule and claims, which then measure Coracle only
     #[arg(long)]
@@ -172,7 +177,10 @@ fn main() -> ExitCode {
         return e2e::hosts::inside::main();
     }
     let outcome = match Options::parse() {
-        Options::Api(options) => run_api(&options),
+        Options::Api(options) => run_async(async |report| api::all(&options, report).await, &options.output),
+        Options::Mix(options) => run_async(async |report| mix::all(&options, report).await, &options.output),
+        Options::Compare(options) => compare::all(&options),
+        Options::Chart(options) => chart::draw(&options),
         Options::Node { .. }
         | Options::Network { .. }
         | Options::Images { .. }
@@ -201,7 +209,7 @@ fn main() -> ExitCode {
             run(|report| scheduling::all(&only, if quick { 0.1 } else { 1.0 }, report), &output)
         }
         Options::Build { output } => run(build::first, &output),
-        Options::Scale { size, output } => run_scale(size, &output),
+        Options::Scale { size, output } => run_async(async |report| scale::all(size, report).await, &output),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -229,18 +237,14 @@ fn run_group(options: &GroupOptions) -> anyhow::Result<()> {
     outcome
 }
 
-fn run_scale(size: scale::Size, output: &std::path::Path) -> anyhow::Result<()> {
+/// Like [`run`], but also keeps the rows that were measured before a failure.
+fn run_async(
+    measure: impl AsyncFnOnce(&mut Report) -> anyhow::Result<()>,
+    output: &std::path::Path,
+) -> anyhow::Result<()> {
     let mut report = Report::default();
-    let outcome = tokio::runtime::Runtime::new()?.block_on(scale::all(size, &mut report));
+    let outcome = tokio::runtime::Runtime::new()?.block_on(measure(&mut report));
     report.print();
     report.write(output)?;
-    outcome
-}
-
-fn run_api(options: &ApiOptions) -> anyhow::Result<()> {
-    let mut report = Report::default();
-    let outcome = tokio::runtime::Runtime::new()?.block_on(api::all(options, &mut report));
-    report.print();
-    report.write(&options.output)?;
     outcome
 }

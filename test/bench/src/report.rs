@@ -3,17 +3,19 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use crate::drive::Driven;
 
 /// A measured value of one server.
-pub struct Row {
-    pub what: &'static str,
+#[derive(Serialize, Deserialize)]
+pub struct Row<Text = &'static str> {
+    pub what: Text,
     pub server: String,
     pub value: f64,
-    pub unit: &'static str,
+    pub unit: Text,
     /// The server's CPU time per request or event, in microseconds.
+    #[serde(rename = "cpuMicros")]
     pub cpu: Option<f64>,
     /// Details such as percentiles and sizes.
     pub note: String,
@@ -21,7 +23,11 @@ pub struct Row {
 
 impl Row {
     fn cell(&self) -> String {
-        let cpu = self.cpu.map_or(String::new(), |micros| format!(", {} µs of CPU each", shown(micros)));
+        let cpu = match self.cpu {
+            Some(micros) if micros >= 1e6 => format!(", {} s of CPU", shown(micros / 1e6)),
+            Some(micros) => format!(", {} µs of CPU each", shown(micros)),
+            None => String::new(),
+        };
         format!("{} {}{cpu} {}", shown(self.value), self.unit, self.note).trim_end().to_owned()
     }
 
@@ -85,22 +91,20 @@ impl Report {
 
     /// Writes the rows as JSON and creates missing directories.
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
-        let rows: Vec<Value> = self
-            .rows
-            .iter()
-            .map(|r| {
-                let value = r.value;
-                let cpu = r.cpu;
-                json!({"what": r.what, "server": r.server, "value": value, "unit": r.unit, "cpuMicros": cpu, "note": r.note})
-            })
-            .collect();
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
         }
-        std::fs::write(path, serde_json::to_string_pretty(&rows)?).with_context(|| format!("write {}", path.display()))
+        std::fs::write(path, serde_json::to_string_pretty(&self.rows)?)
+            .with_context(|| format!("write {}", path.display()))
     }
 }
 
-fn shown(value: f64) -> String {
+/// Reads what [`Report::write`] wrote.
+pub fn read(path: &Path) -> anyhow::Result<Vec<Row<String>>> {
+    let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(path)?)?);
+    read().with_context(|| format!("read {}", path.display()))
+}
+
+pub fn shown(value: f64) -> String {
     if value >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }

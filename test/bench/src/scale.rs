@@ -104,7 +104,7 @@ async fn start_nodes(target: &Target, dir: &Path, count: usize, tally: &Arc<Tall
     Ok(nodes)
 }
 
-fn deployment(name: &str, replicas: usize) -> Value {
+pub fn deployment(name: &str, replicas: usize) -> Value {
     json!({
         "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name, "labels": {"app": name}},
         "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": {

@@ -18,6 +18,28 @@ const TOKEN_SECONDS: u32 = 24 * 60 * 60;
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 
+#[derive(clap::Args)]
+pub struct PeerOptions {
+    /// Another API server to measure under the same load: https://HOST:PORT
+    #[arg(long, value_name = "URL", requires = "token")]
+    peer: Option<String>,
+    /// Bearer token for the peer, with all permissions
+    #[arg(long, value_name = "TOKEN", env = "CORACLE_BENCH_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+    /// Process IDs or program names of the peer, if it runs on this machine: measures their CPU time and memory
+    #[arg(long, value_name = "PROCESS", value_delimiter = ',', requires = "peer")]
+    peer_processes: Vec<String>,
+}
+
+impl PeerOptions {
+    /// The peer, if there is one.
+    pub async fn subject(&self, http2: bool) -> anyhow::Result<Option<Subject>> {
+        let Some((url, token)) = self.peer.as_ref().zip(self.token.as_ref()) else { return Ok(None) };
+        let processes = Processes::find(&self.peer_processes)?;
+        Subject::new(Target::with_token("peer", url, token)?, processes, http2).await.map(Some)
+    }
+}
+
 pub struct Subject {
     /// With the token of the benchmark's own ServiceAccount.
     pub target: Target,

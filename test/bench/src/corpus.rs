@@ -1,0 +1,138 @@
+//! Applies objects that people really install, as Helm or a GitOps tool would.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+
+use anyhow::Context as _;
+use e2e::http::{Connection, Target};
+use futures::{StreamExt as _, TryStreamExt as _};
+use http_body_util::BodyExt as _;
+use hyper::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// Projects that are installed at the same time.
+const INSTALLERS: usize = 4;
+const WINDOW_LOG: u32 = 27;
+/// These send requests to servers that do not run here, or change the rules for the benchmark's own requests.
+const SKIPPED_GROUPS: [&str; 3] =
+    ["admissionregistration.k8s.io/", "apiregistration.k8s.io/", "flowcontrol.apiserver.k8s.io/"];
+
+#[derive(Deserialize)]
+struct CorpusLine {
+    project: String,
+    object: Value,
+}
+
+/// The objects of each project.
+pub struct Corpus {
+    definitions: Vec<Vec<Value>>,
+    others: Vec<Vec<Value>>,
+}
+
+impl Corpus {
+    /// Reads every `step`th project of the directory's `objects.jsonl.zst`.
+    pub fn read(directory: &Path, step: usize) -> anyhow::Result<Self> {
+        let path = directory.join("objects.jsonl.zst");
+        let mut text = zstd::Decoder::new(std::fs::File::open(&path).with_context(|| path.display().to_string())?)?;
+        text.window_log_max(WINDOW_LOG)?;
+        let mut projects: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+        for line in BufReader::new(text).lines() {
+            let CorpusLine { project, object } = serde_json::from_str(&line?)?;
+            projects.entry(project).or_default().extend(harmless(object));
+        }
+        let is_definition = |object: &Value| object["kind"] == "CustomResourceDefinition";
+        let projects = projects.into_values().step_by(step);
+        let (definitions, others) = projects.map(|objects| objects.into_iter().partition(is_definition)).unzip();
+        Ok(Self { definitions, others })
+    }
+
+    pub fn objects(&self) -> usize {
+        self.definitions.iter().chain(&self.others).map(Vec::len).sum()
+    }
+
+    /// Applies all definitions, then the other objects of each project in a namespace of its own. Returns how many the
+    /// server has accepted.
+    pub async fn apply(&self, target: &Target) -> anyhow::Result<usize> {
+        let mut accepted = 0;
+        for projects in [&self.definitions, &self.others] {
+            let installs = projects.iter().enumerate().map(|(number, objects)| install(target, number, objects));
+            let counts: Vec<_> = futures::stream::iter(installs).buffer_unordered(INSTALLERS).try_collect().await?;
+            accepted += counts.iter().sum::<usize>();
+        }
+        Ok(accepted)
+    }
+}
+
+/// The object without anything that would break the cluster; `None` if nothing remains.
+fn harmless(mut object: Value) -> Option<Value> {
+    let version = object["apiVersion"].as_str()?;
+    let name = object["metadata"]["name"].as_str()?;
+    let is_plain_name =
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
+    let is_built_in = name.starts_with("system:") || name == "cluster-admin" || object["kind"] == "Node";
+    if !is_plain_name || is_built_in || SKIPPED_GROUPS.iter().any(|group| version.starts_with(group)) {
+        return None;
+    }
+    if object["kind"] == "CustomResourceDefinition" {
+        object["spec"].as_object_mut()?.remove("conversion");
+    }
+    object["metadata"].as_object_mut()?.remove("namespace");
+    Some(object)
+}
+
+async fn install(target: &Target, project: usize, objects: &[Value]) -> anyhow::Result<usize> {
+    let namespace = format!("project-{project}");
+    let mut installer = Installer { connection: target.connect().await?, discovery: HashMap::new(), namespace };
+    installer
+        .apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": installer.namespace}}))
+        .await?;
+    // Pods need this account, and its controller may be late.
+    installer.apply(&json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}})).await?;
+    let mut accepted = 0;
+    for object in objects {
+        accepted += usize::from(installer.apply(object).await?);
+    }
+    Ok(accepted)
+}
+
+struct Installer {
+    connection: Connection,
+    /// The resources of each API version, by its path.
+    discovery: HashMap<String, Value>,
+    namespace: String,
+}
+
+impl Installer {
+    /// Returns false if the server refuses the object, or lacks its kind.
+    async fn apply(&mut self, object: &Value) -> anyhow::Result<bool> {
+        let Some(collection) = self.collection(object).await? else { return Ok(false) };
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let path = format!("{collection}/{name}?fieldManager=bench&force=true");
+        let headers = [("accept", "application/json"), ("content-type", "application/apply-patch+yaml")];
+        let answer = self.connection.send_with(Method::PATCH, &path, &headers, object.to_string().into()).await?;
+        let is_accepted = answer.status().is_success();
+        answer.into_body().collect().await?;
+        Ok(is_accepted)
+    }
+
+    async fn collection(&mut self, object: &Value) -> anyhow::Result<Option<String>> {
+        let version = object["apiVersion"].as_str().unwrap_or_default();
+        let root = format!("/{}/{version}", if version.contains('/') { "apis" } else { "api" });
+        if root.parse::<hyper::Uri>().is_err() {
+            return Ok(None);
+        }
+        if !self.discovery.contains_key(&root) {
+            let (_, document) = self.connection.exchange(Method::GET, &root, "").await?;
+            self.discovery.insert(root.clone(), serde_json::from_slice(&document).unwrap_or_default());
+        }
+        let mut resources = self.discovery[&root]["resources"].as_array().into_iter().flatten();
+        Ok(resources.find_map(|resource| {
+            let plural = resource["name"].as_str().filter(|name| !name.contains('/'))?;
+            let scope =
+                if resource["namespaced"] == true { format!("/namespaces/{}", self.namespace) } else { "".into() };
+            (resource["kind"] == object["kind"]).then(|| format!("{root}{scope}/{plural}"))
+        }))
+    }
+}
