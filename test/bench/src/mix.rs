@@ -13,6 +13,7 @@ use e2e::http::Target;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
 use crate::corpus::Corpus;
@@ -126,21 +127,24 @@ async fn phase(
     Ok(Row { what, server: subject.target.name.clone(), value: (end - started).as_secs_f64(), unit: "s", cpu, note })
 }
 
-/// Reads the events of one operator's watches on one connection. Returns only if a watch fails.
-async fn operate(target: Target, watches: &[(&str, &str)]) -> anyhow::Result<()> {
-    let mut connection = target.connect().await?;
-    let mut bodies = Vec::new();
-    for (path, accept) in watches {
-        let path = format!("{path}?watch=true&allowWatchBookmarks=true&timeoutSeconds={}", 2 * PATIENCE.as_secs());
-        let answer = connection.send_with(Method::GET, &path, &[("accept", accept)], Bytes::new()).await?;
-        ensure!(answer.status().is_success(), "{path}: {}", answer.status());
-        bodies.push(async move {
-            let mut body = answer.into_body();
-            while body.frame().await.transpose()?.is_some() {}
-            Err::<(), _>(anyhow::anyhow!("the server has ended {path}"))
-        });
-    }
-    futures::future::try_join_all(bodies).await.map(drop)
+/// Reads the events of one operator's watches on one connection. Like an informer, it starts again if the server ends a
+/// watch. Returns only if a request fails.
+async fn operate(target: Target, watches: &[(&'static str, &'static str)]) -> anyhow::Result<()> {
+    let connection = &Mutex::new(target.connect().await?);
+    let follow = |(path, accept): (&str, &'static str)| {
+        let path = format!("{path}?watch=true&allowWatchBookmarks=true");
+        async move {
+            loop {
+                let headers = [("accept", accept)];
+                let answer = connection.lock().await.send_with(Method::GET, &path, &headers, Bytes::new()).await?;
+                ensure!(answer.status().is_success(), "{path}: {}", answer.status());
+                let mut body = answer.into_body();
+                while let Some(Ok(_)) = body.frame().await {}
+            }
+        }
+    };
+    let watches: Vec<_> = watches.iter().copied().map(follow).collect();
+    futures::future::try_join_all(watches).await.map(|_: Vec<()>| ())
 }
 
 /// Creates the Deployments and changes their image. Waits for their pods each time.
