@@ -1,5 +1,5 @@
-//! Converts stored JSON to a message in one pass, without a tree. The result is that of [`write`], except that embedded
-//! JSON, such as the field owners, is copied as it is stored.
+//! Converts stored JSON to a message in one pass. The result equals the message of its tree, except that embedded JSON,
+//! such as the field owners, is copied as it is stored.
 
 use std::ops::Range;
 
