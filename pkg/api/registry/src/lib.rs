@@ -38,7 +38,7 @@ pub use model::VersionedResource;
 use model::{Resource, ResourceCatalogue};
 use serde_json::Value;
 use storage::Storage;
-pub use storage::{EncodedPart, StoredObject};
+pub use storage::StoredObject;
 
 pub use attributes::SelectionPredicate;
 pub use call::{

@@ -17,18 +17,10 @@ static ENCODINGS: FormCache<Bytes> = FormCache::new(32 << 20, Bytes::len);
 /// Only watchers use it, and they read a change at about the same time. It holds two versions of the largest object.
 static PLAINTEXTS: FormCache<Arc<Record>> = FormCache::new(4 << 20, |record| record.weight());
 
-/// The part of an object that an encoding contains.
-#[derive(Clone, Copy, Debug)]
-pub enum EncodedPart {
-    Whole,
-    Metadata,
-}
-
 /// The other forms of one record.
 #[derive(Default)]
 pub(crate) struct RecordForms {
-    whole: FormSlot<Bytes>,
-    metadata: FormSlot<Bytes>,
+    encoding: FormSlot<Bytes>,
     plaintext: FormSlot<Arc<Record>>,
 }
 
@@ -38,12 +30,8 @@ impl RecordForms {
         record.extension(Self::default)
     }
 
-    pub(crate) fn encoding(&self, part: EncodedPart, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
-        let slot = match part {
-            EncodedPart::Whole => &self.whole,
-            EncodedPart::Metadata => &self.metadata,
-        };
-        slot.get_or_make(&ENCODINGS, make)
+    pub(crate) fn encoding(&self, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
+        self.encoding.get_or_make(&ENCODINGS, make)
     }
 
     pub(crate) fn plaintext(&self, decrypt: impl FnOnce() -> Option<Arc<Record>>) -> Option<Arc<Record>> {

@@ -6,7 +6,7 @@ use mvcc::{Record, Revision};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value};
 
-use crate::forms::{EncodedPart, RecordForms};
+use crate::forms::RecordForms;
 use crate::{SelectorAttributes, StoredAttributes};
 
 /// An object to be stored. It is encoded once, before the write is proposed, with an empty slot for its
@@ -171,11 +171,11 @@ impl StoredObject {
         StoredAttributes::new(self.record.attributes())
     }
 
-    /// The object or its metadata in a second encoding (protobuf). It is made at the first call and shared by all users
+    /// The object in a second encoding (protobuf). It is made at the first call and shared by all users
     /// of the object, as long as the cache for encodings has room for it. `None` if `make` fails.
-    pub fn encoding(&self, part: EncodedPart, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
+    pub fn encoding(&self, make: impl FnOnce() -> Option<Bytes>) -> Option<Bytes> {
         match RecordForms::of(self.encrypted.as_ref().unwrap_or(&self.record)) {
-            Some(forms) => forms.encoding(part, make),
+            Some(forms) => forms.encoding(make),
             None => make(),
         }
     }

@@ -50,7 +50,7 @@ pub fn answer(
         return splice::protobuf(context.headers(), &head, messages?);
     }
     if render::is_partial_message(found, media) && media.form == Representation::PartialList {
-        let messages: ApiResult<_> = page.items.iter().map(render::partial_message).collect();
+        let messages: ApiResult<_> = page.items.iter().map(|item| render::partial_message(item.body())).collect();
         return splice::protobuf(context.headers(), &partial_head(&head, media), messages?);
     }
     let items: ApiResult<Vec<Value>> =

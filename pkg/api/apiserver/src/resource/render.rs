@@ -8,7 +8,7 @@ use apimachinery::compact::JsonCursor;
 use apimachinery::{ApiError, ApiResult, GroupVersion};
 use bytes::Bytes;
 use http::StatusCode;
-use registry::{EncodedPart, StoredObject, VersionedResource};
+use registry::{StoredObject, VersionedResource};
 use schema::Type;
 use schema::protobuf::{self, ProtobufEnvelope};
 use serde_json::Value;
@@ -59,7 +59,7 @@ pub fn message(found: VersionedResource<'_>, stored: &StoredObject) -> ApiResult
         // Objects of earlier versions may be nested too deeply for the direct way. One that cannot be decrypted has no tree.
         let by_tree = || Some(stored.decode()).filter(Value::is_object).map(|tree| protobuf::message(type_, &tree));
         let make = || direct().or_else(by_tree).map(Bytes::from);
-        return stored.encoding(EncodedPart::Whole, make).ok_or_else(malformed);
+        return stored.encoding(make).ok_or_else(malformed);
     }
     Ok(protobuf::message(type_, &tree_of(found, stored.body())?).into())
 }
@@ -166,13 +166,8 @@ pub fn cut(body: &[u8], version: MetaVersion) -> ApiResult<Vec<u8>> {
 }
 
 /// The same as a protobuf message.
-fn partial_message_of(body: &[u8]) -> Option<Bytes> {
-    protobuf::partial_object_metadata(&mut at_metadata(body).ok()?).map(Bytes::from)
-}
-
-/// The metadata of a stored object as a protobuf message, which is cached like that of the whole object.
-pub fn partial_message(stored: &StoredObject) -> ApiResult<Bytes> {
-    stored.encoding(EncodedPart::Metadata, || partial_message_of(stored.body())).ok_or_else(malformed)
+pub fn partial_message(body: &[u8]) -> ApiResult<Bytes> {
+    protobuf::partial_object_metadata(&mut at_metadata(body)?).map(Bytes::from).ok_or_else(malformed)
 }
 
 /// Returns true if the response is protobuf, and can be made of the stored metadata.
@@ -230,7 +225,7 @@ mod tests {
         let object = json!({ "data": { "metadata": "{}" }, "metadata": metadata, "spec": {} });
         let envelope = ProtobufEnvelope { api_version: "meta.k8s.io/v1", kind: "PartialObjectMetadata" };
         let kind = GroupVersion::parse(envelope.api_version).with_kind(envelope.kind);
-        let direct = envelope.around(&partial_message_of(object.to_string().as_bytes()).unwrap());
+        let direct = envelope.around(&partial_message(object.to_string().as_bytes()).unwrap());
         let by_tree = protobuf::encode(&partial(&object, MetaVersion::V1)).unwrap();
         assert_eq!(direct.len(), by_tree.len());
         assert_eq!(protobuf::decode(&direct, &kind), protobuf::decode(&by_tree, &kind));

@@ -198,7 +198,7 @@ impl WatchEncoder {
         } else if render::is_partial_message(found, self.media) {
             let envelope =
                 ProtobufEnvelope { api_version: self.media.version.api_version(), kind: "PartialObjectMetadata" };
-            WatchFrame { event: kind.as_str(), envelope }.put(&render::partial_message(object)?, out);
+            WatchFrame { event: kind.as_str(), envelope }.put(&render::partial_message(object.body())?, out);
         } else {
             let tree = self.shaped(found, needed_tree(found, object.body(), self.media)?);
             self.put_tree(kind, &tree, out);

@@ -65,11 +65,7 @@ fn only_the_first_watcher_decrypts_or_converts_an_object() {
             }
         }
     };
-    for accept in [
-        "application/json",
-        "application/vnd.kubernetes.protobuf",
-        "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;v=v1;g=meta.k8s.io",
-    ] {
+    for accept in ["application/json", "application/vnd.kubernetes.protobuf"] {
         let first = allocations(&runtime, watch(accept));
         let second = allocations(&runtime, watch(accept));
         assert!(first > second + OBJECTS && second < 2 * OBJECTS, "{accept}: {first}, then {second}");

@@ -393,9 +393,8 @@ async fn large_objects_are_refused_and_the_largest_is_kept() {
 async fn a_second_encoding_is_made_once() {
     let store = store().await;
     let created = create(&store, "a", "x").await;
-    let made = created.encoding(storage::EncodedPart::Whole, || Some(created.body().slice(..2)));
-    assert_eq!(created.encoding(storage::EncodedPart::Metadata, || None), None);
-    let again = store.get(&key("a")).unwrap().encoding(storage::EncodedPart::Whole, || panic!("it is there"));
+    let made = created.encoding(|| Some(created.body().slice(..2)));
+    let again = store.get(&key("a")).unwrap().encoding(|| panic!("it is there"));
     assert_eq!(made, again);
 }
 
