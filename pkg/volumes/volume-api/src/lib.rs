@@ -13,6 +13,7 @@
 
 pub mod files;
 pub mod job;
+pub mod job_thread;
 pub mod keys;
 pub mod location;
 pub mod operation;

@@ -17,8 +17,6 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(5);
 pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Packs have 8 MiB. Only the entries of one directory cannot be split; this is enough for a few million.
 const PART_BYTES_MAX: usize = 256 << 20;
-/// A task gives way after so many bytes. A whole pack would keep a thread of the API server for up to 20 ms.
-const TURN_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum JobMessage {
@@ -79,10 +77,7 @@ impl JobMessage {
     pub async fn write(self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let (head, contents) = self.encode()?;
         to.write_all(&head).await?;
-        for piece in contents.chunks(TURN_BYTES) {
-            to.write_all(piece).await?;
-            tokio::task::yield_now().await;
-        }
+        to.write_all(&contents).await?;
         to.flush().await
     }
 
@@ -91,10 +86,7 @@ impl JobMessage {
         let mut lengths = [0; 8];
         from.read_exact(&mut lengths).await?;
         let (json_length, mut both) = room_for(lengths)?;
-        for piece in both.chunks_mut(TURN_BYTES) {
-            from.read_exact(piece).await?;
-            tokio::task::yield_now().await;
-        }
+        from.read_exact(&mut both).await?;
         Self::decode(json_length, both)
     }
 }

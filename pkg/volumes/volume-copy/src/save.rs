@@ -18,6 +18,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use volume_api::job::{ClaimName, CopyMethod, JobOutcome, KubeletCall, SavePurpose, SaveTask, VolumeToSave};
+use volume_api::job_thread::NICE;
 
 use crate::archive::{ArchiveRun, ContentSource};
 use crate::backend::RepositoryFiles;
@@ -36,8 +37,7 @@ const ROUND_SHORT: Duration = Duration::from_secs(15);
 /// So few bytes need no further round.
 const STAGE_SMALL: u64 = 32 << 20;
 const ROUNDS_MAX: usize = 4;
-/// The priorities of the copy, which also set those of its I/O, and of the walk that frozen pods wait for.
-pub(crate) const NICE: i32 = 19;
+/// The priority of the walk that frozen pods wait for.
 const NICE_WHILE_FROZEN: i32 = 0;
 
 /// What a job can reach outside of its process.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit};
 use volume_api::files::FileError;
 use volume_api::job::{CopyLimits, JobOutcome, KubeletCall, SavePurpose, ServedRepository, Task, UnpackTask};
+use volume_api::job_thread;
 use volume_api::keys::Password;
 use volume_api::location::VolumeLocation;
 use volume_api::wire::JobMessage;
@@ -66,7 +67,7 @@ fn report(channel: &KubeletChannel, meter: &Meter) {
 /// Lets Coracle and the pods go first, also when memory runs out.
 fn restrict(limits: CopyLimits) -> io::Result<()> {
     rustix::thread::set_name(c"coracle-volumes")?;
-    rustix::process::setpriority_process(None, save::NICE)?;
+    rustix::process::setpriority_process(None, job_thread::NICE)?;
     std::fs::write("/proc/self/oom_score_adj", "1000")?;
     // It has the data of users, and a password.
     rustix::process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) })?;

@@ -1,28 +1,22 @@
-//! Runs jobs on a thread of their own, so that hashing and encrypting their files delays no request of the API.
+//! Starts a job on its node, and answers its requests for files.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
-use tokio_util::task::AbortOnDropHandle;
 use volume_api::files::{FileError, FileRequest, FileResult};
 use volume_api::job::{
     CopyLimits, FileRoute, Job, JobDispatch, JobError, JobOutcome, JobTransport, Progress, SaveTask, Task, UnpackTask,
 };
+use volume_api::job_thread;
 use volume_api::wire::JobMessage;
 
 use crate::connection::JobConnection;
 use crate::place::{BackupPlace, from_bucket};
 
-/// The priority of the thread.
-const NICE: i32 = 10;
-
 pub struct VolumeRelay {
     settings: Arc<RelaySettings>,
-    /// The first job starts it.
-    runtime: OnceLock<std::io::Result<Handle>>,
 }
 
 struct RelaySettings {
@@ -37,33 +31,16 @@ impl VolumeRelay {
     pub fn new(mut tls: rustls::ClientConfig, place: BackupPlace, limits: CopyLimits) -> Self {
         // Upgrades need HTTP/1.1.
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Self {
-            settings: Arc::new(RelaySettings { tls: Arc::new(tls).into(), place, limits }),
-            runtime: OnceLock::new(),
-        }
+        Self { settings: Arc::new(RelaySettings { tls: Arc::new(tls).into(), place, limits }) }
     }
-}
-
-fn start_runtime() -> std::io::Result<Handle> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().thread_name("coracle-relay").build()?;
-    let handle = runtime.handle().clone();
-    std::thread::Builder::new().name("coracle-relay".to_owned()).spawn(move || {
-        // On Linux, this concerns only this thread and those that it starts.
-        let _ = rustix::process::setpriority_process(None, NICE);
-        runtime.block_on(std::future::pending::<()>());
-    })?;
-    Ok(handle)
 }
 
 #[async_trait]
 impl JobTransport for VolumeRelay {
     async fn run(&self, dispatch: JobDispatch, progress: watch::Sender<Progress>) -> Result<JobOutcome, JobError> {
-        let failed =
-            |error: &dyn std::fmt::Display| JobError::Failed(format!("the server cannot run the job: {error}"));
-        let runtime = self.runtime.get_or_init(start_runtime).as_ref().map_err(|error| failed(error))?;
         let settings = self.settings.clone();
-        let job = runtime.spawn(async move { settings.run(dispatch, progress).await });
-        AbortOnDropHandle::new(job).await.map_err(|error| failed(&error))?
+        let outcome = job_thread::run(async move { settings.run(dispatch, progress).await }).await;
+        outcome.map_err(|error| JobError::Failed(format!("the server cannot run the job: {error}")))?
     }
 }
 

@@ -6,6 +6,7 @@ use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderValue, StatusCode};
 use hyper_util::rt::TokioIo;
 use volume_api::job::PROTOCOL;
+use volume_api::job_thread;
 
 use super::auth::User;
 use super::context::ServerContext;
@@ -24,8 +25,9 @@ pub fn serve(context: &ServerContext, peer: Option<User>, mut request: Request) 
     let server = hyper::upgrade::on(&mut request);
     let jobs = context.volume_jobs.clone();
     context.kubelet.shutdown.spawn(async move {
-        if let Ok(server) = server.await {
-            jobs.run(TokioIo::new(server)).await;
+        let Ok(server) = server.await else { return };
+        if let Err(error) = job_thread::run(async move { jobs.run(TokioIo::new(server)).await }).await {
+            tracing::error!(%error, "cannot run a job on volumes");
         }
     });
     let headers = [(CONNECTION, HeaderValue::from_static("Upgrade")), (UPGRADE, HeaderValue::from_static(PROTOCOL))];
