@@ -177,21 +177,22 @@ async fn write_one(
     let namespace = occurrence.regarding.namespace.clone().unwrap_or_else(|| "default".into());
     let verdict = correlator.judge(&mut occurrence);
     let CorrelationResult::Write { key, repeat } = verdict else { return };
+    let object = occurrence.regarding.name.as_deref().unwrap_or("unknown");
     if let Some(repeat) = repeat {
         if reporter.shape == EventApi::Events && !repeat.count.is_power_of_two() {
             // A series is updated at growing intervals.
             return;
         }
-        let path = format!("{}/{}", collection(reporter.shape, &namespace), repeat.name);
+        let path = format!("{}/{}", collection(reporter.shape, &namespace), event_name(object, repeat.first));
         match patch(client, &path, &repeat_body(reporter.shape, &occurrence, repeat.count)).await {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             _ => return,
         }
     }
-    let name = event_name(occurrence.regarding.name.as_deref().unwrap_or("unknown"), occurrence.at);
+    let name = event_name(object, occurrence.at);
     let body = body(reporter, &occurrence, &namespace, &name);
     if create(client, &collection(reporter.shape, &namespace), &body).await {
-        correlator.written(*key, name);
+        correlator.written(key, occurrence.at);
     }
 }
 

@@ -3,9 +3,12 @@
 //! The limits are upstream's: after 10 different messages with the same reason about one object within 10 minutes, they
 //! are combined; an object can have 25 Events at once, then one every 5 minutes. Each reason of a warning has such a limit
 //! of its own, so that other Events never hide a new problem.
+//!
+//! The tables hold hashes, because the texts would take more memory than the Events in the store. Their key is random, so
+//! nobody can choose two texts with the same hash.
 
-use std::collections::{HashMap, HashSet};
-use std::hash::Hash;
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, Hash, RandomState};
 use std::time::Duration;
 
 use component_base::rate_limit::TokenBucket;
@@ -21,101 +24,91 @@ const REFILL: Duration = Duration::from_secs(300);
 /// The maximum number of entries in each table.
 const ENTRIES_MAX: usize = 4096;
 
-/// What an Event is about, without its message.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct EventTopic {
-    object: [String; 5],
-    kind: EventType,
-    reason: String,
-}
-
-/// Identifies a written Event: a topic with one message, or with all of them combined.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct EventKey {
-    topic: EventTopic,
-    message: Option<String>,
-}
+/// Identifies a written Event: its object, type and reason with one message, or with all of them combined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct EventKey(u64);
 
 /// The Event to repeat, and its new count.
 pub(super) struct RepeatedEvent {
-    pub name: String,
+    /// The time in its name.
+    pub first: Timestamp,
     pub count: u32,
 }
 
 pub(super) enum CorrelationResult {
-    Write { key: Box<EventKey>, repeat: Option<RepeatedEvent> },
+    Write { key: EventKey, repeat: Option<RepeatedEvent> },
     TooMany,
 }
 
 struct WrittenEvent {
-    name: String,
+    first: Timestamp,
     count: u32,
     last: Timestamp,
 }
 
 struct SimilarEvents {
-    messages: HashSet<String>,
+    messages: Vec<EventKey>,
     last: Timestamp,
 }
 
 #[derive(Default)]
 pub(super) struct EventCorrelator {
+    hasher: RandomState,
     written: HashMap<EventKey, WrittenEvent>,
-    similar: HashMap<EventTopic, SimilarEvents>,
-    buckets: HashMap<EventTopic, TokenBucket>,
+    /// By the key of the combined Event.
+    similar: HashMap<EventKey, SimilarEvents>,
+    /// By the object, and the reason of a warning.
+    buckets: HashMap<u64, TokenBucket>,
 }
 
 impl EventCorrelator {
     /// Decides about an occurrence, and changes the message of combined ones.
     pub(super) fn judge(&mut self, occurrence: &mut EventOccurrence) -> CorrelationResult {
-        let at = occurrence.at;
-        let topic = EventTopic { object: object(occurrence), kind: occurrence.kind, reason: occurrence.reason.clone() };
-        if !self.spend(topic.clone()) {
+        let EventOccurrence { regarding, kind, reason, message, at, .. } = occurrence;
+        let object = [&regarding.api_version, &regarding.kind, &regarding.namespace, &regarding.name, &regarding.uid]
+            .map(|part| part.as_deref().unwrap_or_default());
+        if !self.spend(self.hasher.hash_one((object, (*kind == EventType::Warning).then_some(&reason)))) {
             return CorrelationResult::TooMany;
         }
+        let [combined, mut key] =
+            [None, Some(&message)].map(|message| EventKey(self.hasher.hash_one((object, *kind, &reason, message))));
+        if self.is_one_of_many(combined, key, *at) {
+            key = combined;
+            message.insert_str(0, "(combined from similar events): ");
+        }
+        let repeat = self.written.get_mut(&key).map(|written| {
+            written.count += 1;
+            written.last = *at;
+            RepeatedEvent { first: written.first, count: written.count }
+        });
+        CorrelationResult::Write { key, repeat }
+    }
+
+    /// Remembers an Event that was created.
+    pub(super) fn written(&mut self, key: EventKey, at: Timestamp) {
+        bound(&mut self.written, |written| written.last);
+        self.written.insert(key, WrittenEvent { first: at, count: 1, last: at });
+    }
+
+    /// Notes a message, and returns whether there are enough similar ones to combine them.
+    fn is_one_of_many(&mut self, combined: EventKey, message: EventKey, at: Timestamp) -> bool {
         bound(&mut self.similar, |similar| similar.last);
-        let similar =
-            self.similar.entry(topic.clone()).or_insert_with(|| SimilarEvents { messages: HashSet::new(), last: at });
+        let similar = self.similar.entry(combined).or_insert_with(|| SimilarEvents { messages: Vec::new(), last: at });
         if (at.as_second() - similar.last.as_second()) > SIMILAR_WINDOW_SECONDS {
             similar.messages.clear();
         }
         similar.last = at;
-        if similar.messages.len() < SIMILAR_MAX {
-            similar.messages.insert(occurrence.message.clone());
+        if similar.messages.len() < SIMILAR_MAX && !similar.messages.contains(&message) {
+            similar.messages.push(message);
         }
-        let combined = similar.messages.len() >= SIMILAR_MAX;
-        let message = (!combined).then(|| occurrence.message.clone());
-        if combined {
-            occurrence.message.insert_str(0, "(combined from similar events): ");
-        }
-        let key = EventKey { topic, message };
-        let repeat = self.written.get_mut(&key).map(|written| {
-            written.count += 1;
-            written.last = at;
-            RepeatedEvent { name: written.name.clone(), count: written.count }
-        });
-        CorrelationResult::Write { key: Box::new(key), repeat }
+        similar.messages.len() >= SIMILAR_MAX
     }
 
-    /// Remembers an Event that was created.
-    pub(super) fn written(&mut self, key: EventKey, name: String) {
-        bound(&mut self.written, |written| written.last);
-        self.written.insert(key, WrittenEvent { name, count: 1, last: Timestamp::now() });
-    }
-
-    fn spend(&mut self, mut topic: EventTopic) -> bool {
-        if topic.kind == EventType::Normal {
-            topic.reason.clear();
-        }
+    fn spend(&mut self, bucket: u64) -> bool {
         bound(&mut self.buckets, TokenBucket::full_at);
         let now = Instant::now();
-        self.buckets.entry(topic).or_insert_with(|| TokenBucket::new(REFILL, BURST, now)).try_take(now)
+        self.buckets.entry(bucket).or_insert_with(|| TokenBucket::new(REFILL, BURST, now)).try_take(now)
     }
-}
-
-fn object(occurrence: &EventOccurrence) -> [String; 5] {
-    let o = &occurrence.regarding;
-    [&o.api_version, &o.kind, &o.namespace, &o.name, &o.uid].map(|part| part.clone().unwrap_or_default())
 }
 
 /// Drops the least recently used half of a full table.
@@ -153,12 +146,12 @@ mod tests {
         let CorrelationResult::Write { key, repeat: None } = correlator.judge(&mut occurrence("a", "m", 0)) else {
             panic!()
         };
-        correlator.written(*key, "a.1".into());
+        correlator.written(key, Timestamp::UNIX_EPOCH);
         let CorrelationResult::Write { repeat: Some(repeat), .. } = correlator.judge(&mut occurrence("a", "m", 1))
         else {
             panic!()
         };
-        assert_eq!((repeat.name.as_str(), repeat.count), ("a.1", 2));
+        assert_eq!((repeat.first, repeat.count), (Timestamp::UNIX_EPOCH, 2));
         assert!(matches!(
             correlator.judge(&mut occurrence("b", "m", 1)),
             CorrelationResult::Write { repeat: None, .. }
