@@ -82,8 +82,9 @@ impl Store {
         if self.compact(&mut self.state.write(), now) {
             return true;
         }
+        let watchers = self.feed().watchers();
         // These references also keep the events from being freed under the lock.
-        let due = self.state.read().ring.due_for_packing(now);
+        let due = self.state.read().ring.due_for_packing(watchers, now);
         PackedEvents::new(&due).is_some_and(|block| self.state.write().ring.adopt(block))
     }
 

@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::ring::PACKED_AFTER;
+use crate::ring::{PACKED_AFTER, PACKED_EARLY_AFTER, UNPACKED_WEIGHT_PER_WATCHER};
 use crate::{HistoryLimits, Operation, Transaction, TransactionOutcome, WatchEnd, Watcher};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -89,6 +89,24 @@ proptest! {
     }
 }
 
+/// Enough watchers to keep this weight unpacked.
+fn crowd_for(store: &Arc<Store>, weight: usize) -> Vec<Watcher> {
+    let watch = |_| store.watch(b"/other/", store.revision().get()).unwrap();
+    (0..weight.div_ceil(UNPACKED_WEIGHT_PER_WATCHER)).map(watch).collect()
+}
+
+#[test]
+fn young_history_is_packed_down_to_the_budget_of_the_watchers() {
+    let store = Store::new(HistoryLimits::default());
+    let now = Instant::now();
+    (0..1000).for_each(|version| write(&store, "/a/b", Some(format!("{version:01000}")), now));
+    let whole = store.statistics().ring_bytes;
+    let _crowd = crowd_for(&store, whole / 2);
+    shrink(&store, now + PACKED_EARLY_AFTER + SECOND);
+    let left = store.statistics().ring_bytes;
+    assert!((whole * 4 / 10..whole * 7 / 10).contains(&left), "{left} of {whole}");
+}
+
 #[test]
 fn history_is_packed_when_it_is_old_and_expires_without_writes() {
     let limits = HistoryLimits::default();
@@ -99,6 +117,9 @@ fn history_is_packed_when_it_is_old_and_expires_without_writes() {
     (0..1000).for_each(|version| write(&store, "/a/b", Some(format!("{version:01000}")), now));
     let whole = store.statistics().ring_bytes;
 
+    shrink(&store, now + PACKED_EARLY_AFTER);
+    assert_eq!(store.statistics().ring_bytes, whole);
+    let _crowd = crowd_for(&store, whole);
     shrink(&store, now + PACKED_AFTER);
     assert_eq!(store.statistics().ring_bytes, whole);
     shrink(&store, now + limits.ring_age_max);

@@ -14,6 +14,10 @@ const UNPACKED_WEIGHT_MIN: usize = 4 * BLOCK_WEIGHT;
 /// Most watchers resume from a bookmark, which was at most a minute old when their server was lost. Thousands do so at
 /// once when they notice the loss, and should not have to decompress anything.
 pub(crate) const PACKED_AFTER: Duration = Duration::from_secs(120);
+/// A small cluster has no such crowd. Beyond this weight for each watcher, events are packed after a shorter time.
+pub(crate) const UNPACKED_WEIGHT_PER_WATCHER: usize = 32 << 10;
+/// Connected watchers have long read an event of this age.
+pub(crate) const PACKED_EARLY_AFTER: Duration = Duration::from_secs(10);
 
 /// Events of consecutive revisions, from the one after `floor` to the newest.
 pub(crate) struct EventRing {
@@ -85,15 +89,17 @@ impl EventRing {
     }
 
     /// The events of the next block; none if it is not due.
-    pub(crate) fn due_for_packing(&self, now: Instant) -> Vec<(Arc<Event>, Instant)> {
+    pub(crate) fn due_for_packing(&self, watchers: usize, now: Instant) -> Vec<(Arc<Event>, Instant)> {
         if self.unpacked_weight <= UNPACKED_WEIGHT_MIN {
             return Vec::new();
         }
+        let is_over_budget = self.unpacked_weight > watchers * UNPACKED_WEIGHT_PER_WATCHER;
+        let age = if is_over_budget { PACKED_EARLY_AFTER } else { PACKED_AFTER };
         let mut weight = 0;
         let fits = |(event, at): &&(Arc<Event>, Instant)| {
             let has_room = weight < BLOCK_WEIGHT;
             weight += event.weight();
-            has_room && now.saturating_duration_since(*at) > PACKED_AFTER
+            has_room && now.saturating_duration_since(*at) > age
         };
         self.unpacked.range(..self.unpacked.len() - 1).take_while(fits).cloned().collect()
     }
