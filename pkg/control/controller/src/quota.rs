@@ -124,14 +124,13 @@ impl ResourceQuotaController {
             return Ok(None);
         }
         let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
-        let names: Vec<&str> = hard.keys().map(String::as_str).collect();
         let mut used: BTreeMap<String, Quantity> =
             hard.keys().map(|name| (name.clone(), Quantity("0".into()))).collect();
         // The rules read the limits from the status, as in admission.
         let mut tree = serde_json::to_value(&*quota)?;
         tree["status"]["hard"] = serde_json::to_value(&hard)?;
         let mut listed = BTreeMap::new();
-        for (group, plural) in self.usage.resources(&names) {
+        for (group, plural) in self.counted_resources(&quota) {
             let Some(resource) = self.resource(&group, &plural) else { continue };
             self.watch(&resource);
             let objects = match self.list(&resource.path(&key.namespace)).await {
@@ -156,10 +155,22 @@ impl ResourceQuotaController {
 
     /// Reacts to a change of the served kinds: some may have to be counted now, and others no longer.
     fn kinds_changed(&self, served: &[DiscoveredResource]) {
-        *self.served.lock() = served.to_vec();
+        let before = std::mem::replace(&mut *self.served.lock(), served.to_vec());
+        let before: HashSet<&DiscoveredResource> = before.iter().collect();
         let served: HashSet<&DiscoveredResource> = served.iter().collect();
         self.watched.lock().retain(|resource, _| served.contains(resource));
-        self.enqueue_all();
+        let changed: HashSet<(String, String)> =
+            before.symmetric_difference(&served).map(|it| (it.group.clone(), it.plural.clone())).collect();
+        for quota in self.quotas.list() {
+            if self.counted_resources(&quota).iter().any(|resource| changed.contains(resource)) {
+                self.queue.add(ObjectKey::of(&*quota));
+            }
+        }
+    }
+
+    fn counted_resources(&self, quota: &ResourceQuota) -> Vec<(String, String)> {
+        let hard = quota.spec.iter().flat_map(|spec| spec.hard.iter().flatten());
+        self.usage.resources(&hard.map(|(name, _)| name.as_str()).collect::<Vec<_>>())
     }
 
     /// Starts watching a resource, so that deleted objects are subtracted.

@@ -63,6 +63,15 @@ async fn objects_of_a_kind_count_while_it_is_served() {
     fake.put(QUOTAS, edited);
     until_used(&fake, "1").await;
 
+    // Other kinds are no reason to count again.
+    sleep(RECOUNT * 4).await;
+    fake.requests();
+    fake.define("others", "example.com");
+    fake.serve("example.com", "v1", "others", "Other");
+    sleep(RECOUNT).await;
+    let asked = fake.requests();
+    assert!(!asked.iter().any(|request| request.contains("ns/things")), "{asked:?}");
+
     fake.unserve("things");
     fake.remove(DEFINITIONS, "/things.example.com");
     until_used(&fake, "0").await;
