@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use crate::api_rows::{self, Row};
@@ -15,6 +15,14 @@ use crate::{ApiOptions, definitions, load, node};
 /// Measures a server without a node, then one with a thousand custom definitions.
 pub async fn all(options: &ApiOptions, report: &mut Report) -> anyhow::Result<()> {
     let _ = std::fs::remove_dir_all(e2e::host::repository().join("build/bench"));
+    if is_http2(options) {
+        report.add_setting("HTTP/2");
+    }
+    if options.servers > 1 {
+        let is_wanted = options.rows.is_empty() || options.rows.contains(&Row::Definitions);
+        ensure!(!is_wanted, "the row definitions runs on one server; choose other rows with --rows");
+        report.add_setting(&format!("{} servers", options.servers));
+    }
     let size = if options.quick { Size::QUICK } else { Size::FULL };
     let peer = options.peer.subject(is_http2(options)).await?;
     let outcome = rows(options, size, peer.as_ref(), report).await;
@@ -36,10 +44,12 @@ async fn rows(options: &ApiOptions, size: Size, peer: Option<&Subject>, report: 
         if rows.is_empty() {
             continue;
         }
-        let server = Server::start(if loops { "loops" } else { "load" }, loops).await?;
-        calm(server.pid()).await?;
-        api_rows::all(&subject(&server, options).await?, size, &rows, report).await?;
-        drop(server);
+        let servers = Server::start_cluster(if loops { "loops" } else { "load" }, loops, options.servers).await?;
+        for server in &servers {
+            calm(server.pid()).await?;
+        }
+        api_rows::all(&Subject::of(&servers, is_http2(options)).await?, size, &rows, report).await?;
+        drop(servers);
         if let Some(peer) = peer {
             api_rows::all(peer, size, &rows, report).await?;
         }
@@ -54,16 +64,12 @@ async fn rows(options: &ApiOptions, size: Size, peer: Option<&Subject>, report: 
     Ok(())
 }
 
-async fn subject(server: &Server, options: &ApiOptions) -> anyhow::Result<Subject> {
-    Subject::new(server.target()?, server.pid().into(), is_http2(options)).await
-}
-
 /// Measures the cost of definitions while they are created and at the next start.
 async fn with_definitions(options: &ApiOptions, size: Size, report: &mut Report) -> anyhow::Result<()> {
     let server = Server::start("definitions", options.loops).await?;
     calm(server.pid()).await?;
     let empty = node::rss_mb(server.pid())?;
-    definitions::many(&subject(&server, options).await?, size, report).await?;
+    definitions::many(&Subject::of(std::slice::from_ref(&server), is_http2(options)).await?, size, report).await?;
     drop(server);
     let server = Server::start("definitions", options.loops).await?;
     let ready = server.ready_after.as_secs_f64();

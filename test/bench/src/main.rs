@@ -37,7 +37,7 @@ mod tools;
 mod volumes;
 mod watches;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -160,6 +160,9 @@ struct ApiOptions {
     /// Protocol of all clients
     #[arg(long, value_name = "VERSION", value_parser = ["1.1", "2"], default_value = "1.1")]
     http: String,
+    /// Number of Coracle's servers. Rows with 32 clients spread them over all servers; the others use the first
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
+    servers: u8,
     /// Run a tenth of the load, to try things out
     #[arg(long)]
     quick: bool,
@@ -204,7 +207,10 @@ fn main() -> ExitCode {
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),
         Options::Growth(options) => run(|report| growth::all(&options, report), &options.output),
-        Options::Group(options) => run_group(&options),
+        Options::Group(GroupOptions { quick, failovers, output }) => {
+            let (seconds, idle_seconds) = if quick { (2, 10) } else { (10, 60) };
+            run(|report| group::all(group::Size { seconds, idle_seconds, failovers }, report), &output)
+        }
         Options::Scheduling { only, quick, output } => {
             run(|report| scheduling::all(&only, if quick { 0.1 } else { 1.0 }, report), &output)
         }
@@ -220,31 +226,15 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints and writes the rows of a measurement.
-fn run(measure: impl Fn(&mut Report) -> anyhow::Result<()>, output: &std::path::Path) -> anyhow::Result<()> {
+/// Prints and writes the rows of a measurement, also those before a failure.
+fn run(measure: impl FnOnce(&mut Report) -> anyhow::Result<()>, output: &Path) -> anyhow::Result<()> {
     let mut report = Report::default();
-    measure(&mut report)?;
-    report.print();
-    report.write(output)
-}
-
-fn run_group(options: &GroupOptions) -> anyhow::Result<()> {
-    let (seconds, idle_seconds) = if options.quick { (2, 10) } else { (10, 60) };
-    let mut report = Report::default();
-    let outcome = group::all(group::Size { seconds, idle_seconds, failovers: options.failovers }, &mut report);
-    report.print();
-    report.write(&options.output)?;
-    outcome
-}
-
-/// Like [`run`], but also keeps the rows that were measured before a failure.
-fn run_async(
-    measure: impl AsyncFnOnce(&mut Report) -> anyhow::Result<()>,
-    output: &std::path::Path,
-) -> anyhow::Result<()> {
-    let mut report = Report::default();
-    let outcome = tokio::runtime::Runtime::new()?.block_on(measure(&mut report));
+    let outcome = measure(&mut report);
     report.print();
     report.write(output)?;
     outcome
+}
+
+fn run_async(measure: impl AsyncFnOnce(&mut Report) -> anyhow::Result<()>, output: &Path) -> anyhow::Result<()> {
+    run(|report| tokio::runtime::Runtime::new()?.block_on(measure(report)), output)
 }

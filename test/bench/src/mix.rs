@@ -74,7 +74,7 @@ pub async fn all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     // A missing directory is no error.
     let _ = std::fs::remove_dir_all(e2e::host::repository().join("build/bench/mix"));
     let server = Server::start("mix", true).await?;
-    measure(&Subject::new(server.target()?, server.pid().into(), true).await?, &corpus, report).await?;
+    measure(&Subject::of(std::slice::from_ref(&server), true).await?, &corpus, report).await?;
     drop(server);
     match peer {
         Some(peer) => measure(&peer, &corpus, report).await,

@@ -41,9 +41,15 @@ impl Row {
 #[derive(Default)]
 pub struct Report {
     rows: Vec<Row>,
+    /// Precedes each row's name in the file, so that a chart keeps runs with other settings apart.
+    settings: String,
 }
 
 impl Report {
+    pub fn add_setting(&mut self, setting: &str) {
+        self.settings += &format!("{setting}: ");
+    }
+
     pub fn add(&mut self, what: &'static str, server: &str, value: f64, unit: &'static str, note: impl Into<String>) {
         self.push(Row { what, server: server.to_owned(), value, unit, cpu: None, note: note.into() });
     }
@@ -94,7 +100,15 @@ impl Report {
         if let Some(directory) = path.parent() {
             std::fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
         }
-        std::fs::write(path, serde_json::to_string_pretty(&self.rows)?)
+        let named = |row: &Row| Row {
+            what: format!("{}{}", self.settings, row.what),
+            unit: row.unit.to_owned(),
+            server: row.server.clone(),
+            value: row.value,
+            cpu: row.cpu,
+            note: row.note.clone(),
+        };
+        std::fs::write(path, serde_json::to_string_pretty(&self.rows.iter().map(named).collect::<Vec<_>>())?)
             .with_context(|| format!("write {}", path.display()))
     }
 }

@@ -16,6 +16,7 @@ use crate::load;
 pub struct Server {
     process: Child,
     dir: PathBuf,
+    port: u16,
     /// Time from the start of the process to the first success of `/readyz`.
     pub ready_after: Duration,
 }
@@ -27,12 +28,36 @@ impl Server {
         Self::start_with(name, loops, &[]).await
     }
 
+    /// Starts the servers of one cluster.
+    pub async fn start_cluster(name: &str, loops: bool, count: u8) -> anyhow::Result<Vec<Self>> {
+        if count == 1 {
+            return Ok(vec![Self::start(name, loops).await?]);
+        }
+        let token = format!("{:032x}", rand::random::<u128>());
+        let mut servers: Vec<Self> = Vec::new();
+        for number in 1..=count {
+            let name = format!("{name}-{number}");
+            let joining = match servers.first() {
+                None => "--cluster-init".to_owned(),
+                Some(first) => format!("--server=https://127.0.0.1:{}", first.port),
+            };
+            let flags = [
+                joining,
+                format!("--token={token}"),
+                format!("--node-name={name}"),
+                format!("--peer-port={}", free_port()?),
+                "--node-ip=127.0.0.1".to_owned(),
+            ];
+            servers.push(Self::start_with(&name, loops, &flags.each_ref().map(String::as_str)).await?);
+        }
+        Ok(servers)
+    }
+
     /// Like [`start`](Self::start), with more flags.
     pub async fn start_with(name: &str, loops: bool, flags: &[&str]) -> anyhow::Result<Self> {
         let dir = e2e::host::repository().join("build/bench").join(name);
         std::fs::create_dir_all(&dir)?;
-        // The port is free until the server takes it a moment later.
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = free_port()?;
         let started = Instant::now();
         let process = Command::new(e2e::host::binary())
             .args(["server", "--disable-agent", "--bind-address=127.0.0.1", "--log-level=warn"])
@@ -45,7 +70,7 @@ impl Server {
             .stderr(File::create(dir.join("coracle.log"))?)
             .spawn()
             .context("the coracle binary starts")?;
-        let mut server = Self { process, dir, ready_after: Duration::ZERO };
+        let mut server = Self { process, dir, port, ready_after: Duration::ZERO };
         load::until(Duration::from_secs(60), async || {
             ensure!(server.process.try_wait()?.is_none(), "the server has ended");
             let Ok(target) = server.target() else { return Ok(false) };
@@ -65,6 +90,11 @@ impl Server {
     pub fn pid(&self) -> u32 {
         self.process.id()
     }
+}
+
+/// The port is free until a server takes it a moment later.
+fn free_port() -> std::io::Result<u16> {
+    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 impl Drop for Server {

@@ -11,6 +11,7 @@ use e2e::http::Target;
 
 use crate::drive::{Driven, Make, Until, drive};
 use crate::node::{cpu_ticks, rss_mb};
+use crate::server::Server;
 
 /// Linux reports CPU time in hundredths of a second.
 const TICK_MICROS: f64 = 10_000.0;
@@ -20,9 +21,9 @@ const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 
 #[derive(clap::Args)]
 pub struct PeerOptions {
-    /// Another API server to measure under the same load: https://HOST:PORT
-    #[arg(long, value_name = "URL", requires = "token")]
-    peer: Option<String>,
+    /// Another API server to measure under the same load: https://HOST:PORT, or several of one cluster
+    #[arg(long, value_name = "URL", value_delimiter = ',', requires = "token")]
+    peer: Vec<String>,
     /// Bearer token for the peer, with all permissions
     #[arg(long, value_name = "TOKEN", env = "CORACLE_BENCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
@@ -34,23 +35,34 @@ pub struct PeerOptions {
 impl PeerOptions {
     /// The peer, if there is one.
     pub async fn subject(&self, http2: bool) -> anyhow::Result<Option<Subject>> {
-        let Some((url, token)) = self.peer.as_ref().zip(self.token.as_ref()) else { return Ok(None) };
-        let processes = Processes::find(&self.peer_processes)?;
-        Subject::new(Target::with_token("peer", url, token)?, processes, http2).await.map(Some)
+        let Some(token) = self.token.as_ref().filter(|_| !self.peer.is_empty()) else { return Ok(None) };
+        let admins = self.peer.iter().map(|url| Target::with_token("peer", url, token));
+        Subject::new(admins.collect::<anyhow::Result<_>>()?, Processes::find(&self.peer_processes)?, http2)
+            .await
+            .map(Some)
     }
 }
 
 pub struct Subject {
     /// With the token of the benchmark's own ServiceAccount.
     pub target: Target,
+    /// The same for each server of the cluster.
+    targets: Vec<Target>,
     pub processes: Processes,
     admin: Target,
     account: String,
 }
 
 impl Subject {
+    /// Servers of this build.
+    pub async fn of(servers: &[Server], http2: bool) -> anyhow::Result<Self> {
+        let admins = servers.iter().map(Server::target).collect::<anyhow::Result<_>>()?;
+        Self::new(admins, servers.iter().map(Server::pid).collect(), http2).await
+    }
+
     /// Creates a ServiceAccount with all permissions and uses its token from then on.
-    pub async fn new(admin: Target, processes: Processes, http2: bool) -> anyhow::Result<Self> {
+    async fn new(admins: Vec<Target>, processes: Processes, http2: bool) -> anyhow::Result<Self> {
+        let admin = admins.first().context("there is no server")?.clone();
         let account = format!("bench-{}", std::process::id());
         let mut connection = admin.connect().await?;
         let body = json!({"metadata": {"name": account}});
@@ -65,14 +77,14 @@ impl Subject {
         let review = connection.call(Method::POST, &format!("{ACCOUNTS}/{account}/token"), body.to_string()).await?;
         let review: Value = serde_json::from_slice(&review)?;
         let token = review["status"]["token"].as_str().context("the server issued no token")?;
-        let target = admin.by_token(token)?;
-        let target = if http2 { target.over_http2() } else { target };
-        Ok(Self { target, processes, admin, account })
+        let by_token = |admin: &Target| admin.by_token(token).map(|it| if http2 { it.over_http2() } else { it });
+        let targets = admins.iter().map(by_token).collect::<anyhow::Result<_>>()?;
+        Ok(Self { target: by_token(&admin)?, targets, processes, admin, account })
     }
 
     /// Loads the server and measures the CPU time that it spends meanwhile.
     pub async fn drive(&self, method: Method, until: Until, make: impl Make) -> anyhow::Result<Driven> {
-        self.processes.drive(std::slice::from_ref(&self.target), method, until, make).await
+        self.processes.drive(&self.targets, method, until, make).await
     }
 
     /// Removes the account.
