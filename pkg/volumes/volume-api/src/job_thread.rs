@@ -1,7 +1,7 @@
 //! The thread on which servers and kubelets serve the streams of jobs.
 //!
-//! A stream carries every byte of a copy through TLS. On the threads of the API server, that work would delay requests
-//! twice: directly, and because the kernel lets a thread wait that has recently used much CPU time.
+//! A stream carries every byte of a copy through TLS. On the threads of the API server, requests would queue behind that
+//! work. The kernel would also wake those threads later, because it favours threads that have used little CPU time.
 
 use std::io;
 use std::sync::LazyLock;
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The lowest priority, which also sets that of I/O. On Linux it belongs to a thread, and passes to those that it starts.
+/// The lowest priority for CPU and disk. Linux keeps it for each thread, and new threads inherit it.
 pub const NICE: i32 = 19;
 const NAME: &str = "coracle-jobs";
 

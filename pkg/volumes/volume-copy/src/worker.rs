@@ -64,7 +64,8 @@ fn report(channel: &KubeletChannel, meter: &Meter) {
     }
 }
 
-/// Lets Coracle and the pods go first, also when memory runs out.
+/// Lets Coracle go first, and makes this process the first victim when memory runs out. The priority counts only inside
+/// Coracle's cgroup. A cgroup with a low weight would let busy pods starve a worker that keeps another pod frozen.
 fn restrict(limits: CopyLimits) -> io::Result<()> {
     rustix::thread::set_name(c"coracle-volumes")?;
     rustix::process::setpriority_process(None, job_thread::NICE)?;

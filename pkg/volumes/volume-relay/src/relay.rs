@@ -15,13 +15,10 @@ use volume_api::wire::JobMessage;
 use crate::connection::JobConnection;
 use crate::place::{BackupPlace, from_bucket};
 
+#[derive(Clone)]
 pub struct VolumeRelay {
-    settings: Arc<RelaySettings>,
-}
-
-struct RelaySettings {
     tls: TlsConnector,
-    place: BackupPlace,
+    place: Arc<BackupPlace>,
     limits: CopyLimits,
 }
 
@@ -31,15 +28,15 @@ impl VolumeRelay {
     pub fn new(mut tls: rustls::ClientConfig, place: BackupPlace, limits: CopyLimits) -> Self {
         // Upgrades need HTTP/1.1.
         tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Self { settings: Arc::new(RelaySettings { tls: Arc::new(tls).into(), place, limits }) }
+        Self { tls: Arc::new(tls).into(), place: Arc::new(place), limits }
     }
 }
 
 #[async_trait]
 impl JobTransport for VolumeRelay {
     async fn run(&self, dispatch: JobDispatch, progress: watch::Sender<Progress>) -> Result<JobOutcome, JobError> {
-        let settings = self.settings.clone();
-        let outcome = job_thread::run(async move { settings.run(dispatch, progress).await }).await;
+        let relay = self.clone();
+        let outcome = job_thread::run(async move { relay.serve_job(dispatch, progress).await }).await;
         outcome.map_err(|error| JobError::Failed(format!("the server cannot run the job: {error}")))?
     }
 }
@@ -55,8 +52,12 @@ fn may_reach(task: &Task, request: &FileRequest) -> bool {
     }
 }
 
-impl RelaySettings {
-    async fn run(&self, dispatch: JobDispatch, progress: watch::Sender<Progress>) -> Result<JobOutcome, JobError> {
+impl VolumeRelay {
+    async fn serve_job(
+        &self,
+        dispatch: JobDispatch,
+        progress: watch::Sender<Progress>,
+    ) -> Result<JobOutcome, JobError> {
         let JobDispatch { node, task, files } = dispatch;
         let job = |task| Job { task, limits: self.limits };
         let mut second = match &files {
@@ -91,7 +92,7 @@ impl RelaySettings {
     /// Before a backup, only a missing password is stored, because the cluster's may be wrong. After it, the password is
     /// proven, and the recipients may have changed.
     async fn store_passwords(&self, backup: Option<&SaveTask>, are_proven: bool) -> Result<(), JobError> {
-        let (Some(backup), BackupPlace::Bucket(folder)) = (backup, &self.place) else { return Ok(()) };
+        let (Some(backup), BackupPlace::Bucket(folder)) = (backup, &*self.place) else { return Ok(()) };
         let failed = |error| JobError::Failed(from_bucket(error).to_string());
         for volume in &backup.volumes {
             if are_proven || !folder.has_password(&volume.repository).await.map_err(failed)? {
