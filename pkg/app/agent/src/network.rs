@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use client::{Informers, Recorder, Subscription, WatchScope};
 use cni::BRIDGE;
 use component_base::Shutdown;
+use component_base::clock::until_beat;
 use component_base::durable;
 use component_base::task::{supervise, supervise_to_end};
 use families::PerFamily;
@@ -110,7 +111,7 @@ impl PodNetwork {
         run_blocking(cni::configure, &options).await?;
         tracing::info!(pod_cidr = %cidrs, "configured the pod network");
         self.save_cidrs(cidrs).await?;
-        let mut due = Instant::now() + HOST_INTERVAL;
+        let mut due = Instant::now() + until_beat(HOST_INTERVAL);
         let mut have_links_changed = false;
         loop {
             tokio::select! {
@@ -128,7 +129,7 @@ impl PodNetwork {
                         run_blocking(cni::repair_bridge, &options).await?;
                     }
                     cni::set_sysctls(&options)?;
-                    due = Instant::now() + HOST_INTERVAL;
+                    due = Instant::now() + until_beat(HOST_INTERVAL);
                 }
             }
         }
@@ -139,7 +140,7 @@ impl PodNetwork {
         let rules = nft::RulesetWatch::open([])?;
         let mut is_settled = true;
         loop {
-            let has_changed = tokio::time::timeout(HOST_INTERVAL, rules.foreign_change()).await.is_ok();
+            let has_changed = tokio::time::timeout(until_beat(HOST_INTERVAL), rules.foreign_change()).await.is_ok();
             let cluster = self.cluster_cidr;
             if is_settled && !has_changed {
                 if cluster.families().any(cni::firewall::is_legacy_in_use) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use client::{Index, ObjectChange, ObjectKey, Store, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
+use component_base::clock::until_beat;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use nft::Error;
@@ -65,7 +66,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let mut proxy = Proxy::new(config, node, services.store(), by_service);
     proxy.on_peers(&slices.store());
     let mut due = Instant::now();
-    let mut next_look = due + HOST_INTERVAL;
+    let mut next_look = due + until_beat(HOST_INTERVAL);
     loop {
         let change = tokio::select! {
             () = shutdown.triggered() => return Ok(()),
@@ -78,7 +79,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
                 Some(Vec::new())
             }
             () = tokio::time::sleep_until(next_look) => {
-                next_look = Instant::now() + HOST_INTERVAL;
+                next_look = Instant::now() + until_beat(HOST_INTERVAL);
                 follow_guard(&proxy.config);
                 conntrack::raise_limits(false);
                 Some(proxy.read_listeners().await)
