@@ -26,6 +26,11 @@ pub trait ObjectReader: Send + Sync {
 
     /// All objects of a resource, sorted by name. An empty namespace means all.
     fn list(&self, resource: &GroupResource, namespace: &str) -> Vec<Arc<Value>>;
+
+    /// Like [`list`](Self::list) for all namespaces, but may skip objects whose JSON lacks the text, to avoid parsing them.
+    fn list_containing(&self, resource: &GroupResource, _text: &str) -> Vec<Arc<Value>> {
+        self.list(resource, "")
+    }
 }
 
 /// A permission check.

@@ -25,7 +25,8 @@ impl StorageObjectInUseProtection {
             "" => volume.name().to_owned(),
             claim => format!("{}/{claim}", volume.str_at("spec/claimRef/namespace")),
         };
-        self.0.list(&GroupResource::new("", "persistentvolumes"), "").iter().filter(is_there).map(name).collect()
+        let volumes = self.0.list_containing(&GroupResource::new("", "persistentvolumes"), &format!("\"{node}\""));
+        volumes.iter().filter(is_there).map(name).collect()
     }
 }
 

@@ -136,6 +136,12 @@ impl admission::ObjectReader for AdmissionReader {
         }
     }
 
+    fn list_containing(&self, resource: &GroupResource, text: &str) -> Vec<Arc<Value>> {
+        let mut stored = self.registry.read_all(&resource.group, &resource.resource, "");
+        stored.retain(|one| std::str::from_utf8(one.body()).is_ok_and(|json| json.contains(text)));
+        stored.iter().map(|one| Arc::new(one.decode())).collect()
+    }
+
     fn label(&self, resource: &GroupResource, namespace: &str, name: &str, label: &str) -> Option<String> {
         let row = self.registry.built_in().resource(&resource.group, &resource.resource)?;
         let stored = self.registry.get(row, namespace, name).ok()?;

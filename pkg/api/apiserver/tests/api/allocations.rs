@@ -43,6 +43,26 @@ fn requests_allocate_little() {
 }
 
 #[test]
+fn the_deletion_of_a_node_parses_only_its_own_volumes() {
+    let runtime = runtime();
+    let api = runtime.block_on(Api::without_tasks());
+    for number in 0..OBJECTS {
+        let annotations = json!({"local.path.provisioner/selected-node": format!("n{number}")});
+        let spec =
+            json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/v"}});
+        let volume = json!({"metadata": {"name": format!("v{number}"), "annotations": annotations}, "spec": spec});
+        runtime.block_on(api.post("/api/v1/persistentvolumes", &volume)).expect(201);
+    }
+    runtime.block_on(api.post("/api/v1/nodes", &json!({"metadata": {"name": "n1"}}))).expect(201);
+    let count = allocations(&runtime, async {
+        let deleted = api.delete("/api/v1/nodes/n1").await;
+        let warning = deleted.headers["warning"].to_str().unwrap();
+        assert!(warning.contains("the local volumes of v1;"), "{warning}");
+    });
+    assert!(count < 5 * OBJECTS, "{count}");
+}
+
+#[test]
 fn only_the_first_watcher_decrypts_or_converts_an_object() {
     let runtime = runtime();
     let keys = SecretKeys::default();
