@@ -139,6 +139,17 @@ build_release() (
     cargo build --locked --release --target "$target" -p "$1" && realpath "${CARGO_TARGET_DIR:-target}/$target/release/$1"
 )
 
+# is_static PROGRAM: whether it takes no shared library, and so no preloaded one either.
+is_static() { [[ $(ldd "$1" 2>&1) != *"=>"* ]]; }
+
+# Removes the empty control groups of test hosts, which outlive their namespaces. A run that still goes on has locked its own.
+remove_host_groups() {
+    local top
+    for top in /sys/fs/cgroup/{,*/}coracle-e2e-*; do
+        [ ! -d "$top" ] || flock --nonblock "$top" find "$top" -depth -type d -exec rmdir {} + 2>/dev/null || true
+    done
+}
+
 # A Python environment in build/python, for clients from the Python index.
 need_python() {
     need python3 python3-venv

@@ -131,9 +131,6 @@ build_programs() {
     export BUILT=yes
 }
 
-# is_static PROGRAM: whether it takes no shared library, and so no preloaded one either.
-is_static() { [[ $(ldd "$1" 2>&1) != *"=>"* ]]; }
-
 run_suite() {
     if [[ -z ${BUILT:-} && ${needs_of[$1]} = *programs* ]]; then
         say "build"

@@ -1,6 +1,6 @@
 //! Control groups that a host sees as the root: one in each hierarchy of version 1, or one in version 2.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ const PREFIX: &str = "coracle-e2e-";
 /// Group for a host's processes in version 2, where only groups without processes can delegate controllers.
 pub const LEAF: &str = "init";
 
-/// Older groups are left over from earlier runs.
+/// The owner of a younger group may not have locked it yet.
 const STALE: Duration = Duration::from_secs(60);
 
 /// A random name that distinguishes concurrent runs.
@@ -60,16 +60,21 @@ pub struct Groups {
     tops: Vec<PathBuf>,
     /// The groups that processes are started in.
     homes: Vec<PathBuf>,
+    /// Locks on the top groups. Without them, a concurrent run would remove the empty groups below, such as a new pod's.
+    _locks: Vec<File>,
 }
 
 impl Groups {
     pub fn make(name: &str) -> anyhow::Result<Self> {
         let mut tops = Vec::new();
         let mut homes = Vec::new();
+        let mut locks = Vec::new();
         for hierarchy in Hierarchy::all()? {
             let top = hierarchy.path.join(format!("{PREFIX}{}-{name}", run()?));
             let home = if hierarchy.is_unified() { top.join(LEAF) } else { top.clone() };
             fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
+            let lock = File::open(&top).and_then(|lock| lock.lock_shared().map(|()| lock));
+            locks.push(lock.with_context(|| format!("locking {}", top.display()))?);
             // A new cpuset group is empty and accepts no process until these are set.
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 if let Ok(value) = fs::read_to_string(hierarchy.path.join(file)) {
@@ -79,7 +84,7 @@ impl Groups {
             tops.push(top);
             homes.push(home);
         }
-        Ok(Self { tops, homes })
+        Ok(Self { tops, homes, _locks: locks })
     }
 
     /// Returns a command that starts in these groups. `words` begin the command line.
@@ -151,14 +156,14 @@ fn remove(group: &Path) {
     let _ = fs::remove_dir(group);
 }
 
-/// Removes groups left by interrupted runs. Groups with processes stay.
+/// Removes groups left by interrupted runs. Groups with processes, and those of a concurrent run, stay.
 pub fn remove_stale() {
     for hierarchy in Hierarchy::all().unwrap_or_default() {
         let stale = children(&hierarchy.path);
         let ours = |path: &&PathBuf| {
             let age = fs::metadata(path).and_then(|m| m.modified()).ok().and_then(|time| time.elapsed().ok());
             let named = path.file_name().is_some_and(|n| n.to_string_lossy().starts_with(PREFIX));
-            named && age.is_some_and(|age| age > STALE)
+            named && age.is_some_and(|age| age > STALE) && File::open(path).is_ok_and(|top| top.try_lock().is_ok())
         };
         stale.iter().filter(ours).for_each(|group| remove(group));
     }
