@@ -1,4 +1,4 @@
-# Builds the files of a release for a tag such as v0.2.0, and attaches them to a draft if all tests pass.
+# Builds the files of a release for a tag such as v0.3.0, and attaches them to a draft if all tests pass.
 name: release
 
 on:
@@ -16,7 +16,10 @@ jobs:
     uses: ./.github/workflows/nightly.yaml
 
   build:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     container:
       image: rust:1.95-bookworm
       # The image's Debian is unpacked in a chroot with mounts.
@@ -34,7 +37,7 @@ jobs:
           hack/dist
       - uses: actions/upload-artifact@v4
         with:
-          name: release
+          name: release-${{ matrix.runner }}
           path: build/dist
           if-no-files-found: error
 
@@ -46,7 +49,8 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: release
+          pattern: release-*
+          merge-multiple: true
           path: dist
       - name: Draft the release
         env:

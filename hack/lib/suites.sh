@@ -13,6 +13,7 @@ declare -A inputs=(
     [TRAEFIK_CHART]="the directory of Traefik's chart"
     [KUBE_PROMETHEUS]="the directory manifests of kube-prometheus"
     [DIST_PACKAGE]="the Debian package of hack/dist"
+    [DIST_IMAGE]="the container image of hack/dist"
     [DIST_ARM64]="the package of hack/dist --architecture arm64"
 )
 
@@ -52,7 +53,8 @@ suite long-faults binary 10 programs 'hack/test --e2e kill_loses_nothing && test
 suite fleet-main binary 20 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_is_monitored'
 suite fleet-monitoring binary 5 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
 
-suite machine-amd64 binary 70 OLD_RELEASE 'test/machine/run --binary "$CORACLE_BINARY" --from "$OLD_RELEASE"'
+suite machine-amd64 files 70 'OLD_RELEASE DIST_PACKAGE DIST_IMAGE' \
+    'test/machine/run --dist "$(dirname "$DIST_IMAGE")" --from "$OLD_RELEASE"'
 suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
 
 suite chaos-histories binary 10 programs 'test/chaos/run histories --count 20 --lanes 4'
