@@ -8,6 +8,7 @@ declare -A inputs=(
     [E2E]="e2e.test of a Kubernetes release"
     [GINKGO]="ginkgo of the same release"
     [E2E_IMAGES]="the directory with the images of Kubernetes' tests"
+    [CORACLE_OTHER_CONTAINERD]="a directory with the programs of containerd 2.1 or later"
     [CORPUS]="a directory with objects.jsonl.zst"
     [ADD_ONS]="the directory for test/upstream/programs"
     [TRAEFIK_CHART]="the directory of Traefik's chart"
@@ -79,7 +80,7 @@ suite upstream-add-ons binary 20 'ADD_ONS micromamba programs' 'test/upstream/pr
 
 # e2e_suite NAME MINUTES OPTIONS: a part of Kubernetes' own test suite.
 e2e_suite() {
-    suite "upstream-e2e-$1" binary "$2" 'E2E GINKGO E2E_IMAGES programs' \
+    suite "upstream-e2e-$1" binary "$2" 'E2E GINKGO E2E_IMAGES CORACLE_OTHER_CONTAINERD programs' \
         'test/upstream/suite '"$3"' --e2e "$E2E" --ginkgo "$GINKGO" --images "$E2E_IMAGES"'
 }
 e2e_suite conformance 90 ''
