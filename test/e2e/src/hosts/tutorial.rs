@@ -112,8 +112,9 @@ impl Reader {
         const STEP: &str = "3. Lose a machine";
         self.follow(server, STEP, 1, &[("NODE", lost)])?;
         let status = self.manual.follow_to_exit_code(1, server, (TUTORIAL, STEP, 2), &[])?;
-        let is_silent = |line: &str| line.starts_with(lost) && line.contains("silent");
-        ensure!(status.lines().any(is_silent), "{status}");
+        // If the lost server led the store, its successor has never heard it, and cannot say for how long it is silent.
+        let is_lost = |line: &str| line.contains("silent for") || line.ends_with("does not answer");
+        ensure!(status.lines().any(|line| line.starts_with(lost) && is_lost(line)), "{status}");
         self.follow(server, STEP, 3, &[])?;
         self.until_served(server, (STEP, 4), FIRST_NOTE)?;
         self.follow(server, STEP, 5, &[]).map(drop)
