@@ -14,7 +14,7 @@ use super::together::{hosts, step};
 use crate::kubectl::eventually;
 
 const LIMIT: Duration = Duration::from_secs(90);
-const REPLACED: &str = "CAs were replaced";
+const REPLACED: &str = "certificate authorities were replaced";
 const NEW_TOKEN: &str = "needs a new token";
 
 /// The first agent is stopped during the rotation, and the second is cut off. The second server was removed before.
