@@ -18,7 +18,6 @@ const MIB_FOR_PODS: u64 = 400;
 
 const CONFIG: &str = "
 disable: [servicelb, metrics-server]
-disable-helm-controller: yes
 disable-network-policy: yes
 node-external-ip: 192.0.2.50
 etcd-snapshot-retention: 3
@@ -113,10 +112,7 @@ fn reconfigure(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     eventually(LIMIT, || k.run("exec old -- true"))?;
     ensure!(pod_processes(&hosts[0]) == before, "the pod has restarted");
     let log = hosts[0].log_tail(1000);
-    ensure!(
-        log.matches("disable-helm-controller has no meaning").count() == 1,
-        "the log does not name the setting once"
-    );
+    ensure!(log.matches("metrics-server has no meaning").count() == 1, "the log does not name the setting once");
     ensure!(log.contains("configuration of containerd has changed"), "containerd has not restarted");
     ensure!(!hosts[0].run("nft list tables")?.contains("coracle_policy"), "policies are still enforced");
     Ok(())
