@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::ring::{PACKED_AFTER, PACKED_EARLY_AFTER, UNPACKED_WEIGHT_PER_WATCHER};
+use crate::ring::{BLOCK_SPAN, PACKED_AFTER, PACKED_EARLY_AFTER, UNPACKED_WEIGHT_PER_WATCHER};
 use crate::{HistoryLimits, Operation, Transaction, TransactionOutcome, WatchEnd, Watcher};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -144,4 +144,38 @@ fn packed_events_count_in_full_against_the_limit() {
     }
     let kept = store.statistics().ring_events;
     assert!((35..50).contains(&kept), "{kept}");
+}
+
+/// Kubernetes' conformance test gives a continue token ten minutes to expire.
+#[test]
+fn a_revision_expires_in_time_although_later_pages_pin_it() {
+    let limits = HistoryLimits::default();
+    let store = Store::new(limits.clone());
+    let now = Instant::now();
+    write(&store, "/a/b", Some("first".to_owned()), now);
+    let listed = store.revision().get();
+    (0..2).for_each(|version| write(&store, "/a/b", Some(version.to_string()), now + SECOND));
+
+    // Another server has served the first page. A list that began here in between is pinned for longer.
+    store.pin(&store.snapshot(), now + 60 * SECOND);
+    store.pin(&store.snapshot_at(listed).unwrap(), now + 120 * SECOND);
+    shrink(&store, now + limits.ring_age_max);
+    assert!(store.snapshot_at(listed).is_ok());
+    shrink(&store, now + limits.ring_age_max + 2 * SECOND);
+    assert!(matches!(store.snapshot_at(listed), Err(OutOfRange::Compacted { .. })));
+    assert_eq!(store.statistics().pins, 1);
+}
+
+#[test]
+fn rare_changes_do_not_outlive_their_age_in_a_block() {
+    let limits = HistoryLimits::default();
+    let store = Store::new(limits.clone());
+    let first = store.revision();
+    let now = Instant::now();
+    write(&store, "/a/b", Some("first".to_owned()), now);
+    let later = now + BLOCK_SPAN + SECOND;
+    (0..1000).for_each(|version| write(&store, "/a/b", Some(format!("{version:01000}")), later));
+    shrink(&store, later + PACKED_AFTER + SECOND);
+    shrink(&store, now + limits.ring_age_max + SECOND);
+    assert_eq!(store.compacted().get(), first.get() + 1);
 }

@@ -9,6 +9,9 @@ use crate::{Event, Revision};
 
 /// The weight of a block. Larger blocks compress better, but a reader has to decompress a whole one.
 const BLOCK_WEIGHT: usize = if cfg!(test) { 2 << 10 } else { 256 << 10 };
+/// The most time between the first and the last event of a block. A block expires with its last event, and a continue token
+/// must expire within ten minutes.
+pub(crate) const BLOCK_SPAN: Duration = Duration::from_secs(30);
 /// Events are packed only beyond this weight, so that an idle store never compresses.
 const UNPACKED_WEIGHT_MIN: usize = 4 * BLOCK_WEIGHT;
 /// Most watchers resume from a bookmark, which was at most a minute old when their server was lost. Thousands do so at
@@ -95,9 +98,10 @@ impl EventRing {
         }
         let is_over_budget = self.unpacked_weight > watchers * UNPACKED_WEIGHT_PER_WATCHER;
         let age = if is_over_budget { PACKED_EARLY_AFTER } else { PACKED_AFTER };
+        let Some((_, first_at)) = self.unpacked.front() else { return Vec::new() };
         let mut weight = 0;
         let fits = |(event, at): &&(Arc<Event>, Instant)| {
-            let has_room = weight < BLOCK_WEIGHT;
+            let has_room = weight < BLOCK_WEIGHT && at.saturating_duration_since(*first_at) <= BLOCK_SPAN;
             weight += event.weight();
             has_room && now.saturating_duration_since(*at) > age
         };
@@ -126,6 +130,17 @@ impl EventRing {
     pub(crate) fn unpacked_after(&self, revision: u64) -> impl Iterator<Item = &Arc<Event>> {
         let skip = usize::try_from(revision.saturating_sub(self.packed_until())).unwrap_or(usize::MAX);
         self.unpacked.range(skip.min(self.unpacked.len())..).map(|(event, _)| event)
+    }
+
+    /// When the event after `revision` came, or up to [`BLOCK_SPAN`] later. `None` if the ring has no such event.
+    pub(crate) fn replaced_at(&self, revision: Revision) -> Option<Instant> {
+        if revision < self.floor {
+            return None;
+        }
+        match revision.get().checked_sub(self.packed_until()) {
+            Some(index) => self.unpacked.get(usize::try_from(index).ok()?).map(|(_, at)| *at),
+            None => self.packed_after(revision.get()).next().map(|block| block.at),
+        }
     }
 
     /// The event of a revision, unless it is packed or not in the ring.

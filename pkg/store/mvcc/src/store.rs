@@ -191,18 +191,19 @@ impl Store {
         let events =
             (0..EVENTS_A_STEP).take_while(|_| state.ring.pop_excess(ring_bytes_max, ring_age_max, now)).count();
         self.used.store(state.used(), Ordering::Relaxed);
-        while let Some(pin) = state.pins.front() {
-            let excess = state.pins.len() > self.limits.pins_max
-                || now.saturating_duration_since(pin.at) > self.limits.ring_age_max
-                || state.retired_bytes - pin.retired_bytes > self.limits.pinned_bytes_max;
-            if !excess {
-                break;
-            }
-            if let Some(pin) = state.pins.pop_front() {
-                state.garbage.add(pin.snapshot.map);
-            }
+        while let Some(pin) = self.excess_pin(state, now).and_then(|index| state.pins.remove(index)) {
+            state.garbage.add(pin.snapshot.map);
         }
         nodes + events > 0
+    }
+
+    /// The position of the first pin that exceeds a limit.
+    fn excess_pin(&self, state: &StoreState, now: Instant) -> Option<usize> {
+        state.pins.iter().position(|pin| {
+            state.pins.len() > self.limits.pins_max
+                || now.saturating_duration_since(pin.at) > self.limits.ring_age_max
+                || state.retired_bytes - pin.retired_bytes > self.limits.pinned_bytes_max
+        })
     }
 
     /// The newest version of a key.
@@ -236,7 +237,9 @@ impl Store {
         // Later pages keep the time of the first, so that nothing is pinned forever.
         if state.pinned(snapshot.revision.get()).is_none() {
             let retired_bytes = state.retired_bytes;
-            state.pins.push_back(PinnedSnapshot { snapshot: snapshot.clone(), at: now, retired_bytes });
+            // Another server may have served the first page, or its pin here may have expired.
+            let at = state.ring.replaced_at(snapshot.revision).unwrap_or(now);
+            state.pins.push_back(PinnedSnapshot { snapshot: snapshot.clone(), at, retired_bytes });
         }
         self.compact(&mut state, now);
     }
