@@ -196,8 +196,9 @@ impl LoadBalancerController {
             patch["status"]["conditions"] = service.status.conditions_with(announced, Time(self.context.now())).into();
         }
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-        let api: Api<k8s_openapi::api::core::v1::Service> =
-            Api::namespaced(self.context.client.clone(), &metadata.namespace);
+        // The typed Service cannot be read if one of its conditions has no time.
+        let kind = ApiResource::erase::<k8s_openapi::api::core::v1::Service>(&());
+        let api: Api<DynamicObject> = Api::namespaced_with(self.context.client.clone(), &metadata.namespace, &kind);
         ignore_not_found(api.patch_status(&metadata.name, &parameters, &Patch::Merge(patch)).await)?;
         Ok(())
     }
