@@ -47,7 +47,7 @@ suite ci-scenarios binary 20 '' 'hack/test --e2e'
 suite ci-unit source 25 '' 'hack/test --unit'
 suite ci-verify source 25 '' 'hack/verify'
 
-suite long-hosts binary 60 programs 'LIMIT=${LIMIT:-7200} test/cluster/run --long'
+suite long-hosts binary 35 programs 'LIMIT=${LIMIT:-7200} test/cluster/run --long'
 suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/test --e2e conformance --three-servers'
 suite long-faults binary 10 programs 'hack/test --e2e kill_loses_nothing && test/chaos/run clusters --seed 1 --untimed'
 
@@ -83,8 +83,8 @@ e2e_suite() {
     suite "upstream-e2e-$1" binary "$2" 'E2E GINKGO E2E_IMAGES CORACLE_OTHER_CONTAINERD programs' \
         'test/upstream/suite '"$3"' --e2e "$E2E" --ginkgo "$GINKGO" --images "$E2E_IMAGES"'
 }
-e2e_suite conformance 90 ''
-e2e_suite three-servers 120 --three-servers
+e2e_suite conformance 45 ''
+e2e_suite three-servers 50 --three-servers
 e2e_suite node 45 "--focus 'InPlace Resize|ContainerRestartRules|NodeLogQuery|\[DRA\]'"
 e2e_suite csi 60 "--focus 'CSI Mock|Driver: csi-hostpath' --skip '[Ss]napshot|stress|performance'"
 # The suite of Kubernetes 1.36 knows trust bundles and pod certificates only in this version.
