@@ -1,14 +1,35 @@
-//! Requests by path, for endpoints that have no Kubernetes type.
+//! Requests by path, for endpoints that have no Kubernetes type and objects that their type cannot always read.
 
 use futures::{AsyncBufReadExt as _, Stream, StreamExt as _};
 use http::Request;
 use kube::Client;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Sends a GET request and returns the response as text.
 pub async fn get(client: &Client, path: &str) -> Result<String, kube::Error> {
     let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
     client.request_text(request).await
+}
+
+/// Reads the object at `path` as informers do, or returns `None` if it does not exist.
+pub async fn get_object<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<T>, kube::Error> {
+    match get(client, path).await {
+        Ok(text) => parse(&text).map(Some).map_err(kube::Error::SerdeError),
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The API accepts a condition of a Service without its time, and serves `null` for it. k8s-openapi cannot read that, so
+/// such a condition gets Go's zero time. Otherwise one object would hide all others of its kind.
+pub(crate) fn parse<T: DeserializeOwned>(object: &str) -> serde_json::Result<T> {
+    const UNSET: &str = r#""lastTransitionTime":null"#;
+    const ZERO: &str = r#""lastTransitionTime":"0001-01-01T00:00:00Z""#;
+    match serde_json::from_str(object) {
+        Err(_) if object.contains(UNSET) => serde_json::from_str(&object.replace(UNSET, ZERO)),
+        parsed => parsed,
+    }
 }
 
 /// Sends `body` as JSON and returns the JSON of the response.
@@ -40,4 +61,22 @@ pub fn root_cause(error: &dyn std::error::Error) -> String {
         deepest = next;
     }
     deepest.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Service;
+
+    use super::*;
+
+    #[test]
+    fn a_condition_without_a_time_is_read() {
+        let message = r#""lastTransitionTime":null"#;
+        let condition =
+            serde_json::json!({"type": "A", "status": "True", "lastTransitionTime": null, "message": message});
+        let service: Service = parse(&format!(r#"{{"status":{{"conditions":[{condition}]}}}}"#)).unwrap();
+        let conditions = service.status.unwrap().conditions.unwrap();
+        assert_eq!(conditions[0].last_transition_time.0.to_string(), "0001-01-01T00:00:00Z");
+        assert_eq!(conditions[0].message, message);
+    }
 }

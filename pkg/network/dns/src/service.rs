@@ -99,9 +99,9 @@ fn complain(informers: &Informers, recorder: Recorder) -> Handler<ConfigMap> {
 
 /// Deletes the Service of an earlier start, so that another DNS server can have its address.
 pub async fn remove(client: &Client) -> Result<(), kube::Error> {
-    let services = kube::Api::<Service>::namespaced(client.clone(), NAMESPACE);
-    if services.get_opt(NAME).await?.is_some_and(|service| is_ours(&service)) {
-        raw::send(client, "DELETE", &format!("{SERVICES}/{NAME}"), &json!({})).await?;
+    let path = format!("{SERVICES}/{NAME}");
+    if raw::get_object(client, &path).await?.is_some_and(|service| is_ours(&service)) {
+        raw::send(client, "DELETE", &path, &json!({})).await?;
     }
     Ok(())
 }

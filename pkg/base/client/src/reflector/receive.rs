@@ -2,6 +2,8 @@
 
 use serde::de::DeserializeOwned;
 
+use crate::raw::parse;
+
 /// Receives the objects. All calls come from one task, in the order of revisions.
 pub trait ReflectorSink<T>: Send {
     /// `metadata.resourceVersion` of an object.
@@ -73,37 +75,8 @@ impl<T: DeserializeOwned + Send, S: ReflectorSink<T>> UntypedSink for TypedSink<
     }
 }
 
-/// The API accepts a condition of a Service without its time, and serves `null` for it. k8s-openapi cannot read that, so
-/// such a condition gets Go's zero time. Otherwise one object would hide all others of its kind.
-fn parse<T: DeserializeOwned>(object: &str) -> serde_json::Result<T> {
-    const UNSET: &str = r#""lastTransitionTime":null"#;
-    const ZERO: &str = r#""lastTransitionTime":"0001-01-01T00:00:00Z""#;
-    match serde_json::from_str(object) {
-        Err(_) if object.contains(UNSET) => serde_json::from_str(&object.replace(UNSET, ZERO)),
-        parsed => parsed,
-    }
-}
-
 pub(super) fn advance(revision: &mut String, newer: &str) {
     if !newer.is_empty() {
         newer.clone_into(revision);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use k8s_openapi::api::core::v1::Service;
-
-    use super::*;
-
-    #[test]
-    fn a_condition_without_a_time_is_read() {
-        let message = r#""lastTransitionTime":null"#;
-        let condition =
-            serde_json::json!({"type": "A", "status": "True", "lastTransitionTime": null, "message": message});
-        let service: Service = parse(&format!(r#"{{"status":{{"conditions":[{condition}]}}}}"#)).unwrap();
-        let conditions = service.status.unwrap().conditions.unwrap();
-        assert_eq!(conditions[0].last_transition_time.0.to_string(), "0001-01-01T00:00:00Z");
-        assert_eq!(conditions[0].message, message);
     }
 }
