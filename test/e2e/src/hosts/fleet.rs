@@ -71,8 +71,10 @@ pub fn applied() -> anyhow::Result<()> {
 /// The paths of an earlier archive and of this build's.
 fn archives() -> anyhow::Result<(String, String)> {
     let other = work_dir().join("other-build");
-    fs::write(&other, [fs::read(binary())?, vec![0]].concat())?;
-    shell(&format!("chmod +x {}", other.display()))?;
+    // A further section changes the checksum, and survives when `hack/dist` strips the program.
+    let section = work_dir().join("other-section");
+    fs::write(&section, "other")?;
+    shell(&format!("objcopy --add-section .other={} {} {}", section.display(), binary().display(), other.display()))?;
     let pack = |directory: &str, program: PathBuf| {
         let sum = pack_program(&work_dir().join(directory), &program)?;
         anyhow::Ok(format!("{directory}/{}", sum.split_whitespace().last().unwrap_or_default()))
