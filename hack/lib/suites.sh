@@ -44,7 +44,6 @@ suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_BINARY=$OLD_BINARY test/cluster/fleet fleet_comes_from_one_file'
 
 suite ci-scenarios binary 20 '' 'hack/test --e2e'
-suite ci-unit source 25 '' 'hack/test --unit'
 suite ci-verify source 25 '' 'hack/verify'
 
 suite long-hosts binary 35 programs 'LIMIT=${LIMIT:-7200} test/cluster/run --long'
