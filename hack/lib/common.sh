@@ -145,9 +145,15 @@ is_static() { [[ $(ldd "$1" 2>&1) != *"=>"* ]]; }
 # Removes the empty control groups of test hosts, which outlive their namespaces. A run that still goes on has locked its own.
 remove_host_groups() {
     local top
-    for top in /sys/fs/cgroup/{,*/}coracle-e2e-*; do
-        [ ! -d "$top" ] || flock --nonblock "$top" find "$top" -depth -type d -exec rmdir {} + 2>/dev/null || true
+    for top in $(host_groups); do
+        flock --nonblock "$top" find "$top" -depth -type d -exec rmdir {} + 2>/dev/null || true
     done
+}
+
+# Prints the top control groups of the tests' hosts.
+host_groups() {
+    local top
+    for top in /sys/fs/cgroup/{,*/}coracle-e2e-*; do [ ! -d "$top" ] || echo "$top"; done
 }
 
 # A Python environment in build/python, for clients from the Python index.
