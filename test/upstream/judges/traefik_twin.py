@@ -134,7 +134,8 @@ def answer(address: str, is_tls: bool, method: str, host: str, path: str) -> tup
         try:
             connection.request(method, path, headers={"Host": host})
             response = connection.getresponse()
-        except ConnectionError:
+        # Traefik ends handshakes until it has read its configuration.
+        except (ConnectionError, ssl.SSLEOFError):
             return 0, "", "", ""
         location, seen, cookie = (response.getheader(name, "") for name in ("Location", "Seen", "Set-Cookie"))
         return response.status, re.sub("//[^/]*", lambda found: found[0].lower(), location, count=1), seen, re.sub("=[^;]*", "", cookie, count=1)
