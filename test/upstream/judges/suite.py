@@ -10,11 +10,13 @@ import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 from images import LAB, publish, start_registry
 from totals import print_totals
 
 KNOWN = Path(__file__).parent.parent / "known-differences.tsv"
+MESSAGE_MAX = 600
 ALONE = r"\[Serial\]|\[Disruptive\]"
 
 
@@ -26,6 +28,15 @@ class Difference:
     blame: str
     pattern: str
     reason: str
+    message: str | None
+
+    def explains(self, test: str, message: str) -> bool:
+        return self.action == "fails" and bool(re.search(self.pattern, test) and re.search(self.message or "", message))
+
+
+class Outcome(NamedTuple):
+    state: str
+    message: str
 
 
 def known_differences() -> list[Difference]:
@@ -33,8 +44,8 @@ def known_differences() -> list[Difference]:
     return [Difference(**row) for row in csv.DictReader(lines, delimiter="\t", quoting=csv.QUOTE_NONE)]
 
 
-def run_tests(options: argparse.Namespace, name: str, arguments: list[str]) -> dict[str, str]:
-    """Runs ginkgo, and returns the state of each test that it started."""
+def run_tests(options: argparse.Namespace, name: str, arguments: list[str]) -> dict[str, Outcome]:
+    """Runs ginkgo, and returns the outcome of each test that it started."""
     report = LAB / f"{name}.json"
     ginkgo = [options.ginkgo, "--no-color", "--timeout=24h", f"--json-report={report.name}", f"--output-dir={LAB}"]
     own = ["--provider=skeleton", f"--kubeconfig={os.environ['KUBECONFIG']}", "--num-nodes=2", "--disable-log-dump"]
@@ -48,15 +59,16 @@ def run_tests(options: argparse.Namespace, name: str, arguments: list[str]) -> d
         # Ginkgo also reports the tests outside the focus as skipped.
         if (spec["NumAttempts"] > 0 and is_test) or spec["State"] == "failed":
             words = [*(spec["ContainerHierarchyTexts"] or []), spec["LeafNodeText"] or spec["LeafNodeType"]]
-            states[" ".join(word for word in words if word)] = spec["State"]
+            message = " ".join(spec.get("Failure", {}).get("Message", "").split())
+            states[" ".join(word for word in words if word)] = Outcome(spec["State"], message)
     return states
 
 
-def judge(states: dict[str, str], known: list[Difference]) -> int:
-    """Prints a line for each test, and returns the exit code."""
+def judge(states: dict[str, Outcome], known: list[Difference]) -> int:
+    """Prints a line for each test, and returns the exit code. It prints the failures too, because the next run replaces the logs."""
     tally: collections.Counter[str] = collections.Counter()
-    for test, state in sorted(states.items()):
-        row = next((row for row in known if row.action == "fails" and re.search(row.pattern, test)), None)
+    for test, (state, message) in sorted(states.items()):
+        row = next((row for row in known if row.explains(test, message)), None)
         if state == "passed":
             mark, note = "PASS", ": but it is listed as failing" if row else ""
         elif state == "skipped":
@@ -65,6 +77,8 @@ def judge(states: dict[str, str], known: list[Difference]) -> int:
             mark, note = ("KNOWN", f": failed as listed ({row.blame})") if row else ("FAIL", "")
         tally[mark] += 1
         print(f"{mark} {test}{note}")
+        if message:
+            print(f"    {message[:MESSAGE_MAX]}")
     print(f"{tally['KNOWN']} failed as listed. The logs are in {LAB}.")
     return print_totals(tally["PASS"], tally["FAIL"], tally["SKIP"])
 
