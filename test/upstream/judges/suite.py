@@ -64,6 +64,11 @@ def run_tests(options: argparse.Namespace, name: str, arguments: list[str]) -> d
     return states
 
 
+def shortened(message: str) -> str:
+    """Many messages have a whole object between their start and their cause."""
+    return message if len(message) <= MESSAGE_MAX else f"{message[:MESSAGE_MAX // 3]} … {message[-MESSAGE_MAX * 2 // 3:]}"
+
+
 def judge(states: dict[str, Outcome], known: list[Difference]) -> int:
     """Prints a line for each test, and returns the exit code. It prints the failures too, because the next run replaces the logs."""
     tally: collections.Counter[str] = collections.Counter()
@@ -78,7 +83,7 @@ def judge(states: dict[str, Outcome], known: list[Difference]) -> int:
         tally[mark] += 1
         print(f"{mark} {test}{note}")
         if message:
-            print(f"    {message[:MESSAGE_MAX]}")
+            print(f"    {shortened(message)}")
     print(f"{tally['KNOWN']} failed as listed. The logs are in {LAB}.")
     return print_totals(tally["PASS"], tally["FAIL"], tally["SKIP"])
 
