@@ -137,7 +137,7 @@ impl SchemaWalker {
     /// Returns `Ok(false)` if the field is to be dropped.
     fn field(&mut self, owner: Type, field: Field, value: &mut Value, place: &ValuePath<'_>) -> Result<bool, String> {
         if value.is_null() {
-            return Ok(field.base() == BaseType::Any && field.container() == TypeContainer::One);
+            return Ok(false);
         }
         match (field.container(), value) {
             (TypeContainer::One, value) => {
@@ -322,9 +322,9 @@ fn canonical_base64(text: &mut String) -> Result<(), String> {
     }
 }
 
-/// A double as Go writes it: whole numbers without a fraction.
+/// A double as Go writes it: a whole number has no fraction and no exponent, and zeros follow its significant digits.
 pub(super) fn number(double: f64) -> Value {
-    /// Up to this value an `f64` represents every whole number exactly.
-    const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
-    if double.fract() == 0.0 && double.abs() <= WHOLE_MAX { (double as i64).into() } else { double.into() }
+    let text = double.to_string();
+    let whole = text.parse::<i64>().map(Value::from).or_else(|_| text.parse::<u64>().map(Value::from));
+    whole.unwrap_or_else(|_| double.into())
 }

@@ -182,6 +182,22 @@ fn canonical_forms() {
 }
 
 #[test]
+fn schemas_have_the_nulls_and_numbers_of_go() {
+    let definition = GroupVersionKind::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition");
+    let schema = json!({"default": null, "example": null, "enum": [null], "minimum": -2.0, "multipleOf": 0.5,
+        "maximum": 9.223_372_036_854_775e18});
+    let mut object = json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": schema}}]}});
+    canonicalise(&definition, &mut object);
+    assert_eq!(
+        object["spec"]["versions"][0]["schema"]["openAPIV3Schema"],
+        json!({"enum": [null], "minimum": -2, "multipleOf": 0.5, "maximum": 9_223_372_036_854_775_000_i64})
+    );
+    let mut revision = json!({"data": null});
+    canonicalise(&GroupVersionKind::new("apps", "v1", "ControllerRevision"), &mut revision);
+    assert_eq!(revision, json!({"metadata": {}, "data": null, "revision": 0}), "this field is no pointer");
+}
+
+#[test]
 fn strict_texts() {
     let body = br#"{"apiVersion":"apps/v1","kind":"Deployment","spec":{"foo":1,"replicas":1,"replicas":2}}"#;
     let (_, messages) = decode(&deployment(), body, ContentType::Json).unwrap();
