@@ -162,7 +162,8 @@ impl Proxy {
             return redirected_to_https(status, &name, merged.as_ref().unwrap_or(request.uri()), origin);
         }
         // Traefik merges slashes before it looks for a route, and the backend gets that path.
-        if let Some(merged) = merged.filter(|uri| routes.is_for_traefik(&origin.site, &name, uri.path(), &request)) {
+        let is_for_traefik = |uri: &Uri| routes.is_for_traefik(&origin.site, &name, uri.path(), &request);
+        if let Some(merged) = merged.filter(|merged| is_for_traefik(merged) || is_for_traefik(request.uri())) {
             *request.uri_mut() = merged;
         }
         let MatchedRule { rule, prefix, metrics } = routes.find(origin, &name, &request)?;

@@ -18,6 +18,7 @@ pub const CASES: &[Case] = &[
                 GET a/foo => one
                 GET a//foo///x => one path=/foo/x
                 GET a/x//../foo => one path=/foo
+                GET a/foo//../x => 404
                 GET a/foo/gone => one
                 GET b/long => two
                 GET c/api/v12 => three
