@@ -51,7 +51,7 @@ impl<'a> Extension<'a> {
         let labels = json!({"app": NAME});
         let mut pod = crate::samples::pod_spec(json!({
             "name": NAME, "image": crate::samples::EXTENSION, "env": environment, "volumeMounts": mounts,
-            "readinessProbe": {"httpGet": {"path": "/readyz", "port": 8080}, "periodSeconds": 1},
+            "readinessProbe": {"httpGet": {"path": "/readyz", "port": 8080}, "periodSeconds": 1, "timeoutSeconds": 30},
         }));
         pod["volumes"] = volumes;
         cluster.of(POD).create(&json!({"metadata": {"name": NAME, "labels": labels}, "spec": pod})).await?;
