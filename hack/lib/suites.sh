@@ -48,10 +48,10 @@ suite ci-verify source 25 '' 'hack/verify'
 
 suite long-hosts binary 35 programs 'LIMIT=${LIMIT:-7200} test/cluster/run --long'
 suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/test --e2e conformance --three-servers'
-suite long-faults binary 10 programs 'hack/test --e2e kill_loses_nothing && test/chaos/run clusters --seed 1 --untimed'
+suite long-faults binary 3 programs 'hack/test --e2e kill_loses_nothing && test/chaos/run clusters --seed 1 --untimed'
 
 suite fleet-main binary 20 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_is_monitored'
-suite fleet-monitoring binary 5 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
+suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
 
 suite machine-amd64 files 70 'OLD_RELEASE DIST_PACKAGE DIST_IMAGE' \
     'test/machine/run --dist "$(dirname "$DIST_IMAGE")" --from "$OLD_RELEASE"'
@@ -60,7 +60,7 @@ suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$
 suite chaos-histories binary 10 programs 'test/chaos/run histories --count 20 --lanes 4'
 suite chaos-kills binary 10 programs 'test/chaos/run kills'
 suite chaos-clusters binary 25 programs 'test/chaos/run clusters --count 30 --lanes 4'
-suite chaos-permits binary 15 programs 'test/chaos/run permits --count 10 --lanes 2'
+suite chaos-permits binary 7 programs 'test/chaos/run permits --count 10 --lanes 2'
 
 # Wrong clocks and slow disks come from a preloaded library, which cannot reach the static binary of a release.
 suite preload-scenarios source 15 programs 'test/cluster/run bad_joins certificates_follow an_administrators_year'
@@ -69,13 +69,13 @@ suite preload-chaos source 30 programs 'test/chaos/run histories --count 6 --lan
 
 suite upstream-controllers binary 2 micromamba 'test/upstream/run'
 suite upstream-reviews binary 2 micromamba 'test/upstream/reviews-twin'
-suite upstream-api binary 20 'CORPUS micromamba' 'test/upstream/api-twin "$CORPUS"'
-suite upstream-kubelet binary 40 'micromamba programs' 'test/upstream/kubelet-twin'
+suite upstream-api binary 10 'CORPUS micromamba' 'test/upstream/api-twin "$CORPUS"'
+suite upstream-kubelet binary 35 'micromamba programs' 'test/upstream/kubelet-twin'
 suite upstream-templates binary 60 'CORPUS micromamba programs' 'test/upstream/kubelet-twin --count 0 --corpus "$CORPUS"'
 suite upstream-k3s binary 15 'micromamba programs' 'test/upstream/k3s-move import routes charts'
-suite upstream-traefik binary 5 'TRAEFIK_CHART micromamba programs' 'test/upstream/k3s-move charts traefik'
-suite upstream-programs binary 5 'micromamba programs' 'test/upstream/programs "" postgresql traefik javascript'
-suite upstream-add-ons binary 20 'ADD_ONS micromamba programs' 'test/upstream/programs "$ADD_ONS"'
+suite upstream-traefik binary 2 'TRAEFIK_CHART micromamba programs' 'test/upstream/k3s-move charts traefik'
+suite upstream-programs binary 2 'micromamba programs' 'test/upstream/programs "" postgresql traefik javascript'
+suite upstream-add-ons binary 6 'ADD_ONS micromamba programs' 'test/upstream/programs "$ADD_ONS"'
 
 # e2e_suite NAME MINUTES OPTIONS: a part of Kubernetes' own test suite.
 e2e_suite() {
@@ -84,11 +84,11 @@ e2e_suite() {
 }
 e2e_suite conformance 45 ''
 e2e_suite three-servers 50 --three-servers
-e2e_suite node 45 "--focus 'InPlace Resize|ContainerRestartRules|NodeLogQuery|\[DRA\]'"
-e2e_suite csi 60 "--focus 'CSI Mock|Driver: csi-hostpath' --skip '[Ss]napshot|stress|performance'"
+e2e_suite node 30 "--focus 'InPlace Resize|ContainerRestartRules|NodeLogQuery|\[DRA\]'"
+e2e_suite csi 30 "--focus 'CSI Mock|Driver: csi-hostpath' --skip '[Ss]napshot|stress|performance'"
 # The suite of Kubernetes 1.36 knows trust bundles and pod certificates only in this version.
-e2e_suite certificates 10 "--flags --runtime-config=certificates.k8s.io/v1beta1 --focus 'ClusterTrustBundle|PodCertificate'"
-e2e_suite block 10 "--focus 'LocalVolumeType: block\]'"
+e2e_suite certificates 5 "--flags --runtime-config=certificates.k8s.io/v1beta1 --focus 'ClusterTrustBundle|PodCertificate'"
+e2e_suite block 7 "--focus 'LocalVolumeType: block\]'"
 e2e_suite autoscaling 120 "--cpus 16 --focus '\[Feature:HPA\]'"
 
 suite bench-api binary 10 OLD_RELEASE 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
