@@ -2,8 +2,8 @@
 # Installs Coracle from its release archive as a systemd service and starts it. Run a newer one to upgrade; pods keep running.
 #
 # Usage: ./install.sh [server|agent] [FLAG…]
-#   The default is server, or agent if CORACLE_URL is set or an agent is installed. The service starts with the flags;
-#   the configuration file /etc/coracle/config.yaml is the better place for them.
+#   An installed machine keeps its role. On a new one, the default is server, or agent if CORACLE_URL is set.
+#   The service starts with the flags; the configuration file /etc/coracle/config.yaml is the better place for them.
 #
 # Environment:
 #   CORACLE_*                     environment of the service, stored in /etc/coracle/coracle[-agent].env for root only
@@ -34,8 +34,11 @@ from=$(cd "$(dirname "$0")" && pwd)
 
 choose_role() {
     role=server
+    [ -z "${CORACLE_URL:-}" ] || role=agent
     # An upgrade keeps the role.
-    [ -z "${CORACLE_URL:-}" ] && [ ! -e "$root$unit_dir/coracle-agent.service" ] || role=agent
+    for present in server agent; do
+        [ ! -e "$root$unit_dir/$(name_of $present).service" ] || role=$present
+    done
     case ${1:-} in
         server | agent) role=$1 ;;
         --help | -h) usage; exit 0 ;;
@@ -77,7 +80,7 @@ check_machine() {
     ! dpkg-query --search /usr/bin/coracle >/dev/null 2>&1 ||
         die "Coracle is installed as a Debian package: upgrade it with apt-get install ./coracle_*.deb"
     [ ! -e "$unit_dir/$(name_of "$other").service" ] ||
-        die "this machine is installed as $other ($(name_of "$other").service): run coracle-uninstall first"
+        die "this machine is installed as $other ($(name_of "$other").service): to change its role, first run coracle-uninstall, which deletes its data"
     main=$(systemctl show --property=MainPID --value "$name.service" 2>/dev/null || echo 0)
     for pid in $(running_pids); do
         [ "$pid" = "$main" ] || die "process $pid runs coracle, but not as the service $name: stop it first"

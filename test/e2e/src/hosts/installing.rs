@@ -152,7 +152,21 @@ fn install(host: &Host, root: &Path) -> anyhow::Result<PathBuf> {
     ensure!(!refused.status.success() && why.contains("SHA256SUMS"), "a changed file: {why}");
     fs::write(&killall, good)?;
     names_causes(host, &unpacked)?;
+    keeps_the_role(host, &script)?;
     Ok(unpacked)
+}
+
+/// A server that has joined is upgraded with the variable that makes an agent of a new machine.
+fn keeps_the_role(host: &Host, script: &Path) -> anyhow::Result<()> {
+    let root = crate::host::work_dir().join("joined");
+    for role in [Some("server"), None] {
+        let mut command = host.command(script);
+        let output = command.args(role).env("DESTDIR", &root).env("CORACLE_URL", "https://192.0.2.1:6443").output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+    let units = crate::host::shell(&format!("ls {}/etc/systemd/system", root.display()))?;
+    ensure!(units.trim() == "coracle.service", "the upgraded server has the units {units}");
+    Ok(fs::remove_dir_all(root)?)
 }
 
 /// When the program does not start on a machine, one line of the error names the actual cause.
