@@ -34,11 +34,9 @@ from=$(cd "$(dirname "$0")" && pwd)
 
 choose_role() {
     role=server
-    [ -z "${CORACLE_URL:-}" ] || role=agent
-    # An upgrade keeps the role.
-    for present in server agent; do
-        [ ! -e "$root$unit_dir/$(name_of $present).service" ] || role=$present
-    done
+    # An upgrade keeps the role. A server knows its own URL; another one may be an agent's command on the wrong machine.
+    [ -z "${CORACLE_URL:-}" ] || grep -qsxF "CORACLE_URL=$CORACLE_URL" "$root$etc_dir/coracle.env" || role=agent
+    [ ! -e "$root$unit_dir/coracle-agent.service" ] || role=agent
     case ${1:-} in
         server | agent) role=$1 ;;
         --help | -h) usage; exit 0 ;;
@@ -80,7 +78,7 @@ check_machine() {
     ! dpkg-query --search /usr/bin/coracle >/dev/null 2>&1 ||
         die "Coracle is installed as a Debian package: upgrade it with apt-get install ./coracle_*.deb"
     [ ! -e "$unit_dir/$(name_of "$other").service" ] ||
-        die "this machine is installed as $other ($(name_of "$other").service): to change its role, first run coracle-uninstall, which deletes its data"
+        die "this machine is installed as $other ($(name_of "$other").service): to upgrade it, run install.sh $other; to change its role, first run coracle-uninstall, which deletes its data"
     main=$(systemctl show --property=MainPID --value "$name.service" 2>/dev/null || echo 0)
     for pid in $(running_pids); do
         [ "$pid" = "$main" ] || die "process $pid runs coracle, but not as the service $name: stop it first"
