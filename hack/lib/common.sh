@@ -175,11 +175,14 @@ need_kubectl() {
     export PATH=$PWD/build/tools:$PATH
 }
 
-# The test runner, installed from the crate registry if it is missing.
+# The test runner from the PATH, or built from the crate registry. The newest version may need a newer Rust.
 need_nextest() {
+    export PATH=$PATH:$PWD/build/nextest/bin
     command -v cargo-nextest >/dev/null 2>&1 && return 0
-    say "installing cargo-nextest (takes a few minutes, once)"
-    cargo install --locked --quiet cargo-nextest
+    say "building cargo-nextest (takes a few minutes, once)"
+    # It only starts other programs, so it needs no optimisation, and no TLS for updates of itself.
+    CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --quiet --debug --root build/nextest \
+        --no-default-features --features default-no-update cargo-nextest@0.9.143
 }
 
 # cargo-deny from the PATH, from conda-forge, or built from the crate registry.
