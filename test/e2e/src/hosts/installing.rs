@@ -201,15 +201,13 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
         host.run(&format!("mount -t tmpfs -o size=1g covered {directory}"))?;
     }
     host.run("mkdir -p /run/systemd/system")?;
-    let install = |arguments: &[&str]| host.command(script).args(arguments).env_remove("DESTDIR").output();
-    let refuses = |arguments: &[&str], part: &str| -> anyhow::Result<()> {
-        let output = install(arguments)?;
-        let why = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(output.status.code() == Some(1), "{arguments:?} is not refused");
-        let errors = why.lines().filter(|line| line.starts_with("error: ")).count();
-        ensure!(errors == 1 && why.contains(part), "{arguments:?} does not say {part:?} in one line: {why}");
-        Ok(())
+    let installer = || {
+        let mut command = host.command(script);
+        command.env_remove("DESTDIR");
+        command
     };
+    let install = |arguments: &[&str]| installer().args(arguments).output();
+    let refuses = |arguments: &[&str], part: &str| is_refused(installer().args(arguments), part);
     for round in ["install", "upgrade"] {
         let _ = fs::remove_file(&asked);
         let output = install(&["server", "--node-label=a=b"])?;
@@ -219,6 +217,7 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
             ensure!(asked.lines().any(|line| line == part), "{round} did not ask for {part:?}: {asked}");
         }
     }
+    keeps_its_url(host, installer)?;
     ensure!(install(&["server", "--data-dir=/run/moved"])?.status.success(), "another data directory");
     host.run("mkdir -p /run/moved/server/db")?;
     refuses(&["server"], "the data is in /run/moved")?;
@@ -241,6 +240,26 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     for directory in covered {
         host.run(&format!("umount {directory}"))?;
     }
+    Ok(())
+}
+
+/// A server refuses the command that joins an agent, which would replace its URL and token.
+fn keeps_its_url(host: &Host, installer: impl Fn() -> Command) -> anyhow::Result<()> {
+    let joined = installer().arg("server").env("CORACLE_URL", "https://192.0.2.1:6443").output()?;
+    ensure!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
+    is_refused(installer().env("CORACLE_URL", "https://192.0.2.2:6443"), "installed as server")?;
+    let stored = host.run("cat /etc/coracle/coracle.env")?;
+    ensure!(stored.trim() == "CORACLE_URL=https://192.0.2.1:6443", "the server's variables are {stored}");
+    host.run("rm /etc/coracle/coracle.env").map(drop)
+}
+
+/// Runs install.sh, which must fail with one error that contains `part`.
+fn is_refused(install: &mut Command, part: &str) -> anyhow::Result<()> {
+    let output = install.output()?;
+    let why = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(output.status.code() == Some(1), "{install:?} is not refused");
+    let errors = why.lines().filter(|line| line.starts_with("error: ")).count();
+    ensure!(errors == 1 && why.contains(part), "{install:?} does not say {part:?} in one line: {why}");
     Ok(())
 }
 
