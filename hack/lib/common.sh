@@ -19,6 +19,9 @@ need() {
     command -v "$1" >/dev/null 2>&1 || [ -x "/usr/sbin/$1" ] || missing_packages+=("$2")
 }
 
+# need_file FILE PACKAGE: the same for a package without a command.
+need_file() { [ -e "$1" ] || missing_packages+=("$2"); }
+
 install_missing() {
     [ "${#missing_packages[@]}" -gt 0 ] || return 0
     command -v apt-get >/dev/null || die "missing: ${missing_packages[*]}. Install them with your package manager and run this again."
@@ -40,7 +43,7 @@ need_node_packages() {
     need gcc gcc
     need make make
     # A compiler alone cannot link.
-    [ -e /usr/include/stdlib.h ] || missing_packages+=(libc6-dev)
+    need_file /usr/include/stdlib.h libc6-dev
     install_missing
 }
 
@@ -121,7 +124,7 @@ build_release() (
     if [ "$architecture" != "$(host_architecture)" ]; then
         RUSTC=$(rustc_for "$target") || exit
         need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
-        [ -e /usr/aarch64-linux-gnu/lib/libc.a ] || missing_packages+=(libc6-dev-arm64-cross)
+        need_file /usr/aarch64-linux-gnu/lib/libc.a libc6-dev-arm64-cross
         install_missing
         export RUSTC CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
     fi
@@ -158,12 +161,9 @@ host_groups() {
 
 # A Python environment in build/python, for clients from the Python index.
 need_python() {
-    need python3 python3-venv
-    install_missing
-    [ -x build/python/bin/pip ] && return 0
-    python3 -m venv build/python 2>/dev/null && return 0
-    # Debian packages the module separately.
-    missing_packages=(python3-venv)
+    [ ! -x build/python/bin/pip ] || return 0
+    # Debian packages this module separately.
+    python3 -c 'import ensurepip' 2>/dev/null || missing_packages+=(python3-venv)
     install_missing
     python3 -m venv build/python
 }
