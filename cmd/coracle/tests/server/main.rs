@@ -6,6 +6,7 @@ mod backups;
 mod encryption;
 mod envtest;
 mod issuers;
+mod k3s_directory;
 mod output;
 mod programs;
 mod ready;

@@ -28,9 +28,10 @@ use crate::components::NodeClients;
 use crate::node::{KubeletTls, LocalNode};
 
 pub async fn run(options: AgentOptions) -> anyhow::Result<()> {
+    let data_dir = &options.common.data_dir;
+    host::k3s_directory::refuse(data_dir)?;
     let mut node = local_node(&options)?;
     let token = options.token.read()?;
-    let data_dir = &options.common.data_dir;
     let has_joined = join::node::has_joined(data_dir);
     ensure!(has_joined || token.is_some(), join::Error::TokenNeeded);
     // The flags and the machine are checked before anything is written.

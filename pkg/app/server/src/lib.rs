@@ -146,6 +146,7 @@ pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::O
 
 async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<PreflightResults> {
     let offsite = check_values(options)?;
+    host::k3s_directory::refuse(&options.common.data_dir)?;
     let authentication = AuthenticationSetup::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;
     let security = SecuritySetup::read(options, shutdown).await?;

@@ -56,8 +56,16 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
             eventually(LIMIT, || hosts[0].run(&ask)).map(drop)
         })?;
         let host = &mut hosts[0];
+        let uninstall = programs.join("coracle-uninstall");
+        step("uninstall spares a directory of k3s", || {
+            let file = "/var/lib/coracle/agent/k3scontroller.kubeconfig";
+            host.run(&format!("touch {file}"))?;
+            is_refused(&mut host.command(&uninstall), "has data of k3s")?;
+            host.check_alive()?;
+            host.run(&format!("rm {file}")).map(drop)
+        })?;
         step("uninstall leaves nothing of ours", || {
-            host.run(&programs.join("coracle-uninstall").display().to_string())?;
+            host.run(&uninstall.display().to_string())?;
             let left = traces(host)?;
             ensure!(left.is_empty(), "left: {left:#?}");
             for directory in ["/var/lib/coracle", "/etc/coracle"] {
@@ -253,13 +261,13 @@ fn keeps_its_url(host: &Host, installer: impl Fn() -> Command) -> anyhow::Result
     host.run("rm /etc/coracle/coracle.env").map(drop)
 }
 
-/// Runs install.sh, which must fail with one error that contains `part`.
-fn is_refused(install: &mut Command, part: &str) -> anyhow::Result<()> {
-    let output = install.output()?;
+/// Runs a script, which must fail with one error that contains `part`.
+fn is_refused(script: &mut Command, part: &str) -> anyhow::Result<()> {
+    let output = script.output()?;
     let why = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.code() == Some(1), "{install:?} is not refused");
+    ensure!(output.status.code() == Some(1), "{script:?} is not refused");
     let errors = why.lines().filter(|line| line.starts_with("error: ")).count();
-    ensure!(errors == 1 && why.contains(part), "{install:?} does not say {part:?} in one line: {why}");
+    ensure!(errors == 1 && why.contains(part), "{script:?} does not say {part:?} in one line: {why}");
     Ok(())
 }
 
