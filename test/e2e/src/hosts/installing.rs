@@ -257,7 +257,8 @@ fn keeps_its_url(host: &Host, installer: impl Fn() -> Command) -> anyhow::Result
     ensure!(joined.status.success(), "{}", String::from_utf8_lossy(&joined.stderr));
     is_refused(installer().env("CORACLE_URL", "https://192.0.2.2:6443"), "installed as server")?;
     let stored = host.run("cat /etc/coracle/coracle.env")?;
-    ensure!(stored.trim() == "CORACLE_URL=https://192.0.2.1:6443", "the server's variables are {stored}");
+    let urls: Vec<_> = stored.lines().filter_map(|line| line.strip_prefix("CORACLE_URL=")).collect();
+    ensure!(urls == ["https://192.0.2.1:6443"], "the server's variables are {stored}");
     host.run("rm /etc/coracle/coracle.env").map(drop)
 }
 
