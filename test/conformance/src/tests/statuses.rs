@@ -19,7 +19,8 @@ fn has_condition(kind: &'static str) -> impl Fn(&Value) -> bool {
 async fn endpoints(cluster: &Cluster, kind: Kind, object: Value, ready: &str) -> anyhow::Result<()> {
     let workloads = cluster.of(kind);
     workloads.create(&object).await?;
-    workloads.until("web", "the workload MUST be ready", |o| o["status"][ready] == 1).await?;
+    // A DaemonSet has a pod on each node, and they may become ready together.
+    workloads.until("web", "the workload MUST be ready", |o| o["status"][ready].as_i64() >= Some(1)).await?;
     let mut watch = workloads.watch_from_now(&cluster.selector()).await?;
     let status = workloads.sub("status");
     let read = status.get("web").await?;
