@@ -48,8 +48,8 @@ impl Fault {
 struct Own {
     collection: String,
     manifest: Value,
-    /// Patches with the paths that they go to.
-    merges: Vec<(String, Value)>,
+    /// Patches with the paths that they go to. Clones share them: the user may add one during a replacement.
+    merges: Arc<Mutex<Vec<(String, Value)>>>,
     /// Held until the object exists. A write to another object of the case can bring the fault before that.
     creating: Arc<tokio::sync::Mutex<()>>,
 }
@@ -67,8 +67,8 @@ impl Own {
             drop(self.creating.lock().await);
             api.delete(&format!("{}{AT_ONCE}", self.path())).await;
             create(&api, &self.collection, &self.manifest).await;
-            for (path, patch) in &self.merges {
-                until(&[200, 404], || api.merge(path, patch)).await;
+            for (path, patch) in (0..).map_while(|index| self.merges.lock().get(index).cloned()) {
+                until(&[200, 404], || api.merge(&path, &patch)).await;
             }
             drop(renewing);
         };
@@ -137,7 +137,8 @@ impl Faults {
     pub async fn create(&self, api: &Api, number: u32, collection: &str, manifest: &Value) {
         let creating = Arc::<tokio::sync::Mutex<()>>::default();
         let _until_created = creating.clone().lock_owned().await;
-        let own = Own { collection: collection.to_owned(), manifest: manifest.clone(), merges: Vec::new(), creating };
+        let own =
+            Own { collection: collection.to_owned(), manifest: manifest.clone(), merges: Arc::default(), creating };
         self.0.lock().entry(number).and_modify(|case| case.own.push(own));
         create(api, collection, manifest).await;
     }
@@ -145,8 +146,8 @@ impl Faults {
     /// The user changes an object.
     pub async fn merge(&self, api: &Api, number: u32, path: &str, patch: &Value) {
         let note = |case: &mut Case| {
-            let own = case.own.iter_mut().find(|own| own.path() == object_of(path));
-            own.into_iter().for_each(|own| own.merges.push((path.to_owned(), patch.clone())));
+            let own = case.own.iter().find(|own| own.path() == object_of(path));
+            own.into_iter().for_each(|own| own.merges.lock().push((path.to_owned(), patch.clone())));
         };
         self.0.lock().entry(number).and_modify(note);
         until(&[200], || api.merge(path, patch)).await;
