@@ -172,3 +172,21 @@ fn resources_decide_among_equals() {
         {"weight": 100, "preference": {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]}]}}]}}}});
     assert_eq!(decide(&pod("p", preferred), &mut cluster), Ok("a".into()), "a preference outweighs a little load");
 }
+
+#[test]
+fn a_waiting_pod_chooses_among_named_nodes_that_join_later() {
+    let terms =
+        ["d", "e"].map(|name| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}));
+    let affinity = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}});
+    let pod = pod("p", json!({"spec": {"affinity": {"nodeAffinity": affinity}}}));
+    let mut cluster = three();
+    let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
+    // From the second attempt on, the scheduler remembers its answers about the three nodes.
+    for _ in 0..2 {
+        scheduler.schedule(&pod, &mut cluster).expect_err("no named node exists");
+    }
+    cluster.set_node(node("d", "1", json!({"status": {"allocatable": {"cpu": "1"}}})));
+    cluster.set_node(node("e", "1", json!({})));
+    let chosen = scheduler.schedule(&pod, &mut cluster).expect("both nodes fit");
+    assert_eq!(cluster.node(chosen).expect("the node exists").name, "e");
+}

@@ -110,7 +110,8 @@ impl EquivalenceCacheEntry {
 
     /// The node's score, from memory or from `ask`.
     pub fn score(&mut self, index: NodeIndex, version: u64, ask: impl FnOnce() -> i64) -> i64 {
-        let answer = &mut self.nodes[index];
+        // A search that did not use these answers may have found a newer node.
+        let Some(answer) = self.nodes.get_mut(index) else { return ask() };
         match answer.score.filter(|_| answer.version == version) {
             Some(score) => score.into(),
             None => {
