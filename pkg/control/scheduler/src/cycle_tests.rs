@@ -190,3 +190,28 @@ fn a_waiting_pod_chooses_among_named_nodes_that_join_later() {
     let chosen = scheduler.schedule(&pod, &mut cluster).expect("both nodes fit");
     assert_eq!(cluster.node(chosen).expect("the node exists").name, "e");
 }
+
+#[test]
+fn only_a_spare_avoids_the_nodes_of_its_original_and_of_earlier_spares() {
+    let spare = |name: &str, namespace: &str, original: &str| {
+        pod(name, json!({"metadata": {"namespace": namespace, "annotations": {"coracle.io/spare-for": original}}}))
+    };
+    let mut cluster = three();
+    cluster.place(pod("original", json!({})), "a");
+    cluster.place(spare("earlier", "default", "original"), "b");
+    cluster.place(spare("heir", "default", "gone"), "c");
+    // All these pods have one spec, and the scheduler remembers its answers by the spec.
+    let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
+    for (pod, wanted) in [
+        (pod("replica", json!({})), "abc"),
+        (spare("spare", "default", "original"), "c"),
+        (pod("next-replica", json!({})), "abc"),
+        (spare("spare-of-a-former-spare", "default", "heir"), "ab"),
+        (spare("without-an-original", "default", "gone"), "abc"),
+        (spare("in-another-namespace", "other", "original"), "abc"),
+    ] {
+        let found = scheduler.search(&pod, &mut cluster, false).expect("a node fits");
+        let nodes = found.feasible.iter().filter_map(|index| cluster.node(*index));
+        assert_eq!(nodes.map(|node| &*node.name).collect::<String>(), wanted, "{}", pod.metadata.name);
+    }
+}

@@ -51,7 +51,7 @@ impl EquivalenceCache {
         // A DeviceClass can stand behind any extended resource.
         let needs_more =
             !pod.spec.volumes.is_empty() || !pod.spec.resource_claims.is_empty() || !pod.requests().other.is_empty();
-        if needs_more || !pod.node_name.is_empty() {
+        if needs_more || !pod.node_name.is_empty() || pod.spare_for().is_some() {
             return None;
         }
         self.clock += 1;

@@ -19,9 +19,18 @@ pub struct Metadata {
     pub generation: i64,
     /// Shared by pods with equal labels.
     pub labels: Arc<Labels>,
+    #[serde(deserialize_with = "client::null_as_empty")]
+    pub annotations: SchedulingAnnotations,
     #[serde(deserialize_with = "is_present")]
     pub deletion_timestamp: bool,
     pub owner_references: Vec<OwnerReference>,
+}
+
+/// The annotations that the scheduler reads.
+#[derive(Debug, Default, Deserialize)]
+pub struct SchedulingAnnotations {
+    #[serde(rename = "coracle.io/spare-for")]
+    pub spare_for: Option<Box<str>>,
 }
 
 /// Whether a field is present; its value is ignored.

@@ -205,6 +205,11 @@ impl Pod {
         if known == namespace { shared.as_ref() } else { self.terms.get_or_init(compile).as_ref() }
     }
 
+    /// The name of the original, if this pod was created as a spare.
+    pub fn spare_for(&self) -> Option<&str> {
+        self.metadata.annotations.spare_for.as_deref()
+    }
+
     /// The PodGroup with which the pod is scheduled.
     pub fn group(&self) -> Option<ObjectKey> {
         let group = self.spec.scheduling_group.as_ref()?;

@@ -65,6 +65,7 @@ pub const PLUGINS: &[(&str, &[ExtensionPoint])] = &[
     ("ImageLocality", &[Score]),
     ("DefaultBinder", &[Bind]),
     ("NodeDeclaredFeatures", &[PreFilter, Filter]),
+    ("SparePods", &[Filter]),
 ];
 
 /// Upstream's plugins that Coracle lacks. They can be disabled, but not enabled.

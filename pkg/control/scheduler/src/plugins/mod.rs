@@ -1,4 +1,4 @@
-//! The plugins, in upstream's order and with upstream's weights.
+//! The plugins, in upstream's order and with upstream's weights. Only `SparePods` is Coracle's own.
 
 mod allocation;
 mod devices;
@@ -8,6 +8,7 @@ mod image;
 mod interpod;
 mod interpod_score;
 mod node;
+mod spares;
 mod spread;
 mod spread_constraints;
 mod spread_score;
@@ -48,5 +49,6 @@ pub fn all(state: &PluginState, arguments: &PluginArguments) -> Vec<Box<dyn Plug
         Box::new(fit::BalancedAllocation(arguments.balance.resources.clone())),
         Box::new(image::ImageLocality),
         Box::new(features::NodeDeclaredFeatures),
+        Box::new(spares::SparePods),
     ]
 }

@@ -7,6 +7,7 @@
 
 mod gangs;
 mod preemption;
+mod spares;
 #[path = "../../../../api/apiserver/tests/api/support.rs"]
 mod support;
 

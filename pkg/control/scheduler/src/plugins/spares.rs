@@ -1,0 +1,60 @@
+//! SparePods: a spare stays away from the nodes of its original and of that pod's earlier spares.
+//!
+//! Those nodes are lost, but their taints are not enough. The spare may tolerate them, or reach the scheduler before they
+//! do, because nodes and pods come through separate watches.
+
+use std::sync::Arc;
+
+use crate::cluster::{ClusterState, NodeIndex, NodeInfo};
+use crate::events::{ClusterEvent, ClusterEventKinds, EventSubject};
+use crate::framework::{Filter, Plugin, PodRejection, UnschedulableReason};
+use crate::types::Pod;
+
+pub struct SparePods;
+
+impl Plugin for SparePods {
+    fn name(&self) -> &'static str {
+        "SparePods"
+    }
+
+    fn wakes_on(&self) -> ClusterEventKinds {
+        // A pod is placed again when its deletion begins.
+        ClusterEventKinds::NODE_ADDED.and(ClusterEventKinds::POD_GONE).and(ClusterEventKinds::POD_PLACED)
+    }
+
+    fn may_help(&self, pod: &Pod, event: &ClusterEvent, _: &ClusterState) -> bool {
+        let EventSubject::Pod(other) = &event.subject else { return true };
+        replaces(pod, other)
+    }
+
+    fn pre_filter(&self, pod: &Arc<Pod>, cluster: &mut ClusterState) -> Result<Option<Box<dyn Filter>>, PodRejection> {
+        let Some(original) = pod.spare_for() else { return Ok(None) };
+        let placed = cluster.nodes().flat_map(|(index, node)| node.pods.iter().map(move |other| (index, other)));
+        let (nodes, replaced): (Vec<_>, Vec<_>) =
+            placed.filter(|(_, other)| replaces(pod, other) && !other.is_deleting()).unzip();
+        // Without its original, the pod is an ordinary replica.
+        let has_original = replaced.iter().any(|other| other.metadata.name == original);
+        Ok(has_original.then(|| Box::new(LostNodesFilter(nodes)) as Box<dyn Filter>))
+    }
+}
+
+/// Whether `other` is the spare's original, or another spare for it.
+fn replaces(spare: &Pod, other: &Pod) -> bool {
+    spare.spare_for().is_some_and(|original| other.metadata.name == original || other.spare_for() == Some(original))
+        && other.metadata.namespace == spare.metadata.namespace
+}
+
+struct LostNodesFilter(Vec<NodeIndex>);
+
+impl Filter for LostNodesFilter {
+    fn filter(&self, index: NodeIndex, _: &NodeInfo) -> Result<(), UnschedulableReason> {
+        if self.0.contains(&index) {
+            return Err(UnschedulableReason::unresolvable("node(s) had a pod that this spare replaces"));
+        }
+        Ok(())
+    }
+
+    fn is_local(&self) -> bool {
+        false
+    }
+}
