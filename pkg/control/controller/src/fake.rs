@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use bytes::Bytes;
@@ -32,6 +33,8 @@ struct State {
     events: Vec<(String, Value)>,
     /// Resources whose objects cannot be read.
     broken: Vec<String>,
+    /// By the path of a request.
+    delays: BTreeMap<String, Duration>,
     requests: Vec<String>,
     discoveries: usize,
 }
@@ -81,6 +84,11 @@ impl Fake {
     /// From now on the resource is listed in discovery, but requests for it fail.
     pub fn breaks(&self, plural: &str) {
         self.state.lock().broken.push(plural.to_owned());
+    }
+
+    /// From now on, requests for exactly this path arrive late.
+    pub fn delays(&self, path: &str, delay: Duration) {
+        self.state.lock().delays.insert(path.to_owned(), delay);
     }
 
     /// Adds or changes an object; its UID is its name.
@@ -135,7 +143,7 @@ impl Fake {
                 revision.changed().await.expect("the server lives");
             }
         };
-        tokio::time::timeout(std::time::Duration::from_secs(60), wait).await.expect("it comes to be")
+        tokio::time::timeout(Duration::from_secs(60), wait).await.expect("it comes to be")
     }
 
     pub fn context(&self) -> ControllerContext {
@@ -157,6 +165,10 @@ impl Fake {
             let fake = fake.clone();
             async move {
                 let (parts, body) = request.into_parts();
+                let delay = fake.state.lock().delays.get(parts.uri.path()).copied();
+                if let Some(delay) = delay {
+                    tokio::time::sleep(delay).await;
+                }
                 let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
                 let sent = serde_json::from_slice(&body).unwrap_or(Value::Null);
                 let query = parts.uri.query().unwrap_or("");

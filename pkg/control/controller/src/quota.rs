@@ -161,8 +161,13 @@ impl ResourceQuotaController {
         self.watched.lock().retain(|resource, _| served.contains(resource));
         let changed: HashSet<(String, String)> =
             before.symmetric_difference(&served).map(|it| (it.group.clone(), it.plural.clone())).collect();
+        self.enqueue_counting(&changed);
+    }
+
+    /// Enqueues the quotas that count any of these resources (group, plural).
+    fn enqueue_counting(&self, resources: &HashSet<(String, String)>) {
         for quota in self.quotas.list() {
-            if self.counted_resources(&quota).iter().any(|resource| changed.contains(resource)) {
+            if self.counted_resources(&quota).iter().any(|resource| resources.contains(resource)) {
                 self.queue.add(ObjectKey::of(&*quota));
             }
         }
@@ -185,12 +190,17 @@ impl ResourceQuotaController {
         let source = ListWatchSource::at(&resource.group, &resource.version, &resource.plural, None).metadata_only();
         let informer = self.context.informers.get_at::<PartialObjectMetadata>(source);
         let changes_count = uses_may_change(&resource.group, &resource.plural);
+        let counted = HashSet::from([(resource.group.clone(), resource.plural.clone())]);
         // A weak reference, because the controller owns the task.
         let controller = Arc::downgrade(self);
         let mut task = JoinSet::new();
         task.spawn(async move {
             informer.synced().await;
             let mut changes = informer.subscribe();
+            // Earlier counts may include objects that were deleted before the watch began.
+            if let Some(controller) = controller.upgrade() {
+                controller.enqueue_counting(&counted);
+            }
             while let Some(change) = changes.next().await {
                 let Some(controller) = controller.upgrade() else { return };
                 if change.key.namespace.is_empty() {

@@ -32,20 +32,38 @@ async fn until_used(fake: &Fake, wanted: &str) {
     fake.until(|fake| (used(fake).as_deref() == Some(wanted)).then_some(())).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn objects_of_a_kind_count_while_it_is_served() {
-    let fake = Fake::new();
+/// Starts the controller with a quota of five things, which has this status.
+fn start(fake: &Fake, status: &Value) {
     fake.serve("", "v1", "pods", "Pod");
     fake.serve("", "v1", "resourcequotas", "ResourceQuota");
-    fake.put(
-        QUOTAS,
-        json!({ "metadata": { "name": "q", "namespace": "ns" }, "spec": { "hard": { "count/things.example.com": "5" } } }),
-    );
+    let spec = json!({ "hard": { "count/things.example.com": "5" } });
+    fake.put(QUOTAS, json!({ "metadata": { "name": "q", "namespace": "ns" }, "spec": spec, "status": status }));
     let context = fake.context();
     context.shutdown.clone().spawn(async move {
         let outcome = run(context, Arc::new(Count)).await;
         assert!(outcome.is_ok(), "the controller ended: {outcome:?}");
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_between_the_first_count_and_the_watch_is_subtracted() {
+    let fake = Fake::new();
+    fake.serve("example.com", "v1", "things", "Thing");
+    fake.put(THINGS, json!({ "metadata": { "name": "a", "namespace": "ns" } }));
+    fake.delays(THINGS, Duration::from_secs(2));
+    // The status is right, as after a restart. So no write brings a recount.
+    start(&fake, &json!({ "hard": { "count/things.example.com": "5" }, "used": { "count/things.example.com": "1" } }));
+    sleep(Duration::from_secs(1)).await;
+    let asked = fake.requests();
+    assert!(asked.iter().any(|request| request.contains("ns/things")), "{asked:?}");
+    fake.remove(THINGS, "ns/a");
+    until_used(&fake, "0").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_of_a_kind_count_while_it_is_served() {
+    let fake = Fake::new();
+    start(&fake, &Value::Null);
     until_used(&fake, "0").await;
     for name in ["a", "b"] {
         fake.put(THINGS, json!({ "metadata": { "name": name, "namespace": "ns" } }));
