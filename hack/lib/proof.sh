@@ -1,36 +1,38 @@
-# The state of hack/prove, and its table. Source it after hack/lib/suites.sh.
-#
-# The directory $state belongs to one binary, and has these files:
-#   files          the checksums of the release's files
-#   ROW.N.log      the output of the row's Nth attempt
-#   ROW.N          its result, seconds and checkout. It says "unfinished" until the attempt ends
-#   ROW.skipped    why the row could not start
-#   table.md       the table
+# The results of hack/prove, and their table. Source it after hack/lib/suites.sh.
 # shellcheck shell=bash disable=SC2154 # hack/prove and hack/lib/suites.sh set the variables
 
-attempts_of() {
-    local count=0
-    while [ -e "$state/$1.$((count + 1))" ]; do count=$((count + 1)); done
-    echo "$count"
+# The latest result of each row. Its first line names these columns:
+#   result    passed or failed; unfinished until the attempt ends
+#   attempt   counts the attempts since the row last passed, within one version
+#   tested    the release's files, its binary, or a build of the source
+#   commit    that of the binary; the tests come from the checkout
+results=test/released/results.tsv
+columns=$'row\tresult\tattempt\ttested\tversion\tcommit\tcheckout\ttime\tseconds\tcounts'
+table=docs/proof.md
+logs=build/prove
+
+is_in_gate() { [[ " ${gate[*]} " = *" $1 "* ]]; }
+
+# log_of ROW COMMIT ATTEMPT
+log_of() { echo "$logs/$1.$2.$3.log"; }
+
+# field_of ROW COLUMN: prints nothing if the row has never run.
+field_of() {
+    [ ! -e "$results" ] || awk -F '\t' -v row="$1" -v column="$2" '
+        NR == 1 { for (at = 1; at <= NF; at++) if ($at == column) wanted = at }
+        NR > 1 && $1 == row { print $wanted }' "$results"
 }
 
-# record ROW ATTEMPT RESULT SECONDS
+# record ROW RESULT ATTEMPT TESTED SECONDS COUNTS
 record() {
-    echo "$3 $4 $checkout" >"$state/$1.part"
-    sync "$state/$1.part"
-    mv "$state/$1.part" "$state/$1.$2"
-}
-
-# result_of ROW: prints passed, failed, unfinished, skipped or "not run".
-result_of() {
-    local attempts result='not run'
-    attempts=$(attempts_of "$1")
-    if [ "$attempts" != 0 ]; then
-        read -r result _ <"$state/$1.$attempts"
-    elif [ -e "$state/$1.skipped" ]; then
-        result=skipped
-    fi
-    echo "$result"
+    local IFS=$'\t' line=("${@:1:4}" "$version" "$commit" "$checkout" "$(date --utc +%FT%T.%3NZ)" "${@:5}")
+    {
+        echo "$columns"
+        { [ ! -e "$results" ] || awk -F '\t' -v row="$1" 'NR > 1 && $1 != row' "$results"; echo "${line[*]}"; } | LC_ALL=C sort
+    } >"$logs/results.part"
+    sync "$logs/results.part"
+    mv "$logs/results.part" "$results"
+    write_table
 }
 
 # counts_in LOG: adds up the totals of its suites. A suite that was interrupted has only its lines for single tests.
@@ -60,55 +62,44 @@ duration() {
 }
 
 table_line() {
-    local attempts result seconds='' tested='' counts=''
-    attempts=$(attempts_of "$1")
-    result=$(result_of "$1")
-    if [ "$attempts" != 0 ]; then
-        read -r _ seconds tested <"$state/$1.$attempts"
-        counts=$(counts_in "$state/$1.$attempts.log")
-        if [ "$result" = unfinished ]; then seconds=''; else seconds=$(duration "$seconds"); fi
-    fi
-    [ "$result" != skipped ] || result+=": $(<"$state/$1.skipped")"
-    [[ $result != passed || $attempts = 1 ]] || result+=" at attempt $attempts"
-    echo "| $1 | ${subject_of[$1]} | $result | $attempts | $counts | $seconds | $tested |"
+    local result attempt tested version commit checkout time seconds counts
+    # Tabs would merge empty fields.
+    IFS='|' read -r _ result attempt tested version commit checkout time seconds counts < <(grep -s "^$1"$'\t' "$results" | tr '\t' '|') ||
+        { echo "| $1 | not run | | | | | |"; return; }
+    [ "$attempt" = 1 ] || result+=" at attempt $attempt"
+    [ "$checkout" = "$commit" ] || commit+=", tests of $checkout"
+    echo "| $1 | $result | $tested | $version, $commit | ${time%T*} | $counts | ${seconds:+$(duration "$seconds")} |"
 }
 
-# notes_on ROW: prints each attempt that did not pass or left something out, with the first such lines of its log.
+# notes_on ROW: prints the first lines of its latest log that name a failure, a skip or a worse figure.
 notes_on() {
-    local attempt result lines
-    for ((attempt = 1; ; attempt++)); do
-        [ -e "$state/$1.$attempt" ] || return 0
-        read -r result _ <"$state/$1.$attempt"
-        lines=$(awk '/^(FAIL |SKIP |error: )|\| \*\*worse\*\* \|$/ && !seen[$0]++ && ++count <= 12 {
-                gsub(/`/, ""); print "  - `" substr($0, 1, 200) "`"
-            }
-            END { if (count > 12) print "  - and " count - 12 " more" }' "$state/$1.$attempt.log")
-        [[ $result = passed && -z $lines ]] || printf -- '- %s, attempt %s: %s (%s)\n%s' \
-            "$1" "$attempt" "$result" "$1.$attempt.log" "${lines:+$lines$'\n'}"
-    done
+    local log
+    log=$(log_of "$1" "$(field_of "$1" commit)" "$(field_of "$1" attempt)")
+    [ ! -e "$log" ] || awk '/^(FAIL |SKIP |error: )|\| \*\*worse\*\* \|$/ && !seen[$0]++ && ++count <= 12 { print "    " substr($0, 1, 200) }
+        END { if (count > 12) print "    and " count - 12 " more in " FILENAME }' "$log"
 }
 
 write_table() {
-    local row lines notes
-    lines=$(for row in "${suites[@]}"; do table_line "$row"; done)
-    notes=$(for row in "${suites[@]}"; do notes_on "$row"; done)
-    cat >"$state/table.part" <<TEXT
-# Proof of $version
+    local row head=$'| Row | Result | Tested | Version and commit | Date | Counts | Duration |\n|---|---|---|---|---|---|---|'
+    cat >"$logs/table.part" <<TEXT
+# Results of the long suites
 
-The binary has the commit $commit and the SHA-256 checksum \`$checksum\`.
-$(grep -c '| passed' <<<"$lines") of ${#suites[@]} rows passed, $(grep -c '| passed | 1 |' <<<"$lines") at the first attempt.
+\`hack/prove\` writes this page. It has the latest result of each [row](contributing.md#rows), so the results come from different commits.
+A row tests the release's \`files\`, the \`binary\` from its archive, or a build of the \`source\`.
 
-| Row | Tests | Result | Attempts | Counts | Duration | Checkout |
-|---|---|---|---|---|---|---|
-$lines
+## The gate of a release
 
-A row tests the release's \`files\`, the \`binary\` from its archive, or a build of the checkout's \`source\`, as all unit tests do.
-${notes:+
-$notes
-}
-\`\`\`text
-$(<"$state/files")
-\`\`\`
+A release needs these rows to pass with files of its version. The gate is less than the whole proof.
+
+$head
+$(for row in "${suites[@]}"; do ! is_in_gate "$row" || table_line "$row"; done)
+
+## The other rows
+
+They run in turn on main.
+
+$head
+$(for row in "${suites[@]}"; do is_in_gate "$row" || table_line "$row"; done)
 TEXT
-    mv "$state/table.part" "$state/table.md"
+    mv "$logs/table.part" "$table"
 }

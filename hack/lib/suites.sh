@@ -1,4 +1,4 @@
-# The suites that prove a release. hack/prove runs them all, and hack/test the groups long and upstream.
+# The long suites. hack/prove runs them all, and hack/test the groups long and upstream.
 # Source it after hack/lib/common.sh.
 # shellcheck shell=bash disable=SC2016 # the variables in commands are expanded when they run
 
@@ -13,10 +13,15 @@ declare -A inputs=(
     [ADD_ONS]="the directory for test/upstream/programs"
     [TRAEFIK_CHART]="the directory of Traefik's chart"
     [KUBE_PROMETHEUS]="the directory manifests of kube-prometheus"
+    [DIST_ARCHIVE]="the archive of hack/dist"
     [DIST_PACKAGE]="the Debian package of hack/dist"
     [DIST_IMAGE]="the container image of hack/dist"
     [DIST_ARM64]="the package of hack/dist --architecture arm64"
 )
+
+# A release needs these suites, which take two hours. The others run in turn on main.
+# shellcheck disable=SC2034 # for hack/prove
+gate=(install-archive install-package upgrade-node upgrade-fleet ci-scenarios chaos-histories chaos-kills upstream-e2e-conformance bench-api)
 
 suites=()
 declare -A subject_of minutes_of needs_of command_of
@@ -93,9 +98,9 @@ e2e_suite autoscaling 120 "--cpus 16 --focus '\[Feature:HPA\]'"
 
 suite bench-api binary 10 OLD_RELEASE 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
     api --quick --rows creates,gets,tools,custom,fan-out,pods,schedule'
-suite bench-three-servers binary 10 OLD_RELEASE 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
+suite bench-three-servers binary 10 'OLD_RELEASE DIST_ARCHIVE' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
     api --quick --servers 3 --rows creates,gets'
-suite bench-node binary 15 OLD_RELEASE 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- node'
+suite bench-node binary 15 'OLD_RELEASE DIST_ARCHIVE' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- node'
 
 # suites_named [NAME…]: prints the suites with these names or first words, in the order above. Without names, all.
 suites_named() {
@@ -123,22 +128,8 @@ lack_of() {
     echo "${lack:+needs ${lack#; }}"
 }
 
-# build_programs [OPTION…]: builds the whole workspace. Suites that built only their own packages would choose other
-# features, and compile many crates again.
-# shellcheck disable=SC2120 # hack/test gives options
-build_programs() {
-    need_rust
-    need_node_packages
-    cargo build --quiet --workspace --lib --bins "$@" || return
-    export BUILT=yes
-}
-
 run_suite() {
-    if [[ -z ${BUILT:-} && ${needs_of[$1]} = *programs* ]]; then
-        say "build"
-        # shellcheck disable=SC2119 # it needs no options
-        build_programs || return
-    fi
+    [[ ${needs_of[$1]} != *programs* ]] || build_programs || return
     eval "${command_of[$1]}" || return
 }
 

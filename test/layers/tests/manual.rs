@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// Figures name the commit of their measurement.
-const FIGURES: &str = "benchmarks.md";
+/// Figures and results name the commit of their measurement.
+const FIGURES: [&str; 2] = ["benchmarks.md", "proof.md"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -72,7 +72,7 @@ fn links_to_headings_resolve() {
 #[test]
 fn pages_have_no_dates_and_no_commits() {
     let mut found = Vec::new();
-    for (path, text) in pages().iter().filter(|(path, _)| !path.ends_with(FIGURES)) {
+    for (path, text) in pages().iter().filter(|(path, _)| !FIGURES.iter().any(|page| path.ends_with(page))) {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
         found.extend(
             words.filter(|word| is_date(word) || is_commit(word)).map(|word| format!("{}: {word}", path.display())),

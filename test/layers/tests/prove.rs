@@ -6,15 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 /// Makes the repository and a release of its commit. `pack TEXT` makes a release whose binary has this text.
+/// Without a gate, `hack/prove` runs all rows.
 const SET_UP: &str = r#"
-mkdir -p hack/lib bin && cp "$ROOT/hack/prove" hack && cp "$ROOT"/hack/lib/{common,proof,suites}.sh hack/lib
-printf 'suites=()\n%s\n' "$SUITES" >>hack/lib/suites.sh
+mkdir -p hack bin docs test/released && cp -r "$ROOT"/hack/{prove,lib} hack && cp "$ROOT/docs/proof.md" docs
+printf 'suites=() gate=()\n%s\n' "$SUITES" >>hack/lib/suites.sh
+echo 'version = "1.0.0"' >Cargo.toml
 printf '#!/bin/sh\necho 0\n' >bin/id
 printf '#!/bin/sh\necho x86_64\n' >bin/uname
 cat >bin/pack <<'SCRIPT'
 #!/bin/sh -e
 mkdir -p top build/dist
-printf '#!/bin/sh\necho "coracle 1.0.0 (%.7s)" # %s\n' "$(git rev-parse HEAD)" "$1" >top/coracle
+printf '#!/bin/sh\necho "coracle %s (%.7s)" # %s\n' "${VERSION:-1.0.0}" "$(git rev-parse HEAD)" "$1" >top/coracle
 chmod +x top/coracle
 (cd top && sha256sum coracle >SHA256SUMS)
 cd build/dist
@@ -22,7 +24,7 @@ tar -C ../.. -czf coracle-1.0.0-linux-amd64.tar.gz top
 sha256sum coracle-1.0.0-linux-amd64.tar.gz >coracle-1.0.0-linux-amd64.tar.gz.sha256
 SCRIPT
 chmod +x bin/*
-git init --quiet && git add hack && git commit --quiet --message first
+git init --quiet && git add hack docs && git commit --quiet --message first
 pack first
 "#;
 const ARCHIVE: &str = "build/dist/coracle-1.0.0-linux-amd64.tar.gz";
@@ -84,12 +86,10 @@ fn passed_rows_stay_and_failed_ones_run_again_only_on_request() {
         "suite good binary 1 '' 'echo good >>ran'
          suite bad binary 1 '' 'echo bad >>ran; [ -e mended ] || { echo FAIL one: wrong; false; }'",
     );
-    let failed = ["| good | binary | passed | 1 |", "| bad | binary | failed | 1 | 1 failed |", "not passed: bad"];
+    let failed = ["| good | passed | binary |", "| bad | failed |", "    FAIL one: wrong", "not passed: bad\n"];
     checkout.expect("hack/prove", false, &failed);
     checkout.expect("touch mended; hack/prove", false, &failed);
-    let history = "- bad, attempt 1: failed (bad.1.log)\n  - `FAIL one: wrong`";
-    let passed = ["| bad | binary | passed at attempt 2 | 2 |", "2 of 2 rows passed, 1 at the first attempt", history];
-    checkout.expect("hack/prove --retry", true, &passed);
+    checkout.expect("hack/prove --retry >said; cat docs/proof.md", true, &["| bad | passed at attempt 2 |"]);
     assert_eq!(checkout.read("ran"), "good\nbad\nbad\n");
 }
 
@@ -105,17 +105,17 @@ fn a_killed_row_runs_again() {
     killed.kill().unwrap();
     killed.wait().unwrap();
     checkout.expect("hack/prove", false, &["a row of a killed one"]);
-    let table = "touch free; : >end; flock build/prove/*/lock true; hack/prove --within 0";
-    checkout.expect(table, false, &["| slow | binary | unfinished | 2 | 1 passed |"]);
-    checkout.expect("hack/prove", true, &["| passed at attempt 3 | 3 |", "- slow, attempt 1: unfinished"]);
+    let table = "touch free; : >end; flock build/prove/lock true; hack/prove --within 0";
+    checkout.expect(table, false, &["| slow | unfinished at attempt 2 |"]);
+    checkout.expect("hack/prove", true, &["| slow | passed at attempt 3 |"]);
 }
 
 #[test]
 fn a_row_without_its_input_is_skipped_until_it_has_it() {
     let checkout = Checkout::with(r#"suite twin binary 1 CORPUS '[ "$CORPUS" = "$PWD/bin" ]'"#);
-    checkout.expect("hack/prove", false, &["| twin | binary | skipped: needs CORPUS, a directory", "| 0 |"]);
+    checkout.expect("hack/prove", false, &["twin is skipped: needs CORPUS, a directory", "| twin | not run |"]);
     checkout.expect("CORPUS=nowhere hack/prove", false, &["nowhere, which does not exist"]);
-    checkout.expect("cd bin; CORPUS=. ../hack/prove", true, &["| twin | binary | passed | 1 |"]);
+    checkout.expect("cd bin; CORPUS=. ../hack/prove", true, &["| twin | passed |"]);
 }
 
 #[test]
@@ -123,9 +123,9 @@ fn rows_are_chosen_by_name_and_by_time() {
     let checkout =
         Checkout::with("suite a-long binary 60 '' true; suite a-short binary 1 '' true; suite ab source 1 '' true");
     checkout.expect("hack/prove --list a | cut -d ' ' -f 1 | xargs", true, &["a-long a-short\n"]);
-    let chosen = ["| a-long | binary | not run | 0 |", "| a-short | binary | passed |", "not passed: a-long\n"];
+    let chosen = ["| a-long | not run |", "| a-short | passed |", "not passed: a-long\n"];
     checkout.expect("hack/prove --within 30 a", false, &chosen);
-    checkout.expect("hack/prove a-long", true, &["| ab | source | not run |", "2 of 3 rows passed"]);
+    checkout.expect("hack/prove a-long; cat docs/proof.md", true, &["| ab | not run |", "| a-long | passed |"]);
 }
 
 #[test]
@@ -134,9 +134,8 @@ fn only_rows_of_the_source_do_without_the_binary() {
         r#"suite given binary 1 '' 'cmp "$CORACLE_BINARY" top/coracle'
            suite built source 1 '' '[ -z "${CORACLE_BINARY:-}${BUILT:-}" ]'"#,
     );
-    let script = "CORACLE_BINARY=/bin/true BUILT=yes hack/prove >table
-                  grep $(git rev-parse --short=7 HEAD).*$(sha256sum <top/coracle | cut -c -64) table";
-    checkout.expect(script, true, &[]);
+    let script = "CORACLE_BINARY=/bin/true BUILT=yes hack/prove";
+    checkout.expect(script, true, &["| given | passed | binary |", "| built | passed | source |"]);
 }
 
 #[test]
@@ -147,17 +146,50 @@ fn the_table_adds_up_what_the_suites_report() {
                   | get | 1 | 2 | **worse** |\n| put | 2 | 1 | better |\n";
     fs::write(checkout.0.path().join("output"), output).unwrap();
     let counts = "| 24 passed, 2 failed, 1 failed as listed, 2 skipped, 1 better, 1 worse |";
-    checkout.expect("hack/prove", true, &[counts, "`SKIP b: no disk`", "`| get | 1 | 2 | **worse** |`"]);
+    checkout.expect("hack/prove", true, &[counts, "    SKIP b: no disk", "    | get | 1 | 2 | **worse** |"]);
 }
 
 #[test]
-fn results_belong_to_one_release() {
-    let checkout = Checkout::with("suite one binary 1 '' 'echo one >>ran'");
-    checkout.expect("hack/prove; mv build/prove moved; hack/prove --state moved", true, &[]);
-    assert_eq!(checkout.read("ran"), "one\n");
-    checkout.expect("touch top/more; pack first; hack/prove --state moved", false, &["are of another coracle-1.0.0"]);
-    checkout.expect("pack second; hack/prove --state moved", true, &["| passed | 1 |"]);
-    assert_eq!(checkout.read("ran"), "one\none\n");
+fn the_gate_accepts_results_from_several_commits_of_one_version() {
+    let checkout = Checkout::with(
+        "gate=(one two); suite one binary 1 '' 'echo one >>ran'; suite other binary 1 '' 'echo other >>ran'
+         suite two binary 1 '' 'echo two >>ran; [ -e mended ]'",
+    );
+    checkout.expect("hack/prove", false, &["not passed: two\n"]);
+    let fix = "touch mended; git add mended; git commit --quiet --message second; pack second; hack/prove
+               grep -F \"| one | passed | binary | 1.0.0, $(git rev-parse --short=7 HEAD^) |\" docs/proof.md
+               grep -F \"| two | passed at attempt 2 | binary | 1.0.0, $(git rev-parse --short=7 HEAD) |\" docs/proof.md";
+    checkout.expect(fix, true, &[]);
+    assert_eq!(checkout.read("ran"), "one\ntwo\ntwo\n");
+
+    checkout.expect("hack/prove --again --within 0 one", false, &["not passed: one\n"]);
+    checkout.expect("rm ran; hack/prove --again one; VERSION=1.1.0 pack third; hack/prove", true, &["| 1.1.0, "]);
+    assert_eq!(checkout.read("ran"), "one\none\ntwo\n");
+}
+
+#[test]
+fn the_other_rows_run_in_turn_without_a_release() {
+    let checkout = Checkout::with(
+        r#"gate=(one); suite one binary 1 '' 'echo one >>ran'; suite packed files 1 DIST_ARCHIVE 'echo packed >>ran'
+           suite a binary 1 '' 'echo a${CORACLE_BINARY:+ given} >>ran'; suite b source 1 '' 'echo b >>ran; [ ! -e broken ]'"#,
+    );
+    let later = "git commit --quiet --allow-empty --message second; hack/prove --main a; hack/prove --main";
+    checkout.expect(later, true, &["packed is skipped: needs the archive", "| a | passed | source | 1.0.0, "]);
+    assert_eq!(checkout.read("ran"), "a\nb\na\n");
+
+    checkout.expect("rm ran; touch broken; pack second; hack/prove --main", false, &["not passed: b\n"]);
+    assert_eq!(checkout.read("ran"), "packed\nb\na given\n");
+}
+
+#[test]
+fn the_committed_table_has_the_committed_results() {
+    let scratch = tempfile::tempdir().unwrap();
+    let script = "for part in common suites proof; do . hack/lib/$part.sh; done; logs=$1 table=$1/table; write_table";
+    let output =
+        Command::new("bash").args(["-c", script, "hack/prove"]).arg(scratch.path()).current_dir(root()).output();
+    assert!(output.unwrap().status.success());
+    let [written, committed] = [scratch.path().join("table"), root().join("docs/proof.md")].map(fs::read_to_string);
+    assert_eq!(written.unwrap(), committed.unwrap(), "run hack/prove --main --within 0");
 }
 
 #[test]
@@ -165,7 +197,11 @@ fn another_commit_needs_consent() {
     let checkout = Checkout::with("suite one binary 1 '' true");
     checkout.expect("echo >>hack/prove; hack/prove", false, &["with changes: check out that commit"]);
     checkout.expect("git commit --quiet --all --message second; hack/prove", false, &["give --other-commit"]);
-    checkout.expect(r#"hack/prove --other-commit | grep "| $(git rev-parse --short=7 HEAD) |""#, true, &["passed"]);
+    checkout.expect(
+        r#"hack/prove --other-commit | grep "tests of $(git rev-parse --short=7 HEAD) |""#,
+        true,
+        &["passed"],
+    );
 }
 
 #[test]
@@ -182,7 +218,8 @@ fn bad_input_runs_nothing() {
     let checkout = Checkout::with("suite one binary 1 '' 'touch ran'");
     for (script, error) in [
         ("hack/prove on", "no suite is named on"),
-        ("hack/prove --fast", "unknown option --fast"),
+        ("echo 'gate=(one)' >>hack/lib/suites.sh; hack/prove --main one", "run on a release"),
+        ("git checkout --quiet hack; hack/prove --fast", "unknown option --fast"),
         ("hack/prove --within soon", "wants a number"),
         ("hack/prove --dist nowhere", "has no release archive"),
         ("OLD_RELEASE=hack/prove hack/prove", "is no release archive"),
@@ -203,7 +240,7 @@ fn the_guide_has_each_row_with_its_minutes() {
     let guide = fs::read_to_string(root().join("docs/contributing.md")).unwrap();
     for line in String::from_utf8_lossy(&list.stdout).lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let start = format!("| `{}` | {}", words[0], words[2]);
+        let start = format!("| `{}` | {}", words[0], words[3]);
         assert!([" |", "\\* |"].iter().any(|end| guide.contains(&format!("{start}{end}"))), "the guide lacks {start}");
     }
 }

@@ -1,0 +1,53 @@
+# Runs the long suites outside the release gate in turn, and commits their results. Suites that lack an input here are skipped.
+name: proof
+
+on:
+  schedule:
+    - cron: "17 7 * * *"
+  workflow_dispatch:
+
+concurrency: proof
+
+permissions:
+  contents: read
+
+jobs:
+  prove:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - run: |
+          sudo git config --system --add safe.directory '*'
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" hack/prove --main --within 180
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: proof
+          path: |
+            build/prove/*.log
+            docs/proof.md
+            test/released/results.tsv
+
+  # Only this job may write, and it runs no test.
+  commit:
+    needs: prove
+    if: ${{ !cancelled() && github.ref == 'refs/heads/main' }}
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          name: proof
+      - run: |
+          git config user.name github-actions
+          git config user.email github-actions@users.noreply.github.com
+          git diff --quiet && exit 0
+          git commit --message "Record the latest results of the long suites" docs/proof.md test/released/results.tsv
+          git pull --rebase
+          git push
