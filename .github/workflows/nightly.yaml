@@ -13,13 +13,24 @@ permissions:
 jobs:
   long:
     runs-on: ubuntu-24.04
-    timeout-minutes: 240
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" hack/test --long
+
+  # Only this build checks for overflows in the servers.
+  debug:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" CORACLE_BUILD=debug .ci/run
 
   advisories:
     runs-on: ubuntu-24.04

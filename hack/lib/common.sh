@@ -3,8 +3,6 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-# With huge pages for its memory, the compiler saves a twentieth of its time.
-export MALLOC_CONF=thp:always
 
 say() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -139,7 +137,8 @@ build_release() (
     esac
     # For the API's /version.
     if commit=$(git rev-parse HEAD 2>/dev/null); then export CORACLE_GIT_COMMIT=$commit; fi
-    cargo build --locked --release --target "$target" -p "$1" && realpath "${CARGO_TARGET_DIR:-target}/$target/release/$1"
+    # With huge pages for its memory, the compiler saves a twentieth of its time.
+    MALLOC_CONF=thp:always cargo build --locked --release --target "$target" -p "$1" && realpath "${CARGO_TARGET_DIR:-target}/$target/release/$1"
 )
 
 # is_static PROGRAM: whether it takes no shared library, and so no preloaded one either.
@@ -151,6 +150,13 @@ remove_host_groups() {
     for top in $(host_groups); do
         flock --nonblock "$top" find "$top" -depth -type d -exec rmdir {} + 2>/dev/null || true
     done
+}
+
+# Removes what outlives the namespaces of test hosts: control groups and a mount point.
+sweep_hosts() {
+    remove_host_groups
+    # Removing the mount point would unmount it on the hosts of a concurrent run.
+    [ -n "$(host_groups)" ] || rmdir /etc/coracle 2>/dev/null || true
 }
 
 # Prints the top control groups of the tests' hosts.
@@ -175,10 +181,18 @@ need_kubectl() {
     export PATH=$PWD/build/tools:$PATH
 }
 
-# The test runner from the PATH, or built from the crate registry. The newest version may need a newer Rust.
+# from_conda DIRECTORY PACKAGE…: installs packages from conda-forge into a new directory. Fails on a machine without micromamba.
+from_conda() {
+    command -v micromamba >/dev/null 2>&1 || return
+    say "downloading ${*:2} (once)"
+    micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" >/dev/null
+}
+
+# The test runner from the PATH, from conda-forge, or built from the crate registry. The newest version may need a newer Rust.
 need_nextest() {
     export PATH=$PATH:$PWD/build/nextest/bin
     command -v cargo-nextest >/dev/null 2>&1 && return 0
+    from_conda "$PWD/build/nextest" cargo-nextest && return 0
     say "building cargo-nextest (takes a few minutes, once)"
     # It only starts other programs, so it needs no optimisation, and no TLS for updates of itself.
     CARGO_PROFILE_DEV_DEBUG=0 cargo install --locked --quiet --debug --root build/nextest \
@@ -189,12 +203,9 @@ need_nextest() {
 need_deny() {
     export PATH=$PATH:$PWD/build/deny/bin
     command -v cargo-deny >/dev/null 2>&1 && return 0
-    say "installing cargo-deny (once)"
-    if command -v micromamba >/dev/null 2>&1; then
-        micromamba create --quiet --yes --prefix "$PWD/build/deny" --override-channels --channel conda-forge cargo-deny >/dev/null
-    else
-        cargo install --locked --quiet --root build/deny cargo-deny
-    fi
+    from_conda "$PWD/build/deny" cargo-deny && return 0
+    say "building cargo-deny (takes a few minutes, once)"
+    cargo install --locked --quiet --root build/deny cargo-deny
 }
 
 # Prints the Debian mirror that this machine uses.
@@ -203,3 +214,5 @@ debian_mirror() {
         sed -n 's/^URIs: *//p; s/^deb \(\[[^]]*\] \)\?\([^ ]*\) .*/\2/p' | grep -m 1 'debian/*$' ||
         die "/etc/apt names no Debian mirror"
 }
+
+. hack/lib/build.sh

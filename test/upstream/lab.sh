@@ -25,16 +25,10 @@ need_judges() {
     "$python" -c 'import yaml' 2>/dev/null || build/python/bin/pip install --quiet --disable-pip-version-check pyyaml
 }
 
-# need_build [PACKAGE]: builds the package, and Coracle unless CORACLE_BINARY names the program under test, which it does
-# afterwards. Builds nothing if BUILT is set.
+# Builds Coracle unless CORACLE_BINARY names the program under test, which it does afterwards.
 need_build() {
-    [ -n "${CORACLE_BINARY:-}" ] || set -- coracle "$@"
-    if [ -z "${BUILT:-}" ] && [ $# != 0 ]; then
-        need_rust
-        say "build"
-        cargo build --quiet "${@/#/--package=}"
-    fi
-    CORACLE_BINARY=$(realpath --canonicalize-existing "${CORACLE_BINARY:-${CARGO_TARGET_DIR:-target}/debug/coracle}")
+    [ -n "${CORACLE_BINARY:-}" ] || build_bins coracle
+    CORACLE_BINARY=$(realpath --canonicalize-existing "${CORACLE_BINARY:-$built/coracle}")
     export CORACLE_BINARY
 }
 
@@ -46,7 +40,7 @@ in_lab() {
     need_judges
     need_node_packages
     hack/tools
+    build_programs
     hack/images
-    need_build e2e
-    PATH=$PWD/build/tools:$PATH CORACLE_WORK_DIR=${CORACLE_WORK_DIR:-lab} "${CARGO_TARGET_DIR:-target}/debug/e2e" lab "$@"
+    PATH=$PWD/build/tools:$PATH CORACLE_WORK_DIR=${CORACLE_WORK_DIR:-lab} "$built/e2e" lab "$@"
 }
