@@ -18,8 +18,8 @@ pub fn first(report: &mut Report) -> anyhow::Result<()> {
     ensure!(Command::new("cargo").arg("fetch").current_dir(&repository).status()?.success(), "crates are missing");
     let begun = Instant::now();
     let before = children_cpu_ticks(std::process::id())?;
-    let built = Command::new("cargo")
-        .args(["build", "--profile", "fast", "-p", "coracle"])
+    let built = Command::new("bash")
+        .args(["-c", ". hack/lib/common.sh; choose_build fast; build_bins coracle"])
         .current_dir(&repository)
         .env("CARGO_TARGET_DIR", &target)
         .status()?
