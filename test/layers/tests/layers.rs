@@ -24,6 +24,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "netlink",
             "nft",
             "cel",
+            "sorting",
         ],
     ),
     (1, &["apiextensions", "model", "schema", "structural", "raft", "client", "failover"]),
@@ -56,6 +57,9 @@ const LAYERS: &[(u8, &[&str])] = &[
     (10, &["cli", "envtest"]),
     (11, &["coracle"]),
 ];
+
+/// Depends on no crate of ours, so every crate may use it.
+const FOR_ALL: &str = "sorting";
 
 /// Other crates of layer 0 may use its basic machinery.
 const EXCEPTIONS: &[(&str, &str)] = &[
@@ -163,7 +167,7 @@ fn crates_depend_only_on_lower_layers() {
         let Some(own) = layers.get(package.as_str()) else { continue };
         for need in &needs {
             let Some(other) = layers.get(need.as_str()) else { continue };
-            if other >= own && !EXCEPTIONS.contains(&(&package, need)) {
+            if other >= own && need != FOR_ALL && !EXCEPTIONS.contains(&(&package, need)) {
                 wrong.push(format!("{package} (layer {own}) depends on {need} (layer {other})"));
             }
         }

@@ -1,5 +1,5 @@
 //! Shared basics of every component: logging, metrics, version, clock, listeners, supervised tasks, back-off, rate
-//! limits, durable files, the table of mounts, file watching and graceful shutdown.
+//! limits, durable files, the table of mounts, file watching, graceful shutdown, and an HTTP client and server.
 //!
 //! It must not know Kubernetes objects. Start reading at [`task`].
 
@@ -14,6 +14,7 @@ pub mod metrics;
 pub mod mountinfo;
 pub mod proxy;
 pub mod rate_limit;
+mod spawn;
 pub mod task;
 pub mod version;
 pub mod watcher;

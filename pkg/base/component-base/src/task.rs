@@ -13,6 +13,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use crate::spawn::{Returning, spawn, spawn_blocking, spawn_in, spawn_returning};
+
 /// The first and the longest delay before a failed loop is restarted.
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(200);
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -53,15 +55,23 @@ impl Shutdown {
         self.token.clone()
     }
 
-    /// Starts a task that [`Self::drained`] waits for.
-    pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        // As a trait object, because tokio's code would otherwise be compiled anew for each task.
-        let task: BoxFuture<'static, F::Output> = Box::pin(task);
-        self.tasks.spawn(task)
+    /// Starts a task that [`Self::drained`] waits for. Its result is dropped.
+    pub fn spawn(&self, task: impl Future + Send + 'static) -> JoinHandle<()> {
+        self.spawn_boxed(Box::pin(task.map(drop)))
+    }
+
+    /// Starts a task that shutdown drops wherever it waits.
+    pub fn spawn_until_triggered(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.spawn_racing(Box::pin(task))
+    }
+
+    fn spawn_racing(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        let stop = self.clone();
+        self.spawn(async move { stop.race(task).await })
+    }
+
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        spawn(self.tasks.track_future(task))
     }
 
     /// Runs `task` until it ends or shutdown is requested; `None` if shutdown came first.
