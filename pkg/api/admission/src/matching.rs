@@ -6,6 +6,7 @@ use apimachinery::labels::LabelSelector;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionResource};
 use serde_json::Value;
+use sorting::CollectTree as _;
 
 use crate::versions::{RequestObjects, ServedEndpoint};
 use crate::{Attributes, ObjectReader, Operation};
@@ -162,7 +163,7 @@ impl MatchRule {
             groups: texts("apiGroups").collect(),
             versions: texts("apiVersions").collect(),
             resources: texts("resources").map(split).collect(),
-            names: texts("resourceNames").collect(),
+            names: texts("resourceNames").collect_tree(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The description of a request for webhooks and expressions.
 
+use apimachinery::tree::json;
 use apimachinery::{GroupVersionKind, GroupVersionResource};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::Attributes;
 use crate::versions::ServedEndpoint;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
 use serde_json::{Map, Value};
+use sorting::CollectTree as _;
 
 /// `cpu`, `memory`, `example.com/gpu`… to an amount.
 pub type Amounts = BTreeMap<String, Quantity>;
@@ -12,11 +13,11 @@ pub type Amounts = BTreeMap<String, Quantity>;
 /// Reads a ResourceList, without invalid quantities (validation refuses those elsewhere).
 pub fn amounts(list: Option<&Value>) -> Amounts {
     let list = list.and_then(Value::as_object).into_iter().flatten();
-    list.filter_map(|(name, value)| Some((name.clone(), Quantity::from_value(value).ok()?))).collect()
+    list.filter_map(|(name, value)| Some((name.clone(), Quantity::from_value(value).ok()?))).collect_tree()
 }
 
 pub fn to_value(amounts: &Amounts) -> Value {
-    amounts.iter().map(|(name, q)| (name.clone(), Value::from(q.to_string()))).collect::<Map<_, _>>().into()
+    amounts.iter().map(|(name, q)| (name.clone(), Value::from(q.to_string()))).collect_tree::<Map<_, _>>().into()
 }
 
 pub fn add(into: &mut Amounts, more: &Amounts) {
@@ -40,7 +41,7 @@ fn raise(into: &mut Amounts, other: &Amounts) {
 
 /// Only the given names.
 pub fn mask(amounts: &Amounts, names: &BTreeSet<String>) -> Amounts {
-    amounts.iter().filter(|(name, _)| names.contains(*name)).map(|(name, q)| (name.clone(), *q)).collect()
+    amounts.iter().filter(|(name, _)| names.contains(*name)).map(|(name, q)| (name.clone(), *q)).collect_tree()
 }
 
 /// `cpu=1,memory=2Gi`

@@ -7,6 +7,7 @@ use apimachinery::meta::{ObjectExt as _, object_mut};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use sorting::Sort as _;
 
 use crate::plugins::{DefaultTolerationSeconds, EventLimits, PodSecuritySettings};
 
@@ -82,7 +83,7 @@ impl AdmissionSettings {
     pub(crate) fn check(&self, mut known: Vec<&'static str>) -> Result<(), SettingsError> {
         known.extend([MUTATING_POLICIES, MUTATING_WEBHOOKS, VALIDATING_POLICIES, VALIDATING_WEBHOOKS]);
         if let Some(name) = self.enabled.iter().chain(&self.disabled).find(|name| !known.contains(&name.as_str())) {
-            known.sort_unstable();
+            known.sort_stable();
             return Err(SettingsError::Unknown { name: name.clone(), known });
         }
         if let Some(name) = self.enabled.iter().find(|name| self.disabled.contains(name)) {
@@ -113,6 +114,5 @@ fn typed<T: DeserializeOwned>(mut document: Value, kind: &str) -> Result<T, Stri
     }
     object_mut(&mut document)
         .retain(|field, value| !matches!(field.as_str(), "kind" | "apiVersion") && !value.is_null());
-    apimachinery::tree::typed(&document)
-        .map_err(|error| error.to_string().split(" at line ").next().unwrap_or_default().to_owned())
+    apimachinery::json::from_value(&document).map_err(|error| error.to_string())
 }

@@ -1,7 +1,8 @@
 //! Conditions of a definition: found by type, listed in order of creation.
 
 use apimachinery::meta::ObjectExt;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 /// The wanted state of a condition; `set` adds the time.
 pub(crate) struct CrdCondition<'a> {

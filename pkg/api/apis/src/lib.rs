@@ -5,6 +5,8 @@
 //! then [`rows`], the list of all of them. Each API group has a directory with its rows and, per kind, defaults,
 //! validation and cells.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod built_in;
 mod cell_fields;
 pub mod cells;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::http::{ConnectionActivity, ConnectionSlots, TrackedBody, WriteTimeoutSocket};
+use component_base::task::spawn;
 use futures::FutureExt as _;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
@@ -99,7 +100,8 @@ pub async fn serve(
         match accepted.map(|(stream, from)| (stream, from, slots.take(shared.bounds.stall))) {
             Ok((stream, from, Some(slot))) => {
                 let shared = shared.clone();
-                connections.spawn(async move { slot.hold(shared.run(stream, from.ip(), &slot.activity)).await });
+                let serving = async move { slot.hold(shared.run(stream, from.ip(), &slot.activity)).await };
+                spawn(connections.track_future(serving));
             }
             // Closed at once: a queue of waiting connections would block everyone else.
             Ok((_, from, None)) => tracing::warn!(%from, "too many connections; refusing another"),

@@ -17,6 +17,8 @@
 //! - `outbound`: connections to other servers; `reader`: the store, as authentication and admission read it
 //! - `http`: bodies, paths, queries, content negotiation; `lanes`: threads and memory for expensive requests
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod admit;
 mod catalogue;
 mod connections;

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use component_base::Shutdown;
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use tokio::net::TcpListener;
@@ -40,10 +41,12 @@ impl Server {
 
     /// Writes the bootstrap objects and starts background tasks. The server is ready when this returns. After a
     /// failed write it may be called again.
-    pub async fn start(&self) -> apimachinery::ApiResult<()> {
-        controllers::start(&self.0).await?;
-        self.0.readiness.set_started();
-        Ok(())
+    pub fn start(&self) -> BoxFuture<'_, apimachinery::ApiResult<()>> {
+        Box::pin(async move {
+            controllers::start(&self.0).await?;
+            self.0.readiness.set_started();
+            Ok(())
+        })
     }
 
     /// Checks until shutdown that this server reaches a quorum. Call it before [`Self::start`], which needs one.
@@ -68,15 +71,17 @@ impl Server {
     }
 
     /// Like [`Self::serve`], with other connection limits.
-    pub async fn serve_within(&self, listener: TcpListener, bounds: ConnectionLimits) -> std::io::Result<()> {
-        connections::serve(self.0.clone(), listener, bounds, None).await;
-        Ok(())
+    pub fn serve_within(&self, listener: TcpListener, bounds: ConnectionLimits) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(async move {
+            connections::serve(self.0.clone(), listener, bounds, None).await;
+            Ok(())
+        })
     }
 
     /// Serves the metrics and the health of a component on `listener` until shutdown.
-    pub async fn serve_component(&self, listener: TcpListener, component: MetricsComponent) {
+    pub fn serve_component(&self, listener: TcpListener, component: MetricsComponent) -> BoxFuture<'static, ()> {
         let bounds = ConnectionLimits { connections_max: COMPONENT_CONNECTIONS_MAX, ..ConnectionLimits::default() };
-        connections::serve(self.0.clone(), listener, bounds, Some(component)).await;
+        Box::pin(connections::serve(self.0.clone(), listener, bounds, Some(component)))
     }
 }
 
@@ -103,7 +108,13 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Answer {
-        let request = request.map(|body| RequestBody::InProcess(body.map_err(Into::into).boxed_unsync()));
+        self.answer(request.map(|body| RequestBody::InProcess(body.map_err(Into::into).boxed_unsync())))
+    }
+}
+
+impl InProcess {
+    /// Not generic, so that the pipeline is compiled here, for speed, and not in the caller's crate.
+    fn answer(&self, request: Request<RequestBody>) -> Answer {
         let server = self.server.clone();
         let peer = self.peer.clone();
         Box::pin(async move { Ok(pipeline::serve(server, request, peer).await) })

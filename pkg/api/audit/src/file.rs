@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use sorting::Sort as _;
 
 const TIME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 
@@ -94,7 +95,7 @@ impl RotatingFile {
         let files = fs::read_dir(self.directory())?.flatten();
         let mut backups: Vec<_> =
             files.filter_map(|file| Some((time_of(file.file_name().to_str()?)?, file.path()))).collect();
-        backups.sort_unstable_by(|a, b| b.cmp(a));
+        backups.sort_stable_by(|a, b| b.cmp(a));
         let LogRotation { backups_max, days_max, .. } = self.rotation;
         let age_max = SignedDuration::from_hours(24 * i64::from(days_max));
         for (newer, (time, path)) in backups.into_iter().enumerate() {

@@ -3,6 +3,8 @@
 //!
 //! It must not know HTTP or storage. Start reading at [`Auditor`], then [`Policy`] and [`RequestAudit`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod file;
 mod policy;
 mod trail;

@@ -82,7 +82,8 @@ impl Policy {
     pub fn read(bytes: &[u8]) -> Result<Self, PolicyError> {
         let mut tree = decode_yaml_file(bytes).map_err(|error| PolicyError::Syntax(error.to_string()))?.object;
         drop_nulls(&mut tree);
-        let policy: Self = serde_json::from_value(tree).map_err(|error| PolicyError::Syntax(error.to_string()))?;
+        let policy: Self =
+            apimachinery::json::from_value(&tree).map_err(|error| PolicyError::Syntax(error.to_string()))?;
         if (policy.api_version.as_str(), policy.kind.as_str()) != ("audit.k8s.io/v1", "Policy") {
             return Err(PolicyError::Kind);
         }

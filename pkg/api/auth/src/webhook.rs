@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use apimachinery::UserInfo;
 use apimachinery::meta::{ObjectExt as _, object_mut};
+use apimachinery::tree::json;
 use async_trait::async_trait;
-use serde_json::{Value, json};
+use serde_json::Value;
+use sorting::CollectTree as _;
 
 use crate::RequestAttributes;
 use crate::authn::{TokenAuthenticator, TokenError, VerifiedToken};
@@ -34,7 +36,7 @@ pub trait WebhookEndpoint: Send + Sync {
 
 /// Sends a review, and returns the `status` of the answer.
 async fn status_of(endpoint: &dyn WebhookEndpoint, review: &Value) -> Result<Value, EndpointError> {
-    let answer: Value = serde_json::from_str(&endpoint.post(review.to_string()).await?)
+    let answer: Value = apimachinery::tree::parse_text(&endpoint.post(review.to_string()).await?)
         .map_err(|error| EndpointError(format!("the answer is not JSON: {error}")))?;
     answer
         .get("status")
@@ -99,7 +101,7 @@ impl TokenWebhook {
         let groups = texts(status.array_at("user/groups"));
         let groups = groups.iter().map(String::as_str).filter(|group| *group != "system:authenticated");
         let extra = status.at("user/extra").and_then(Value::as_object).into_iter().flatten();
-        let extra = extra.map(|(key, values)| (key.clone(), texts(apimachinery::tree::items(values)))).collect();
+        let extra = extra.map(|(key, values)| (key.clone(), texts(apimachinery::tree::items(values)))).collect_tree();
         let user = UserInfo {
             uid: status.str_at("user/uid").to_owned(),
             extra,

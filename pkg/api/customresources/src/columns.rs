@@ -23,7 +23,7 @@ pub(crate) fn columns(version: &Value) -> (Vec<TableColumn>, Vec<PrinterColumnCe
         priority: 0,
     };
     let named = version.array_at("additionalPrinterColumns");
-    let age = serde_json::json!([{
+    let age = apimachinery::tree::json!([{
         "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp",
         "description": "Time since the object was created.",
     }]);

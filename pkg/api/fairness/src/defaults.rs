@@ -1,6 +1,7 @@
 //! The default levels and schemas: upstream's mandatory and suggested ones.
 
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// The annotation that says whether the server updates the spec of a default object with each release.

@@ -9,6 +9,8 @@
 //! It must not know HTTP or the store: callers describe their requests and pass in the configuration. Start reading at
 //! [`FlowController::enter`], then `seats` and `queues`.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod defaults;
 mod levels;
 mod metrics;
@@ -27,6 +29,7 @@ use auth::RequestAttributes;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::Value;
+use sorting::Sort as _;
 use tokio::sync::oneshot;
 
 use levels::{LevelSpec, TOTAL_SEATS, share_out};
@@ -92,7 +95,7 @@ impl FlowController {
         let mut specs: Vec<SchemaSpec> =
             with_mandatory(schemas, &schema_defaults).into_iter().map(SchemaSpec::of).collect();
         // The catch-all schema comes last.
-        specs.sort_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
+        specs.sort_stable_by(|a, b| (a.precedence, &a.name).cmp(&(b.precedence, &b.name)));
         let limits = share_out(&levels, self.total);
         let wanted: Vec<_> = levels.iter().map(|level| level.name.clone()).zip(limits).collect();
         let mut seats = self.seats.lock();

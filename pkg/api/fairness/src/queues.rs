@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use sorting::Sort as _;
 use tokio::sync::oneshot;
 
 /// More queues would not noticeably reduce collisions.
@@ -39,7 +40,7 @@ impl QueuingConfig {
             // An index among the remaining queues, which is then shifted past those already dealt.
             let mut card = (hash % left) as usize;
             hash /= left;
-            hand[..dealt].sort_unstable();
+            hand[..dealt].sort_stable();
             for earlier in &hand[..dealt] {
                 if card >= *earlier {
                     card += 1;

@@ -3,6 +3,8 @@
 //!
 //! It must not know any concrete kind, storage or HTTP. Start reading at [`Resource`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod catalogue;
 mod name;
 mod parts;

@@ -48,7 +48,7 @@ impl PreparedObject {
     pub(crate) fn dry_run(&mut self, resource: &Resource) -> ApiResult<Bytes> {
         if let Some(text) = self.managed_fields.take() {
             // Serialized by this process, so it is valid JSON.
-            managed::put(&mut self.object, serde_json::from_str(&text).ok());
+            managed::put(&mut self.object, apimachinery::tree::parse_text(&text).ok());
         }
         answer(resource, &self.object)
     }
@@ -103,7 +103,7 @@ impl Registry {
         let is_shown = call.admission.reads_managed_fields();
         let show = |object: &mut Value, text: Option<&str>| {
             if let Some(text) = text.filter(|_| is_shown) {
-                managed::put(object, serde_json::from_str(text).ok());
+                managed::put(object, apimachinery::tree::parse_text(text).ok());
             }
         };
         show(&mut object, managed_fields.as_deref());

@@ -9,6 +9,8 @@
 //! It must not know HTTP, authentication, authorization or Raft. Admission is passed in with each [`WriteCall`]. Start
 //! reading at [`Registry`], then [`create`](Registry::create) and [`update`](Registry::update).
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod attributes;
 mod call;
 mod create;

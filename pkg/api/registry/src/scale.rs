@@ -5,10 +5,11 @@ use std::sync::{Mutex, PoisonError};
 use apimachinery::labels::LabelSelector;
 use apimachinery::managed::{ElementPath, FieldManagers, FieldSet, ManagerEntry};
 use apimachinery::meta::{ObjectExt as _, object_mut};
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersionKind, field};
 use async_trait::async_trait;
 use model::{ScalePaths, VersionedResource};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::call::{AdmissionHook, AdmissionRequest, Operation, WriteCall};
 use crate::errors::check_uid;
@@ -38,7 +39,7 @@ impl Registry {
         // The parent is written with the strategy of its main endpoint.
         let parent = WriteCall { subresource: "", admission: &admission, warnings: Mutex::default(), ..*call };
         let WrittenObject { body, .. } = self.update(&parent, ObjectChange::Settled(&apply)).await?;
-        let mut stored: Value = serde_json::from_slice(&body).map_err(ApiError::internal)?;
+        let mut stored: Value = apimachinery::tree::parse(&body).map_err(ApiError::internal)?;
         call.resource.to_version(&mut stored, call.version.name)?;
         Ok(view(&stored, &call.version.scale))
     }

@@ -4,6 +4,8 @@
 //! The crate knows nothing of strategies, storage or HTTP. Start reading at `table` for the data and at `conform` for
 //! decoding. Lookups are binary searches in static slices; nothing is built at run time.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod conform;
 mod decode;
 pub mod fill;

@@ -28,7 +28,7 @@ impl MergeSchema for BuiltinSchema {
     }
 
     fn default_value(&self, of: TypeId, field: &str) -> Option<Value> {
-        serde_json::from_str(Type::numbered(of).field(field)?.default_text()).ok()
+        apimachinery::tree::parse_text(Type::numbered(of).field(field)?.default_text()).ok()
     }
 
     fn scalar(&self, of: TypeId, field: &str) -> ScalarKind {

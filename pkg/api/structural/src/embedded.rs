@@ -6,6 +6,7 @@ use apimachinery::metadata;
 use apimachinery::tree::JsonFields;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_label, is_path_segment_name};
 use serde_json::{Map, Value};
+use sorting::Sort as _;
 
 use crate::place::ValuePath;
 use crate::table::{SchemaFlags, SchemaId, SchemaTable};
@@ -26,7 +27,7 @@ pub fn conform(
         identity(fields, place, metadata, &mut unknown)
     })
     .map_err(TypeError)?;
-    unknown.sort();
+    unknown.sort_stable();
     Ok(unknown)
 }
 

@@ -7,6 +7,8 @@
 //! tells server-side apply how they merge. [`openapi`] publishes the schemas for clients, and [`published`] reads such
 //! documents for any kind. Start reading at `table`, the data structure behind all of this.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod before;
 mod default;
 pub mod definition;

@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 /// A schema of `ObjectMeta`.
 pub static OBJECT_META: LazyLock<Value> = LazyLock::new(|| {

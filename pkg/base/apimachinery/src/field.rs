@@ -106,47 +106,66 @@ pub struct Error {
 /// All errors in an object; empty if it is valid.
 pub type ErrorList = Vec<Error>;
 
+// Validation has a thousand calls of these constructors, and a valid object reaches none.
 impl Error {
     fn make(kind: ErrorKind, path: &Path, value: Option<Value>, detail: impl Into<String>) -> Self {
         Self { kind, path: clipped(path.to_string()), value, detail: clipped(detail.into()) }
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn required(path: &Path, detail: impl Into<String>) -> Self {
         Self::make(ErrorKind::Required, path, None, detail)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn invalid(path: &Path, value: impl Into<Value>, detail: impl Into<String>) -> Self {
         Self::make(ErrorKind::Invalid, path, Some(value.into()), detail)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn type_invalid(path: &Path, value: impl Into<Value>, detail: impl Into<String>) -> Self {
         Self::make(ErrorKind::TypeInvalid, path, Some(value.into()), detail)
     }
 
     /// `supported` is listed quoted, in the given order.
+    #[cold]
+    #[inline(never)]
     pub fn not_supported(path: &Path, value: impl Into<Value>, supported: &[&str]) -> Self {
         let quoted: Vec<String> = supported.iter().map(|s| format!("{s:?}")).collect();
         let detail = if quoted.is_empty() { String::new() } else { format!("supported values: {}", quoted.join(", ")) };
         Self::make(ErrorKind::NotSupported, path, Some(value.into()), detail)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn duplicate(path: &Path, value: impl Into<Value>) -> Self {
         Self::make(ErrorKind::Duplicate, path, Some(value.into()), "")
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn forbidden(path: &Path, detail: impl Into<String>) -> Self {
         Self::make(ErrorKind::Forbidden, path, None, detail)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn not_found(path: &Path, value: impl Into<Value>) -> Self {
         Self::make(ErrorKind::NotFound, path, Some(value.into()), "")
     }
 
     /// `max` is in bytes.
+    #[cold]
+    #[inline(never)]
     pub fn too_long(path: &Path, max: usize) -> Self {
         Self::make(ErrorKind::TooLong, path, None, format!("may not be more than {max} {}", counted(max, "byte")))
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn too_many(path: &Path, actual: usize, max: usize) -> Self {
         Self::make(
             ErrorKind::TooMany,
@@ -156,6 +175,8 @@ impl Error {
         )
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn internal(path: &Path, detail: impl Into<String>) -> Self {
         Self::make(ErrorKind::Internal, path, None, detail)
     }

@@ -3,6 +3,8 @@
 //!
 //! The crate knows no built-in kind, does no I/O and does not depend on an async runtime. Start reading at [`status`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod annotate;
 pub mod compact;
 pub mod cron;

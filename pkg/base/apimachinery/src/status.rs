@@ -44,6 +44,8 @@ struct FailureStatus {
 
 impl ApiError {
     /// Any error; prefer the named constructors, which have upstream's messages.
+    #[cold]
+    #[inline(never)]
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self(Box::new(FailureStatus { code, reason, message: message.into(), details: None }))
     }
@@ -84,6 +86,8 @@ impl ApiError {
     }
 
     /// The request is forbidden: `pods "x" is forbidden: <why>`.
+    #[cold]
+    #[inline(never)]
     pub fn forbidden(resource: &GroupResource, name: &str, why: impl std::fmt::Display) -> Self {
         let message = if name.is_empty() && resource.resource.is_empty() {
             format!("forbidden: {why}")
@@ -109,6 +113,8 @@ impl ApiError {
         Self::new(409, "AlreadyExists", format!("{resource} {name:?} already exists")).about(resource, name)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn conflict(resource: &GroupResource, name: &str, why: impl std::fmt::Display) -> Self {
         let message = format!("Operation cannot be fulfilled on {resource} {name:?}: {why}");
         Self::new(409, "Conflict", message).about(resource, name)
@@ -173,11 +179,15 @@ impl ApiError {
         Self::new(413, "RequestEntityTooLarge", message)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn too_many_requests(message: impl Into<String>, retry_after_seconds: u32) -> Self {
         Self::new(429, "TooManyRequests", message)
             .with_details(StatusDetails { retry_after_seconds, ..StatusDetails::default() })
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn internal(cause: impl std::fmt::Display) -> Self {
         Self::new(500, "InternalError", format!("Internal error occurred: {cause}")).with_details(StatusDetails {
             causes: vec![StatusCause { reason: String::new(), message: cause.to_string(), field: String::new() }],
@@ -189,6 +199,8 @@ impl ApiError {
         Self::new(503, "ServiceUnavailable", message)
     }
 
+    #[cold]
+    #[inline(never)]
     pub fn timeout(message: impl Into<String>) -> Self {
         Self::new(504, "Timeout", format!("Timeout: {}", message.into()))
     }

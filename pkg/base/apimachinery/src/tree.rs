@@ -1,11 +1,28 @@
 //! Short functions to read and fill object trees.
 
+mod literal;
+
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+
+#[doc(hidden)]
+pub use self::literal::{Literal, ToValue};
+#[doc(inline)]
+pub use crate::json_literal as json;
 
 /// Reads a tree as a type, by way of its text, so that the binary needs only one parser for each type.
 pub fn typed<T: DeserializeOwned>(tree: &Value) -> serde_json::Result<T> {
     serde_json::from_str(&tree.to_string())
+}
+
+/// `serde_json::from_slice`, compiled once: each crate that is optimised for speed would get its own copy.
+pub fn parse(bytes: &[u8]) -> serde_json::Result<Value> {
+    serde_json::from_slice(bytes)
+}
+
+/// The same for a text, which needs no check of its encoding.
+pub fn parse_text(text: &str) -> serde_json::Result<Value> {
+    serde_json::from_str(text)
 }
 
 /// The text of a field, or an empty one.

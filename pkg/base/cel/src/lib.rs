@@ -9,6 +9,8 @@
 //!
 //! The `cel` crate is not used: it needs an ANTLR runtime, has no types and no cost limits, and copies objects.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod ast;
 mod check;
 mod cost;

@@ -5,6 +5,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, Taint};
+use sorting::CollectTree as _;
 
 /// With the effect `NoSchedule` while a node is suspected, and with `PreferNoSchedule` for a while after its return.
 pub const TAINT: &str = "coracle.io/suspected";
@@ -77,7 +78,7 @@ impl NodeVerdict {
 pub fn is_mass_failure(nodes: &[impl Borrow<Node>]) -> bool {
     let all = || nodes.iter().map(Borrow::borrow);
     let servers: Vec<&Node> = all().filter(|node| is_server(node)).collect();
-    let reported: BTreeSet<&str> = servers.iter().flat_map(|server| reported_by(server)).collect();
+    let reported: BTreeSet<&str> = servers.iter().flat_map(|server| reported_by(server)).collect_tree();
     let is_silent = |name: &str| reported.contains(name) && NodeVerdict::on(name, &servers) == NodeVerdict::Silent;
     all().filter(|node| is_lost(node) || node.metadata.name.as_deref().is_some_and(is_silent)).count() * 2 > nodes.len()
 }

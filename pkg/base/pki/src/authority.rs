@@ -9,6 +9,7 @@ use der::{Decode, Encode};
 use ring::rand::{SecureRandom, SystemRandom};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use sorting::Sort as _;
 use x509_cert::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::builder::{Builder, CertificateBuilder};
@@ -38,9 +39,9 @@ impl Sans {
     /// Sorts and deduplicates the names, so that equal sets compare equal.
     #[must_use]
     pub fn normalized(mut self) -> Self {
-        self.hostnames.sort_unstable();
+        self.hostnames.sort_stable();
         self.hostnames.dedup();
-        self.ips.sort_unstable();
+        self.ips.sort_stable();
         self.ips.dedup();
         self
     }

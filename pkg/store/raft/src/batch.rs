@@ -91,6 +91,7 @@ impl ProposalBatches {
             let rounds = BatchRunner { batches: self.clone(), ended: false };
             // In a task of its own, because a call into openraft must not be dropped half way (see `complete`). Not
             // under the lock: a runtime that is shutting down drops the task at once, and dropping it takes the lock.
+            #[expect(clippy::disallowed_methods, reason = "a box would cost each batch of writes an allocation")]
             tokio::spawn(rounds.run(limits.head_start, write));
         }
         answer

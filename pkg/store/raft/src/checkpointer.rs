@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
+use component_base::task::spawn_blocking;
 
 use crate::complete::complete;
 use crate::core::MemberCore;
@@ -35,7 +36,7 @@ pub(crate) enum CheckpointTaskError {
 /// Writes a checkpoint and lets openraft drop the log before it.
 pub(crate) async fn checkpoint(core: &MemberCore) -> Result<(), CheckpointTaskError> {
     let machine = core.machine.clone();
-    if tokio::task::spawn_blocking(move || machine.write_checkpoint()).await?? {
+    if spawn_blocking(move || machine.write_checkpoint()).await?? {
         let raft = core.raft.clone();
         let telling = complete(async move { raft.trigger().snapshot().await });
         telling.await?;

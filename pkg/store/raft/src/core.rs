@@ -12,6 +12,7 @@ use mvcc::{Store, TransactionOutcome};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
+use sorting::CollectTree as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -25,7 +26,7 @@ use crate::machine::StateMachine;
 use crate::packet_loss::PacketLoss;
 use crate::peer::{PeerLink, PeerLinks, Peers, forward, wire};
 use crate::quota::StoreQuota;
-use crate::rounds::CoalescedRequests;
+use crate::rounds::{CoalescedRequests, NextAnswer};
 use crate::silence::FollowerTimer;
 use crate::timing::Timeouts;
 use crate::types::{LogId, PeerNode, TypeConfig, Vote};
@@ -159,7 +160,7 @@ impl MemberCore {
     pub(crate) fn nodes(&self) -> BTreeMap<u64, PeerNode> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        metrics.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect()
+        metrics.membership_config.nodes().map(|(id, node)| (*id, node.clone())).collect_tree()
     }
 
     /// Log position of the newest membership that includes this member, committed or not.
@@ -293,16 +294,7 @@ impl MemberCore {
     pub(crate) async fn propose(self: &Arc<Self>, transaction: Bytes) -> Result<TransactionOutcome, ProposeError> {
         let _turn = self.turn(transaction.len()).await?;
         let give_up = Instant::now() + LEADER_TIMEOUT.min(self.timeout);
-        let (index, outcome) = self
-            .ask_leader(give_up, |leader| {
-                let core = self.clone();
-                let transaction = transaction.clone();
-                match leader {
-                    Leader::Here => Box::pin(async move { core.propose_here(transaction).await }),
-                    Leader::There(link) => Box::pin(async move { core.propose_there(&link, transaction).await }),
-                }
-            })
-            .await?;
+        let (index, outcome) = self.ask_leader(give_up, |leader| self.propose_to(leader, transaction.clone())).await?;
         // Clients must be able to read their writes here. If this member leads, the entry is already applied.
         if self.machine.has_applied(index) {
             return Ok(outcome);
@@ -310,6 +302,15 @@ impl MemberCore {
         match timeout(self.timeout, self.machine.wait_applied(index)).await {
             Ok(()) => Ok(outcome),
             Err(_) => Err(ProposeError::Timeout),
+        }
+    }
+
+    /// A plain function, so that the write is compiled here and not in each crate that proposes.
+    fn propose_to(self: &Arc<Self>, leader: Leader, transaction: Bytes) -> Asked<(u64, TransactionOutcome)> {
+        let core = self.clone();
+        match leader {
+            Leader::Here => Box::pin(async move { core.propose_here(transaction).await }),
+            Leader::There(link) => Box::pin(async move { core.propose_there(&link, transaction).await }),
         }
     }
 
@@ -359,13 +360,18 @@ impl MemberCore {
         if self.alone.load(Ordering::Acquire) && self.leads() {
             return Ok(());
         }
-        let core = self.clone();
-        let index = self.reads.join(move || core.clone().read_round()).await?;
+        let index = self.join_read_round().await?;
         // The rounds have their own timeout; what remains is to catch up.
         match timeout(self.timeout, self.machine.wait_applied(index)).await {
             Ok(()) => Ok(()),
             Err(_) => Err(ProposeError::NoQuorum("this server cannot catch up with it in time".to_owned())),
         }
+    }
+
+    /// A plain function, so that the round is compiled here and not in each crate that reads.
+    fn join_read_round(self: &Arc<Self>) -> NextAnswer {
+        let core = self.clone();
+        self.reads.join(move || core.clone().read_round())
     }
 
     async fn read_round(self: Arc<Self>) -> Result<u64, ProposeError> {

@@ -119,6 +119,7 @@ impl ElectionTimers {
             && core.silence.begin_probe()
         {
             self.probe = JoinSet::new();
+            #[expect(clippy::disallowed_methods, reason = "the tick looks for the result without waiting")]
             self.probe.spawn(async move {
                 match link.dial().await {
                     Ok(_) => LeaderProbe::Accepted,

@@ -4,6 +4,8 @@
 use std::io;
 use std::time::Duration;
 
+use component_base::task::spawn_blocking;
+use futures::future::BoxFuture;
 use mvcc::Transaction;
 use tokio::time::{Instant, sleep};
 
@@ -36,15 +38,17 @@ fn failed(why: impl std::fmt::Display) -> EraseError {
 
 impl Node {
     /// Afterwards, this member's files have no value that was replaced or deleted before the call.
-    pub async fn erase_history(&self) -> Result<(), EraseError> {
-        let give_up = Instant::now() + PATIENCE;
-        loop {
-            match self.try_to_erase().await {
-                Ok(()) => return Ok(()),
-                Err(EraseFailure::Passing(_)) if Instant::now() < give_up => sleep(PURGE_PAUSE).await,
-                Err(EraseFailure::Passing(error) | EraseFailure::Lasting(error)) => return Err(error),
+    pub fn erase_history(&self) -> BoxFuture<'_, Result<(), EraseError>> {
+        Box::pin(async move {
+            let give_up = Instant::now() + PATIENCE;
+            loop {
+                match self.try_to_erase().await {
+                    Ok(()) => return Ok(()),
+                    Err(EraseFailure::Passing(_)) if Instant::now() < give_up => sleep(PURGE_PAUSE).await,
+                    Err(EraseFailure::Passing(error) | EraseFailure::Lasting(error)) => return Err(error),
+                }
             }
-        }
+        })
     }
 
     async fn try_to_erase(&self) -> Result<(), EraseFailure> {
@@ -56,8 +60,7 @@ impl Node {
         // Once this entry is applied, so is everything in the earlier segments.
         self.propose(&Transaction::default()).await?;
         let machine = core.machine.clone();
-        let index =
-            tokio::task::spawn_blocking(move || machine.rewrite_checkpoint()).await.map_err(failed)?.map_err(failed)?;
+        let index = spawn_blocking(move || machine.rewrite_checkpoint()).await.map_err(failed)?.map_err(failed)?;
         let give_up = Instant::now() + PURGE_PATIENCE;
         while core.log.first_segment() < segment {
             if Instant::now() >= give_up {

@@ -39,6 +39,8 @@
 //! - **No lease reads.** A read index costs a round trip, which all concurrent readers share. A lease would be safe
 //!   only if no process were ever suspended between checking its clock and answering.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod batch;
 mod checkpoint;
 mod checkpointer;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use component_base::task::spawn_blocking;
 use futures::{Stream, StreamExt as _};
 use mvcc::{StateDigest, Store, Transaction, TransactionOutcome};
 use openraft::entry::RaftEntry;
@@ -371,7 +372,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let machine = self.clone();
             let stored = stored.clone();
             let snapshot = snapshot.clone();
-            match tokio::task::spawn_blocking(move || machine.install(stored, &snapshot)).await? {
+            match spawn_blocking(move || machine.install(stored, &snapshot)).await? {
                 // An error would stop openraft for good.
                 Err(CheckpointError::Io(error)) if is_full(&error) => tokio::time::sleep(INSTALL_PAUSE).await,
                 result => return result.map_err(io::Error::other),
@@ -403,7 +404,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         if self.write {
             let machine = self.machine.clone();
-            let writing = tokio::task::spawn_blocking(move || machine.write_checkpoint());
+            let writing = spawn_blocking(move || machine.write_checkpoint());
             writing.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         }
         let shared = &self.machine.shared;

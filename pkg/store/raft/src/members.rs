@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, RaftState, ServerState};
+use sorting::CollectTree as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::complete::complete;
@@ -40,7 +41,7 @@ impl MemberCore {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect_tree();
         let leads = metrics.state == ServerState::Leader;
         let describe = |(id, node): (&u64, &PeerNode)| {
             let own = *id == self.identity.id();

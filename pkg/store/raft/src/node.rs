@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use component_base::task::{spawn, spawn_blocking};
+use futures::future::BoxFuture;
 use mvcc::{Store, Transaction, TransactionOutcome};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
@@ -61,21 +63,23 @@ impl Node {
     ///
     /// When this returns, a single member is ready: it accepts writes, and everything acknowledged before is applied. A
     /// member that has peers, or is to join a group, is listening; [`ready`](Self::ready) waits for the rest.
-    pub async fn open(config: Config) -> Result<Self, OpenError> {
-        let path = config.data_dir.clone();
-        let opening = tokio::task::spawn_blocking(move || DataDirectory::open(&path));
-        let directory = opening.await.map_err(|error| not_ready(&config.data_dir, &error))??;
-        let path = directory.path().to_owned();
-        let identity = MemberIdentity::new(directory.node_id(), directory.cluster_id(), Some(path.clone()))
-            .after(directory.marker().earlier.clone());
-        let parts = NodeParts {
-            disk: Arc::new(RealDisk::new(path)),
-            identity: Arc::new(identity),
-            directory: Some(directory),
-            dial: Arc::new(TcpDialer),
-            patience: LearnerTimeouts::default(),
-        };
-        Self::start(config, parts).await
+    pub fn open(config: Config) -> BoxFuture<'static, Result<Self, OpenError>> {
+        Box::pin(async move {
+            let path = config.data_dir.clone();
+            let opening = spawn_blocking(move || DataDirectory::open(&path));
+            let directory = opening.await.map_err(|error| not_ready(&config.data_dir, &error))??;
+            let path = directory.path().to_owned();
+            let identity = MemberIdentity::new(directory.node_id(), directory.cluster_id(), Some(path.clone()))
+                .after(directory.marker().earlier.clone());
+            let parts = NodeParts {
+                disk: Arc::new(RealDisk::new(path)),
+                identity: Arc::new(identity),
+                directory: Some(directory),
+                dial: Arc::new(TcpDialer),
+                patience: LearnerTimeouts::default(),
+            };
+            Self::start(config, parts).await
+        })
     }
 
     /// Opens the member on any disk.
@@ -99,7 +103,7 @@ impl Node {
         let (log, machine) = {
             let for_load = config.clone();
             let store = store.clone();
-            let loading = tokio::task::spawn_blocking(move || load(&for_load, &disk, store));
+            let loading = spawn_blocking(move || load(&for_load, &disk, store));
             loading.await.map_err(|error| not_ready(&config.data_dir, &error))??
         };
         let loaded = started.elapsed();
@@ -163,25 +167,29 @@ impl Node {
 
     /// Returns when this member votes if it is to, knows its leader, and has applied every write that was acknowledged before the
     /// call.
-    pub async fn ready(&self, within: Duration) -> Result<(), ProposeError> {
-        let ready = async {
-            loop {
-                if (self.core.is_full_voter() || self.core.is_non_voting()) && self.core.read_barrier().await.is_ok() {
-                    return Ok(());
+    pub fn ready(&self, within: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let ready = async {
+                loop {
+                    if (self.core.is_full_voter() || self.core.is_non_voting())
+                        && self.core.read_barrier().await.is_ok()
+                    {
+                        return Ok(());
+                    }
+                    if self.is_removed() {
+                        return Err(ProposeError::Membership("this server was removed from the group".to_owned()));
+                    }
+                    tokio::time::sleep(LOOK).await;
                 }
-                if self.is_removed() {
-                    return Err(ProposeError::Membership("this server was removed from the group".to_owned()));
-                }
-                tokio::time::sleep(LOOK).await;
-            }
-        };
-        let late = |_| ProposeError::NoQuorum(self.core.why_no_leader());
-        timeout(within, ready).await.map_err(late)?
+            };
+            let late = |_| ProposeError::NoQuorum(self.core.why_no_leader());
+            timeout(within, ready).await.map_err(late)?
+        })
     }
 
     /// The members as seen by the leader. If there is none, as seen by this member, and then none counts as reachable.
-    pub async fn members(&self) -> Vec<Member> {
-        self.core.members().await
+    pub fn members(&self) -> BoxFuture<'_, Vec<Member>> {
+        Box::pin(self.core.members())
     }
 
     /// Adds a member that was opened with [`Config::join`] and is listening. Returns when the group knows it. The
@@ -190,15 +198,15 @@ impl Node {
     ///
     /// For an existing member this changes name and address. If another member has the name, that one is removed if it
     /// has been silent for 5 s; otherwise the request is [refused](ProposeError::Membership).
-    pub async fn add_member(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
+    pub fn add_member(&self, id: u64, name: &str, address: &str) -> BoxFuture<'_, Result<(), ProposeError>> {
         let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: false };
-        self.core.change(MembershipChange::Add { id, node }).await
+        Box::pin(self.core.change(MembershipChange::Add { id, node }))
     }
 
     /// Like [`Self::add_member`], for a member that is never promoted, and stays when it is silent.
-    pub async fn add_non_voting(&self, id: u64, name: &str, address: &str) -> Result<(), ProposeError> {
+    pub fn add_non_voting(&self, id: u64, name: &str, address: &str) -> BoxFuture<'_, Result<(), ProposeError>> {
         let node = PeerNode { name: name.to_owned(), address: address.to_owned(), non_voting: true };
-        self.core.change(MembershipChange::Add { id, node }).await
+        Box::pin(self.core.change(MembershipChange::Add { id, node }))
     }
 
     /// The members that vote or will, as far as this one knows.
@@ -208,8 +216,8 @@ impl Node {
 
     /// Removes a member for good; it can return only with an empty data directory, as a new member. Refused if the
     /// others would not be a quorum of the remaining group, or if there are no others.
-    pub async fn remove_member(&self, id: u64) -> Result<(), ProposeError> {
-        self.core.change(MembershipChange::Remove { id }).await
+    pub fn remove_member(&self, id: u64) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(self.core.change(MembershipChange::Remove { id }))
     }
 
     /// Whether the others said that this member was removed or [replaced](Self::is_replaced).
@@ -236,14 +244,14 @@ impl Node {
     /// election timeout. The channel closes when the member stops.
     pub fn leadership(&self) -> watch::Receiver<bool> {
         let (sender, receiver) = watch::channel(self.core.time_left().is_some_and(|left| !left.is_zero()));
-        self.tasks.lock().push(tokio::spawn(leadership::follow(self.core.clone(), sender)));
+        self.tasks.lock().push(spawn(leadership::follow(self.core.clone(), sender)));
         receiver
     }
 
     /// Follows the other members and the leader. The channel closes when the member stops.
     pub fn roster(&self) -> watch::Receiver<MemberRoster> {
         let (sender, receiver) = watch::channel(MemberRoster::default());
-        self.tasks.lock().push(tokio::spawn(leadership::follow_roster(self.core.clone(), sender)));
+        self.tasks.lock().push(spawn(leadership::follow_roster(self.core.clone(), sender)));
         receiver
     }
 
@@ -254,8 +262,8 @@ impl Node {
 
     /// Transfers leadership to another member if this one leads and another can. Returns true if this member no longer
     /// leads.
-    pub async fn hand_over(&self) -> bool {
-        membership_reconciler::hand_over(&self.core).await
+    pub fn hand_over(&self) -> BoxFuture<'_, bool> {
+        Box::pin(membership_reconciler::hand_over(&self.core))
     }
 
     #[cfg(test)]
@@ -288,8 +296,8 @@ impl Node {
     }
 
     /// All members with the statistics of their states. The states are compared at this member's revision.
-    pub async fn states(&self) -> Vec<(Member, Option<StateReport>)> {
-        self.core.states().await
+    pub fn states(&self) -> BoxFuture<'_, Vec<(Member, Option<StateReport>)>> {
+        Box::pin(self.core.states())
     }
 
     /// The result of the last comparison of the members' states, which happens every few minutes.
@@ -318,8 +326,12 @@ impl Node {
     }
 
     /// Sends a message to the program around a member, which may be this one, and returns its answer.
-    pub async fn ask(&self, member: u64, message: bytes::Bytes) -> Result<bytes::Bytes, crate::messages::AskError> {
-        self.core.ask(member, message).await
+    pub fn ask(
+        &self,
+        member: u64,
+        message: bytes::Bytes,
+    ) -> BoxFuture<'_, Result<bytes::Bytes, crate::messages::AskError>> {
+        Box::pin(self.core.ask(member, message))
     }
 
     /// Counters and sizes.
@@ -356,19 +368,21 @@ impl Node {
 
     /// Stops the member. If it leads, another one takes over first. Everything acknowledged is already durable; the
     /// final checkpoint only speeds up the next start.
-    pub async fn shutdown(&self) {
-        self.core.finish_proposals().await;
-        self.tasks.lock().drain(..).for_each(|task| task.abort());
-        if self.core.leads() && self.core.nodes().len() > 1 {
-            if self.hand_over().await {
-                // Not all members know the successor yet. They repeat a write that this member refuses, but not one whose
-                // connection breaks.
-                tokio::time::sleep(self.core.timeouts.announcement()).await;
-            } else {
-                tracing::warn!("no other server took over leadership before shutdown");
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.core.finish_proposals().await;
+            self.tasks.lock().drain(..).for_each(|task| task.abort());
+            if self.core.leads() && self.core.nodes().len() > 1 {
+                if self.hand_over().await {
+                    // Not all members know the successor yet. They repeat a write that this member refuses, but not one whose
+                    // connection breaks.
+                    tokio::time::sleep(self.core.timeouts.announcement()).await;
+                } else {
+                    tracing::warn!("no other server took over leadership before shutdown");
+                }
             }
-        }
-        self.stop().await;
+            self.stop().await;
+        })
     }
 
     /// Stops without telling the others.
@@ -400,7 +414,7 @@ impl Node {
         self.core.store.close();
         let machine = self.core.machine.clone();
         let log = self.core.log.clone();
-        let closing = tokio::task::spawn_blocking(move || {
+        let closing = spawn_blocking(move || {
             if let Err(error) = machine.write_checkpoint() {
                 tracing::warn!(%error, "cannot write a checkpoint at shutdown; the next start replays the log instead");
             }
@@ -423,7 +437,7 @@ impl Node {
     async fn give_up_failing_log(&self) {
         self.core.log.failure().await;
         let log = self.core.log.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || log.close()).await {
+        if let Err(error) = spawn_blocking(move || log.close()).await {
             tracing::warn!(%error, "closing the log failed");
         }
         std::future::pending().await
@@ -443,7 +457,7 @@ impl Node {
             }
         };
         adapt(&core);
-        self.tasks.lock().push(tokio::spawn(async move {
+        self.tasks.lock().push(spawn(async move {
             while metrics.changed().await.is_ok() {
                 adapt(&core);
             }
@@ -456,11 +470,11 @@ impl Node {
             address: peers.advertise.clone(),
             non_voting: config.non_voting,
         });
-        let care = tokio::spawn(take_care(self.core.clone(), own, patience));
-        let watch = tokio::spawn(keep_watch(self.core.clone(), config.compare_every));
-        let timers = tokio::spawn(run_timers(self.core.clone()));
-        let checkpoints = tokio::spawn(keep_checkpointing(self.core.clone()));
-        let history = tokio::spawn(keep_history_small(self.core.clone()));
+        let care = spawn(take_care(self.core.clone(), own, patience));
+        let watch = spawn(keep_watch(self.core.clone(), config.compare_every));
+        let timers = spawn(run_timers(self.core.clone()));
+        let checkpoints = spawn(keep_checkpointing(self.core.clone()));
+        let history = spawn(keep_history_small(self.core.clone()));
         self.tasks.lock().extend([care, watch, timers, checkpoints, history]);
     }
 }

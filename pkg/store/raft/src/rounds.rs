@@ -1,6 +1,8 @@
 //! Lets concurrent callers with the same question share one answer.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -19,9 +21,21 @@ struct RoundState {
     waiting: Vec<oneshot::Sender<Answer>>,
 }
 
+/// The answer of the round that a caller has joined.
+pub(crate) struct NextAnswer(oneshot::Receiver<Answer>);
+
+impl Future for NextAnswer {
+    type Output = Answer;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+        let stopped = |_| Err(ProposeError::Stopped("it is shutting down".to_owned()));
+        Pin::new(&mut self.0).poll(context).map(|answer| answer.unwrap_or_else(stopped))
+    }
+}
+
 impl CoalescedRequests {
     /// The answer of the next round. `ask` asks the question, which must be the same for all callers.
-    pub(crate) async fn join<F>(self: &Arc<Self>, ask: impl Fn() -> F + Send + Sync + 'static) -> Answer
+    pub(crate) fn join<F>(self: &Arc<Self>, ask: impl Fn() -> F + Send + Sync + 'static) -> NextAnswer
     where
         F: Future<Output = Answer> + Send + 'static,
     {
@@ -34,6 +48,7 @@ impl CoalescedRequests {
         if first {
             let rounds = self.clone();
             // In a task of its own: the first caller may give up while others still wait.
+            #[expect(clippy::disallowed_methods, reason = "a box would cost each round of reads an allocation")]
             tokio::spawn(async move {
                 loop {
                     // Lets requests that have arrived meanwhile join this round. Costs next to nothing when there are none.
@@ -46,7 +61,7 @@ impl CoalescedRequests {
                 }
             });
         }
-        answered.await.unwrap_or_else(|_| Err(ProposeError::Stopped("it is shutting down".to_owned())))
+        NextAnswer(answered)
     }
 
     fn next(&self) -> Option<Vec<oneshot::Sender<Answer>>> {

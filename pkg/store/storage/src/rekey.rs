@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mvcc::{Operation, Precondition, Record};
 use pki::SecretKeys;
@@ -29,17 +30,19 @@ impl Storage {
     }
 
     /// Encrypts all objects with the active key that do not have it. Each gets a new revision.
-    pub async fn encrypt_anew(&self) -> Result<(), StorageError> {
-        let active = self.encryption().keys.active();
-        loop {
-            self.read_barrier().await?;
-            let is_outdated = |record: &Arc<Record>| encrypted(record).map(SecretKeys::id_of) != active.as_deref();
-            let outdated: Vec<_> = self.protected().filter(is_outdated).collect();
-            if outdated.is_empty() || active != self.encryption().keys.active() {
-                return Ok(());
+    pub fn encrypt_anew(&self) -> BoxFuture<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            let active = self.encryption().keys.active();
+            loop {
+                self.read_barrier().await?;
+                let is_outdated = |record: &Arc<Record>| encrypted(record).map(SecretKeys::id_of) != active.as_deref();
+                let outdated: Vec<_> = self.protected().filter(is_outdated).collect();
+                if outdated.is_empty() || active != self.encryption().keys.active() {
+                    return Ok(());
+                }
+                stream::iter(outdated).map(Ok).try_for_each_concurrent(REWRITES, |record| self.rewrite(record)).await?;
             }
-            stream::iter(outdated).map(Ok).try_for_each_concurrent(REWRITES, |record| self.rewrite(record)).await?;
-        }
+        })
     }
 
     /// Writes nothing if the object has changed meanwhile.

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
+use apimachinery::tree::json;
 use apimachinery::{ApiResult, GroupResource};
 use rand::Rng;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::{MIRROR_ANNOTATION, list_mut, map_mut};
 use crate::{Attributes, ObjectReader, Operation, Plugin};

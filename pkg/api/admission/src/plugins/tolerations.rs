@@ -3,7 +3,8 @@
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 use super::list_mut;
 use crate::{Attributes, Operation, Plugin};

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use apimachinery::{ApiError, ApiResult, GroupResource};
 use serde_json::Value;
+use sorting::CollectTree as _;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::extended::extended_usage;
@@ -105,7 +106,7 @@ impl ResourceQuota {
         if !matches(quota, a.group, a.resource, new) {
             return Ok(None);
         }
-        let hard: BTreeSet<String> = amounts(quota.at("status/hard")).into_keys().collect();
+        let hard: BTreeSet<String> = amounts(quota.at("status/hard")).into_keys().collect_tree();
         if a.group.is_empty()
             && a.resource == "pods"
             && let Some(missing) = missing_constraints(new, &hard)
@@ -200,7 +201,7 @@ fn check(a: &Attributes<'_>, new: &Value, quota: &Value, delta: &Amounts) -> Api
                 && used.get(*name).copied().unwrap_or_default() + **delta > *limit
         })
         .map(|(name, _)| name.clone())
-        .collect();
+        .collect_tree();
     if exceeded.is_empty() {
         return Ok(());
     }

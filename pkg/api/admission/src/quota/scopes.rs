@@ -1,7 +1,8 @@
 //! Which objects a quota counts.
 
 use apimachinery::meta::ObjectExt;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 use super::usage::counts;
 use crate::resources::amounts;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
 use async_trait::async_trait;
 use futures::future::join_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::WebhookCaller;
 use super::answer::{self, SentReview, WebhookResponse};

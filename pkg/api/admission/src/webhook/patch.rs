@@ -66,7 +66,7 @@ pub struct WebhookPatch(Vec<Value>);
 impl WebhookPatch {
     pub fn parse(bytes: &[u8]) -> Result<Self, JsonPatchError> {
         let wrong = |found: &Value, wanted| Err(JsonPatchError::Type { found: go_kind(found), wanted });
-        match serde_json::from_slice(bytes)? {
+        match apimachinery::tree::parse(bytes)? {
             Value::Null => Ok(Self::default()),
             Value::Array(operations) => match operations.iter().find(|operation| !operation.is_object()) {
                 Some(other) => wrong(other, "Operation"),

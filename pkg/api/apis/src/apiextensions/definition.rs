@@ -2,10 +2,11 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::time::now_rfc3339;
+use apimachinery::tree::json;
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_dns1035_label, is_dns1123_subdomain};
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::version;
 use crate::admissionregistration::client_config;
@@ -67,7 +68,7 @@ fn default(definition: &mut Object) {
         version.default_value("served", || false.into());
         version.default_value("storage", || false.into());
     });
-    spec.default_value("conversion", || serde_json::json!({ "strategy": "None" }));
+    spec.default_value("conversion", || apimachinery::tree::json!({ "strategy": "None" }));
     let conversion = spec.sub_or_new("conversion");
     let service = conversion.sub("webhook").and_then(|w| w.sub("clientConfig")).and_then(|c| c.sub("service"));
     if let Some(service) = service {

@@ -1,8 +1,9 @@
 //! Conversion between `autoscaling/v1` and `v2`. The older version only has a field for the CPU target; everything else
 //! is stored in annotations.
 
+use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::strategy::set_api_version;
 use crate::tree::{FillFields, JsonFields};
@@ -29,7 +30,7 @@ fn take_annotation(scaler: &mut Object, key: &str) -> Option<Value> {
     if annotations.is_empty() {
         metadata.remove("annotations");
     }
-    serde_json::from_str(text.as_str()?).ok()
+    apimachinery::tree::parse_text(text.as_str()?).ok()
 }
 
 fn put_annotation(scaler: &mut Object, key: &str, value: &Value) {

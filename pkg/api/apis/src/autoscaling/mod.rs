@@ -4,8 +4,9 @@
 mod convert;
 mod validate;
 
+use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::cells::age;
 use crate::resource::{KindFunctions, ResourceRow, Subresource, TableColumn};

@@ -217,7 +217,7 @@ fn validate_secret(secret: &Object) -> ErrorList {
 
 fn docker_config(errors: &mut ErrorList, at: &Path, value: &Value) {
     let bytes = base64::engine::general_purpose::STANDARD.decode(value.as_str().unwrap_or("")).unwrap_or_default();
-    let why = match serde_json::from_slice::<Value>(&bytes) {
+    let why = match apimachinery::tree::parse(&bytes) {
         Ok(Value::Object(_) | Value::Null) => return,
         Ok(other) => {
             let kind = match other {

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::{Value, json};
+use serde_json::Value;
+use sorting::CollectTree as _;
 
 use crate::cells::age;
 use crate::check::excerpt;
@@ -30,7 +32,7 @@ pub const RESOURCE_QUOTA: ResourceRow = ResourceRow {
         validate: validate_quota,
         validate_update: |new, old| {
             let mut errors = validate_quota(new);
-            let scopes = |o: &Object| o.field("spec").texts("scopes").map(str::to_owned).collect::<BTreeSet<_>>();
+            let scopes = |o: &Object| o.field("spec").texts("scopes").map(str::to_owned).collect_tree::<BTreeSet<_>>();
             if scopes(new) != scopes(old) {
                 let value = new.field("spec").field("scopes").clone();
                 errors.push(Error::invalid(&Path::new("spec").child("scopes"), value, "field is immutable"));

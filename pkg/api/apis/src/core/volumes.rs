@@ -1,7 +1,8 @@
 //! PersistentVolumes and PersistentVolumeClaims.
 
+use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{claim_update, volume};
 use crate::cells::age;

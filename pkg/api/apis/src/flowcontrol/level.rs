@@ -1,8 +1,9 @@
 //! PriorityLevelConfigurations.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{conditions, row};
 use crate::cells::age;

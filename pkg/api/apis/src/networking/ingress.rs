@@ -6,6 +6,7 @@ use apimachinery::validation::{
 };
 use apimachinery::{Object, meta::ObjectExt};
 use serde_json::Value;
+use sorting::CollectTree as _;
 
 use super::GROUP;
 use crate::addresses::{legacy_ip, sloppy_ip};
@@ -29,7 +30,7 @@ pub const ROW: ResourceRow = ResourceRow {
     subresources: &[Subresource::STATUS],
     strategy: KindFunctions {
         prepare_for_create: |o| {
-            let status = serde_json::json!({ "loadBalancer": {} });
+            let status = apimachinery::tree::json!({ "loadBalancer": {} });
             apimachinery::meta::object_mut(o).insert("status".to_owned(), status);
         },
         validate: |o| {
@@ -310,7 +311,7 @@ fn cells(ingress: &Object, now: i64) -> Vec<Value> {
     let addresses: std::collections::BTreeSet<&str> = addresses
         .map(|i| if i.text("ip").is_empty() { i.text("hostname") } else { i.text("ip") })
         .filter(|a| !a.is_empty())
-        .collect();
+        .collect_tree();
     let ports = if spec.list("tls").is_empty() { "80" } else { "80, 443" };
     vec![
         ingress.name().into(),

@@ -1,8 +1,9 @@
 //! NetworkPolicies.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::GROUP;
 use crate::addresses::{cidr_warning, legacy_cidr, sloppy_cidr};

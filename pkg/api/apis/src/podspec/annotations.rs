@@ -2,7 +2,8 @@
 //! mark of mirror pods, and the deletion cost.
 
 use apimachinery::field::{Error, ErrorList, Path};
-use serde_json::{Map, Value, json};
+use apimachinery::tree::json;
+use serde_json::{Map, Value};
 
 use super::{CONTAINER_LISTS, affinity, security};
 use crate::check;

@@ -1,10 +1,11 @@
 //! CSIDrivers, CSINodes and CSIStorageCapacities.
 
 use apimachinery::field::{Error, ErrorList, Path};
+use apimachinery::tree::json;
 use apimachinery::validation::is_qualified_name;
 use apimachinery::validation::repeats;
 use apimachinery::{Object, meta::ObjectExt};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::GROUP;
 use crate::cells::age;

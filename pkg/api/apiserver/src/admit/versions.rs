@@ -4,13 +4,15 @@ use std::borrow::Cow;
 
 use admission::{ServedEndpoint, VersionConverter};
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersion, GroupVersionKind, GroupVersionResource};
 use apis::resource::ResourceRow;
 use async_trait::async_trait;
 use model::{Resource, ServedVersion};
 use registry::{AdmissionRequest, DeletionPropagation, Operation};
 use schema::Type;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use sorting::CollectTree as _;
 
 use crate::resource::not_registered;
 
@@ -139,7 +141,7 @@ pub fn options(review: &AdmissionRequest<'_>) -> Value {
     }
     let parts = [("uid", &deletion.uid), ("resourceVersion", &deletion.resource_version)];
     let parts = parts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text.as_deref()?.into())));
-    let preconditions: Map<String, Value> = parts.collect();
+    let preconditions: Map<String, Value> = parts.collect_tree();
     if !preconditions.is_empty() {
         put("preconditions", preconditions.into());
     }

@@ -6,6 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::sync::{Arc, LazyLock};
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use apis::openapi::{OpenApiDocument, gnostic};
 use arc_swap::ArcSwapOption;
@@ -15,8 +16,9 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use model::ResourceCatalogue;
 use parking_lot::Mutex;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
+use sorting::{CollectTree as _, Sort as _};
 use structural::openapi::{self, SharedOpenApiParts};
 
 use super::aggregation::AggregatedOpenApiSpec;
@@ -93,14 +95,14 @@ impl OpenApiDocuments {
     /// Entries of the v3 index; empty without custom kinds.
     pub fn index(&self) -> Map<String, Value> {
         let mut versions: Vec<(&str, &str)> = self.served().collect();
-        versions.sort_unstable();
+        versions.sort_stable();
         versions.dedup();
         let entry = |(group, version): (&str, &str)| {
             let path = format!("apis/{group}/{version}");
             let url = format!("/openapi/v3/{path}?hash={}", self.hash(group));
             (path, json!({ "serverRelativeURL": url }))
         };
-        versions.into_iter().map(entry).collect()
+        versions.into_iter().map(entry).collect_tree()
     }
 
     /// Group and version of all served custom kinds, with duplicates.
@@ -222,5 +224,5 @@ pub fn gunzip(gzip: &[u8]) -> ApiResult<Vec<u8>> {
 }
 
 fn unpacked(gzip: &[u8]) -> ApiResult<Value> {
-    serde_json::from_slice(&gunzip(gzip)?).map_err(ApiError::internal)
+    apimachinery::tree::parse(&gunzip(gzip)?).map_err(ApiError::internal)
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::json;
 use bytes::Bytes;
 use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::catalogue::aggregation::{AggregatedOpenApiSpec, RemoteApi, document_key, resources_of};
@@ -115,7 +116,7 @@ async fn ask(server: &ServerState, remote: &RemoteApi, path: &str) -> Result<Val
             answer.status.as_u16()
         ));
     }
-    Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
+    Ok(apimachinery::tree::parse(&answer.body).unwrap_or_default())
 }
 
 /// Sends a GET request as an administrator. `known` is the entity tag of a cached response, which is still valid after

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::json;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use registry::{ObjectChange, WriteCall};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::endpoints::{self, SERVICE};
 use super::writer::{LoopbackWriter, Pending, all};

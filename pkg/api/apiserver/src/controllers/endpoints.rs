@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::json;
 use futures::StreamExt as _;
 use registry::{DeleteOptions, SelectionPredicate, WatchQuery};
-use serde_json::{Value, json};
+use serde_json::Value;
+use sorting::CollectTree as _;
 use tokio::time::Instant;
 
 use super::writer::LoopbackWriter;
@@ -50,7 +52,7 @@ struct LeaseObservations(BTreeMap<String, LeaseObservation>);
 
 impl LeaseObservations {
     fn update(&mut self, leases: &[Value], now: Instant) {
-        let seen: BTreeSet<&str> = leases.iter().map(|lease| lease.name()).collect();
+        let seen: BTreeSet<&str> = leases.iter().map(|lease| lease.name()).collect_tree();
         self.0.retain(|name, _| seen.contains(name.as_str()));
         for lease in leases {
             let renewed = lease.str_at("spec/renewTime");
@@ -104,7 +106,7 @@ fn leases(server: &ServerState) -> Vec<Value> {
 pub fn at_start(server: &ServerState) -> BTreeSet<String> {
     let leases = leases(server);
     let own = server.config.advertised().to_string();
-    leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect()
+    leases.iter().filter_map(address_of).map(str::to_owned).chain([own]).collect_tree()
 }
 
 /// Watches the Leases of all servers, starting at the newest revision.
@@ -173,7 +175,7 @@ pub async fn leave(server: &ServerState) -> ApiResult<()> {
     let own = format!("{PREFIX}{}", server.config.name);
     let leases = leases(server);
     let others = leases.iter().filter(|lease| lease.name() != own).filter_map(address_of);
-    let others: BTreeSet<String> = others.map(str::to_owned).collect();
+    let others: BTreeSet<String> = others.map(str::to_owned).collect_tree();
     if others.is_empty() || server.readiness.is_cut_off() {
         // Without other servers, an empty list would not help anyone. Without a quorum, the write would only wait.
         return Ok(());
@@ -212,7 +214,7 @@ async fn remove(server: &ServerState, name: &str) -> ApiResult<()> {
 /// Writes the endpoints if they have changed.
 async fn publish(server: &ServerState, addresses: &BTreeSet<String>) -> ApiResult<()> {
     let slice = server.config.registry.read("discovery.k8s.io", "endpointslices", "default", "kubernetes");
-    let published: BTreeSet<String> = slice.iter().flat_map(published_in).collect();
+    let published: BTreeSet<String> = slice.iter().flat_map(published_in).collect_tree();
     if published == *addresses {
         return Ok(());
     }

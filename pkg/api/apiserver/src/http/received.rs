@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use component_base::task::spawn;
 use http::header::{CONNECTION, EXPECT};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use http_body::{Body as _, Frame, SizeHint};
@@ -51,7 +52,7 @@ impl UnreadBodySlot {
             false
         } else if is_refused && size.upper().is_none_or(|size| size > REST_MAX as u64) {
             // The response does not wait for that.
-            tokio::spawn(tokio::time::timeout(REFUSED_TIMEOUT, skip(rest.body, REFUSED_MAX)));
+            spawn(async move { _ = tokio::time::timeout(REFUSED_TIMEOUT, skip(rest.body, REFUSED_MAX)).await });
             false
         } else {
             size.lower() <= REST_MAX as u64

@@ -95,8 +95,8 @@ pub fn name_in(uri: &Uri) -> &str {
 pub async fn read_message<T: DeserializeOwned>(body: Body) -> ApiResult<T> {
     let bytes = RequestBody::InProcess(body.map_err(Into::into).boxed_unsync()).read().await?;
     let json: Value =
-        serde_json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("not JSON: {error}")))?;
-    serde_json::from_value(json).map_err(|error| ApiError::bad_request(error.to_string()))
+        apimachinery::tree::parse(&bytes).map_err(|error| ApiError::bad_request(format!("not JSON: {error}")))?;
+    apimachinery::json::from_value(&json).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 pub fn reply(message: impl Serialize) -> HandlerResult {

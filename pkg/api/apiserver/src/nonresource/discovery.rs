@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderValue, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::catalogue::aggregation;
 use crate::catalogue::discovery::{AGGREGATED, AggregatedDiscovery};
@@ -49,7 +50,7 @@ pub fn serve(context: &RequestContext<'_>, path: &str) -> ApiResult<Response> {
         if !others {
             return aggregated(context, found, format);
         }
-        let own = serde_json::from_slice(&found.body).map_err(ApiError::internal)?;
+        let own = apimachinery::tree::parse(&found.body).map_err(ApiError::internal)?;
         return aggregated(context, &AggregatedDiscovery::new(&aggregation::with_items(&own, &remotes)), format);
     }
     let mut document =
@@ -91,7 +92,7 @@ fn aggregated(context: &RequestContext<'_>, found: &AggregatedDiscovery, format:
     if format == WireFormat::Json {
         return Ok(tagged(context, &found.body, &found.etag, kind));
     }
-    let document: Value = serde_json::from_slice(&found.body).map_err(ApiError::internal)?;
+    let document: Value = apimachinery::tree::parse(&found.body).map_err(ApiError::internal)?;
     let made = respond::value(StatusCode::OK, &document, NegotiatedMedia { format, ..NegotiatedMedia::default() })?;
     let body = made.body().as_full().cloned().unwrap_or_default();
     Ok(tagged(context, &body, &found.etag, kind))

@@ -5,9 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use admission::webhook::WebhookCaller as _;
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::json;
 use apimachinery::{GroupVersion, Object};
+use component_base::task::spawn;
 use customresources::{ConversionError, WebhookConverter};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use super::OutboundClient;
@@ -35,10 +37,13 @@ impl ConversionWebhookClient {
         let runtime = self.runtime.get_or_init(start).as_ref().ok_or("cannot start the threads for conversion")?;
         let (sender, answer) = sync_channel(1);
         let outbound = self.outbound.clone();
-        runtime.spawn(async move {
+        let entered = runtime.enter();
+        spawn(async move {
             // The caller may have gone.
             let _ = sender.send(outbound.post(&client_config, body, SECONDS).await.map_err(|error| error.to_string()));
         });
+        drop(entered);
+
         lanes::block_in_place(|| answer.recv().unwrap_or_else(|_| Err("the server is shutting down".to_owned())))
     }
 }
@@ -73,7 +78,7 @@ impl WebhookConverter for ConversionWebhookClient {
 
 /// Returns the converted objects, or the error.
 fn read(bytes: &[u8], uid: &str, version: &str) -> Result<Vec<Object>, String> {
-    let mut review: Value = serde_json::from_slice(bytes)
+    let mut review: Value = apimachinery::tree::parse(bytes)
         .map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))?;
     let given = GroupVersion::parse(review.str_at("apiVersion")).with_kind(review.str_at("kind"));
     let expected = GroupVersion::new("apiextensions.k8s.io", version).with_kind("ConversionReview");

@@ -9,31 +9,24 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
-use bytes::Bytes;
-use futures::TryFutureExt as _;
+use component_base::http::{Body, open_http1};
 use http::header::HOST;
 use http::{Request, StatusCode};
-use http_body::Body;
-use http_body_util::{BodyExt as _, Empty};
-use hyper::client::conn::http1::SendRequest;
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tracing::Instrument as _;
 
 use crate::http::body::BoxError;
 
+pub use component_base::http::BoxStream;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KUBELET_PORT: u16 = 10250;
-
-/// A byte stream, with or without TLS.
-pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
-
-pub type BoxStream = Box<dyn ByteStream>;
 
 /// Connects to kubelets with this server's client certificate.
 pub struct KubeletDialer(TlsConnector);
@@ -84,8 +77,8 @@ pub async fn through(kubelet: BoxStream, target: SocketAddr) -> ApiResult<BoxStr
 
 /// See <https://www.rfc-editor.org/rfc/rfc9110#section-9.3.6>. hyper-util's tunnel would drop the node's error message.
 async fn tunnel(kubelet: BoxStream, target: SocketAddr) -> Result<BoxStream, BoxError> {
-    let request = Request::connect(target.to_string()).header(HOST, target.to_string()).body(Empty::<Bytes>::new())?;
-    let mut sender = http1(kubelet).await?;
+    let request = Request::connect(target.to_string()).header(HOST, target.to_string()).body(Body::default())?;
+    let mut sender = open_http1(kubelet).await?;
     let response = match sender.send_request(request).await {
         Err(error) if error.is_incomplete_message() => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
         response => response?,
@@ -98,17 +91,6 @@ async fn tunnel(kubelet: BoxStream, target: SocketAddr) -> Result<BoxStream, Box
     }
     let message = response.into_body().collect().await?.to_bytes();
     Err(String::from_utf8_lossy(&message).into())
-}
-
-/// Speaks HTTP/1.1 on a stream, until an upgrade or until the sender and its response are dropped.
-pub async fn http1<B>(stream: BoxStream) -> hyper::Result<SendRequest<B>>
-where
-    B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
-{
-    let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let connection = connection.with_upgrades().map_err(|error| tracing::debug!(%error, "forwarded connection failed"));
-    tokio::spawn(connection.in_current_span());
-    Ok(sender)
 }
 
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {

@@ -20,27 +20,19 @@ use std::error::Error as _;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use connector::{ConnectError, OutboundConnector};
 use dial::BoxStream;
-use http_body_util::combinators::UnsyncBoxBody;
-use hyper_util::client::legacy::Client as HttpClient;
+use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use registry::Registry;
 use trust::TrustError;
 
-use crate::http::body::BoxError;
-
+pub use component_base::http::Client;
 pub use conversion::ConversionWebhookClient;
 pub use dial::KubeletDialer;
 pub use place::{HttpsDestination, webhook_path};
 pub use trust::ServerTrust;
-
-/// The body of a request.
-pub type Body = UnsyncBoxBody<Bytes, BoxError>;
-/// An HTTP client for one server.
-pub type Client = HttpClient<OutboundConnector, Body>;
 
 /// The number of cached clients. A cluster has a few dozen.
 const CLIENTS_MAX: usize = 512;
@@ -115,13 +107,14 @@ impl OutboundClient {
             return Ok(client.clone());
         }
         let connector = self.connector(place, trust, &[b"h2", b"http/1.1"])?;
-        let client = HttpClient::builder(TokioExecutor::new())
+        let mut settings = legacy::Builder::new(TokioExecutor::new());
+        settings
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE)
             .http2_keep_alive_interval(SILENT)
-            .http2_keep_alive_timeout(PING)
-            .build(connector);
+            .http2_keep_alive_timeout(PING);
+        let client = Client::new(&settings, connector);
         let mut clients = self.clients.lock();
         if clients.len() >= CLIENTS_MAX {
             // Rare: most of them belong to servers that no longer exist.
@@ -133,7 +126,7 @@ impl OutboundClient {
 }
 
 /// Go's message for a failed request.
-pub fn go_text(error: &hyper_util::client::legacy::Error) -> String {
+pub fn go_text(error: &legacy::Error) -> String {
     let Some(mut cause) = error.source() else { return error.to_string() };
     if let Some(hyper) = cause.downcast_ref::<hyper::Error>()
         && (hyper.is_incomplete_message() || hyper.is_closed())

@@ -8,15 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use bytes::Bytes;
+use component_base::http::{Body, open_http1};
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http::Request;
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use serde_json::Value;
+use sorting::Sort as _;
 use tokio::time::Instant;
 
-use super::dial::{self, KubeletDialer};
+use super::dial::KubeletDialer;
 use crate::http::body::BoxError;
 
 /// For this long, a measurement is returned again.
@@ -118,8 +119,8 @@ async fn measure_node(kubelets: &KubeletDialer, node: &Value) -> Option<(String,
 
 /// Reads the metrics that metrics-server reads, too.
 async fn ask(kubelets: &KubeletDialer, node: &Value) -> Result<String, BoxError> {
-    let mut sender = dial::http1(kubelets.dial(node).await?).await?;
-    let request = Request::get("/metrics/resource").header("host", node.name()).body(Empty::<Bytes>::new())?;
+    let mut sender = open_http1(kubelets.dial(node).await?).await?;
+    let request = Request::get("/metrics/resource").header("host", node.name()).body(Body::default())?;
     let response = sender.send_request(request).await?;
     if !response.status().is_success() {
         return Err(response.status().to_string().into());
@@ -179,7 +180,7 @@ fn compare(before: &HashMap<String, Counters>, now: &HashMap<String, Counters>) 
             }
         }
     }
-    usages.pods.values_mut().for_each(|containers| containers.sort_by(|a, b| a.0.cmp(&b.0)));
+    usages.pods.values_mut().for_each(|containers| containers.sort_stable_by(|a, b| a.0.cmp(&b.0)));
     usages
 }
 

@@ -90,7 +90,7 @@ fn read(status: StatusCode, headers: &HeaderMap, body: Bytes) -> Result<Bytes, S
 const TEXT_MAX: usize = 2048;
 
 fn refusal(code: u16, body: &[u8]) -> String {
-    if let Ok(status) = serde_json::from_slice::<Value>(body)
+    if let Ok(status) = apimachinery::tree::parse(body)
         && status.str_at("kind") == "Status"
         && !status.str_at("message").is_empty()
     {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use admission::{AccessDecision, AccessRequest};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::time::parse_seconds;
+use apimachinery::tree::json;
 use apimachinery::{ApiResult, GroupResource, UserInfo};
 use async_trait::async_trait;
 use auth::RequestAttributes;
@@ -16,9 +17,11 @@ use auth::authz::{Authorizer, Decision};
 use auth::token::{BoundObject, BoundObjectLister, INVALID_SINCE, LAST_USED};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_base::task::spawn;
 use registry::Registry;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
+use sorting::CollectTree as _;
 
 use self::cache::AdmissionCache;
 use crate::controllers::LoopbackWriter;
@@ -78,7 +81,7 @@ impl BoundObjectLister for TokenLister {
     fn note_use(&self, namespace: &str, secret: &str, day: String) {
         let registry = self.0.clone();
         let object = json!({ "metadata": { "namespace": namespace, "name": secret } });
-        tokio::spawn(async move {
+        spawn(async move {
             if let Err(error) = LoopbackWriter::new(&registry).label("", "secrets", object, LAST_USED, &day).await {
                 tracing::warn!(%error, "cannot write the day of a token's last use");
             }
@@ -102,7 +105,7 @@ impl auth::authn::BootstrapLister for TokenLister {
 fn data_of(secret: &Value) -> Data {
     let fields = secret.at("data").and_then(Value::as_object).into_iter().flatten();
     let text = |value: &Value| String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok();
-    fields.filter_map(|(key, value)| Some((key.clone(), text(value)?))).collect()
+    fields.filter_map(|(key, value)| Some((key.clone(), text(value)?))).collect_tree()
 }
 
 /// Reads objects for admission.

@@ -1,10 +1,11 @@
 //! Lists. If no conversion is necessary, the stored bytes are joined while they are sent.
 
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use http::StatusCode;
 use registry::{ListError, ListPage, VersionedResource};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::partial::partial;
 use super::render::{self, api_version, needed_tree};

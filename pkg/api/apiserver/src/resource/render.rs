@@ -130,7 +130,7 @@ pub fn tree(
 
 /// A stored object as a tree in the requested version.
 pub fn tree_of(found: VersionedResource<'_>, body: &[u8]) -> ApiResult<Value> {
-    let mut tree: Value = serde_json::from_slice(body).map_err(ApiError::internal)?;
+    let mut tree: Value = apimachinery::tree::parse(body).map_err(ApiError::internal)?;
     if !found.is_stored_form() {
         found.resource.to_version(&mut tree, found.version.name)?;
     }

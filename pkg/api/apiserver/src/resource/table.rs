@@ -2,10 +2,11 @@
 
 use apimachinery::compact::{FieldProjection, JsonCursor};
 use apimachinery::meta::ObjectExt as _;
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, field};
 use model::TableColumn;
 use registry::{StoredObject, VersionedResource};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::partial::{malformed, partial, put_partial};
 use super::splice;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::task::{Context as Poller, Poll, Waker};
 use std::time::Duration;
 
+use apimachinery::tree::json;
 use apimachinery::watch::EventType;
 use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use rand::Rng as _;
 use registry::{StoredObject, VersionedResource, WatchEvent};
 use schema::Type;
 use schema::protobuf::{self, ProtobufEnvelope, WatchFrame};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Sleep;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 

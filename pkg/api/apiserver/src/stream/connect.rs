@@ -1,9 +1,10 @@
 //! Admission of connections, whose options it sees as an object.
 
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupVersionKind};
 use model::Subresource;
 use registry::{AdmissionRequest, Operation, VersionedResource};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::state::RequestContext;
 

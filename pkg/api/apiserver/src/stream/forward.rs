@@ -1,6 +1,7 @@
 //! Forwards a request over a connection and returns the response.
 
 use apimachinery::{ApiError, ApiResult};
+use component_base::http::{Body, open_http1};
 use http::header::{
     ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, HeaderName, PROXY_AUTHENTICATE,
     PROXY_AUTHORIZATION, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
@@ -11,7 +12,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::http::respond::Response;
-use crate::outbound::dial::{self, BoxStream};
+use crate::outbound::dial::BoxStream;
 use crate::state::RequestContext;
 
 /// Hop-by-hop headers, which are never forwarded.
@@ -33,9 +34,9 @@ pub struct ForwardTarget<'a> {
 /// Forwards the request.
 pub async fn forward(context: &RequestContext<'_>, to: ForwardTarget<'_>, body: RequestBody) -> ApiResult<Response> {
     let failed = |e: hyper::Error| ApiError::service_unavailable(format!("error trying to reach service: {e}"));
-    let mut sender = dial::http1(to.stream).await.map_err(failed)?;
+    let mut sender = open_http1(to.stream).await.map_err(failed)?;
     let upgrades = to.upgrades && context.headers().contains_key(UPGRADE);
-    let mut request = Request::new(body);
+    let mut request = Request::new(Body::new(body));
     *request.method_mut() = context.parts.method.clone();
     *request.uri_mut() = to.path.parse().map_err(ApiError::internal)?;
     *request.headers_mut() = passed_on(context.headers(), upgrades);
@@ -61,7 +62,7 @@ pub fn strip_hop(headers: &mut HeaderMap) {
 /// Keeps the connection alive while the response is read.
 struct BodyWithConnection {
     body: Incoming,
-    _sender: hyper::client::conn::http1::SendRequest<RequestBody>,
+    _sender: hyper::client::conn::http1::SendRequest<Body>,
 }
 
 impl http_body::Body for BodyWithConnection {

@@ -5,7 +5,6 @@ pub mod aggregated;
 mod connect;
 mod errors;
 mod forward;
-mod html;
 mod pods;
 mod proxy;
 mod rewrite;

@@ -10,7 +10,8 @@ mod namespaced;
 mod roles;
 mod table;
 
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 use table::{BindingRow, RoleRow, object, rules};
 
 use crate::rbac::RbacRule;

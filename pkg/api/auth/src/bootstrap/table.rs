@@ -1,6 +1,7 @@
 //! The format of the tables, and their conversion to objects.
 
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 /// `(verbs, groups, resources, names)`, each comma-separated without spaces. An empty group is the core group, and
 /// empty names mean all. With `URLS` as groups, resources are paths.

@@ -130,7 +130,7 @@ impl AuthenticationConfiguration {
             return Err(ConfigurationError::Strict(faults));
         }
         drop_nulls(&mut tree);
-        serde_json::from_value(tree).map_err(|error| ConfigurationError::Decoding(error.to_string()))
+        apimachinery::json::from_value(&tree).map_err(|error| ConfigurationError::Decoding(error.to_string()))
     }
 }
 

@@ -98,7 +98,7 @@ impl IssuerKey {
     ///
     /// Reports an invalid document, or one without a usable key.
     pub fn read_set(document: &[u8]) -> Result<Vec<Self>, KeySetError> {
-        let document: Value = serde_json::from_slice(document).map_err(KeySetError::Decoding)?;
+        let document: Value = apimachinery::tree::parse(document).map_err(KeySetError::Decoding)?;
         let keys = document["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
         let usable: Vec<Self> = keys.iter().filter_map(Self::read).take(KEYS_MAX).collect();
         if usable.is_empty() { Err(KeySetError::NoUsableKey(keys.len())) } else { Ok(usable) }

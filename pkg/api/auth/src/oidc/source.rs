@@ -93,7 +93,7 @@ impl IssuerKeySource {
         };
         let document = self.documents.get(&url, &issuer.certificate_authority).await?;
         let OidcDiscoveryDocument { issuer: name, jwks_uri } =
-            serde_json::from_slice(&document).map_err(KeySetError::Discovery)?;
+            apimachinery::json::from_slice(&document).map_err(KeySetError::Discovery)?;
         if name != issuer.url {
             return Err(KeySetError::OtherIssuer { expected: issuer.url.clone(), found: name });
         }

@@ -1,7 +1,8 @@
 //! SelfSubjectRulesReview: lists the rules that apply to a user.
 
 use apimachinery::UserInfo;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 use super::RbacAuthorizer;
 

@@ -1,9 +1,11 @@
 //! The documents that others need to verify our tokens: `/openid/v1/jwks` and `/.well-known/openid-configuration`.
 
+use apimachinery::tree::json;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pki::Algorithm;
-use serde_json::{Value, json};
+use serde_json::Value;
+use sorting::Sort as _;
 
 use super::jwt::VerifyingKey;
 
@@ -63,7 +65,7 @@ fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
 /// The discovery document of `issuer`; `jwks_uri` is the address of the key set.
 pub fn openid_configuration(issuer: &str, jwks_uri: &str, keys: &[VerifyingKey]) -> Value {
     let mut algorithms: Vec<&str> = keys.iter().map(|k| k.algorithm.name()).collect();
-    algorithms.sort_unstable();
+    algorithms.sort_stable();
     algorithms.dedup();
     json!({
         "issuer": issuer,

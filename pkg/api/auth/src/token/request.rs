@@ -2,8 +2,9 @@
 
 use apimachinery::field::{Error, Path};
 use apimachinery::meta::ObjectExt;
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult, GroupResource, GroupVersionKind};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::claims::{ObjectRef, TokenBinding};
 use super::issuer::{TokenIssuer, TokenSpec};

@@ -2,7 +2,8 @@
 
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 use crate::Registry;
 use crate::call::{NoAdmission, WriteCall};

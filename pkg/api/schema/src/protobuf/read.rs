@@ -272,7 +272,7 @@ fn embedded(text: &[u8]) -> Result<Value> {
     if text.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(text).map_err(|_| ProtobufError::Json)
+    apimachinery::tree::parse(text).map_err(|_| ProtobufError::Json)
 }
 
 /// A JSON schema, or the field's alternative to one.

@@ -1,7 +1,8 @@
 //! The requests that a custom kind supports.
 
-use apimachinery::tree::JsonFields;
-use serde_json::{Map, Value, json};
+use apimachinery::tree::{JsonFields, json};
+use serde_json::{Map, Value};
+use sorting::{CollectTree as _, Sort as _};
 
 use super::schemas::OpenApiVersion;
 use super::{META, PublishedKind, SharedOpenApiParts};
@@ -133,7 +134,7 @@ impl PublishedKind<'_> {
         let is_common = |name: &&str| verbs.len() == 1 && verbs[0].parameters.contains(name);
         let mut common: Vec<&str> = path.iter().copied().chain(["pretty"]).collect();
         common.extend(verbs[0].parameters.iter().copied().filter(|name| is_common(name)));
-        common.sort_unstable();
+        common.sort_stable();
         let parameter = |name: &&str| {
             let mut parameter = shared.parameters.get(*name).cloned().unwrap_or_else(|| json!({ "name": name }));
             if *name == "name" {
@@ -149,7 +150,7 @@ impl PublishedKind<'_> {
             }
             (verb.method.to_owned(), operation)
         };
-        let mut item: Map<String, Value> = verbs.iter().map(operation).collect();
+        let mut item: Map<String, Value> = verbs.iter().map(operation).collect_tree();
         item.insert("parameters".to_owned(), common.iter().map(parameter).collect());
         Value::Object(item)
     }
@@ -169,7 +170,7 @@ impl PublishedKind<'_> {
             .map(|(code, text)| {
                 ((*code).to_owned(), json!({ "description": text, "content": content(&MEDIA, &answer) }))
             })
-            .collect();
+            .collect_tree();
         responses.insert("401".to_owned(), json!({ "description": "Unauthorized" }));
         let group = self.group.trim_end_matches(".k8s.io");
         let mut operation = json!({

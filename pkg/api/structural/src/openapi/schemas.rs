@@ -1,7 +1,8 @@
 //! Schemas in published form.
 
-use apimachinery::tree::JsonFields;
-use serde_json::{Map, Value, json};
+use apimachinery::tree::{JsonFields, json};
+use serde_json::{Map, Value};
+use sorting::CollectTree as _;
 
 use super::{SharedOpenApiParts, v2_form};
 use crate::prune::make_whole;
@@ -27,7 +28,7 @@ impl OpenApiVersion {
     /// Properties of a built-in kind.
     pub fn of_shared(self, properties: &Map<String, Value>) -> Map<String, Value> {
         let form = |value: &Value| if self == Self::V2 { v2_form::of_schema(value.clone()) } else { value.clone() };
-        properties.iter().map(|(name, value)| (name.clone(), form(value))).collect()
+        properties.iter().map(|(name, value)| (name.clone(), form(value))).collect_tree()
     }
 }
 
@@ -35,7 +36,7 @@ impl OpenApiVersion {
 pub fn of_object(schema: &Value, shared: &SharedOpenApiParts, form: OpenApiVersion) -> Map<String, Value> {
     // If some fields were named, kubectl would report all others as errors.
     if form == OpenApiVersion::V2 && schema.flag(PRESERVE) {
-        return Map::from_iter([("type".to_owned(), "object".into())]);
+        return [("type".to_owned(), "object".into())].into_iter().collect_tree();
     }
     let mut published = of_part(schema, shared, form);
     let own = published.entry("properties").or_insert_with(|| json!({}));
@@ -77,7 +78,8 @@ fn of_part(schema: &Value, shared: &SharedOpenApiParts, form: OpenApiVersion) ->
             "type" | "items" | "properties" if is_open => continue,
             "default" | "nullable" | "allOf" | "anyOf" | "oneOf" | "not" if is_v2 => continue,
             "properties" if value.as_object().is_some_and(|all| !all.is_empty()) => {
-                value.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), part(value))).collect()
+                let all = value.as_object().into_iter().flatten();
+                Value::Object(all.map(|(name, value)| (name.clone(), part(value))).collect_tree())
             }
             "items" | "not" if value.is_object() => part(value),
             "additionalProperties" if value.is_object() => part(value),

@@ -1,6 +1,8 @@
 //! Converts v3 documents to v2: references have another prefix, and bodies are parameters.
 
-use serde_json::{Map, Value, json};
+use apimachinery::tree::json;
+use serde_json::{Map, Value};
+use sorting::CollectTree as _;
 
 /// Adjusts references, and replaces a single `allOf` with the reference itself.
 pub fn of_schema(value: Value) -> Value {
@@ -17,7 +19,7 @@ pub fn of_schema(value: Value) -> Value {
                 }
                 other => (key, of_schema(other)),
             };
-            Value::Object(map.into_iter().map(moved).collect())
+            Value::Object(map.into_iter().map(moved).collect_tree())
         }
         Value::Array(items) => items.into_iter().map(of_schema).collect(),
         other => other,

@@ -1,6 +1,7 @@
 //! Collects the fields of an object.
 
 use serde_json::Value;
+use sorting::Sort as _;
 
 use super::element::PathElement;
 use super::set::{FieldSet, FieldSetChild as SetNode, FieldSetNode};
@@ -45,7 +46,7 @@ impl<'a> TypedWalker<'a> {
             let Ok(element) = self.element(shape, item) else { continue };
             seen.push((element, i));
         }
-        seen.sort_by(|a, b| a.0.cmp(&b.0));
+        seen.sort_stable_by(|a, b| a.0.cmp(&b.0));
         let inner = self.item(shape);
         for twins in seen.chunk_by(|a, b| a.0 == b.0) {
             let [(element, first), ..] = twins else { continue };

@@ -1,6 +1,7 @@
 //! `metadata.managedFields`: who set which fields, how and when.
 
 use serde_json::{Map, Value};
+use sorting::Sort as _;
 
 use super::error::EntryError;
 use super::fields_v1::write_text;
@@ -182,7 +183,7 @@ impl FieldManagers {
     }
 
     fn sort(&mut self) {
-        self.0.sort_by(|a, b| {
+        self.0.sort_stable_by(|a, b| {
             (a.operation, a.seconds())
                 .cmp(&(b.operation, b.seconds()))
                 .then_with(|| a.manager.cmp(&b.manager))

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use component_base::backoff::Backoff;
+use component_base::task::{spawn, spawn_returning};
 use futures::future::BoxFuture;
 use http::Uri;
 use hyper::client::conn::http2::{Builder, SendRequest};
@@ -157,7 +158,7 @@ impl PeerLinks {
                 && state.outcome().is_none()
             {
                 let link = link.clone();
-                tokio::spawn(async move { link.reconnect(&mut state).await });
+                spawn(async move { drop(link.reconnect(&mut state).await) });
             }
         }
     }
@@ -234,7 +235,7 @@ impl PeerLink {
         }
         // Connects in a task of its own: the caller may have less time than that takes, and the next caller benefits.
         let link = self.clone();
-        let connecting = tokio::spawn(async move { link.reconnect(&mut state).await });
+        let connecting = spawn_returning(async move { link.reconnect(&mut state).await });
         connecting.await.map_err(io::Error::other)?
     }
 
@@ -320,7 +321,7 @@ impl PeerLink {
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
         let id = self.id;
         // Ends with the last client and the last stream, or when the peer disconnects.
-        tokio::spawn(async move {
+        spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, member = format!("{id:016x}"), "a connection broke");
             }

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task::{spawn, spawn_in};
 use hyper::server::conn::http2::Builder;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -39,7 +40,7 @@ impl PeerListener {
         let mut tls = (*config.server).clone();
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let acceptor = TlsAcceptor::from(Arc::new(tls));
-        Self(Mutex::new(Some(tokio::spawn(accept(config.listener.clone(), acceptor, service)))))
+        Self(Mutex::new(Some(spawn(accept(config.listener.clone(), acceptor, service)))))
     }
 
     /// Ends all connections, and returns when no request is being processed any more.
@@ -71,7 +72,7 @@ async fn accept(listener: Arc<TcpListener>, acceptor: TlsAcceptor, service: Peer
         };
         let acceptor = acceptor.clone();
         let service = service.clone();
-        connections.spawn(async move {
+        spawn_in(&mut connections, async move {
             let _permit = permit;
             serve(stream, acceptor, service).await;
         });

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use component_base::task::spawn;
 use futures::stream::FuturesOrdered;
 use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
@@ -271,7 +272,7 @@ impl Peer for PeerService {
         if let Err(error) = &received {
             tracing::warn!(error = error.message(), from = format!("{from:016x}"), "received an incomplete state");
             let incoming = self.incoming.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 tokio::time::sleep(KEEP).await;
                 incoming.forget_old();
             });

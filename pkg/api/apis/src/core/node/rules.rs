@@ -7,6 +7,7 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::repeats;
 use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::Value;
+use sorting::CollectTree as _;
 
 use crate::check;
 use crate::podspec::{affinity, resources};
@@ -76,7 +77,7 @@ fn networks(errors: &mut ErrorList, spec: &Value) {
     for (i, network) in list.iter().enumerate() {
         check::cidr(errors, &at.index(i), network);
     }
-    let families: BTreeSet<bool> = list.iter().map(|network| network.contains(':')).collect();
+    let families: BTreeSet<bool> = list.iter().map(|network| network.contains(':')).collect_tree();
     if list.len() > 2 || families.len() < list.len() {
         let why = "may specify no more than one CIDR for each IP family";
         errors.push(Error::invalid(&at, spec.field("podCIDRs").clone(), why));
@@ -99,7 +100,7 @@ fn annotations(errors: &mut ErrorList, node: &Object) {
         }
     }
     if let Some(text) = text(AVOID_PODS) {
-        match serde_json::from_str::<Value>(text) {
+        match apimachinery::tree::parse_text(text) {
             Ok(avoid) => avoided_pods(errors, &at.child(AVOID_PODS), avoid.list("preferAvoidPods")),
             Err(error) => errors.push(Error::invalid(&at.child("AvoidPods"), AVOID_PODS, error.to_string())),
         }

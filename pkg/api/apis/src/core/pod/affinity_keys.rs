@@ -1,7 +1,8 @@
 //! `matchLabelKeys`: at creation, the pod's own values of these labels are merged into the label selectors beside them.
 
 use apimachinery::Object;
-use serde_json::{Map, Value, json};
+use apimachinery::tree::json;
+use serde_json::{Map, Value};
 
 use crate::tree::{FillFields, JsonFields, spec_mut};
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::{ObjectExt as _, object_mut};
 use serde_json::{Map, Value};
+use sorting::CollectTree as _;
 
 const DEFINITIONS: &str = "#/definitions/";
 const PARAMETERS: &str = "#/parameters/";
@@ -21,7 +22,8 @@ pub struct AggregatedOpenApiSpec {
 impl AggregatedOpenApiSpec {
     /// Parses a document; `None` if it is invalid.
     pub fn read(text: &[u8], tag: String, group: &str, version: &str) -> Option<Self> {
-        let mut document: Value = serde_json::from_slice(text).ok().filter(|read: &Value| read["swagger"] == "2.0")?;
+        let mut document: Value =
+            apimachinery::tree::parse(text).ok().filter(|read: &Value| read["swagger"] == "2.0")?;
         let Value::Object(mut paths) = document["paths"].take() else { return None };
         let own = format!("/apis/{group}/{version}/");
         let all = format!("/apis/{group}/");
@@ -30,7 +32,8 @@ impl AggregatedOpenApiSpec {
             paths.values_mut().for_each(|path| resolve(path, parameters));
         }
         let Value::Object(mut definitions) = document["definitions"].take() else { return None };
-        let used: BTreeSet<String> = reached(paths.values(), &definitions).into_iter().map(str::to_owned).collect();
+        let used: BTreeSet<String> =
+            reached(paths.values(), &definitions).into_iter().map(str::to_owned).collect_tree();
         definitions.retain(|name, _| used.contains(name));
         Some(Self { tag, paths, definitions })
     }
@@ -40,7 +43,7 @@ impl AggregatedOpenApiSpec {
     pub fn merge_into(&self, all: &mut Value) {
         let taken = object_mut(&mut all["paths"]);
         let added = self.paths.iter().filter(|(path, _)| !taken.contains_key(path.as_str()));
-        let mut paths: Map<String, Value> = added.map(|(path, item)| (path.clone(), item.clone())).collect();
+        let mut paths: Map<String, Value> = added.map(|(path, item)| (path.clone(), item.clone())).collect_tree();
         let used = reached(paths.values(), &self.definitions);
         let known = object_mut(&mut all["definitions"]);
         let names = self.new_names(&used, known);

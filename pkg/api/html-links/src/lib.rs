@@ -1,5 +1,7 @@
 //! Rewrites links in HTML pages. Parses only tags and leaves everything else unchanged.
 //! Follows `k8s.io/apimachinery/pkg/util/proxy`.
+//!
+//! It is apart from the API server, because that is optimised for speed, which makes the tokenizer very large.
 
 use std::ops::Range;
 
@@ -36,7 +38,7 @@ const LINKS: &[(&str, &[&str])] = &[
 ];
 
 /// Replaces each link for which `change` returns a new value. Links are passed as they are written, with their entities.
-pub fn rewrite(page: &str, change: impl Fn(&str) -> Option<String>) -> String {
+pub fn rewrite(page: &str, change: &dyn Fn(&str) -> Option<String>) -> String {
     let mut out = String::with_capacity(page.len() + page.len() / 16);
     let mut copied = 0;
     for link in links(page) {
@@ -105,7 +107,7 @@ mod tests {
             ("<a href=", "<a href="),
             ("", ""),
         ] {
-            assert_eq!(rewrite(page, change), want, "{page}");
+            assert_eq!(rewrite(page, &change), want, "{page}");
         }
     }
 }
