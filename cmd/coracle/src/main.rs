@@ -3,6 +3,7 @@
 //! Start reading at [`server`]. [`config`] has every flag, [`cli`] every command except `server` and `agent`.
 
 use std::ffi::OsString;
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use agent::permits;
@@ -18,6 +19,9 @@ use config::{Cli, Command, ServerOptions, config_file};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// A command at work. The body of an `async fn` is compiled anew in each crate that awaits it, so commands are boxed.
+type Main<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
 fn main() -> ExitCode {
     if cni::is_invoked() {
@@ -45,24 +49,21 @@ fn main() -> ExitCode {
 
 fn run() -> anyhow::Result<()> {
     let ExpandedCommandLine { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
-    let log_notes = || notes.iter().for_each(|note| tracing::info!("{note}"));
     match parse(arguments).command {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name }), .. }) => {
-            on_runtime("warn", async move { status::remove(&admin, &name).await })
+            on_runtime("warn", status::remove(&admin, &name))
         }
-        Command::Status(options) => on_runtime("warn", async move { status::run(&options).await }),
-        Command::Availability(options) => on_runtime("warn", async move { availability::run(&options).await }),
+        Command::Status(options) => on_runtime("warn", status::run(&options)),
+        Command::Availability(options) => on_runtime("warn", availability::run(&options)),
         Command::Server(options) if options.reset.cluster_reset => {
-            on_runtime(&options.common.log_level, async { reset::run(&options) })
+            on_runtime(&options.common.log_level, Box::pin(async { reset::run(&options) }))
         }
-        Command::Server(options) => on_runtime(&options.common.log_level.clone(), async {
-            log_notes();
-            server::run(options).await
-        }),
-        Command::Agent(options) => on_runtime(&options.common.log_level.clone(), async {
-            log_notes();
-            agent::run(options).await
-        }),
+        Command::Server(options) => {
+            on_runtime(&options.common.log_level.clone(), after_notes(&notes, server::run(options)))
+        }
+        Command::Agent(options) => {
+            on_runtime(&options.common.log_level.clone(), after_notes(&notes, agent::run(options)))
+        }
         Command::Dev(command) => on_runtime("warn", dev::run(command)),
         Command::DevProcess(process) => on_runtime("warn", dev_cluster::run_process(process)),
         Command::Envtest { directory } => {
@@ -104,6 +105,14 @@ fn run() -> anyhow::Result<()> {
     }
 }
 
+/// Logs the notes about the configuration first, which needs the log of [`on_runtime`].
+fn after_notes<'a>(notes: &'a [String], main: Main<'a>) -> Main<'a> {
+    Box::pin(async move {
+        notes.iter().for_each(|note| tracing::info!("{note}"));
+        main.await
+    })
+}
+
 /// Exits for `--help` and for wrong flags. Only this crate knows the commit, so a new commit rebuilds no other.
 fn parse(arguments: Vec<OsString>) -> Cli {
     let mut matches = Cli::command().version(env!("CORACLE_VERSION")).get_matches_from(arguments);
@@ -111,7 +120,7 @@ fn parse(arguments: Vec<OsString>) -> Cli {
 }
 
 /// Starts logging and the async runtime, and runs `main` on it.
-fn on_runtime(log_level: &str, main: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+fn on_runtime(log_level: &str, main: Main<'_>) -> anyhow::Result<()> {
     component_base::logging::init(&config::log_filter::expand(log_level))?;
     host::open_files::raise_limit();
     host::host_names::use_no_modules();

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
+use futures::future::LocalBoxFuture;
 use host::cgroups;
 use host::requirements::is_installed;
 use kubelet::config::RuntimeChoice;
@@ -35,19 +36,23 @@ impl CniDirectories {
 
 impl CheckedNode {
     /// Checks the flags and the machine before anything starts. Every error names the flag or the remedy.
-    pub async fn check(node: &LocalNode) -> anyhow::Result<Self> {
-        if !rustix::process::geteuid().is_root() {
-            bail!("a node runs containers and needs root; use sudo, or --disable-agent to run only the control plane");
-        }
-        let options = &node.options;
-        let (runtime, cni) = container_runtime(node).await?;
-        if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
-            bail!("nft is not on PATH; install it (apt-get install nftables)");
-        }
-        if let Some(missing) = cgroups::fatal(cgroups::ROOT.as_ref()) {
-            bail!("no container can start without {}: {}", missing.what, missing.remedy.unwrap_or_default());
-        }
-        Ok(Self { kubelet: crate::kubelet::configure(node, runtime)?, cni })
+    pub fn check(node: &LocalNode) -> LocalBoxFuture<'_, anyhow::Result<Self>> {
+        Box::pin(async move {
+            if !rustix::process::geteuid().is_root() {
+                bail!(
+                    "a node runs containers and needs root; use sudo, or --disable-agent to run only the control plane"
+                );
+            }
+            let options = &node.options;
+            let (runtime, cni) = container_runtime(node).await?;
+            if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
+                bail!("nft is not on PATH; install it (apt-get install nftables)");
+            }
+            if let Some(missing) = cgroups::fatal(cgroups::ROOT.as_ref()) {
+                bail!("no container can start without {}: {}", missing.what, missing.remedy.unwrap_or_default());
+            }
+            Ok(Self { kubelet: crate::kubelet::configure(node, runtime)?, cni })
+        })
     }
 
     /// How pods are stopped when the machine shuts down.

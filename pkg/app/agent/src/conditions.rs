@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use client::{EventType, Informers, Recorder, WatchScope};
+use apimachinery::tree::json;
+use client::{Api, EventType, Informers, Recorder, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, Patch, PatchParams};
-use serde_json::{Value, json};
+use kube::api::{Patch, PatchParams};
+use serde_json::Value;
 use tokio::sync::watch;
 
 const RETRY: Duration = Duration::from_secs(3);

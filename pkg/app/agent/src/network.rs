@@ -10,7 +10,7 @@ use cni::BRIDGE;
 use component_base::Shutdown;
 use component_base::clock::until_beat;
 use component_base::durable;
-use component_base::task::{supervise, supervise_to_end};
+use component_base::task::{spawn_blocking, supervise, supervise_to_end};
 use families::PerFamily;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -144,15 +144,14 @@ impl PodNetwork {
             let cluster = self.cluster_cidr;
             if is_settled && !has_changed {
                 if cluster.families().any(cni::firewall::is_legacy_in_use) {
-                    tokio::task::spawn_blocking(move || cni::firewall::open_legacy_iptables(&cluster)).await?;
+                    spawn_blocking(move || cni::firewall::open_legacy_iptables(&cluster)).await?;
                 }
                 continue;
             }
             tokio::time::sleep(SETTLE).await;
             let started = Instant::now();
             let data_dir = self.data_dir.clone();
-            is_settled =
-                tokio::task::spawn_blocking(move || cni::firewall::accept_pods(&cluster, BRIDGE, &data_dir)).await?;
+            is_settled = spawn_blocking(move || cni::firewall::accept_pods(&cluster, BRIDGE, &data_dir)).await?;
             // Beside a program that changes its rules all the time, this loop mostly rests.
             tokio::time::sleep((started.elapsed() * 10).min(HOST_INTERVAL)).await;
         }
@@ -163,7 +162,7 @@ impl PodNetwork {
             return Ok(());
         }
         let file = self.saved_cidrs_file();
-        let written = tokio::task::spawn_blocking(move || durable::write_private(&file, cidrs.to_string().as_bytes()));
+        let written = spawn_blocking(move || durable::write_private(&file, cidrs.to_string().as_bytes()));
         written.await?.context("saving the node's podCIDRs")
     }
 
@@ -200,7 +199,7 @@ async fn run_blocking(
     options: &cni::NodeNetworkOptions,
 ) -> anyhow::Result<()> {
     let options = options.clone();
-    Ok(tokio::task::spawn_blocking(move || step(&options)).await??)
+    Ok(spawn_blocking(move || step(&options)).await??)
 }
 
 /// Waits until the node has other pod ranges than `current`.

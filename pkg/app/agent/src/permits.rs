@@ -23,7 +23,7 @@ pub fn settings(options: &NodeOptions, access: GuardAccess) -> PermitSettings {
 fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<Option<usize>>> {
     Box::pin(async move {
         let text = raw::get(&client, CONFIG_PATH).await?;
-        Ok(serde_json::from_str::<ClusterInfoResponse>(&text).map_err(kube::Error::SerdeError)?.voters)
+        Ok(apimachinery::json::from_str::<ClusterInfoResponse>(&text).map_err(kube::Error::SerdeError)?.voters)
     })
 }
 

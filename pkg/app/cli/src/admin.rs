@@ -18,5 +18,5 @@ pub async fn get<T: DeserializeOwned>(admin: &AdminOptions, path: &str) -> anyho
         kube::Error::Api(status) => anyhow!("{}: {}", server(), status.message),
         error => anyhow!("{} does not answer; is it running? ({})", server(), raw::root_cause(&error)),
     })?;
-    serde_json::from_str(&text).with_context(|| format!("response of {path}"))
+    apimachinery::json::from_str(&text).with_context(|| format!("response of {path}"))
 }

@@ -6,12 +6,13 @@ use std::sync::LazyLock;
 
 use agent::labels::parse_taint;
 use anyhow::bail;
+use apimachinery::tree::json;
 use clap::{CommandFactory as _, Parser as _};
 use component_base::durable;
 use config::cluster::{ClusterArguments, ClusterCommand};
 use config::{Cli, Command, config_file, config_keys};
 use fleet::{BinaryInfo, ClusterFile, Fleet, StoreIds};
-use serde_json::json;
+use futures::future::LocalBoxFuture;
 
 use crate::{ask, settings};
 
@@ -27,18 +28,23 @@ const PROGRAM: BinaryInfo = BinaryInfo {
     },
 };
 
-pub async fn run(ClusterArguments { file: path, timeout, command }: ClusterArguments) -> anyhow::Result<()> {
-    let is_confirmed = matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
-    let say = |line: &str| println!("{line}");
-    let confirm = |question: &str| is_confirmed || ask(question);
-    if matches!(command, ClusterCommand::Init) {
-        return init(&path);
-    }
-    let file = ClusterFile::read(&path, PROGRAM)?;
-    let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm };
-    let outcome = run_on(&fleet, command, &path).await;
-    fleet.close().await;
-    outcome
+pub fn run(
+    ClusterArguments { file: path, timeout, command }: ClusterArguments,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let is_confirmed =
+            matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
+        let say = |line: &str| println!("{line}");
+        let confirm = |question: &str| is_confirmed || ask(question);
+        if matches!(command, ClusterCommand::Init) {
+            return init(&path);
+        }
+        let file = ClusterFile::read(&path, PROGRAM)?;
+        let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm };
+        let outcome = run_on(&fleet, command, &path).await;
+        fleet.close().await;
+        outcome
+    })
 }
 
 async fn run_on(fleet: &Fleet<'_>, command: ClusterCommand, path: &Path) -> anyhow::Result<()> {

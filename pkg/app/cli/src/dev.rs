@@ -7,55 +7,61 @@ use config::dev::DevCommand;
 use dev_cluster::images::{self, ImageUser};
 use dev_cluster::record::DevCluster;
 use dev_cluster::{Progress, forwarder, lifecycle};
+use futures::future::LocalBoxFuture;
 use indicatif::ProgressBar;
 
 use crate::output::print_table;
 
 const SPINNER_INTERVAL: Duration = Duration::from_millis(100);
 
-pub async fn run(command: DevCommand) -> anyhow::Result<()> {
-    let begun = Instant::now();
-    match command {
-        DevCommand::Up { cluster, shape } => {
-            greet(&with_progress(async |progress| lifecycle::up(&cluster.name, shape, progress).await).await?, begun);
-        }
-        DevCommand::Start(cluster) => {
-            let cluster = DevCluster::require(&cluster.name)?;
-            greet(&with_progress(async |progress| lifecycle::start(cluster, progress).await).await?, begun);
-        }
-        DevCommand::Stop(cluster) => {
-            lifecycle::stop(&DevCluster::require(&cluster.name)?).await?;
-            println!("Stopped the cluster {0}. `coracle dev start {0}` starts it again.", cluster.name);
-        }
-        DevCommand::Down(cluster) => match DevCluster::require(&cluster.name) {
-            Ok(found) => {
-                lifecycle::down(&found).await?;
-                println!("Removed the cluster {}.", cluster.name);
+pub fn run(command: DevCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let begun = Instant::now();
+        match command {
+            DevCommand::Up { cluster, shape } => {
+                greet(
+                    &with_progress(async |progress| lifecycle::up(&cluster.name, shape, progress).await).await?,
+                    begun,
+                );
             }
-            // Scripts remove a cluster whether or not it came up.
-            Err(error) if matches!(DevCluster::find(&cluster.name), Ok(None)) => eprintln!("note: {error}"),
-            Err(error) => return Err(error),
-        },
-        DevCommand::List => list().await?,
-        DevCommand::Ports(cluster) => ports(&DevCluster::require(&cluster.name)?).await?,
-        DevCommand::Load { images, cluster, restart } => {
-            load(&DevCluster::require(&cluster.cluster)?, &images, restart).await?;
-        }
-        DevCommand::Power { state, node, cluster } => {
-            let cluster = DevCluster::require(&cluster.cluster)?;
-            let node = cluster.node(&node)?;
-            match state.as_str() {
-                "off" => lifecycle::power_off(&cluster, &node).await?,
-                _ => lifecycle::power_on(&cluster, &node).await?,
+            DevCommand::Start(cluster) => {
+                let cluster = DevCluster::require(&cluster.name)?;
+                greet(&with_progress(async |progress| lifecycle::start(cluster, progress).await).await?, begun);
             }
-            println!("{} is {state}.", node.name);
+            DevCommand::Stop(cluster) => {
+                lifecycle::stop(&DevCluster::require(&cluster.name)?).await?;
+                println!("Stopped the cluster {0}. `coracle dev start {0}` starts it again.", cluster.name);
+            }
+            DevCommand::Down(cluster) => match DevCluster::require(&cluster.name) {
+                Ok(found) => {
+                    lifecycle::down(&found).await?;
+                    println!("Removed the cluster {}.", cluster.name);
+                }
+                // Scripts remove a cluster whether or not it came up.
+                Err(error) if matches!(DevCluster::find(&cluster.name), Ok(None)) => eprintln!("note: {error}"),
+                Err(error) => return Err(error),
+            },
+            DevCommand::List => list().await?,
+            DevCommand::Ports(cluster) => ports(&DevCluster::require(&cluster.name)?).await?,
+            DevCommand::Load { images, cluster, restart } => {
+                load(&DevCluster::require(&cluster.cluster)?, &images, restart).await?;
+            }
+            DevCommand::Power { state, node, cluster } => {
+                let cluster = DevCluster::require(&cluster.cluster)?;
+                let node = cluster.node(&node)?;
+                match state.as_str() {
+                    "off" => lifecycle::power_off(&cluster, &node).await?,
+                    _ => lifecycle::power_on(&cluster, &node).await?,
+                }
+                println!("{} is {state}.", node.name);
+            }
+            DevCommand::Kubeconfig(cluster) => {
+                let file = DevCluster::require(&cluster.name)?.own_kubeconfig();
+                print!("{}", std::fs::read_to_string(file).context("the cluster has never been ready")?);
+            }
         }
-        DevCommand::Kubeconfig(cluster) => {
-            let file = DevCluster::require(&cluster.name)?.own_kubeconfig();
-            print!("{}", std::fs::read_to_string(file).context("the cluster has never been ready")?);
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Shows the steps beside a spinner, or as lines where there is no terminal. Nothing is drawn before the first step, so that

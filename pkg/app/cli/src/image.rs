@@ -8,31 +8,35 @@ use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
 use config::images::{ImageArguments, ImageCommand};
 use cri::{ImageService as _, RemoteRuntime, RuntimeService as _};
+use futures::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use kubelet_images::import::command::NodeImageStore;
+use sorting::Sort as _;
 
-pub async fn run(arguments: ImageArguments) -> anyhow::Result<()> {
-    let private = || format!("unix://{}/containerd/containerd.sock", arguments.run_dir.display());
-    let endpoint = arguments.container_runtime_endpoint.clone().unwrap_or_else(private);
-    let remote = RemoteRuntime::new(&endpoint)?;
-    let no_answer = || format!("containerd does not answer at {endpoint}; does a node run here, and are you root?");
-    remote.version().await.ok().with_context(no_answer)?;
-    let root_dir = arguments.data_dir.join("agent/kubelet");
-    let store = || {
-        ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
-        Ok(NodeImageStore { runtime: remote.clone(), root_dir: root_dir.clone(), adds_short_names: false })
-    };
-    match &arguments.command {
-        ImageCommand::Import { file } => import(&store()?, file).await,
-        ImageCommand::Ls => list(&remote).await,
-        ImageCommand::Rm { images } => {
-            for image in images {
-                store()?.remove(image).await?;
-                println!("Removed {image}");
+pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let private = || format!("unix://{}/containerd/containerd.sock", arguments.run_dir.display());
+        let endpoint = arguments.container_runtime_endpoint.clone().unwrap_or_else(private);
+        let remote = RemoteRuntime::new(&endpoint)?;
+        let no_answer = || format!("containerd does not answer at {endpoint}; does a node run here, and are you root?");
+        remote.version().await.ok().with_context(no_answer)?;
+        let root_dir = arguments.data_dir.join("agent/kubelet");
+        let store = || {
+            ensure!(root_dir.is_dir(), "{} does not exist; give the --data-dir of the node", root_dir.display());
+            Ok(NodeImageStore { runtime: remote.clone(), root_dir: root_dir.clone(), adds_short_names: false })
+        };
+        match &arguments.command {
+            ImageCommand::Import { file } => import(&store()?, file).await,
+            ImageCommand::Ls => list(&remote).await,
+            ImageCommand::Rm { images } => {
+                for image in images {
+                    store()?.remove(image).await?;
+                    println!("Removed {image}");
+                }
+                Ok(())
             }
-            Ok(())
         }
-    }
+    })
 }
 
 fn bar(template: &str) -> ProgressBar {
@@ -82,7 +86,7 @@ async fn list(remote: &RemoteRuntime) -> anyhow::Result<()> {
         names.extend(names.is_empty().then(|| "<none>".to_owned()));
         rows.extend(names.into_iter().map(|name| (name, id.clone(), format_size(image.size))));
     }
-    rows.sort();
+    rows.sort_stable();
     rows.insert(0, ("NAME".to_owned(), "ID".to_owned(), "SIZE".to_owned()));
     let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0);
     rows.iter().for_each(|(name, id, size)| println!("{name:<width$}  {id:<12}  {size:>10}"));

@@ -9,6 +9,7 @@ use ::import::{ClusterApi, ImportError, ImportOptions, ImportPlan, ImportProgres
 use anyhow::Context as _;
 use client::ObjectKey;
 use config::import::{ImportArguments, ImportCommand};
+use futures::future::LocalBoxFuture;
 use indicatif::{HumanBytes, ProgressBar};
 
 use crate::output::print_table;
@@ -17,59 +18,61 @@ use crate::output::print_table;
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_millis(200);
 
-pub async fn run(arguments: ImportArguments) -> anyhow::Result<()> {
-    let display = ProgressDisplay::new();
-    let report = |progress| display.show(progress);
-    let connect = async || ClusterApi::connect(&arguments.kubeconfig).await.context("--kubeconfig");
-    match arguments.command {
-        Some(ImportCommand::Start) => return Ok(workloads::start(&connect().await?, &report).await?),
-        Some(ImportCommand::Stop) => return Ok(workloads::stop(&connect().await?, &report).await?),
-        None => {}
-    }
-    let old = match &arguments.from {
-        Some(kubeconfig) => Some(ClusterApi::connect(kubeconfig).await.context("--from")?),
-        None => None,
-    };
-    let inventory = match (&old, &arguments.from_file) {
-        (Some(old), _) => Inventory::read(old).await?,
-        (None, file) => read_file(file.as_deref().context("give --from or --from-file")?)?,
-    };
-    if let Some(file) = &arguments.save {
-        crate::create_private(file, &serde_json::to_string(&inventory)?)?;
-        print_plan(&ImportPlan::for_same_machines(&inventory)?);
-        println!("\nWrote the old cluster's objects to {}. The file holds all its Secrets.", file.display());
-        return Ok(());
-    }
-    let new = connect().await?;
-    let options = options(&arguments);
-    let mut plan = ImportPlan::new(&inventory, &new, &options).await?;
-    plan.check(&new).await?;
-    print_plan(&plan);
-    if !arguments.apply {
-        println!("\nNothing has changed. Add --apply to carry this out.");
-        return Ok(());
-    }
-    println!();
-    if let Some(old) = &old {
-        plan.rehearse(old, &new, &report).await.context("the import has not begun, and has stopped nothing")?;
-    }
-    let outcome = carry_out(plan, old.as_ref(), &new, &options, &report).await;
-    drop(display);
-    if let (Err(_), Some(from)) = (&outcome, &arguments.from) {
-        let command = format!("coracle import start --kubeconfig {}", from.display());
-        eprintln!("The old cluster's workloads may be stopped. `{command}` starts them again.");
-    }
-    match outcome {
-        Err(ImportError::Incomplete(failures)) => {
-            anyhow::bail!("the import is incomplete; mend these and repeat it:\n  {}", failures.join("\n  "))
+pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let display = ProgressDisplay::new();
+        let report = |progress| display.show(progress);
+        let connect = async || ClusterApi::connect(&arguments.kubeconfig).await.context("--kubeconfig");
+        match arguments.command {
+            Some(ImportCommand::Start) => return Ok(workloads::start(&connect().await?, &report).await?),
+            Some(ImportCommand::Stop) => return Ok(workloads::stop(&connect().await?, &report).await?),
+            None => {}
         }
-        outcome => outcome.context("the import has ended early; repeat it")?,
-    }
-    match arguments.data_only {
-        true => println!("Now apply your manifests to the new cluster."),
-        false => println!("`coracle import start` starts the imported workloads in the new cluster."),
-    }
-    Ok(())
+        let old = match &arguments.from {
+            Some(kubeconfig) => Some(ClusterApi::connect(kubeconfig).await.context("--from")?),
+            None => None,
+        };
+        let inventory = match (&old, &arguments.from_file) {
+            (Some(old), _) => Inventory::read(old).await?,
+            (None, file) => read_file(file.as_deref().context("give --from or --from-file")?)?,
+        };
+        if let Some(file) = &arguments.save {
+            crate::create_private(file, &serde_json::to_string(&inventory)?)?;
+            print_plan(&ImportPlan::for_same_machines(&inventory)?);
+            println!("\nWrote the old cluster's objects to {}. The file holds all its Secrets.", file.display());
+            return Ok(());
+        }
+        let new = connect().await?;
+        let options = options(&arguments);
+        let mut plan = ImportPlan::new(&inventory, &new, &options).await?;
+        plan.check(&new).await?;
+        print_plan(&plan);
+        if !arguments.apply {
+            println!("\nNothing has changed. Add --apply to carry this out.");
+            return Ok(());
+        }
+        println!();
+        if let Some(old) = &old {
+            plan.rehearse(old, &new, &report).await.context("the import has not begun, and has stopped nothing")?;
+        }
+        let outcome = carry_out(plan, old.as_ref(), &new, &options, &report).await;
+        drop(display);
+        if let (Err(_), Some(from)) = (&outcome, &arguments.from) {
+            let command = format!("coracle import start --kubeconfig {}", from.display());
+            eprintln!("The old cluster's workloads may be stopped. `{command}` starts them again.");
+        }
+        match outcome {
+            Err(ImportError::Incomplete(failures)) => {
+                anyhow::bail!("the import is incomplete; mend these and repeat it:\n  {}", failures.join("\n  "))
+            }
+            outcome => outcome.context("the import has ended early; repeat it")?,
+        }
+        match arguments.data_only {
+            true => println!("Now apply your manifests to the new cluster."),
+            false => println!("`coracle import start` starts the imported workloads in the new cluster."),
+        }
+        Ok(())
+    })
 }
 
 async fn carry_out(

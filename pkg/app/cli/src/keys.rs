@@ -7,6 +7,7 @@ use anyhow::{anyhow, bail, ensure};
 use client::raw;
 use config::joining::AdminOptions;
 use config::keys::{CertificateCommand, SecretsCommand};
+use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
 
@@ -19,29 +20,35 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the server may be silent, or the kubeconfig refused, before the command gives up.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-pub async fn certificate(command: CertificateCommand) -> anyhow::Result<()> {
-    let (admin, operation) = match command {
-        CertificateCommand::Check(admin) => return check(report(&admin).await?),
-        CertificateCommand::Rotate(admin) => (admin, Operation::RotateCertificates),
-        CertificateCommand::RotateCa { admin, force } => {
-            perform(&admin, Operation::RotateAuthorities { force }).await?;
-            println!("Old kubeconfigs no longer work: copy the new one and server/token to wherever you keep them.");
-            println!("Then run `coracle snapshot save`, because an older snapshot brings the old CAs back.");
-            return Ok(());
-        }
-        CertificateCommand::RevokeAdmin(admin) => (admin, Operation::RevokeAdmin),
-        CertificateCommand::RotateServiceAccountKey(admin) => (admin, Operation::RotateServiceAccountKey),
-        CertificateCommand::RetireServiceAccountKeys(admin) => (admin, Operation::RetireServiceAccountKeys),
-    };
-    perform(&admin, operation).await
+pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let (admin, operation) = match command {
+            CertificateCommand::Check(admin) => return check(report(&admin).await?),
+            CertificateCommand::Rotate(admin) => (admin, Operation::RotateCertificates),
+            CertificateCommand::RotateCa { admin, force } => {
+                perform(&admin, Operation::RotateAuthorities { force }).await?;
+                println!(
+                    "Old kubeconfigs no longer work: copy the new one and server/token to wherever you keep them."
+                );
+                println!("Then run `coracle snapshot save`, because an older snapshot brings the old CAs back.");
+                return Ok(());
+            }
+            CertificateCommand::RevokeAdmin(admin) => (admin, Operation::RevokeAdmin),
+            CertificateCommand::RotateServiceAccountKey(admin) => (admin, Operation::RotateServiceAccountKey),
+            CertificateCommand::RetireServiceAccountKeys(admin) => (admin, Operation::RetireServiceAccountKeys),
+        };
+        perform(&admin, operation).await
+    })
 }
 
-pub async fn secrets(command: SecretsCommand) -> anyhow::Result<()> {
-    match command {
-        SecretsCommand::Status(admin) => status(report(&admin).await?),
-        SecretsCommand::Enable(admin) => perform(&admin, Operation::EnableEncryption).await,
-        SecretsCommand::RotateKeys(admin) => perform(&admin, Operation::RotateEncryptionKeys).await,
-    }
+pub fn secrets(command: SecretsCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            SecretsCommand::Status(admin) => status(report(&admin).await?),
+            SecretsCommand::Enable(admin) => perform(&admin, Operation::EnableEncryption).await,
+            SecretsCommand::RotateKeys(admin) => perform(&admin, Operation::RotateEncryptionKeys).await,
+        }
+    })
 }
 
 async fn report(admin: &AdminOptions) -> anyhow::Result<Report> {

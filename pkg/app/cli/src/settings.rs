@@ -3,12 +3,13 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, bail};
+use apimachinery::tree::json;
 use config::SettingsOptions;
 use config::effective::{EffectiveSettings, agreed};
 use config::files::{self, ReadFiles};
 use config::invocation::ServiceInvocation;
 use config::unit;
-use serde_json::json;
+use sorting::CollectTree as _;
 
 pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> anyhow::Result<()> {
     let invocations = match command.is_empty() {
@@ -35,7 +36,9 @@ pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> a
 /// The values of these keys on another machine, as far as its role has them.
 pub fn of_machine(read: ReadFiles<'_>, keys: &[&str]) -> anyhow::Result<fleet::Settings> {
     let candidates = evaluate(&unit::invocations(read, Vec::new)?, read)?;
-    keys.iter().map(|key| Ok(((*key).to_owned(), agreed(&candidates, key)?.unwrap_or_default().join(",")))).collect()
+    keys.iter()
+        .map(|key| Ok(((*key).to_owned(), agreed(&candidates, key)?.unwrap_or_default().join(","))))
+        .collect_tree()
 }
 
 fn evaluate(invocations: &[ServiceInvocation], read: ReadFiles<'_>) -> anyhow::Result<Vec<EffectiveSettings>> {

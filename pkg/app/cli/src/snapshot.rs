@@ -15,50 +15,54 @@ use admin_api::snapshots::{
     DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
 use anyhow::{Context as _, anyhow, bail};
+use apimachinery::tree::json;
 use backup::directory::{self, ListedSnapshot};
 use backup::keeper::snapshot_directory;
 use client::{Client, raw};
 use config::joining::AdminOptions;
 use config::snapshots::{ListFormat, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
+use futures::future::LocalBoxFuture;
 use futures::{Stream, StreamExt as _};
 use host::identity::node_name;
 use indicatif::{ProgressBar, ProgressStyle};
 use offsite::Bucket;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::source::{SnapshotSource, name_in, open_bucket};
 use crate::admin;
 use crate::restore::{RestoreStepPrinter, format_time, restore_archive};
 
-pub async fn run(arguments: SnapshotArguments) -> anyhow::Result<()> {
-    let snapshots = ServerSnapshots(arguments.directory);
-    match arguments.command {
-        SnapshotCommand::Save { name } => snapshots.save(&name).await,
-        SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
-        SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&bucket)?).await,
-        SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
-            snapshots.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
+pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let snapshots = ServerSnapshots(arguments.directory);
+        match arguments.command {
+            SnapshotCommand::Save { name } => snapshots.save(&name).await,
+            SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
+            SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&bucket)?).await,
+            SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
+                snapshots.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
+            }
+            SnapshotCommand::Restore(source) => {
+                let steps = RestoreStepPrinter::begin();
+                let SnapshotSource { path, archive, replaces } =
+                    source::read_and_warn(&source, &snapshots.directory()).await?;
+                restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
+            }
+            SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
+                let archive = source::read_and_warn(&source, &snapshots.directory()).await?.archive;
+                let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
+                let export = export::export(&archive.state, keys, namespace.as_deref())?;
+                export.notes.iter().for_each(|note| eprintln!("note: {note}"));
+                print!("{}", export.yaml);
+                Ok(())
+            }
+            SnapshotCommand::Drill(options) => drill::run(options, &snapshots.directory()).await,
+            SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
+            SnapshotCommand::Choose { line, bucket } => lines::choose(&source::require_bucket(&bucket)?, line).await,
+            SnapshotCommand::Keygen { file } => source::create_key(&file),
         }
-        SnapshotCommand::Restore(source) => {
-            let steps = RestoreStepPrinter::begin();
-            let SnapshotSource { path, archive, replaces } =
-                source::read_and_warn(&source, &snapshots.directory()).await?;
-            restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
-        }
-        SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
-            let archive = source::read_and_warn(&source, &snapshots.directory()).await?.archive;
-            let keys = pki::KeySet::secret_keys_in(&archive.files, secrets_encryption_key_file.as_deref())?;
-            let export = export::export(&archive.state, keys, namespace.as_deref())?;
-            export.notes.iter().for_each(|note| eprintln!("note: {note}"));
-            print!("{}", export.yaml);
-            Ok(())
-        }
-        SnapshotCommand::Drill(options) => drill::run(options, &snapshots.directory()).await,
-        SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
-        SnapshotCommand::Choose { line, bucket } => lines::choose(&source::require_bucket(&bucket)?, line).await,
-        SnapshotCommand::Keygen { file } => source::create_key(&file),
-    }
+    })
 }
 
 /// Where the snapshots of this machine's server are.
@@ -82,7 +86,7 @@ impl ServerSnapshots {
     async fn request<T: DeserializeOwned>(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<Option<T>> {
         let Some(client) = self.client().await? else { return Ok(None) };
         let response = none_if_unreachable(raw::send(&client, method, path, body).await)?;
-        Ok(response.map(serde_json::from_value).transpose()?)
+        Ok(response.as_ref().map(apimachinery::json::from_value).transpose()?)
     }
 
     async fn request_list(&self) -> anyhow::Result<Option<SnapshotList<ListedSnapshot>>> {
@@ -221,7 +225,7 @@ async fn follow(
             bar.finish_and_clear();
             bail!("{}", line["message"].as_str().unwrap_or("it failed for an unknown reason"));
         }
-        let SaveProgress { objects, written, checked } = match serde_json::from_value(line)? {
+        let SaveProgress { objects, written, checked } = match apimachinery::json::from_value(&line)? {
             SaveEvent::Running { progress } => progress,
             SaveEvent::Saved(saved) => {
                 bar.finish_and_clear();

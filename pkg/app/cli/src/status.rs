@@ -6,6 +6,7 @@ use anyhow::{anyhow, bail};
 use client::raw;
 use config::joining::AdminOptions;
 use config::store::{StatusOptions, StoreOutputFormat};
+use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -21,28 +22,30 @@ struct StatusWithVolumes<'a> {
 }
 
 /// Prints the servers and their health. Fails if there is any problem.
-pub async fn run(options: &StatusOptions) -> anyhow::Result<()> {
-    let admin = &options.admin;
-    // This comes first: a ready server has every acknowledged write, and the others are then compared with it.
-    let ready = raw::get(&admin::connect(admin).await?, "/readyz").await.is_ok();
-    let (servers, store) = tokio::try_join!(admin::get(admin, SERVERS_PATH), admin::get(admin, STORE_PATH))?;
-    let mut report = ClusterStatus::new(&servers, &store, ready).with_backups(check_backups(admin).await?);
-    // Without a quorum, the list would only wait.
-    let volumes = if ready { VolumeSummary::read(admin).await? } else { VolumeSummary::default() };
-    report.problems.extend_from_slice(&volumes.problems);
-    match options.output {
-        StoreOutputFormat::Table => print!("{report}{volumes}"),
-        StoreOutputFormat::Json => {
-            println!(
-                "{}",
-                serde_json::to_string_pretty(&StatusWithVolumes { cluster: &report, volumes: &volumes.rows })?
-            );
+pub fn run(options: &StatusOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let admin = &options.admin;
+        // This comes first: a ready server has every acknowledged write, and the others are then compared with it.
+        let ready = raw::get(&admin::connect(admin).await?, "/readyz").await.is_ok();
+        let (servers, store) = tokio::try_join!(admin::get(admin, SERVERS_PATH), admin::get(admin, STORE_PATH))?;
+        let mut report = ClusterStatus::new(&servers, &store, ready).with_backups(check_backups(admin).await?);
+        // Without a quorum, the list would only wait.
+        let volumes = if ready { VolumeSummary::read(admin).await? } else { VolumeSummary::default() };
+        report.problems.extend_from_slice(&volumes.problems);
+        match options.output {
+            StoreOutputFormat::Table => print!("{report}{volumes}"),
+            StoreOutputFormat::Json => {
+                println!(
+                    "{}",
+                    serde_json::to_string_pretty(&StatusWithVolumes { cluster: &report, volumes: &volumes.rows })?
+                );
+            }
         }
-    }
-    if !report.problems.is_empty() {
-        bail!("{}", report.problems.join("; "));
-    }
-    Ok(())
+        if !report.problems.is_empty() {
+            bail!("{}", report.problems.join("; "));
+        }
+        Ok(())
+    })
 }
 
 /// `None` if the server has no bucket, or cannot be asked: it has an earlier version, or the user is no administrator. The
@@ -53,19 +56,21 @@ async fn check_backups(admin: &AdminOptions) -> anyhow::Result<Option<BackupStat
         Err(error) => Ok(Some(BackupStatus::Unknown {
             problems: vec![format!("the backups cannot be checked: {}", raw::root_cause(&error))],
         })),
-        Ok(check) => Ok(serde_json::from_value::<Option<_>>(check)?.map(BackupStatus::Checked)),
+        Ok(check) => Ok(apimachinery::json::from_value::<Option<_>>(&check)?.map(BackupStatus::Checked)),
     }
 }
 
 /// Removes a server from the cluster.
-pub async fn remove(options: &AdminOptions, name: &str) -> anyhow::Result<()> {
-    let client = admin::connect(options).await?;
-    match raw::send(&client, "DELETE", &server_path(name), &Value::Null).await {
-        Ok(_) => {
-            println!("server {name:?} removed; run `coracle kubectl delete node {name}` if its node is gone too");
-            Ok(())
+pub fn remove<'a>(options: &'a AdminOptions, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let client = admin::connect(options).await?;
+        match raw::send(&client, "DELETE", &server_path(name), &Value::Null).await {
+            Ok(_) => {
+                println!("server {name:?} removed; run `coracle kubectl delete node {name}` if its node is gone too");
+                Ok(())
+            }
+            Err(kube::Error::Api(status)) => Err(anyhow!(status.message.clone())),
+            Err(error) => Err(error.into()),
         }
-        Err(kube::Error::Api(status)) => Err(anyhow!(status.message.clone())),
-        Err(error) => Err(error.into()),
-    }
+    })
 }

@@ -6,28 +6,31 @@ use std::path::Path;
 use admin_api::paths::STORE_PATH;
 use admin_api::store::{StoreReport, format_size};
 use anyhow::bail;
+use apimachinery::tree::json;
 use backup::keeper::snapshot_directory;
 use config::joining::AdminOptions;
 use config::store::{StoreCommand, StoreOutputFormat};
-use serde::Deserialize as _;
-use serde_json::{Value, json};
+use futures::future::LocalBoxFuture;
+use serde_json::Value;
 use storage::VerifiedFile;
 
 use crate::admin;
 
-pub async fn run(command: StoreCommand) -> anyhow::Result<()> {
-    match command {
-        StoreCommand::Status { admin, output } => show(&admin, output).await,
-        StoreCommand::Verify { data_dir, snapshot_dir, output, .. } => {
-            verify(&data_dir, snapshot_dir.as_deref(), output)
+pub fn run(command: StoreCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            StoreCommand::Status { admin, output } => show(&admin, output).await,
+            StoreCommand::Verify { data_dir, snapshot_dir, output, .. } => {
+                verify(&data_dir, snapshot_dir.as_deref(), output)
+            }
         }
-    }
+    })
 }
 
 async fn show(options: &AdminOptions, output: StoreOutputFormat) -> anyhow::Result<()> {
     // The JSON output keeps the fields that only a later server knows.
     let store: Value = admin::get(options, STORE_PATH).await?;
-    let (table, problems) = report(&StoreReport::deserialize(&store)?);
+    let (table, problems) = report(&apimachinery::json::from_value(&store)?);
     match output {
         StoreOutputFormat::Table => print!("{table}"),
         StoreOutputFormat::Json => println!("{}", serde_json::to_string_pretty(&store)?),
@@ -155,7 +158,7 @@ mod tests {
 
     #[test]
     fn problems_name_the_server() {
-        let report = |store: &Value| report(&StoreReport::deserialize(store).expect("a report"));
+        let report = |store: &Value| report(&apimachinery::json::from_value(store).expect("a report"));
         let well = json!({ "revision": 7, "differing": [], "members": [member("a"), member("b")] });
         let (table, problems) = report(&well);
         assert!(table.contains("2.0 KiB") && table.contains("01234567 ") && table.contains(" ok"), "{table}");

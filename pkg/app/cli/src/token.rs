@@ -7,27 +7,32 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail};
 use auth::authn::{bootstrap_token, join_token};
+use client::Api;
 use config::joining::{AdminOptions, TokenCommand, TokenCreate};
+use futures::future::LocalBoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, PostParams};
+use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams};
 use pki::JoinToken;
+use sorting::CollectTree as _;
 
 use crate::admin::connect;
 
 const NAMESPACE: &str = "kube-system";
 
-pub async fn run(command: TokenCommand) -> anyhow::Result<()> {
-    match command {
-        TokenCommand::Create(options) => create(options).await,
-        TokenCommand::Generate => {
-            println!("{}", pki::random_secret()?);
-            Ok(())
+pub fn run(command: TokenCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        match command {
+            TokenCommand::Create(options) => create(options).await,
+            TokenCommand::Generate => {
+                println!("{}", pki::random_secret()?);
+                Ok(())
+            }
+            TokenCommand::List(admin) => list(&admin).await,
+            TokenCommand::Delete { admin, tokens } => delete(&admin, &tokens).await,
+            TokenCommand::Rotate { admin, data_dir } => rotate(&admin, &data_dir).await,
         }
-        TokenCommand::List(admin) => list(&admin).await,
-        TokenCommand::Delete { admin, tokens } => delete(&admin, &tokens).await,
-        TokenCommand::Rotate { admin, data_dir } => rotate(&admin, &data_dir).await,
-    }
+    })
 }
 
 async fn secrets(admin: &AdminOptions) -> anyhow::Result<Api<Secret>> {
@@ -45,12 +50,14 @@ async fn create(options: TokenCreate) -> anyhow::Result<()> {
     let ca_pem = signing_authority(&options.admin)?;
     let (id, secret) = pki::random_bootstrap()?;
     let text = |text: &str| ByteString(text.as_bytes().to_vec());
-    let mut data = BTreeMap::from([
+    let mut data: BTreeMap<_, _> = [
         ("token-id".to_owned(), text(&id)),
         ("token-secret".to_owned(), text(&secret)),
         ("usage-bootstrap-authentication".to_owned(), text("true")),
         ("auth-extra-groups".to_owned(), text(auth::bootstrap::joining::NODE_TOKENS)),
-    ]);
+    ]
+    .into_iter()
+    .collect_tree();
     if options.ttl > 0 {
         let end = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(i64::try_from(options.ttl)?);
         data.insert("expiration".to_owned(), text(&apimachinery::time::format(end)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use sorting::CollectTree as _;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceInvocation {
@@ -31,7 +32,7 @@ impl ServiceInvocation {
         Ok(Self {
             source: format!("coracle {}", arguments.first().map_or("", String::as_str)),
             arguments,
-            environment: std::env::vars_os().filter_map(text).collect(),
+            environment: std::env::vars_os().filter_map(text).collect_tree(),
             directory: std::env::current_dir().context("the working directory")?,
         })
     }
@@ -59,7 +60,7 @@ impl ServiceInvocation {
         Some(Self {
             source: format!("process {}", process.file_name()?.display()),
             arguments,
-            environment: words("environ")?.iter().filter_map(pair).collect(),
+            environment: words("environ")?.iter().filter_map(pair).collect_tree(),
             directory: link("cwd")?,
         })
     }

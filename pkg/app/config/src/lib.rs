@@ -9,6 +9,7 @@ use std::sync::Arc;
 use clap::{Args, Parser, Subcommand};
 use families::PerFamily;
 use ipnet::IpNet;
+use sorting::CollectTree as _;
 
 pub mod authentication;
 pub mod availability;
@@ -243,7 +244,7 @@ impl ServerOptions {
 
     /// The settings that clients depend on when they move to another server.
     pub fn address_settings(&self) -> join::protocol::SharedSettings {
-        self.virtual_addresses.settings().into_iter().chain(self.proxies_in_front.settings()).collect()
+        self.virtual_addresses.settings().into_iter().chain(self.proxies_in_front.settings()).collect_tree()
     }
 
     /// The address on which the API listens.

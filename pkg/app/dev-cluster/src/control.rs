@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use component_base::task::spawn;
+use futures::FutureExt as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -88,11 +90,12 @@ where
             continue;
         };
         let handle = handle.clone();
-        tokio::spawn(async move {
+        let conversation = async move {
             let request = tokio::time::timeout(ANSWER_LIMIT, receive(&mut stream)).await??;
             let answer = handle(request).await.map_err(|error| format!("{error:#}"));
             send(&mut stream, &answer).await
-        });
+        };
+        spawn(conversation.map(drop));
     }
 }
 
@@ -104,5 +107,5 @@ async fn send(stream: &mut UnixStream, message: &impl Serialize) -> anyhow::Resu
 async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Result<T> {
     let mut bytes = Vec::new();
     stream.take(MESSAGE_BYTES_MAX).read_to_end(&mut bytes).await?;
-    Ok(serde_json::from_slice(&bytes)?)
+    Ok(apimachinery::json::from_slice(&bytes)?)
 }

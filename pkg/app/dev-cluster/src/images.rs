@@ -4,10 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use apimachinery::tree::json;
 use client::Client;
+use futures::future::LocalBoxFuture;
 use futures::future::try_join_all;
 use kubelet_images::names::stored_name;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::control::{self, NodeRequest};
 use crate::record::{DevCluster, DevNode};
@@ -17,30 +19,32 @@ const IMPORT_LIMIT: Duration = Duration::from_secs(3600);
 const WORKLOADS: [&str; 3] = ["deployments", "statefulsets", "daemonsets"];
 
 /// Imports a file, or an image of Docker or Podman, on these nodes. Returns the names that pods can use.
-pub async fn load(
-    cluster: &DevCluster,
-    nodes: &[DevNode],
-    image: &str,
-    progress: Progress<'_>,
-) -> anyhow::Result<Vec<String>> {
-    let scratch = tempfile::Builder::new().prefix("load-").tempdir_in(&cluster.directory)?;
-    let archive = scratch.path().join("image.tar");
-    progress(&format!("reading {image}"));
-    // After a build, `web` may be a program as well as an image.
-    if Path::new(image).is_file() && (image.contains('.') || image.starts_with('/')) {
-        let real = std::fs::canonicalize(image)?;
-        let linked = std::fs::hard_link(&real, &archive).or_else(|_| std::fs::copy(&real, &archive).map(drop));
-        linked.with_context(|| image.to_owned())?;
-    } else {
-        save(image, &archive).await?;
-    }
-    progress(&format!("importing {image}"));
-    let request = NodeRequest::Import { file: archive.strip_prefix(&cluster.directory)?.to_owned() };
-    let import = async |node: &DevNode| {
-        let names = control::call::<Vec<String>>(&cluster.directory, &node.name, &request, IMPORT_LIMIT).await;
-        names.with_context(|| format!("importing {image} on {}", node.name))
-    };
-    Ok(try_join_all(nodes.iter().map(import)).await?.pop().unwrap_or_default())
+pub fn load<'a>(
+    cluster: &'a DevCluster,
+    nodes: &'a [DevNode],
+    image: &'a str,
+    progress: Progress<'a>,
+) -> LocalBoxFuture<'a, anyhow::Result<Vec<String>>> {
+    Box::pin(async move {
+        let scratch = tempfile::Builder::new().prefix("load-").tempdir_in(&cluster.directory)?;
+        let archive = scratch.path().join("image.tar");
+        progress(&format!("reading {image}"));
+        // After a build, `web` may be a program as well as an image.
+        if Path::new(image).is_file() && (image.contains('.') || image.starts_with('/')) {
+            let real = std::fs::canonicalize(image)?;
+            let linked = std::fs::hard_link(&real, &archive).or_else(|_| std::fs::copy(&real, &archive).map(drop));
+            linked.with_context(|| image.to_owned())?;
+        } else {
+            save(image, &archive).await?;
+        }
+        progress(&format!("importing {image}"));
+        let request = NodeRequest::Import { file: archive.strip_prefix(&cluster.directory)?.to_owned() };
+        let import = async |node: &DevNode| {
+            let names = control::call::<Vec<String>>(&cluster.directory, &node.name, &request, IMPORT_LIMIT).await;
+            names.with_context(|| format!("importing {image} on {}", node.name))
+        };
+        Ok(try_join_all(nodes.iter().map(import)).await?.pop().unwrap_or_default())
+    })
 }
 
 /// Asks the caller's own engines, whatever runs the nodes.
@@ -78,7 +82,7 @@ impl ImageUser {
         let mut users = Vec::new();
         for plural in WORKLOADS {
             let list: Value =
-                serde_json::from_str(&client::raw::get(client, &format!("/apis/apps/v1/{plural}")).await?)?;
+                apimachinery::tree::parse_text(&client::raw::get(client, &format!("/apis/apps/v1/{plural}")).await?)?;
             for workload in list["items"].as_array().into_iter().flatten().filter(|item| uses(item, images)) {
                 let text = |field| workload["metadata"][field].as_str().unwrap_or_default().to_owned();
                 users.push(Self { plural, namespace: text("namespace"), name: text("name") });

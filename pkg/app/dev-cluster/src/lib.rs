@@ -19,17 +19,20 @@ pub mod record;
 mod registry;
 
 use config::dev::DevProcess;
+use futures::future::LocalBoxFuture;
 
 /// Receives the name of each step that begins.
 pub type Progress<'a> = &'a dyn Fn(&str);
 
 /// Runs one of the processes that the commands start.
-pub async fn run_process(process: DevProcess) -> anyhow::Result<()> {
-    match process {
-        DevProcess::Init { node } => node_init::run(&node).await,
-        DevProcess::Forwarder { directory } => forwarder::run(record::DevCluster::read(directory)?).await,
-        DevProcess::Namespaces { directory, action, nodes } => {
-            driver::namespaces::act(&record::DevCluster::read(directory)?, action, &nodes).await
+pub fn run_process(process: DevProcess) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        match process {
+            DevProcess::Init { node } => node_init::run(&node).await,
+            DevProcess::Forwarder { directory } => forwarder::run(record::DevCluster::read(directory)?).await,
+            DevProcess::Namespaces { directory, action, nodes } => {
+                driver::namespaces::act(&record::DevCluster::read(directory)?, action, &nodes).await
+            }
         }
-    }
+    })
 }

@@ -4,44 +4,55 @@ use std::fs;
 
 use anyhow::{Context as _, bail, ensure};
 use config::dev::{DevClusterOptions, NodeAction};
+use futures::future::LocalBoxFuture;
 
 use crate::record::{DevCluster, DevNode};
 use crate::{Progress, caller, driver, forwarder, kubeconfig, readiness};
 
 /// Creates the cluster, or starts it if it exists. A cluster that cannot be created is removed again.
-pub async fn up(name: &str, options: DevClusterOptions, progress: Progress<'_>) -> anyhow::Result<DevCluster> {
-    if let Some(cluster) = DevCluster::find(name)? {
+pub fn up<'a>(
+    name: &'a str,
+    options: DevClusterOptions,
+    progress: Progress<'a>,
+) -> LocalBoxFuture<'a, anyhow::Result<DevCluster>> {
+    Box::pin(async move {
+        if let Some(cluster) = DevCluster::find(name)? {
+            ensure!(
+                options == DevClusterOptions::default() || options == cluster.options,
+                "the cluster {name} exists with other options; remove it with `coracle dev down {name}`, or give another name"
+            );
+            return start(cluster, progress).await;
+        }
+        let file = caller::kubeconfig()?;
         ensure!(
-            options == DevClusterOptions::default() || options == cluster.options,
-            "the cluster {name} exists with other options; remove it with `coracle dev down {name}`, or give another name"
+            !kubeconfig::uses_name(&kubeconfig::read(&file)?, &format!("coracle-{name}")),
+            "{} already has a cluster, a context or a user coracle-{name}; give the cluster another name",
+            file.display()
         );
-        return start(cluster, progress).await;
-    }
-    let file = caller::kubeconfig()?;
-    ensure!(
-        !kubeconfig::uses_name(&kubeconfig::read(&file)?, &format!("coracle-{name}")),
-        "{} already has a cluster, a context or a user coracle-{name}; give the cluster another name",
-        file.display()
-    );
-    kubeconfig::check_writable(&file)?;
-    let chosen = driver::choose(&options).await?;
-    let mut cluster = DevCluster::create(name, chosen, options).await?;
-    let _turn = cluster.lock()?;
-    if let Err(error) = bring_up(&mut cluster, true, progress).await {
-        progress("removing the cluster again");
-        return Err(match remove(&cluster).await {
-            Ok(()) => error,
-            Err(second) => error.context(format!("`coracle dev down {name}` must remove what is left ({second:#})")),
-        });
-    }
-    Ok(cluster)
+        kubeconfig::check_writable(&file)?;
+        let chosen = driver::choose(&options).await?;
+        let mut cluster = DevCluster::create(name, chosen, options).await?;
+        let _turn = cluster.lock()?;
+        if let Err(error) = bring_up(&mut cluster, true, progress).await {
+            progress("removing the cluster again");
+            return Err(match remove(&cluster).await {
+                Ok(()) => error,
+                Err(second) => {
+                    error.context(format!("`coracle dev down {name}` must remove what is left ({second:#})"))
+                }
+            });
+        }
+        Ok(cluster)
+    })
 }
 
 /// Starts whatever does not run, and makes the cluster's context the current one.
-pub async fn start(mut cluster: DevCluster, progress: Progress<'_>) -> anyhow::Result<DevCluster> {
-    let _turn = cluster.lock()?;
-    bring_up(&mut cluster, false, progress).await?;
-    Ok(cluster)
+pub fn start(mut cluster: DevCluster, progress: Progress<'_>) -> LocalBoxFuture<'_, anyhow::Result<DevCluster>> {
+    Box::pin(async move {
+        let _turn = cluster.lock()?;
+        bring_up(&mut cluster, false, progress).await?;
+        Ok(cluster)
+    })
 }
 
 async fn bring_up(cluster: &mut DevCluster, is_new: bool, progress: Progress<'_>) -> anyhow::Result<()> {
@@ -87,17 +98,21 @@ fn merge_kubeconfig(cluster: &mut DevCluster) -> anyhow::Result<()> {
     kubeconfig::edit(&cluster.kubeconfig, |config| kubeconfig::add(config, &own, &name))
 }
 
-pub async fn stop(cluster: &DevCluster) -> anyhow::Result<()> {
-    let _turn = cluster.lock()?;
-    driver::authorize(cluster.driver).await?;
-    driver::end(cluster, NodeAction::Stop, &cluster.nodes()).await?;
-    forwarder::quit(cluster).await
+pub fn stop(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let _turn = cluster.lock()?;
+        driver::authorize(cluster.driver).await?;
+        driver::end(cluster, NodeAction::Stop, &cluster.nodes()).await?;
+        forwarder::quit(cluster).await
+    })
 }
 
-pub async fn down(cluster: &DevCluster) -> anyhow::Result<()> {
-    let _turn = cluster.lock()?;
-    driver::authorize(cluster.driver).await?;
-    remove(cluster).await
+pub fn down(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        let _turn = cluster.lock()?;
+        driver::authorize(cluster.driver).await?;
+        remove(cluster).await
+    })
 }
 
 /// The record goes last, so that a failed removal can be repeated.
@@ -116,20 +131,24 @@ async fn remove(cluster: &DevCluster) -> anyhow::Result<()> {
 }
 
 /// Ends all processes of a node at once.
-pub async fn power_off(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<()> {
-    let _turn = cluster.lock()?;
-    ensure!(cluster.is_on(node).await, "{} is off already", node.name);
-    driver::authorize(cluster.driver).await?;
-    driver::end(cluster, NodeAction::Kill, std::slice::from_ref(node)).await
+pub fn power_off<'a>(cluster: &'a DevCluster, node: &'a DevNode) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let _turn = cluster.lock()?;
+        ensure!(cluster.is_on(node).await, "{} is off already", node.name);
+        driver::authorize(cluster.driver).await?;
+        driver::end(cluster, NodeAction::Kill, std::slice::from_ref(node)).await
+    })
 }
 
 /// Does not wait for the node to be Ready, which may need other servers.
-pub async fn power_on(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<()> {
-    let _turn = cluster.lock()?;
-    ensure!(!cluster.is_on(node).await, "{} is on already", node.name);
-    driver::authorize(cluster.driver).await?;
-    forwarder::ensure_running(cluster).await?;
-    let nodes = std::slice::from_ref(node);
-    switch_on(cluster, nodes, false).await?;
-    readiness::wait_until_on(cluster, nodes).await
+pub fn power_on<'a>(cluster: &'a DevCluster, node: &'a DevNode) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        let _turn = cluster.lock()?;
+        ensure!(!cluster.is_on(node).await, "{} is on already", node.name);
+        driver::authorize(cluster.driver).await?;
+        forwarder::ensure_running(cluster).await?;
+        let nodes = std::slice::from_ref(node);
+        switch_on(cluster, nodes, false).await?;
+        readiness::wait_until_on(cluster, nodes).await
+    })
 }

@@ -10,11 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use apimachinery::tree::json;
 use component_base::durable;
+use component_base::task::spawn;
 use config::dev::DevDriver;
+use futures::FutureExt as _;
 use kubelet_images::import::command::NodeImageStore;
 use rustix::process::{Pid, Signal, WaitOptions};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::signal::unix::{SignalKind, signal};
@@ -42,11 +45,11 @@ async fn serve(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<()> {
     configure_network(cluster, node).await?;
     fs::create_dir_all("/etc/coracle")?;
     durable::write_private("/etc/coracle/config.yaml".as_ref(), settings(cluster, node).to_string().as_bytes())?;
-    tokio::spawn(resolve_udp(Arc::new(UdpSocket::bind((RESOLVER, 53)).await?)));
-    tokio::spawn(resolve_tcp(TcpListener::bind((RESOLVER, 53)).await?));
+    spawn(resolve_udp(Arc::new(UdpSocket::bind((RESOLVER, 53)).await?)));
+    spawn(resolve_tcp(TcpListener::bind((RESOLVER, 53)).await?));
     let images = TcpListener::bind((Ipv4Addr::LOCALHOST, cluster.registry_port)).await?;
-    tokio::spawn(registry::serve(images, &cluster.directory, registry::RegistryAccess::Pull));
-    tokio::spawn(control::serve(control::listen(&cluster.directory, &node.name)?, answer));
+    spawn(registry::serve(images, &cluster.directory, registry::RegistryAccess::Pull));
+    spawn(control::serve(control::listen(&cluster.directory, &node.name)?, answer));
 
     if let Some(server) = server_to_join(cluster, node) {
         wait_for_first_start(server).await;
@@ -165,7 +168,12 @@ async fn resolve_udp(socket: Arc<UdpSocket>) {
         let Ok((size, client)) = socket.recv_from(&mut buffer).await else { continue };
         let socket = socket.clone();
         let query = buffer[..size].to_vec();
-        tokio::spawn(async move { anyhow::Ok(socket.send_to(&resolve(query, true).await?, client).await?) });
+        spawn(async move {
+            if let Ok(response) = resolve(query, true).await {
+                // The client asks again.
+                let _ = socket.send_to(&response, client).await;
+            }
+        });
     }
 }
 
@@ -180,7 +188,7 @@ async fn resolve_tcp(listener: TcpListener) {
     }
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(converse(stream))),
+            Ok((stream, _)) => drop(spawn(converse(stream).map(drop))),
             Err(_) => tokio::time::sleep(control::ACCEPT_PAUSE).await,
         }
     }

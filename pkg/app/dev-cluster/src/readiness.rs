@@ -1,15 +1,15 @@
 //! Waits until pods can run on a cluster that has just been started. It also looks for nodes that end, which no watch reports.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use client::{Cached as _, Client};
+use apimachinery::tree::json;
+use client::{Api, Cached as _, Client};
 use component_base::durable;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, ServiceAccount};
-use kube::api::{Api, ObjectMeta, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 
 use crate::Progress;
 use crate::control::{self, NodeRequest};
@@ -39,8 +39,8 @@ pub(crate) async fn wait(
         until(cluster, async || is_ready(&client, &node.name, since).await).await?;
     }
     until(cluster, async || {
-        Api::<ServiceAccount>::namespaced(client.clone(), "default").get("default").await?;
-        Api::<ConfigMap>::namespaced(client.clone(), "default").get("kube-root-ca.crt").await?;
+        Api::<ServiceAccount>::namespaced(client.clone(), "default").get("default").unread().await?;
+        Api::<ConfigMap>::namespaced(client.clone(), "default").get("kube-root-ca.crt").unread().await?;
         announce_registry(&client, cluster.registry_port).await
     })
     .await
@@ -114,12 +114,13 @@ async fn is_ready(client: &Client, name: &str, since: Option<Timestamp>) -> anyh
 async fn announce_registry(client: &Client, port: u16) -> anyhow::Result<()> {
     const NAME: &str = "local-registry-hosting";
     let hosts = format!("host: \"localhost:{port}\"\nhostFromContainerRuntime: \"localhost:{port}\"\n");
-    let announcement = ConfigMap {
-        metadata: ObjectMeta { name: Some(NAME.to_owned()), ..ObjectMeta::default() },
-        data: Some(BTreeMap::from([("localRegistryHosting.v1".to_owned(), hosts)])),
-        ..ConfigMap::default()
-    };
+    let announcement = json!({
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": { "name": NAME },
+        "data": { "localRegistryHosting.v1": hosts },
+    });
     let api = Api::<ConfigMap>::namespaced(client.clone(), "kube-public");
-    api.patch(NAME, &PatchParams::apply("coracle-dev").force(), &Patch::Apply(announcement)).await?;
+    api.patch(NAME, &PatchParams::apply("coracle-dev").force(), &Patch::Apply(announcement)).unread().await?;
     Ok(())
 }

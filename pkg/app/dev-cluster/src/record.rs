@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use component_base::durable;
 use config::dev::{DevClusterOptions, DevDriver};
+use futures::future::LocalBoxFuture;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use sorting::{CollectTree as _, Sort as _};
 
 use crate::caller;
 use crate::control::{self, NodeRequest};
@@ -84,7 +86,7 @@ impl DevCluster {
             api_port: free_port(FIRST_API_PORT, &others)?,
             registry_port: free_port(FIRST_REGISTRY_PORT, &others)?,
             token: pki::random_secret()?,
-            proxies: PROXY_VARIABLES.into_iter().filter_map(proxy_variable).collect(),
+            proxies: PROXY_VARIABLES.into_iter().filter_map(proxy_variable).collect_tree(),
             kubeconfig: caller::kubeconfig()?,
             earlier_contexts: Vec::new(),
         };
@@ -95,7 +97,7 @@ impl DevCluster {
 
     pub(crate) fn read(directory: PathBuf) -> anyhow::Result<Self> {
         let file = directory.join(FILE);
-        let read = || anyhow::Ok(serde_json::from_slice::<Self>(&fs::read(&file)?)?);
+        let read = || anyhow::Ok(apimachinery::json::from_slice::<Self>(&fs::read(&file)?)?);
         let cluster = read().with_context(|| file.display().to_string())?;
         // Root removes directories by this name.
         ensure!(apimachinery::validation::is_dns1123_label(&cluster.name).is_empty(), "{} is damaged", file.display());
@@ -110,7 +112,7 @@ impl DevCluster {
     pub fn all() -> anyhow::Result<Vec<Self>> {
         let entries = fs::read_dir(caller::clusters_directory()?).into_iter().flatten().flatten();
         let mut directories: Vec<_> = entries.map(|entry| entry.path()).filter(|it| it.join(FILE).exists()).collect();
-        directories.sort();
+        directories.sort_stable();
         directories.into_iter().map(Self::read).collect()
     }
 
@@ -181,12 +183,14 @@ impl DevCluster {
     }
 
     /// The nodes that are on, and the others.
-    pub async fn nodes_by_power(&self) -> (Vec<DevNode>, Vec<DevNode>) {
-        let mut sorted = (Vec::new(), Vec::new());
-        for node in self.nodes() {
-            if self.is_on(&node).await { &mut sorted.0 } else { &mut sorted.1 }.push(node);
-        }
-        sorted
+    pub fn nodes_by_power(&self) -> LocalBoxFuture<'_, (Vec<DevNode>, Vec<DevNode>)> {
+        Box::pin(async move {
+            let mut sorted = (Vec::new(), Vec::new());
+            for node in self.nodes() {
+                if self.is_on(&node).await { &mut sorted.0 } else { &mut sorted.1 }.push(node);
+            }
+            sorted
+        })
     }
 
     /// The administrator's kubeconfig for this cluster alone.

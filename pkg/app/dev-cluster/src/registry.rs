@@ -9,13 +9,15 @@ mod tests;
 use std::collections::HashMap;
 use std::path::Path;
 
+use apimachinery::tree::json;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, Request, State};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, ORIGIN, RANGE};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use component_base::http::{Handler, serve_all};
+use futures::FutureExt as _;
 use tokio::net::TcpListener;
 use tokio_util::io::ReaderStream;
 
@@ -37,8 +39,8 @@ pub(crate) fn serve(
     listener: TcpListener,
     directory: &Path,
     access: RegistryAccess,
-) -> impl Future<Output = std::io::Result<()>> + use<> {
-    axum::serve(listener, router(directory, access)).into_future()
+) -> impl Future<Output = ()> + use<> {
+    serve_all(listener, Handler::of_service(router(directory, access))).map(drop)
 }
 
 fn router(directory: &Path, access: RegistryAccess) -> Router {

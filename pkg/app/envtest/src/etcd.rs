@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use axum::Router;
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
+use axum::http::Request;
 use axum::routing::get;
+use component_base::http::{self, Body, Client, Handler};
 use http_body_util::{BodyExt as _, Limited};
-use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
 use crate::flags::GoFlags;
@@ -30,7 +33,7 @@ pub(crate) async fn run(mut flags: GoFlags) -> anyhow::Result<()> {
         .route("/health", get(async || r#"{"health":"true"}"#))
         .route(DATA_DIR_PATH, get(async move || data_dir));
     tokio::select! {
-        served = axum::serve(listener, routes) => Ok(served?),
+        never = http::serve_all(listener, Handler::of_service(routes)) => match never {},
         signal = host::service::wait_for_signal() => signal,
     }
 }
@@ -38,8 +41,9 @@ pub(crate) async fn run(mut flags: GoFlags) -> anyhow::Result<()> {
 /// Asks the stand-in at `url`.
 pub(crate) async fn data_dir(url: &str) -> anyhow::Result<PathBuf> {
     let ask = async {
-        let client = Client::builder(TokioExecutor::new()).build_http::<Body>();
-        let response = client.get(format!("{}{DATA_DIR_PATH}", url.trim_end_matches('/')).parse()?).await?;
+        let client = Client::new(&legacy::Builder::new(TokioExecutor::new()), HttpConnector::new());
+        let request = Request::get(format!("{}{DATA_DIR_PATH}", url.trim_end_matches('/'))).body(Body::default())?;
+        let response = client.request(request).await?;
         ensure!(response.status().is_success(), "Coracle cannot use a real etcd; start the one of `coracle envtest`");
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
         let body: Bytes = body.map_err(anyhow::Error::from_boxed)?.to_bytes();

@@ -9,6 +9,7 @@ mod flags;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use futures::future::LocalBoxFuture;
 
 use crate::flags::GoFlags;
 
@@ -32,17 +33,19 @@ impl StandIn {
         }
     }
 
-    pub async fn run(self) -> anyhow::Result<()> {
-        let flags = GoFlags::parse(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()))?;
-        // envtest reads the help to learn which flags it must pass.
-        if flags.has("help") || flags.has("h") || flags.has("version") {
-            println!("Coracle {}, in the place of this program for envtest.", env!("CARGO_PKG_VERSION"));
-            return Ok(());
-        }
-        match self {
-            Self::Etcd => etcd::run(flags).await,
-            Self::ApiServer => api_server::run(flags).await,
-        }
+    pub fn run(self) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(async move {
+            let flags = GoFlags::parse(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()))?;
+            // envtest reads the help to learn which flags it must pass.
+            if flags.has("help") || flags.has("h") || flags.has("version") {
+                println!("Coracle {}, in the place of this program for envtest.", env!("CARGO_PKG_VERSION"));
+                return Ok(());
+            }
+            match self {
+                Self::Etcd => etcd::run(flags).await,
+                Self::ApiServer => api_server::run(flags).await,
+            }
+        })
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use component_base::task::spawn;
 
 const SOCKET: &str = "coracle-node";
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ fn claim(socket: &str, description: String) -> anyhow::Result<()> {
     };
     listener.set_nonblocking(true)?;
     let listener = tokio::net::UnixListener::from_std(listener)?;
-    tokio::spawn(async move {
+    spawn(async move {
         loop {
             match listener.accept().await.and_then(|(stream, _)| stream.into_std()) {
                 // The text fits into the socket's buffer. The reader may have left.

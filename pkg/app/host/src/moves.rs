@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use component_base::task::spawn_blocking;
 use families::{Family, HasFamily as _, PerFamily};
 use netlink::{Event, Netlink};
 
@@ -46,7 +47,7 @@ pub async fn next_addresses(
     loop {
         let present: Vec<IpAddr> = Netlink::open()?.all_addresses().await?.iter().map(|own| own.net.addr()).collect();
         let wanted = families.to_vec();
-        let found = tokio::task::spawn_blocking(move || identity::node_addresses(None, wanted.into_iter(), None));
+        let found = spawn_blocking(move || identity::node_addresses(None, wanted.into_iter(), None));
         if let Some(next) = choose(first, current, found.await??, &present) {
             return Ok(next);
         }

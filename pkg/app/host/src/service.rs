@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use component_base::Shutdown;
+use futures::future::BoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How long each component may take to stop.
@@ -16,14 +17,16 @@ const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(3);
 const STATUS_TIME: Duration = Duration::from_secs(5);
 
 /// Waits for SIGTERM or SIGINT.
-pub async fn wait_for_signal() -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
-    Ok(())
+pub fn wait_for_signal() -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let mut terminate = signal(SignalKind::terminate())?;
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        Ok(())
+    })
 }
 
 /// Notifies systemd of a state (`READY=1`, `STOPPING=1`), if the service has `Type=notify`.
@@ -45,15 +48,17 @@ fn send(socket: &[u8], state: &str) -> std::io::Result<()> {
 }
 
 /// Stops the pods if the whole machine is shutting down. Otherwise containers keep running.
-pub async fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettings>) {
-    let Some(node) = node else { return };
-    if !node.switch.is_going_down() && !machine_is_stopping().await {
-        return;
-    }
-    node.switch.announce(true);
-    if tokio::time::timeout(node.grace.total + STATUS_TIME, node.switch.drained()).await.is_err() {
-        tracing::warn!("some pods did not stop in time");
-    }
+pub fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettings>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let Some(node) = node else { return };
+        if !node.switch.is_going_down() && !machine_is_stopping().await {
+            return;
+        }
+        node.switch.announce(true);
+        if tokio::time::timeout(node.grace.total + STATUS_TIME, node.switch.drained()).await.is_err() {
+            tracing::warn!("some pods did not stop in time");
+        }
+    })
 }
 
 /// Whether systemd is shutting down the machine.

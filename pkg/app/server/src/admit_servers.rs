@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use admin_api::servers::{ServerList, ServerMember};
 use admin_api::store::StoreReport;
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use apiserver::ClusterAdminApi;
 use async_trait::async_trait;
@@ -18,7 +19,7 @@ use membership::{Error, Members};
 use registry::Registry;
 use rotation::Rotations;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 use storage::{Member, Storage};
 
 use crate::context::ServerContext;
@@ -99,7 +100,7 @@ impl JoinApi {
 }
 
 fn parse<T: DeserializeOwned>(request: &Value) -> ApiResult<T> {
-    serde_json::from_value(request.clone()).map_err(|error| ApiError::bad_request(error.to_string()))
+    apimachinery::json::from_value(request).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 fn api_error(error: Error) -> ApiError {

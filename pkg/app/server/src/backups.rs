@@ -54,24 +54,19 @@ pub fn start(
             check_interval: sending.check_interval(),
             report: report.clone(),
         };
-        until(shutdown, async move { uploader.run().await });
+        shutdown.spawn_until_triggered(async move { uploader.run().await });
     }
     let storage = keeper.storage().clone();
-    until(shutdown, async move { backup::lineage::share(&storage).await });
+    shutdown.spawn_until_triggered(async move { backup::lineage::share(&storage).await });
     let mut problems = keeper.health().problems();
     let storage = keeper.storage().clone();
     problems.mark_changed();
-    until(shutdown, async move {
+    shutdown.spawn_until_triggered(async move {
         while problems.changed().await.is_ok() {
             storage.set_warnings(problems.borrow_and_update().values().cloned().collect());
         }
     });
     if !flags.disable_snapshots {
-        until(shutdown, async move { schedule::follow(&keeper, schedule, report).await });
+        shutdown.spawn_until_triggered(async move { schedule::follow(&keeper, schedule, report).await });
     }
-}
-
-fn until(shutdown: &Shutdown, work: impl Future<Output = ()> + Send + 'static) {
-    let stop = shutdown.clone();
-    shutdown.spawn(async move { stop.race(work).await });
 }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use auth::authn::join_token;
-use client::Client;
+use client::{Api, Client};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ObjectMeta, PostParams};
+use kube::api::{ObjectMeta, PostParams};
 
 use crate::context::ServerContext;
 
@@ -25,7 +25,8 @@ pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<
     let server = hash(&context.token.secret);
     let agent = context.options.member.agent_token().map(hash);
     let Some(mut known) = api.get_opt(join_token::SECRET).await? else {
-        let mut data = BTreeMap::from([(join_token::SERVER.to_owned(), server)]);
+        let mut data = BTreeMap::new();
+        data.insert(join_token::SERVER.to_owned(), server);
         data.extend(agent.map(|agent| (join_token::AGENT.to_owned(), agent)));
         let metadata = ObjectMeta { name: Some(join_token::SECRET.to_owned()), ..ObjectMeta::default() };
         let secret = Secret { metadata, data: Some(data), type_: Some("Opaque".to_owned()), ..Secret::default() };

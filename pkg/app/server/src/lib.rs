@@ -2,6 +2,8 @@
 //!
 //! The server side and the loops meet here. It must not print. Start reading at [`run`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod addons;
 mod admit_servers;
 pub mod api_only;
@@ -44,6 +46,7 @@ use agent::node::LocalNode;
 use client::Client;
 use component_base::Shutdown;
 use config::ServerOptions;
+use futures::future::LocalBoxFuture;
 use host::{memory, service};
 use membership::{reset, wait_until_removed, warn_if_even};
 use storage::Storage;
@@ -60,67 +63,69 @@ use crate::virtual_addresses::VirtualAddresses;
 /// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
 const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 
-pub async fn run(options: ServerOptions) -> anyhow::Result<()> {
-    let started = Instant::now();
-    let options = options.with_implied();
-    let stages = ShutdownStages::default();
-    let PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
-        check(&options, &stages.api).await?;
-    let joining = join_cluster::begin(&options, &node.name).await?;
-    let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
-    let accepts_servers = peer_listener.is_some();
-    let storage = open_store::open(&context, peer_listener, joining).await?;
-    store_metrics::register_all(&storage);
-    let members = storage.member_ids().len();
-    warn_if_even(storage.voter_ids().len());
-    let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite);
-    let keys = KeysApi {
-        rotations: keys::rotations(&context, storage.clone()),
-        admin: Arc::default(),
-        shutdown: stages.loops.clone(),
-    };
-    let server = api_server::build(
-        &context,
-        &security,
-        storage.clone(),
-        snapshots.clone(),
-        keys.clone(),
-        accepts_servers,
-        members > 1,
-        &stages.api,
-    )?;
-    let serving = server.clone();
-    stages.api.spawn(async move {
-        if let Err(error) = serving.serve(listener).await {
-            tracing::error!(%error, "the API server stopped");
-        }
-    });
-    monitoring::serve(&context, &server, &stages.api).await;
-    // The kubeconfig must exist when the server reports that it is ready.
-    kubeconfig::write(&context.options, &context.pki)?;
-    server.follow_quorum();
-    let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
-    let admin = clients::admin(&server);
-    let addresses = VirtualAddresses::default();
-    let running = RunningServer {
-        context: &context,
-        server: &server,
-        storage: &storage,
-        admin,
-        keys,
-        node: &node,
-        addresses,
-        links: LossyLinks::default(),
-        stages,
-    };
-    let outcome = tokio::select! {
-        biased;
-        signal = service::wait_for_signal() => signal,
-        removed = wait_until_removed(&storage) => Err(removed.into()),
-        Err(error) = running.start(runnable_node, snapshots, started) => Err(error),
-    };
-    running.stop(machine_shutdown).await;
-    outcome
+pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        let started = Instant::now();
+        let options = options.with_implied();
+        let stages = ShutdownStages::default();
+        let PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
+            check(&options, &stages.api).await?;
+        let joining = join_cluster::begin(&options, &node.name).await?;
+        let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
+        let accepts_servers = peer_listener.is_some();
+        let storage = open_store::open(&context, peer_listener, joining).await?;
+        store_metrics::register_all(&storage);
+        let members = storage.member_ids().len();
+        warn_if_even(storage.voter_ids().len());
+        let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite);
+        let keys = KeysApi {
+            rotations: keys::rotations(&context, storage.clone()),
+            admin: Arc::default(),
+            shutdown: stages.loops.clone(),
+        };
+        let server = api_server::build(
+            &context,
+            &security,
+            storage.clone(),
+            snapshots.clone(),
+            keys.clone(),
+            accepts_servers,
+            members > 1,
+            &stages.api,
+        )?;
+        let serving = server.clone();
+        stages.api.spawn(async move {
+            if let Err(error) = serving.serve(listener).await {
+                tracing::error!(%error, "the API server stopped");
+            }
+        });
+        monitoring::serve(&context, &server, &stages.api).await;
+        // The kubeconfig must exist when the server reports that it is ready.
+        kubeconfig::write(&context.options, &context.pki)?;
+        server.follow_quorum();
+        let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
+        let admin = clients::admin(&server);
+        let addresses = VirtualAddresses::default();
+        let running = RunningServer {
+            context: &context,
+            server: &server,
+            storage: &storage,
+            admin,
+            keys,
+            node: &node,
+            addresses,
+            links: LossyLinks::default(),
+            stages,
+        };
+        let outcome = tokio::select! {
+            biased;
+            signal = service::wait_for_signal() => signal,
+            removed = wait_until_removed(&storage) => Err(removed.into()),
+            Err(error) = running.start(runnable_node, snapshots, started) => Err(error),
+        };
+        running.stop(machine_shutdown).await;
+        outcome
+    })
 }
 
 /// What is known to work before the server joins a cluster or opens its store.

@@ -1,14 +1,14 @@
 //! The node beside this server.
 
 use agent::node::{KubeletTls, LocalNode};
-use client::{Client, Informers, WatchScope};
+use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::ServerOptions;
 use families::HasFamily as _;
 use host::identity;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 
 use crate::context::ServerContext;
 use crate::{kubeconfig, silent_nodes};
@@ -74,7 +74,7 @@ pub fn start_metadata(node: &LocalNode, client: Client, shutdown: &Shutdown) {
 async fn label_role(client: Client, informers: Informers, name: String) -> anyhow::Result<()> {
     let mut changes = informers.get::<Node>(WatchScope::object("", &name)).subscribe();
     let nodes: Api<Node> = Api::all(client);
-    let patch = serde_json::json!({"metadata": {"labels": {CONTROL_PLANE_LABEL: "true"}}});
+    let patch = apimachinery::tree::json!({"metadata": {"labels": {CONTROL_PLANE_LABEL: "true"}}});
     while let Some(change) = changes.next().await {
         let has_label =
             |node: &Node| node.metadata.labels.as_ref().is_some_and(|l| l.contains_key(CONTROL_PLANE_LABEL));

@@ -35,8 +35,7 @@ pub async fn serve(context: &ServerContext, server: &apiserver::Server, shutdown
         let Some(port) = port else { continue };
         match component_base::listen(SocketAddr::new(context.options.api.bind_address, port)).await {
             Ok(listener) => {
-                let server = server.clone();
-                shutdown.spawn(async move { server.serve_component(listener, component).await });
+                shutdown.spawn(server.serve_component(listener, component));
             }
             Err(error) => tracing::warn!(%error, port, "cannot open the port for the metrics of {name}"),
         }

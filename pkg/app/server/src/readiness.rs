@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use component_base::task::spawn;
 use membership::{removal, reset, wait_for_others};
 use storage::Storage;
 
@@ -24,7 +25,7 @@ pub async fn reach(
     wait_for_others(storage).await?;
     // Servers that are down delay the answer, so the start waits for it only if a key is missing.
     let rotations = rotations.clone();
-    let catching_up = tokio::spawn(async move { rotations.catch_up().await });
+    let catching_up = spawn(async move { rotations.catch_up().await });
     if keys::check_secrets(context, storage).is_err() {
         catching_up.await?;
         keys::check_secrets(context, storage)?;

@@ -1,10 +1,9 @@
 //! `kubectl delete node` of a server also removes it from the members of the store.
 
-use client::{Client, Informers, WatchScope};
+use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use storage::Storage;
 
 use crate::local_node::CONTROL_PLANE_LABEL;

@@ -28,7 +28,7 @@ impl WebhookEndpoint for KubeconfigWebhook {
     async fn post(&self, body: String) -> Result<String, EndpointError> {
         let request = http::Request::post(&self.target).header(http::header::CONTENT_TYPE, "application/json");
         let request = request.body(body.into_bytes()).map_err(|error| EndpointError(error.to_string()))?;
-        let answer = tokio::time::timeout(WEBHOOK_TIMEOUT, self.client.request_text(request)).await;
+        let answer = tokio::time::timeout(WEBHOOK_TIMEOUT, client::request::<()>(&self.client, request).text()).await;
         answer
             .map_err(|error| EndpointError(error.to_string()))?
             .map_err(|error| EndpointError(client::raw::root_cause(&error)))

@@ -6,16 +6,16 @@ use std::time::Duration;
 use admin_api::snapshots::{
     BackupCheck, DeletedSnapshots, PruneRequest, SaveEvent, SaveProgress, SaveRequest, SavedSnapshot, SnapshotList,
 };
+use apimachinery::tree::json;
 use apimachinery::{ApiError, ApiResult};
 use apiserver::snapshots::{Saving as Progress, SnapshotService};
 use async_trait::async_trait;
 use backup::directory;
 use backup::{SaveHandle, SnapshotKeeper, keeper};
+use component_base::task::{Returning, spawn_returning};
 use futures::{StreamExt as _, stream};
 use offsite::OffsiteTarget;
-use serde_json::json;
 use storage::Storage;
-use tokio::task::JoinHandle;
 
 use crate::context::ServerContext;
 
@@ -69,7 +69,7 @@ impl SnapshotService for SnapshotApi {
         let Self(keeper, offsite) = self.clone();
         let saving = Arc::<SaveHandle>::default();
         let watched = saving.clone();
-        let task = tokio::spawn(async move {
+        let task = spawn_returning(async move {
             let saved = keeper.save(&request.name, watched).await.map_err(api_error)?;
             let failed = |error| {
                 let name = &saved.name;
@@ -106,7 +106,7 @@ impl SnapshotService for SnapshotApi {
 /// A snapshot that a client waits for. Dropping it cancels the snapshot.
 struct InProgress {
     saving: Arc<SaveHandle>,
-    task: JoinHandle<ApiResult<SavedSnapshot>>,
+    task: Returning<ApiResult<SavedSnapshot>>,
 }
 
 impl InProgress {
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     async fn lines(outcome: Result<SavedSnapshot, backup::Error>) -> Vec<ApiResult<SaveEvent>> {
-        let task = tokio::spawn(async move {
+        let task = spawn_returning(async move {
             tokio::time::sleep(PROGRESS_INTERVAL * 2 + PROGRESS_INTERVAL / 2).await;
             outcome.map_err(api_error)
         });
@@ -158,7 +158,7 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_disconnects_cancels_the_snapshot() {
         let saving = Arc::<SaveHandle>::default();
-        let task = tokio::spawn(std::future::pending());
+        let task = spawn_returning(std::future::pending());
         let stream = InProgress { saving: saving.clone(), task }.into_stream();
         assert!(!saving.is_cancelled());
         drop(stream);

@@ -70,8 +70,7 @@ impl VirtualAddresses {
             informers: context.saved_informers("addresses", clients::admin(server), shutdown),
         };
         let following = follow_fitness(self.fitness.clone(), server.clone(), has_routes, links.judgement());
-        let stop = shutdown.clone();
-        shutdown.spawn(async move { stop.race(following).await });
+        shutdown.spawn_until_triggered(following);
         let stop = shutdown.clone();
         supervise_to_end("virtual addresses", shutdown, move || virtual_ip::run(config.clone(), stop.clone()));
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::metrics::register;
+use component_base::task::spawn_blocking;
 use pki::Pki;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -233,7 +234,7 @@ impl SnapshotKeeper {
         work: impl FnOnce(&SnapshotSource) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let inner = self.0.clone();
-        tokio::task::spawn_blocking(move || work(&inner.source)).await?
+        spawn_blocking(move || work(&inner.source)).await?
     }
 }
 

@@ -7,10 +7,10 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use apimachinery::tree::json;
 use futures::{FutureExt as _, StreamExt as _};
 use mvcc::{Operation, SnapshotBuilder, Transaction};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use storage::{NewObject, SelectorAttributes, Storage, UpdateChange, UpdateError};
 
 use crate::Error;
@@ -46,7 +46,9 @@ impl Lineage {
 
     fn merged(cluster: u64, earlier: Vec<u64>, stored: Option<&[u8]>) -> Self {
         let mut own = Self { cluster, earlier, start: None };
-        let Some(stored) = stored.and_then(|body| serde_json::from_slice::<Self>(body).ok()) else { return own };
+        let Some(stored) = stored.and_then(|body| apimachinery::json::from_slice::<Self>(body).ok()) else {
+            return own;
+        };
         // After a restore by version 0.2.0, the object is that of an earlier cluster.
         if stored.cluster != cluster {
             own.add_earlier(&stored.ids());

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use component_base::durable::sync;
 use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
 use rustix::io::Errno;
+use sorting::Sort as _;
 
 use crate::Error;
 
@@ -87,7 +88,7 @@ pub(crate) fn kept(current: &Path) -> Vec<PathBuf> {
     let number = |path: &PathBuf| name(path).strip_prefix(&prefix)?.parse::<u64>().ok();
     let entries = current.parent().and_then(|parent| fs::read_dir(parent).ok()).into_iter().flatten().flatten();
     let mut kept: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| number(path).is_some()).collect();
-    kept.sort_by_key(number);
+    kept.sort_stable_by_key(number);
     kept
 }
 

@@ -3,6 +3,7 @@
 //! It leaves out the objects and fields that the cluster creates itself. It must not know HTTP, flags or files.
 
 use serde_json::Value;
+use sorting::Sort as _;
 use storage::Encryption;
 
 mod fields;
@@ -69,8 +70,9 @@ pub fn export(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&
         let is_near =
             |name| stored.key().contains("/persistentvolumes/") || stored.key().split('/').any(|part| part == name);
         if namespace.is_none_or(is_near) {
-            objects
-                .push(serde_json::from_slice(stored.body()).map_err(|_| Error::Unreadable(stored.key().to_owned()))?);
+            objects.push(
+                apimachinery::tree::parse(stored.body()).map_err(|_| Error::Unreadable(stored.key().to_owned()))?,
+            );
         }
     }
     render(objects, namespace)
@@ -112,7 +114,7 @@ fn render(all: Vec<Value>, namespace: Option<&str>) -> Result<Export, Error> {
     }
     let mut objects: Vec<Value> =
         wanted.into_iter().map(|object| fields::cleaned(object.clone(), &all, &mut notes)).collect();
-    objects.sort_by_key(|object| apply_order(object["kind"].as_str().unwrap_or_default()));
+    objects.sort_stable_by_key(|object| apply_order(object["kind"].as_str().unwrap_or_default()));
     let documents = objects.iter().map(|object| serde_saphyr::to_string(object).map(|text| format!("---\n{text}")));
     Ok(Export { yaml: documents.collect::<Result<_, _>>().map_err(|error| Error::Yaml(error.to_string()))?, notes })
 }

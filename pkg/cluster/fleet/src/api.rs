@@ -7,6 +7,7 @@ use std::time::Duration;
 use admin_api::paths::{SERVERS_PATH, STORE_PATH};
 use admin_api::status::ClusterStatus;
 use client::{Client, raw};
+use component_base::task::spawn_in;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
@@ -42,12 +43,12 @@ impl TunnelClient {
         let (kubeconfig, there) = kubeconfig.ok_or_else(|| login.error("its kubeconfig names no server"))?;
         let mut accepting = JoinSet::new();
         let own = login.clone();
-        accepting.spawn(async move {
+        spawn_in(&mut accepting, async move {
             let mut tunnels = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 let login = own.clone();
                 let there = there.clone();
-                tunnels.spawn(async move { login.forward(stream, &there).await });
+                spawn_in(&mut tunnels, async move { _ = login.forward(stream, &there).await });
             }
         });
         Ok(Self { client: client_of(login, &kubeconfig).await?, _accepting: accepting })
@@ -76,7 +77,11 @@ pub(crate) fn check_kubeconfig(text: &str) -> Result<(), &'static str> {
 /// What `coracle status` reports on a ready server.
 async fn status_of(client: &Client) -> Option<ClusterStatus> {
     let (servers, store) = tokio::try_join!(raw::get(client, SERVERS_PATH), raw::get(client, STORE_PATH)).ok()?;
-    Some(ClusterStatus::new(&serde_json::from_str(&servers).ok()?, &serde_json::from_str(&store).ok()?, true))
+    Some(ClusterStatus::new(
+        &apimachinery::json::from_str(&servers).ok()?,
+        &apimachinery::json::from_str(&store).ok()?,
+        true,
+    ))
 }
 
 /// The API of whichever server answers.

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use admin_api::paths::server_path;
 use admin_api::status::ClusterStatus;
+use apimachinery::tree::json;
+use futures::future::LocalBoxFuture;
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use sorting::CollectTree as _;
 
 use crate::api::ClusterApi;
 use crate::facts::{CHANGING, JOINING};
@@ -23,16 +26,18 @@ const RECONNECT_LIMIT: Duration = Duration::from_secs(30);
 impl Fleet<'_> {
     /// Changes nothing unless all machines pass their checks, and stops at the first machine that fails afterwards. Succeeds only
     /// if the cluster sees every server and node working.
-    pub async fn apply(&self) -> Result<(), Error> {
-        let work = async {
-            let ClusterSurvey { steps, api, status } = self.survey().await?;
-            let run = ApplyRun { fleet: self, api, steps: &steps };
-            run.check(status.as_ref()).await?;
-            let outcome = run.change_all(matches!(status, Some(Ok(_)))).await;
-            outcome.map_err(|error| Error::Stopped(Box::new(error)))?;
-            run.check_ready().await
-        };
-        self.lock().await?.guard(work).await
+    pub fn apply(&self) -> LocalBoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let work = async {
+                let ClusterSurvey { steps, api, status } = self.survey().await?;
+                let run = ApplyRun { fleet: self, api, steps: &steps };
+                run.check(status.as_ref()).await?;
+                let outcome = run.change_all(matches!(status, Some(Ok(_)))).await;
+                outcome.map_err(|error| Error::Stopped(Box::new(error)))?;
+                run.check_ready().await
+            };
+            self.lock().await?.guard(work).await
+        })
     }
 }
 
@@ -279,7 +284,7 @@ impl<'a> ApplyRun<'a> {
             false => ("token-file", json!(step.machine.login.call("put_token", &[token.trim()]).await?)),
         };
         let settings = [("server", json!(url)), token, ("cluster-init", Value::Null)];
-        Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+        Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_tree())
     }
 
     async fn remove(&self, name: &str, is_server: bool) -> Result<(), Error> {

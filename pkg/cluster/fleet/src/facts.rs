@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use component_base::clock::{Clock as _, SystemClock};
+use sorting::CollectTree as _;
 
 use crate::file::Machine;
 use crate::places::ServiceSettings;
@@ -68,7 +69,7 @@ impl MachineFacts {
         let wanted = machine.setting("data-dir").unwrap_or(&places.data_dir);
         let text = machine.login.call("facts", &[&places.data_dir, wanted]).await?;
         let (lines, settings) = text.split_once("settings:\n").unwrap_or((&text, ""));
-        let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect();
+        let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect_tree();
         let find = |key: &str| values.get(key).map(|value| (*value).to_owned());
         let get = |key: &str| find(key).unwrap_or_default();
         let store = find("store").map(|marker| StoreFacts {

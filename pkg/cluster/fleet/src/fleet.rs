@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use admin_api::status::ClusterStatus;
+use component_base::task::spawn_blocking;
+use futures::future::LocalBoxFuture;
 use futures::future::join_all;
+use sorting::Sort as _;
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ClusterApi, check_kubeconfig, readdressed};
@@ -114,7 +117,7 @@ impl Fleet<'_> {
     async fn steps(&self) -> Result<Vec<PlanStep<'_>>, Error> {
         let archives = self.file.archives.clone();
         let (releases, (found, mut problems)) =
-            tokio::join!(tokio::task::spawn_blocking(move || release::read_all(&archives)), self.inspect());
+            tokio::join!(spawn_blocking(move || release::read_all(&archives)), self.inspect());
         let releases = releases.unwrap_or_else(|panicked| Err(vec![format!("cannot read the archives: {panicked}")]));
         let releases = releases.map_err(|unusable| problems.extend(unusable)).unwrap_or_default();
         // Without all machines, the plan's own problems would mislead.
@@ -145,7 +148,7 @@ impl Fleet<'_> {
     /// Locks all servers, in the same order in every run. The first lock decides between two runs.
     pub(crate) async fn lock(&self) -> Result<MachineLocks, Error> {
         let mut servers: Vec<&Machine> = self.file.machines.iter().filter(|machine| machine.is_server).collect();
-        servers.sort_by_key(|server| server.login.place());
+        servers.sort_stable_by_key(|server| server.login.place());
         let mut locks = MachineLocks::default();
         for server in servers {
             match self.in_time(server, locks.take(&server.login)).await {
@@ -162,7 +165,7 @@ impl Fleet<'_> {
     fn api<'s>(&self, steps: &[PlanStep<'s>]) -> ClusterApi<'s> {
         let mut servers: Vec<&PlanStep<'s>> =
             steps.iter().filter(|step| step.machine.is_server && step.action != MachineAction::Rejoin).collect();
-        servers.sort_by_key(|step| {
+        servers.sort_stable_by_key(|step| {
             (step.action == MachineAction::Join, step.facts.running.is_none(), !step.machine.serves_api())
         });
         ClusterApi::new(servers.into_iter().map(|step| step.machine), self.program)
@@ -178,68 +181,77 @@ impl Fleet<'_> {
         let mut names = api.node_names().await?;
         names.extend(status.servers.iter().map(|server| server.name.clone()));
         names.retain(|name| steps.iter().all(|step| step.facts.name != *name));
-        names.sort();
+        names.sort_stable();
         names.dedup();
         Ok(names)
     }
 
     /// Says what `apply` would do. Fails if a server does not work, and no step would change that.
-    pub async fn plan(&self) -> Result<(), Error> {
-        let ClusterSurvey { steps, api, status } = self.survey().await?;
-        let Some(status) = status.transpose()? else { return Ok(()) };
-        for step in steps.iter().filter(|step| step.facts.is_member() && step.machine.runs_node()) {
-            if api.mark(&step.facts.name, step.machine, false).await? {
-                self.tell(step.machine, "change labels and taints");
+    pub fn plan(&self) -> LocalBoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let ClusterSurvey { steps, api, status } = self.survey().await?;
+            let Some(status) = status.transpose()? else { return Ok(()) };
+            for step in steps.iter().filter(|step| step.facts.is_member() && step.machine.runs_node()) {
+                if api.mark(&step.facts.name, step.machine, false).await? {
+                    self.tell(step.machine, "change labels and taints");
+                }
             }
-        }
-        for name in self.strangers(&api, &status, &steps).await? {
-            (self.say)(&format!("{name} is not in the file: drain and remove it, after a confirmation"));
-        }
-        let failing =
-            steps.iter().filter(|step| step.is(MachineAction::Nothing, true)).filter_map(|step| match &step.health {
-                MachineHealth::Failing(why) => Some(step.machine.login.error(why).to_string()),
-                _ => None,
+            for name in self.strangers(&api, &status, &steps).await? {
+                (self.say)(&format!("{name} is not in the file: drain and remove it, after a confirmation"));
+            }
+            let failing = steps.iter().filter(|step| step.is(MachineAction::Nothing, true)).filter_map(|step| {
+                match &step.health {
+                    MachineHealth::Failing(why) => Some(step.machine.login.error(why).to_string()),
+                    _ => None,
+                }
             });
-        Error::unless_ready(failing.collect())
+            Error::unless_ready(failing.collect())
+        })
     }
 
     /// The administrator's kubeconfig, with an address for other machines.
-    pub async fn kubeconfig(&self) -> Result<String, Error> {
-        let api = ClusterApi::new(self.file.machines.iter().filter(|machine| machine.serves_api()), self.program);
-        let status = api.status().await?;
-        let server = api.server().await?;
-        let places = ServiceSettings::of(server, self.program).await?;
-        let own = api_address(server, &places, &status)?;
-        let shared = self.file.api_address.as_deref().or(server.setting("vip")).map(host_and_port);
-        let (host, port) = shared.unwrap_or((host_and_port(&own).0, None));
-        let address = joined(host, port.or(host_and_port(&own).1).unwrap_or_default());
-        let text = server.login.call("cat", &[&places.kubeconfig]).await?;
-        let (text, _) =
-            readdressed(&text, &address).ok_or_else(|| server.login.error("its kubeconfig names no server"))?;
-        check_kubeconfig(&text).map_err(|why| server.login.error(why))?;
-        Ok(text)
+    pub fn kubeconfig(&self) -> LocalBoxFuture<'_, Result<String, Error>> {
+        Box::pin(async move {
+            let api = ClusterApi::new(self.file.machines.iter().filter(|machine| machine.serves_api()), self.program);
+            let status = api.status().await?;
+            let server = api.server().await?;
+            let places = ServiceSettings::of(server, self.program).await?;
+            let own = api_address(server, &places, &status)?;
+            let shared = self.file.api_address.as_deref().or(server.setting("vip")).map(host_and_port);
+            let (host, port) = shared.unwrap_or((host_and_port(&own).0, None));
+            let address = joined(host, port.or(host_and_port(&own).1).unwrap_or_default());
+            let text = server.login.call("cat", &[&places.kubeconfig]).await?;
+            let (text, _) =
+                readdressed(&text, &address).ok_or_else(|| server.login.error("its kubeconfig names no server"))?;
+            check_kubeconfig(&text).map_err(|why| server.login.error(why))?;
+            Ok(text)
+        })
     }
 
     /// Removes Coracle and its data from all machines, after a confirmation. Returns false without one.
-    pub async fn reset(&self) -> Result<bool, Error> {
-        let (found, problems) = self.inspect().await;
-        Error::unless_empty(problems)?;
-        let all: Vec<&str> = self.file.machines.iter().map(Machine::address).collect();
-        let question =
-            format!("Delete the cluster with all its objects, volumes and local snapshots from {}?", all.join(", "));
-        let uninstall = async |(machine, facts): &(&Machine, MachineFacts)| {
-            let directories = [facts.data_dir.as_str(), &facts.places.run_dir];
-            self.in_time(machine, machine.login.call("uninstall", &directories))
-                .await
-                .map(|_| self.tell(machine, "uninstalled"))
-        };
-        let work = async {
-            if !self.is_confirmed(&question).await {
-                return Ok(false);
-            }
-            join_all(found.iter().map(uninstall)).await.into_iter().collect::<Result<(), _>>().map(|()| true)
-        };
-        self.lock().await?.guard(work).await
+    pub fn reset(&self) -> LocalBoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move {
+            let (found, problems) = self.inspect().await;
+            Error::unless_empty(problems)?;
+            let all: Vec<&str> = self.file.machines.iter().map(Machine::address).collect();
+            let question = format!(
+                "Delete the cluster with all its objects, volumes and local snapshots from {}?",
+                all.join(", ")
+            );
+            let uninstall = async |(machine, facts): &(&Machine, MachineFacts)| {
+                let directories = [facts.data_dir.as_str(), &facts.places.run_dir];
+                self.in_time(machine, machine.login.call("uninstall", &directories))
+                    .await
+                    .map(|_| self.tell(machine, "uninstalled"))
+            };
+            let work = async {
+                if !self.is_confirmed(&question).await {
+                    return Ok(false);
+                }
+                join_all(found.iter().map(uninstall)).await.into_iter().collect::<Result<(), _>>().map(|()| true)
+            };
+            self.lock().await?.guard(work).await
+        })
     }
 }
 

@@ -48,8 +48,8 @@ impl ClusterApi<'_> {
 
     /// The IDs of the servers that are members.
     async fn member_ids(&self) -> Result<Vec<u64>, Error> {
-        let servers: Option<ServerList> =
-            serde_json::from_value(self.get(SERVERS_PATH).await?).map_err(|error| Error::Api(error.to_string()))?;
+        let servers: Option<ServerList> = apimachinery::json::from_value(&self.get(SERVERS_PATH).await?)
+            .map_err(|error| Error::Api(error.to_string()))?;
         Ok(servers.unwrap_or_default().members.iter().map(|member| member.id).collect())
     }
 }

@@ -57,6 +57,7 @@ impl MachineLocks {
                 }
                 if line.ends_with(HELD) {
                     let address = login.address.clone();
+                    #[expect(clippy::disallowed_methods, reason = "the first task that ends names its machine")]
                     self.heartbeats.spawn(async move {
                         send_heartbeats(holder, answers).await;
                         address

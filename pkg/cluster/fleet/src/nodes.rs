@@ -1,7 +1,8 @@
 //! Nodes in the API: their readiness, their labels and taints from the file, and their removal.
 
+use apimachinery::tree::json;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::Error;
 use crate::api::ClusterApi;
@@ -78,7 +79,7 @@ impl ClusterApi<'_> {
         let node = self.get(&path).await?;
         let mut records = self.get(&records_path).await?;
         let before: ManagedNodeFields =
-            records["data"][name].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+            records["data"][name].as_str().and_then(|text| apimachinery::json::from_str(text).ok()).unwrap_or_default();
         let taints = machine.taints.iter().map(|(_, taint)| taint.clone()).collect();
         let record = ManagedNodeFields { labels: machine.labels.keys().cloned().collect(), taints };
         let wanted = marked(node.clone(), machine, &before);

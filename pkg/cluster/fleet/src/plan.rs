@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::Path;
 
+use sorting::Sort as _;
+
 use crate::facts::{MachineFacts, StoreIds};
 use crate::file::Machine;
 use crate::lineage;
@@ -66,7 +68,7 @@ impl PlanStep<'_> {
             lines.filter_map(|line| Some(line.split_once(':')?.0.to_owned())).collect()
         };
         let mut keys = [only_in(old, new), only_in(new, old)].concat();
-        keys.sort();
+        keys.sort_stable();
         keys.dedup();
         keys
     }

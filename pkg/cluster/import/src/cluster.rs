@@ -42,7 +42,7 @@ impl ClusterApi {
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value, ImportError> {
         let text = self.answer(raw::get(&self.client, path)).await?;
-        serde_json::from_str(&text).map_err(|error| self.failed(kube::Error::SerdeError(error)))
+        apimachinery::tree::parse_text(&text).map_err(|error| self.failed(kube::Error::SerdeError(error)))
     }
 
     /// `None` if the object or its kind does not exist.

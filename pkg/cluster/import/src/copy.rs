@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 use volume_binding::SELECTED_NODE;
 
 use crate::cluster::{Awaited, ClusterApi, describe, member, wait_for};

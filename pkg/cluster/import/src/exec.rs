@@ -96,7 +96,7 @@ impl PodCommand {
                     self.errors.extend(text.iter().take(STDERR_MAX.saturating_sub(self.errors.len())))
                 }
                 Some((&STATUS, status @ [_, ..])) => {
-                    let status: Value = serde_json::from_slice(status).unwrap_or_default();
+                    let status: Value = apimachinery::tree::parse(status).unwrap_or_default();
                     return if status["status"] == "Success" { Ok(None) } else { Err(self.failed(&status["message"])) };
                 }
                 _ => {}

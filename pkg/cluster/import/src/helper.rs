@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::text;
-use serde_json::{Value, json};
+use apimachinery::tree::{json, text};
+use serde_json::Value;
 
 use crate::cluster::{Awaited, ClusterApi, member, wait_for};
 use crate::error::ImportError;

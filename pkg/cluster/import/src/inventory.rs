@@ -2,6 +2,7 @@
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, text};
+use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -42,11 +43,13 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    pub async fn read(cluster: &ClusterApi) -> Result<Self, ImportError> {
-        let crds = cluster.list("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").await?;
-        let mut types = built_in_types(cluster, &crds).await?;
-        types.extend(crds.iter().filter_map(custom_type));
-        Self::of_types(cluster, types).await
+    pub fn read(cluster: &ClusterApi) -> LocalBoxFuture<'_, Result<Self, ImportError>> {
+        Box::pin(async move {
+            let crds = cluster.list("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").await?;
+            let mut types = built_in_types(cluster, &crds).await?;
+            types.extend(crds.iter().filter_map(custom_type));
+            Self::of_types(cluster, types).await
+        })
     }
 
     /// Leaves out the types that the cluster does not serve.
@@ -62,7 +65,7 @@ impl Inventory {
     }
 
     pub fn from_json(bytes: &[u8]) -> Result<Self, ImportError> {
-        serde_json::from_slice(bytes).map_err(ImportError::NoInventory)
+        apimachinery::json::from_slice(bytes).map_err(ImportError::NoInventory)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&ResourceType, &Value)> {

@@ -6,6 +6,8 @@
 //!
 //! It must not know flags or the terminal. Start reading at [`ImportPlan`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod cluster;
 mod copy;
 mod difference;

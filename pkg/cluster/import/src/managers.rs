@@ -2,7 +2,8 @@
 //! would end in a conflict with the import.
 
 use apimachinery::meta::ObjectExt as _;
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use serde_json::Value;
 
 use crate::cluster::ClusterApi;
 use crate::error::ImportError;

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
 use client::ObjectKey;
+use futures::future::LocalBoxFuture;
 use serde_json::Value;
+use sorting::Sort as _;
 
 use crate::cluster::{ClusterApi, describe};
 use crate::copy::VolumeCopier;
@@ -49,12 +51,18 @@ pub struct ImportPlan {
 }
 
 impl ImportPlan {
-    pub async fn new(old: &Inventory, new: &ClusterApi, options: &ImportOptions) -> Result<Self, ImportError> {
-        let system = new.get(SYSTEM_PATH).await?;
-        if old.get("namespaces", "", SYSTEM).is_some_and(|own| own.uid() == system.uid()) {
-            return Err(ImportError::SameCluster);
-        }
-        Self::for_nodes(old, &new.list("/api/v1/nodes").await?, options)
+    pub fn new<'a>(
+        old: &'a Inventory,
+        new: &'a ClusterApi,
+        options: &'a ImportOptions,
+    ) -> LocalBoxFuture<'a, Result<Self, ImportError>> {
+        Box::pin(async move {
+            let system = new.get(SYSTEM_PATH).await?;
+            if old.get("namespaces", "", SYSTEM).is_some_and(|own| own.uid() == system.uid()) {
+                return Err(ImportError::SameCluster);
+            }
+            Self::for_nodes(old, &new.list("/api/v1/nodes").await?, options)
+        })
     }
 
     /// The plan for a new cluster that does not exist yet, and will have the old one's nodes.
@@ -80,8 +88,9 @@ impl ImportPlan {
             !is_replaced && (!options.is_data_only || selection::is_data(resource, object))
         });
         let mut objects: Vec<_> = wanted.map(|(resource, object)| preparation.prepare(resource, object)).collect();
-        objects
-            .sort_by_key(|object| export::apply_order(if object.resource.is_custom { "" } else { object.body.kind() }));
+        objects.sort_stable_by_key(|object| {
+            export::apply_order(if object.resource.is_custom { "" } else { object.body.kind() })
+        });
         let targets = StopTargets::new(old);
         let running = targets.workloads().into_iter().filter(|(_, workload)| switch::stop_patch(workload).is_some());
         let to_stop = running.filter(|_| !options.is_same_machine).map(|(_, workload)| describe(workload)).collect();
@@ -103,26 +112,28 @@ impl ImportPlan {
     }
 
     /// Asks the new cluster about each object, without a change.
-    pub async fn check(&mut self, new: &ClusterApi) -> Result<(), ImportError> {
-        let namespaces = new.list("/api/v1/namespaces").await?;
-        let crds = self.objects.iter().filter(|object| object.body.kind() == "CustomResourceDefinition");
-        let groups: HashSet<_> = crds.map(|crd| crd.body.str_at("spec/group")).collect();
-        for object in &self.objects {
-            let namespace = object.body.namespace();
-            let has_namespace = namespace.is_empty() || namespaces.iter().any(|one| one.name() == namespace);
-            if has_namespace && let Some(existing) = new.find(&object.path()).await? {
-                self.different.extend(is_different(&object.body, &existing).then(|| describe(&object.body)));
-                continue;
+    pub fn check<'a>(&'a mut self, new: &'a ClusterApi) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            let namespaces = new.list("/api/v1/namespaces").await?;
+            let crds = self.objects.iter().filter(|object| object.body.kind() == "CustomResourceDefinition");
+            let groups: HashSet<_> = crds.map(|crd| crd.body.str_at("spec/group")).collect();
+            for object in &self.objects {
+                let namespace = object.body.namespace();
+                let has_namespace = namespace.is_empty() || namespaces.iter().any(|one| one.name() == namespace);
+                if has_namespace && let Some(existing) = new.find(&object.path()).await? {
+                    self.different.extend(is_different(&object.body, &existing).then(|| describe(&object.body)));
+                    continue;
+                }
+                let is_defined_later = groups.contains(group_of(&object.resource.api_version));
+                let refusal = objects::find_refusal(new, object, has_namespace, is_defined_later).await?;
+                let remedy = "change it in the old cluster, or create it yourself after the import";
+                self.problems.extend(
+                    refusal.map(|why| ImportProblem::of(&object.body, format!("it would be refused: {why}"), remedy)),
+                );
             }
-            let is_defined_later = groups.contains(group_of(&object.resource.api_version));
-            let refusal = objects::find_refusal(new, object, has_namespace, is_defined_later).await?;
-            let remedy = "change it in the old cluster, or create it yourself after the import";
-            self.problems.extend(
-                refusal.map(|why| ImportProblem::of(&object.body, format!("it would be refused: {why}"), remedy)),
-            );
-        }
-        self.problems.sort();
-        Ok(())
+            self.problems.sort_stable();
+            Ok(())
+        })
     }
 
     /// The number of objects of each kind.
@@ -133,56 +144,70 @@ impl ImportPlan {
     }
 
     /// Tries the pods of each copy, so that the old workloads do not stop for an import that cannot succeed.
-    pub async fn rehearse(&self, old: &ClusterApi, new: &ClusterApi, report: Reporter<'_>) -> Result<(), ImportError> {
-        let copier = VolumeCopier { source: old, new, image: &self.helper_image, report };
-        for copy in &self.copies {
-            let outcome = copier.rehearse(copy, self.retained.contains(&copy.claim)).await;
-            tokio::try_join!(helper::remove_all(old), helper::remove_all(new))?;
-            outcome.map_err(|error| ImportError::Blocked(format!("the data of {}: {error}", copy.claim)))?;
-        }
-        Ok(())
+    pub fn rehearse<'a>(
+        &'a self,
+        old: &'a ClusterApi,
+        new: &'a ClusterApi,
+        report: Reporter<'a>,
+    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            let copier = VolumeCopier { source: old, new, image: &self.helper_image, report };
+            for copy in &self.copies {
+                let outcome = copier.rehearse(copy, self.retained.contains(&copy.claim)).await;
+                tokio::try_join!(helper::remove_all(old), helper::remove_all(new))?;
+                outcome.map_err(|error| ImportError::Blocked(format!("the data of {}: {error}", copy.claim)))?;
+            }
+            Ok(())
+        })
     }
 
     /// `source` is the cluster whose nodes have the old directories. Its workloads must be stopped.
-    pub async fn apply(&self, source: &ClusterApi, new: &ClusterApi, report: Reporter<'_>) -> Result<(), ImportError> {
-        // Quotas and webhooks could refuse the other objects, and the pods that copy.
-        let last = self
-            .objects
-            .partition_point(|object| object.resource.is_custom || !export::is_applied_last(object.body.kind()));
-        let mut writer = ObjectWriter {
-            cluster: new,
-            report,
-            uids: HashMap::new(),
-            created: 0,
-            failures: Vec::new(),
-            postponed: HashSet::new(),
-        };
-        volumes::set_state(new, SYSTEM_PATH, Some(volumes::WAITING)).await?;
-        writer.write(&self.objects[..last]).await?;
-        for claim in &self.skipped {
-            volumes::set_state(new, &volumes::claim_path(claim), None).await?;
-        }
-        let refusals = writer.failures.len();
-        let copier = VolumeCopier { source, new, image: &self.helper_image, report };
-        let clean_up = async || tokio::try_join!(helper::remove_all(source), helper::remove_all(new));
-        clean_up().await?;
-        for copy in &self.copies {
-            if let Err(error) = copier.copy(copy, self.retained.contains(&copy.claim)).await {
-                writer.failures.push(format!("the data of {}: {error}", copy.claim));
+    pub fn apply<'a>(
+        &'a self,
+        source: &'a ClusterApi,
+        new: &'a ClusterApi,
+        report: Reporter<'a>,
+    ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+        Box::pin(async move {
+            // Quotas and webhooks could refuse the other objects, and the pods that copy.
+            let last = self
+                .objects
+                .partition_point(|object| object.resource.is_custom || !export::is_applied_last(object.body.kind()));
+            let mut writer = ObjectWriter {
+                cluster: new,
+                report,
+                uids: HashMap::new(),
+                created: 0,
+                failures: Vec::new(),
+                postponed: HashSet::new(),
+            };
+            volumes::set_state(new, SYSTEM_PATH, Some(volumes::WAITING)).await?;
+            writer.write(&self.objects[..last]).await?;
+            for claim in &self.skipped {
+                volumes::set_state(new, &volumes::claim_path(claim), None).await?;
             }
+            let refusals = writer.failures.len();
+            let copier = VolumeCopier { source, new, image: &self.helper_image, report };
+            let clean_up = async || tokio::try_join!(helper::remove_all(source), helper::remove_all(new));
             clean_up().await?;
-        }
-        // The pods of the webhooks are stopped, so a second run could not get past them.
-        let has_all_data = writer.failures.len() == refusals;
-        if has_all_data && writer.postponed.is_empty() {
-            writer.write(&self.objects[last..]).await?;
-        }
-        if has_all_data && writer.postponed.is_empty() {
-            volumes::set_state(new, SYSTEM_PATH, None).await?;
-        }
-        let existing = writer.uids.len() - writer.created;
-        report(ImportProgress::Done(format!("Created {} objects; {existing} existed already.", writer.created)));
-        if writer.failures.is_empty() { Ok(()) } else { Err(ImportError::Incomplete(writer.failures)) }
+            for copy in &self.copies {
+                if let Err(error) = copier.copy(copy, self.retained.contains(&copy.claim)).await {
+                    writer.failures.push(format!("the data of {}: {error}", copy.claim));
+                }
+                clean_up().await?;
+            }
+            // The pods of the webhooks are stopped, so a second run could not get past them.
+            let has_all_data = writer.failures.len() == refusals;
+            if has_all_data && writer.postponed.is_empty() {
+                writer.write(&self.objects[last..]).await?;
+            }
+            if has_all_data && writer.postponed.is_empty() {
+                volumes::set_state(new, SYSTEM_PATH, None).await?;
+            }
+            let existing = writer.uids.len() - writer.created;
+            report(ImportProgress::Done(format!("Created {} objects; {existing} existed already.", writer.created)));
+            if writer.failures.is_empty() { Ok(()) } else { Err(ImportError::Incomplete(writer.failures)) }
+        })
     }
 }
 
@@ -222,7 +247,7 @@ fn plan_copies(
             None => problems.push(problems::of_volume(volume, options.is_same_machine)),
         }
     }
-    copies.sort_by(|a, b| a.claim.cmp(&b.claim));
+    copies.sort_stable_by(|a, b| a.claim.cmp(&b.claim));
     // The volumes of several claims may be one directory, and stay so.
     let mut places = HashSet::new();
     copies.retain(|copy| places.insert((copy.old_node.clone(), copy.directory.clone())));

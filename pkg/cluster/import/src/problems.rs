@@ -76,7 +76,7 @@ fn of_k3s(old: &Inventory) -> Vec<ImportProblem> {
 
 fn of_annotations(object: &Value, class: Option<&str>) -> Vec<ImportProblem> {
     let annotations: BTreeMap<String, String> =
-        apimachinery::tree::typed(&object["metadata"]["annotations"]).unwrap_or_default();
+        apimachinery::json::from_value(&object["metadata"]["annotations"]).unwrap_or_default();
     let found = gateway::check_annotations(&annotations, class).into_iter();
     let problem = |found: gateway::AnnotationProblem| {
         let remedy = if found.text.contains("traefik.ingress") { REAL_TRAEFIK } else { "install that controller" };

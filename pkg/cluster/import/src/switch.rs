@@ -1,7 +1,8 @@
 //! The stopped form of a workload, and the way back from it. An annotation on the object keeps its former values.
 
 use apimachinery::meta::ObjectExt as _;
-use serde_json::{Map, Value, json};
+use apimachinery::tree::json;
+use serde_json::{Map, Value};
 
 use crate::selection::annotation;
 
@@ -38,7 +39,7 @@ fn stopped_fields(object: &Value) -> Vec<(String, Value)> {
 }
 
 fn former_values(object: &Value) -> Map<String, Value> {
-    serde_json::from_str(annotation(object, STOPPED)).unwrap_or_default()
+    apimachinery::json::from_str(annotation(object, STOPPED)).unwrap_or_default()
 }
 
 fn set(patch: &mut Value, pointer: &str, value: Value) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, text};
 use client::ObjectKey;
+use futures::future::LocalBoxFuture;
 use serde_json::Value;
 
 use crate::cluster::{Awaited, ClusterApi, describe, wait_for};
@@ -138,23 +139,27 @@ async fn switch(
 
 /// Returns when no pod of a stopped workload is left, and none uses a claim. An operator may restart a workload
 /// until its own pod is gone, so this looks again and again.
-pub async fn stop(cluster: &ClusterApi, report: Reporter<'_>) -> Result<(), ImportError> {
-    let webhooks = WEBHOOKS.map(|plural| ("admissionregistration.k8s.io/v1", plural));
-    let others = ["pods", "nodes", "services", "persistentvolumes"].map(|plural| ("v1", plural));
-    let crd_type = ResourceType::built_in("apiextensions.k8s.io/v1", CRDS);
-    let mut crds = cluster.list(&crd_type.collection("")).await?;
-    crds.iter_mut().for_each(|crd| crd["spec"]["versions"] = Value::Null);
-    let mut stopped = HashSet::new();
-    wait_for(LIMIT, async || {
-        let mut inventory = read(cluster, &[&webhooks[..], &others].concat()).await?;
-        inventory.resources.push((crd_type.clone(), crds.clone()));
-        let missing = stop_more(cluster, &StopTargets::new(&inventory), &mut stopped).await?;
-        missing.iter().for_each(|missing| report(ImportProgress::Activity(format!("Stopping workloads: {missing}"))));
-        Ok(missing.map_or(Awaited::Ready(()), Awaited::Pending))
+pub fn stop<'a>(cluster: &'a ClusterApi, report: Reporter<'a>) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+    Box::pin(async move {
+        let webhooks = WEBHOOKS.map(|plural| ("admissionregistration.k8s.io/v1", plural));
+        let others = ["pods", "nodes", "services", "persistentvolumes"].map(|plural| ("v1", plural));
+        let crd_type = ResourceType::built_in("apiextensions.k8s.io/v1", CRDS);
+        let mut crds = cluster.list(&crd_type.collection("")).await?;
+        crds.iter_mut().for_each(|crd| crd["spec"]["versions"] = Value::Null);
+        let mut stopped = HashSet::new();
+        wait_for(LIMIT, async || {
+            let mut inventory = read(cluster, &[&webhooks[..], &others].concat()).await?;
+            inventory.resources.push((crd_type.clone(), crds.clone()));
+            let missing = stop_more(cluster, &StopTargets::new(&inventory), &mut stopped).await?;
+            missing
+                .iter()
+                .for_each(|missing| report(ImportProgress::Activity(format!("Stopping workloads: {missing}"))));
+            Ok(missing.map_or(Awaited::Ready(()), Awaited::Pending))
+        })
+        .await?;
+        report(ImportProgress::Done(format!("Stopped {} workloads.", stopped.len())));
+        Ok(())
     })
-    .await?;
-    report(ImportProgress::Done(format!("Stopped {} workloads.", stopped.len())));
-    Ok(())
 }
 
 /// Returns one thing that is still missing.
@@ -182,7 +187,7 @@ async fn stop_more(
     // All operators are gone now. Each makes its pods again when it starts.
     let users: Vec<_> = targets.running_pods().filter(|pod| targets.uses_claim(pod)).collect();
     for pod in users.iter().filter(|pod| is_of_operator(pod) && !pod.is_deleting()) {
-        let options = serde_json::json!({"preconditions": {"uid": pod.uid()}});
+        let options = apimachinery::tree::json!({"preconditions": {"uid": pod.uid()}});
         match cluster.send("DELETE", &ResourceType::built_in("v1", "pods").path(pod), &options).await {
             Err(error) if !matches!(error.code(), Some(404 | 409)) => return Err(error),
             _ => {}
@@ -231,36 +236,40 @@ async fn stop_each(
 }
 
 /// Undoes [`stop`] in the old cluster, and starts the imported workloads in the new one.
-pub async fn start(cluster: &ClusterApi, report: Reporter<'_>) -> Result<(), ImportError> {
-    let mut marked = cluster.list("/api/v1/persistentvolumeclaims").await?;
-    marked.push(cluster.get(SYSTEM_PATH).await?);
-    if let Some(object) = marked.iter().find(|object| volumes::is_incomplete(object)) {
-        return Err(ImportError::Blocked(format!(
-            "the import is incomplete; repeat it. To start anyway, remove the annotation {} from the {}",
-            volumes::STATE,
-            describe(object)
-        )));
-    }
-    let mut count = 0;
-    wait_for(LIMIT, async || {
-        let mut missing = None;
-        let inventory = read(cluster, &[("v1", "pods")]).await?;
-        for (resource, object) in inventory.all().filter(|(_, object)| !is_switched_by_owner(object)) {
-            let Some(patch) = switch::start_patch(object) else { continue };
-            match switch(cluster, resource, object, patch).await {
-                Ok(()) => count += 1,
-                Err(error) if matches!(error.code(), Some(401) | None) => return Err(error),
-                // A webhook that judges it may be among the workloads that are just starting.
-                Err(error) => missing = Some(format!("the {} cannot start: {}", describe(object), error.cause())),
-            }
+pub fn start<'a>(cluster: &'a ClusterApi, report: Reporter<'a>) -> LocalBoxFuture<'a, Result<(), ImportError>> {
+    Box::pin(async move {
+        let mut marked = cluster.list("/api/v1/persistentvolumeclaims").await?;
+        marked.push(cluster.get(SYSTEM_PATH).await?);
+        if let Some(object) = marked.iter().find(|object| volumes::is_incomplete(object)) {
+            return Err(ImportError::Blocked(format!(
+                "the import is incomplete; repeat it. To start anyway, remove the annotation {} from the {}",
+                volumes::STATE,
+                describe(object)
+            )));
         }
-        missing.iter().for_each(|missing| report(ImportProgress::Activity(format!("Starting workloads: {missing}"))));
-        Ok(missing.map_or(Awaited::Ready(()), Awaited::Pending))
+        let mut count = 0;
+        wait_for(LIMIT, async || {
+            let mut missing = None;
+            let inventory = read(cluster, &[("v1", "pods")]).await?;
+            for (resource, object) in inventory.all().filter(|(_, object)| !is_switched_by_owner(object)) {
+                let Some(patch) = switch::start_patch(object) else { continue };
+                match switch(cluster, resource, object, patch).await {
+                    Ok(()) => count += 1,
+                    Err(error) if matches!(error.code(), Some(401) | None) => return Err(error),
+                    // A webhook that judges it may be among the workloads that are just starting.
+                    Err(error) => missing = Some(format!("the {} cannot start: {}", describe(object), error.cause())),
+                }
+            }
+            missing
+                .iter()
+                .for_each(|missing| report(ImportProgress::Activity(format!("Starting workloads: {missing}"))));
+            Ok(missing.map_or(Awaited::Ready(()), Awaited::Pending))
+        })
+        .await?;
+        report(ImportProgress::Done(match count {
+            0 => format!("No import has stopped a workload in {}.", cluster.name),
+            count => format!("Started {count} workloads."),
+        }));
+        Ok(())
     })
-    .await?;
-    report(ImportProgress::Done(match count {
-        0 => format!("No import has stopped a workload in {}.", cluster.name),
-        count => format!("Started {count} workloads."),
-    }));
-    Ok(())
 }

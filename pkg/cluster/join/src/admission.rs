@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use component_base::clock::{Clock as _, SystemClock};
+use futures::future::BoxFuture;
 use pki::{JoinToken, Leaf, TlsIdentity};
 
 use crate::cluster_client::ClusterClient;
@@ -104,17 +105,19 @@ impl NodeAdmission {
     }
 
     /// Gets the cluster info and a certificate from `cluster`, which has a token.
-    pub async fn join(&self, cluster: &ClusterClient) -> Result<(ClusterInfo, Leaf), Error> {
-        let response = checked(cluster.cluster_info().await?)?;
-        let leaf = self.request_certificate(cluster).await?;
-        self.directory.save(&response)?;
-        if let Some(signer) =
-            pki::tls::certs_from_pem(response.cluster.server_ca.as_bytes()).unwrap_or_default().first()
-        {
-            self.directory.save_authority(&pki::to_pem("CERTIFICATE", signer))?;
-        }
-        self.cluster.follow(&response.cluster)?;
-        Ok((response.cluster, leaf))
+    pub fn join<'a>(&'a self, cluster: &'a ClusterClient) -> BoxFuture<'a, Result<(ClusterInfo, Leaf), Error>> {
+        Box::pin(async move {
+            let response = checked(cluster.cluster_info().await?)?;
+            let leaf = self.request_certificate(cluster).await?;
+            self.directory.save(&response)?;
+            if let Some(signer) =
+                pki::tls::certs_from_pem(response.cluster.server_ca.as_bytes()).unwrap_or_default().first()
+            {
+                self.directory.save_authority(&pki::to_pem("CERTIFICATE", signer))?;
+            }
+            self.cluster.follow(&response.cluster)?;
+            Ok((response.cluster, leaf))
+        })
     }
 
     pub async fn request_certificate(&self, cluster: &ClusterClient) -> Result<Leaf, Error> {

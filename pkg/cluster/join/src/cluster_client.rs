@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH, server_path};
 use client::balanced::server_address;
 use client::{Client, ServerBalancer, ServerList, raw};
+use futures::future::BoxFuture;
 use pki::JoinToken;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -39,30 +40,33 @@ pub struct ClusterClient {
 impl ClusterClient {
     /// Gets the certificate of the servers' CA from the server at `url` and checks it against the hash in the
     /// token. The list of servers is kept in `servers_file`.
-    pub async fn find(url: &str, token: &str, servers_file: Option<PathBuf>) -> Result<Self, Error> {
-        let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
-        let token = JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))?;
-        let servers = ServerList::new(&address, servers_file);
-        let tls = pki::tls::unverified_client()?.with_no_client_auth();
-        let unverified = ServerBalancer::new(servers.clone(), tls).client(USER_AGENT);
-        let answer = retry_while_starting(url, || raw::get(&unverified, AUTHORITY_PATH)).await;
-        let ca_pem = answer.map_err(|error| explain_missing_authority(url, &error))?;
-        if ca_pem.len() > AUTHORITY_BYTES_MAX || pki::tls::certs_from_pem(ca_pem.as_bytes()).is_err() {
-            return Err(Error::server(url, ServerProblem::NotCoracle));
-        }
-        let found = pki::fingerprint(ca_pem.as_bytes());
-        match &token.ca_hash {
-            Some(expected) if *expected != found => {
-                let problem = TokenProblem::NotThisServer { url: url.to_owned(), expected: expected.clone(), found };
-                return Err(Error::Token(problem));
+    pub fn find<'a>(url: &'a str, token: &'a str, servers_file: Option<PathBuf>) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            let address = server_address(url).map_err(|why| Error::server(url, ServerProblem::Address(why)))?;
+            let token = JoinToken::parse(token).map_err(|why| Error::Token(TokenProblem::Form(why)))?;
+            let servers = ServerList::new(&address, servers_file);
+            let tls = pki::tls::unverified_client()?.with_no_client_auth();
+            let unverified = ServerBalancer::new(servers.clone(), tls).client(USER_AGENT);
+            let answer = retry_while_starting(url, || raw::get(&unverified, AUTHORITY_PATH)).await;
+            let ca_pem = answer.map_err(|error| explain_missing_authority(url, &error))?;
+            if ca_pem.len() > AUTHORITY_BYTES_MAX || pki::tls::certs_from_pem(ca_pem.as_bytes()).is_err() {
+                return Err(Error::server(url, ServerProblem::NotCoracle));
             }
-            Some(_) => {}
-            None => tracing::warn!(
-                ca_sha256 = found,
-                "the token has no CA hash, so the server's identity is not verified; use a full token (K10…)"
-            ),
-        }
-        Ok(Self { servers, roots: roots_of(&ca_pem)?, ca_pem, url: url.to_owned(), token: Some(token) })
+            let found = pki::fingerprint(ca_pem.as_bytes());
+            match &token.ca_hash {
+                Some(expected) if *expected != found => {
+                    let problem =
+                        TokenProblem::NotThisServer { url: url.to_owned(), expected: expected.clone(), found };
+                    return Err(Error::Token(problem));
+                }
+                Some(_) => {}
+                None => tracing::warn!(
+                    ca_sha256 = found,
+                    "the token has no CA hash, so the server's identity is not verified; use a full token (K10…)"
+                ),
+            }
+            Ok(Self { servers, roots: roots_of(&ca_pem)?, ca_pem, url: url.to_owned(), token: Some(token) })
+        })
     }
 
     /// Connects to a cluster that this machine joined earlier, whose CA it knows.
@@ -154,13 +158,13 @@ impl ClusterClient {
         };
         let answer = retry_while_starting(&self.url, || raw::get(&client, CONFIG_PATH)).await;
         let text = answer.map_err(|error| self.explain(&error))?;
-        serde_json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })
+        apimachinery::json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })
     }
 
     /// Gets the keys that all servers of the cluster share.
     pub async fn request_keys(&self, request: &KeysRequest) -> Result<SharedKeys, Error> {
         let response = self.post(SERVERS_PATH, serde_json::to_value(request)?).await?;
-        serde_json::from_value(response).map_err(|cause| Error::Response { path: SERVERS_PATH, cause })
+        apimachinery::json::from_value(&response).map_err(|cause| Error::Response { path: SERVERS_PATH, cause })
     }
 
     /// Asks the cluster to make the server `name` a member.

@@ -59,7 +59,7 @@ impl ClusterDirectory {
     /// The CA's certificate and the cluster info of the last start; both or nothing.
     pub fn load(&self) -> Option<(String, ClusterInfo)> {
         let ca_pem = std::fs::read_to_string(self.authority()).ok()?;
-        let info = serde_json::from_slice(&std::fs::read(self.info()).ok()?).ok()?;
+        let info = apimachinery::json::from_slice(&std::fs::read(self.info()).ok()?).ok()?;
         Some((ca_pem, info))
     }
 
@@ -85,7 +85,7 @@ impl ClusterDirectory {
     /// Version 0.2.0 has no file for it, so the saved CAs count too.
     pub fn history(&self) -> ClusterHistory {
         let bytes = std::fs::read(self.0.join(HISTORY)).unwrap_or_default();
-        let mut history: ClusterHistory = serde_json::from_slice(&bytes).unwrap_or_default();
+        let mut history: ClusterHistory = apimachinery::json::from_slice(&bytes).unwrap_or_default();
         if let Some((ca_pem, info)) = self.load() {
             history.authorities.insert(pki::fingerprint(ca_pem.as_bytes()));
             history.add_authorities(&info.server_ca);

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::paths::CONFIG_PATH;
-use client::{Client, Informers, WatchScope, raw};
+use apimachinery::tree::json;
+use client::{Api, Client, Informers, WatchScope, raw};
 use component_base::Shutdown;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use pki::TlsIdentity;
-use serde_json::json;
 
 use crate::admission::NodeAdmission;
 use crate::credentials::NodeCredentials;
@@ -28,31 +29,34 @@ pub struct NewKeys {
 }
 
 impl NewKeys {
-    pub async fn follow(self, shutdown: Shutdown) -> Result<(), Error> {
-        let name = &self.serving.0.node;
-        let nodes = Informers::new(self.client.clone(), shutdown).get::<Node>(WatchScope::object("", name));
-        let mut changes = nodes.subscribe();
-        // The informer shows the own annotation only a moment after it was written.
-        let mut followed = None;
-        while changes.next().await.is_some() {
-            let Some(node) = nodes.store().get("", name) else { continue };
-            let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key).cloned();
-            let Some(wanted) = annotation(KEYS_WANTED).filter(|wanted| annotation(KEYS_KNOWN).as_ref() != Some(wanted))
-            else {
-                followed = None;
-                continue;
-            };
-            while followed.as_ref() != Some(&wanted)
-                && let Err(error) = self.renew(&wanted).await
-            {
-                if client::should_log("following the keys") {
-                    tracing::warn!(error = error.to_string(), "cannot follow the new keys of the cluster yet");
+    pub fn follow(self, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(async move {
+            let name = &self.serving.0.node;
+            let nodes = Informers::new(self.client.clone(), shutdown).get::<Node>(WatchScope::object("", name));
+            let mut changes = nodes.subscribe();
+            // The informer shows the own annotation only a moment after it was written.
+            let mut followed = None;
+            while changes.next().await.is_some() {
+                let Some(node) = nodes.store().get("", name) else { continue };
+                let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key).cloned();
+                let Some(wanted) =
+                    annotation(KEYS_WANTED).filter(|wanted| annotation(KEYS_KNOWN).as_ref() != Some(wanted))
+                else {
+                    followed = None;
+                    continue;
+                };
+                while followed.as_ref() != Some(&wanted)
+                    && let Err(error) = self.renew(&wanted).await
+                {
+                    if client::should_log("following the keys") {
+                        tracing::warn!(error = error.to_string(), "cannot follow the new keys of the cluster yet");
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                followed = Some(wanted);
             }
-            followed = Some(wanted);
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn renew(&self, generation: &str) -> Result<(), Error> {
@@ -61,7 +65,7 @@ impl NewKeys {
         let _updating = updating.lock().await;
         let text = raw::get(&self.client, CONFIG_PATH).await?;
         let response: ClusterInfoResponse =
-            serde_json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })?;
+            apimachinery::json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })?;
         directory.save(&response)?;
         let info = &response.cluster;
         self.credentials.trust(info)?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use client::{Informers, ServerBalancer};
 use component_base::Shutdown;
 use component_base::task::supervise;
+use futures::future::BoxFuture;
 use pki::{ClientVerifier, JoinToken, Leaf, TlsIdentity};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -65,16 +66,18 @@ pub struct JoinedNode {
 
 impl JoinedNode {
     /// Joins the cluster, or resumes with what an earlier start saved. A failed join leaves nothing behind.
-    pub async fn join(agent: &AgentConfig<'_>) -> Result<Self, Error> {
-        let directory = ClusterDirectory::create(agent.data_dir)?;
-        let Some((ca_pem, saved)) = directory.load() else {
-            return Self::join_first(agent, &directory).await.inspect_err(|_| directory.remove());
-        };
-        let cluster = ClusterClient::known(agent.server, Some(directory.servers()), ca_pem)?;
-        cluster.follow(&saved)?;
-        let joined = Self::resume(agent, agent.admission(cluster, &directory), saved).await?;
-        joined.info.check_backend(agent.flannel_backend)?;
-        Ok(joined)
+    pub fn join<'a>(agent: &'a AgentConfig<'a>) -> BoxFuture<'a, Result<Self, Error>> {
+        Box::pin(async move {
+            let directory = ClusterDirectory::create(agent.data_dir)?;
+            let Some((ca_pem, saved)) = directory.load() else {
+                return Self::join_first(agent, &directory).await.inspect_err(|_| directory.remove());
+            };
+            let cluster = ClusterClient::known(agent.server, Some(directory.servers()), ca_pem)?;
+            cluster.follow(&saved)?;
+            let joined = Self::resume(agent, agent.admission(cluster, &directory), saved).await?;
+            joined.info.check_backend(agent.flannel_backend)?;
+            Ok(joined)
+        })
     }
 
     async fn join_first(agent: &AgentConfig<'_>, directory: &ClusterDirectory) -> Result<Self, Error> {

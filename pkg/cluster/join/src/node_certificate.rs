@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use client::{Client, Informers, WatchScope};
+use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
 use component_base::durable;
 use component_base::metrics::register;
+use futures::future::BoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
-use kube::api::{Api, ObjectMeta, PostParams};
+use kube::api::{ObjectMeta, PostParams};
 use pki::{KeyPair, Leaf, Roots, Sans, SignerName, TlsIdentity};
 use prometheus_client::metrics::gauge::Gauge;
 
@@ -84,14 +85,16 @@ impl NodeCertificate {
     }
 
     /// Requests a certificate as `client` and saves it.
-    pub async fn request(&self, client: &Client) -> Result<Leaf, Error> {
-        let key = self.key()?;
-        let pem = key.request(&self.subject(), NODES, &self.sans)?;
-        let pem = issue(client, self.signer, &pem).await?;
-        let certs = pki::tls::certs_from_pem(&pem).unwrap_or_default();
-        let cert = certs.into_iter().next().ok_or(Error::IssuedCertificate)?;
-        durable::write_private(&self.path("crt"), &pem)?;
-        Ok(Leaf { cert, key })
+    pub fn request<'a>(&'a self, client: &'a Client) -> BoxFuture<'a, Result<Leaf, Error>> {
+        Box::pin(async move {
+            let key = self.key()?;
+            let pem = key.request(&self.subject(), NODES, &self.sans)?;
+            let pem = issue(client, self.signer, &pem).await?;
+            let certs = pki::tls::certs_from_pem(&pem).unwrap_or_default();
+            let cert = certs.into_iter().next().ok_or(Error::IssuedCertificate)?;
+            durable::write_private(&self.path("crt"), &pem)?;
+            Ok(Leaf { cert, key })
+        })
     }
 
     /// Requests a certificate as `client`, and has `identity` present it.

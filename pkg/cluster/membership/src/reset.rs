@@ -38,7 +38,8 @@ pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> Result<(), Star
 /// The first start after a restore must use the settings of the snapshot's cluster.
 fn check_settings(file: &Path, own: &SharedSettings) -> Result<(), StartError> {
     let Ok(text) = std::fs::read(file) else { return Ok(()) };
-    let restored: SharedSettings = serde_json::from_slice(&text).map_err(|cause| StartError::file(file, cause))?;
+    let restored: SharedSettings =
+        apimachinery::json::from_slice(&text).map_err(|cause| StartError::file(file, cause))?;
     let differing = settings::differences(&restored, own);
     if !differing.is_empty() {
         return Err(StartError::Settings(differing));

@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use component_base::durable;
+use component_base::task::spawn_blocking;
 use raft::offline::{owner, read};
 
 use crate::start_error::StartError;
@@ -54,7 +55,7 @@ impl ServerDirectory {
         if !self.is_joining() || owner(&db)?.is_none_or(|own| own.cluster.is_none()) {
             return Ok(());
         }
-        if tokio::task::spawn_blocking(move || read(&db)).await??.learner {
+        if spawn_blocking(move || read(&db)).await??.learner {
             return Ok(());
         }
         tracing::info!("the interrupted join had made this server a voting member; starting as one");

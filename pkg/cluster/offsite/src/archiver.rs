@@ -10,6 +10,7 @@ use backup::SnapshotKeeper;
 use backup::archive::segment::{self, KeyChange, SegmentStep};
 use component_base::Shutdown;
 use component_base::metrics::register;
+use component_base::task::spawn_blocking;
 use futures::FutureExt as _;
 use futures::future::try_join;
 use jiff::Timestamp;
@@ -154,7 +155,7 @@ impl<R: Fn(&str, &str)> LogArchiver<R> {
             let segment = LogSegment { from: first.from, to: last.to, ended: last.ended };
             let recipients = self.offsite.recipients.clone();
             let encrypt = move || keys::encrypt(&recipients, Vec::new(), |output| segment::write(output, &steps));
-            let bytes = tokio::task::spawn_blocking(encrypt).await??;
+            let bytes = spawn_blocking(encrypt).await??;
             let permit = room.clone().try_acquire_many_owned(bytes.len().min(QUEUE_BYTES) as u32);
             queue.send((segment, bytes, permit.map_err(|_| Error::Behind)?)).map_err(|_| Error::Behind)?;
         }

@@ -4,11 +4,13 @@ use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::{self, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectMeta, ObjectStore, ObjectStoreExt as _, RetryConfig};
 use sha2::{Digest as _, Sha256};
+use sorting::Sort as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::checksum::Checksum;
@@ -90,86 +92,104 @@ impl Bucket {
             Some(BucketObject { name: parts.join("/"), size: meta.size, etag: meta.e_tag, modified })
         };
         let mut objects: Vec<BucketObject> = found.into_iter().filter_map(object).collect();
-        objects.sort_by(|a, b| a.name.cmp(&b.name));
+        objects.sort_stable_by(|a, b| a.name.cmp(&b.name));
         objects
     }
 
     /// The objects in the bucket's folder itself, in order.
-    pub(crate) async fn list(&self) -> Result<Vec<BucketObject>, Error> {
-        Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.directory))).await?.objects))
+    pub(crate) fn list(&self) -> BoxFuture<'_, Result<Vec<BucketObject>, Error>> {
+        Box::pin(async move {
+            Ok(self.objects(self.limited("", self.store.list_with_delimiter(Some(&self.directory))).await?.objects))
+        })
     }
 
     /// All objects below a subfolder, in order.
-    pub(crate) async fn list_below(&self, directory: &str) -> Result<Vec<BucketObject>, Error> {
-        Ok(self.objects(self.limited(directory, self.store.list(Some(&self.path(directory))).try_collect()).await?))
+    pub(crate) fn list_below<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<BucketObject>, Error>> {
+        Box::pin(async move {
+            Ok(self.objects(self.limited(directory, self.store.list(Some(&self.path(directory))).try_collect()).await?))
+        })
     }
 
     /// The names of the folders in a subfolder.
-    pub(crate) async fn folders_in(&self, directory: &str) -> Result<Vec<String>, Error> {
-        let listed = self.limited(directory, self.store.list_with_delimiter(Some(&self.path(directory)))).await?;
-        Ok(listed.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
+    pub(crate) fn folders_in<'a>(&'a self, directory: &'a str) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let listed = self.limited(directory, self.store.list_with_delimiter(Some(&self.path(directory)))).await?;
+            Ok(listed.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
+        })
     }
 
     /// The result is shorter if the object ends earlier.
-    pub(crate) async fn get_range(&self, name: &str, range: std::ops::Range<u64>) -> Result<bytes::Bytes, Error> {
-        self.limited(name, self.store.get_range(&self.path(name), range)).await
+    pub(crate) fn get_range<'a>(
+        &'a self,
+        name: &'a str,
+        range: std::ops::Range<u64>,
+    ) -> BoxFuture<'a, Result<bytes::Bytes, Error>> {
+        Box::pin(async move { self.limited(name, self.store.get_range(&self.path(name), range)).await })
     }
 
     /// Uploads an object in one request, and relies on the request's checksum instead of reading it back.
-    pub(crate) async fn put_once(&self, name: &str, bytes: bytes::Bytes) -> Result<(), Error> {
-        self.limited(name, self.store.put(&self.path(name), bytes.into())).await.map(drop)
+    pub(crate) fn put_once<'a>(&'a self, name: &'a str, bytes: bytes::Bytes) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.limited(name, self.store.put(&self.path(name), bytes.into())).await.map(drop) })
     }
 
     /// The first bytes of an object, at most `limit`.
-    pub(crate) async fn get_start(&self, name: &str, limit: usize) -> Result<Vec<u8>, Error> {
-        let reading = async {
-            let mut pieces = self.store.get(&self.path(name)).await?.into_stream();
-            let mut start = Vec::new();
-            while start.len() < limit
-                && let Some(piece) = pieces.try_next().await?
-            {
-                start.extend_from_slice(&piece);
-            }
-            start.truncate(limit);
-            Ok(start)
-        };
-        self.limited(name, reading).await
+    pub(crate) fn get_start<'a>(&'a self, name: &'a str, limit: usize) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+        Box::pin(async move {
+            let reading = async {
+                let mut pieces = self.store.get(&self.path(name)).await?.into_stream();
+                let mut start = Vec::new();
+                while start.len() < limit
+                    && let Some(piece) = pieces.try_next().await?
+                {
+                    start.extend_from_slice(&piece);
+                }
+                start.truncate(limit);
+                Ok(start)
+            };
+            self.limited(name, reading).await
+        })
     }
 
     /// Downloads an object, and returns only its SHA-256.
-    pub(crate) async fn hash(&self, name: &str) -> Result<Sha256, Error> {
-        let reading = async {
-            let pieces = self.store.get(&self.path(name)).await?.into_stream().boxed();
-            pieces.try_fold(Sha256::new(), |hash, piece| std::future::ready(Ok(hash.chain_update(piece)))).await
-        };
-        self.limited(name, reading).await
+    pub(crate) fn hash<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Sha256, Error>> {
+        Box::pin(async move {
+            let reading = async {
+                let pieces = self.store.get(&self.path(name)).await?.into_stream().boxed();
+                pieces.try_fold(Sha256::new(), |hash, piece| std::future::ready(Ok(hash.chain_update(piece)))).await
+            };
+            self.limited(name, reading).await
+        })
     }
 
-    pub(crate) async fn get(&self, name: &str) -> Result<bytes::Bytes, Error> {
-        let found = self.limited(name, self.store.get(&self.path(name))).await?;
-        if found.meta.size > OBJECT_BYTES_MAX {
-            return Err(Error::Bucket {
-                location: self.location(name),
-                why: "it is too large for a backup".to_owned(),
-            });
-        }
-        self.limited(name, found.bytes()).await
+    pub(crate) fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bytes::Bytes, Error>> {
+        Box::pin(async move {
+            let found = self.limited(name, self.store.get(&self.path(name))).await?;
+            if found.meta.size > OBJECT_BYTES_MAX {
+                return Err(Error::Bucket {
+                    location: self.location(name),
+                    why: "it is too large for a backup".to_owned(),
+                });
+            }
+            self.limited(name, found.bytes()).await
+        })
     }
 
-    pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
-        match self.limited(name, self.store.delete(&self.path(name))).await {
-            Err(Error::NotFound(_)) => Ok(()),
-            outcome => outcome,
-        }
+    pub(crate) fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            match self.limited(name, self.store.delete(&self.path(name))).await {
+                Err(Error::NotFound(_)) => Ok(()),
+                outcome => outcome,
+            }
+        })
     }
 
     /// Creates an object whose name says everything.
-    pub(crate) async fn put_empty(&self, name: &str) -> Result<(), Error> {
-        self.limited(name, self.store.put(&self.path(name), Vec::new().into())).await.map(drop)
+    pub(crate) fn put_empty<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.limited(name, self.store.put(&self.path(name), Vec::new().into())).await.map(drop) })
     }
 
-    pub(crate) async fn put(&self, name: &str, bytes: &[u8]) -> Result<Checksum, Error> {
-        self.put_from(name, Cursor::new(bytes)).await
+    pub(crate) fn put<'a>(&'a self, name: &'a str, bytes: &'a [u8]) -> BoxFuture<'a, Result<Checksum, Error>> {
+        Box::pin(self.put_from(name, Cursor::new(bytes)))
     }
 
     /// Uploads an object and reads it back.

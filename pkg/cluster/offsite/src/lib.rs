@@ -14,6 +14,8 @@
 //! It must not know flags, or what an object means. Start reading at [`BucketSurvey`]; [`uploader`] and [`archiver`] are the
 //! loops of a server, and [`moment`] reads the archive.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod archiver;
 mod bucket;
 pub mod check;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::check::age;
@@ -33,14 +34,22 @@ impl BucketSurvey {
 impl Bucket {
     /// Deletes the oldest snapshots that a node saved as `name` until `keep` are left. Returns the deleted ones. Without
     /// a `cluster`, the bucket must have only one current line.
-    pub async fn prune(&self, cluster: Option<u64>, name: &str, node: &str, keep: usize) -> Result<Vec<String>, Error> {
-        let survey = self.survey().await?;
-        let cluster = match cluster {
-            Some(cluster) => cluster,
-            None if survey.lines.all().is_empty() => return Ok(Vec::new()),
-            None => survey.lines.at(None)?.id.0,
-        };
-        self.prune_snapshots(&survey, cluster, (name, node), keep).await
+    pub fn prune<'a>(
+        &'a self,
+        cluster: Option<u64>,
+        name: &'a str,
+        node: &'a str,
+        keep: usize,
+    ) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move {
+            let survey = self.survey().await?;
+            let cluster = match cluster {
+                Some(cluster) => cluster,
+                None if survey.lines.all().is_empty() => return Ok(Vec::new()),
+                None => survey.lines.at(None)?.id.0,
+            };
+            self.prune_snapshots(&survey, cluster, (name, node), keep).await
+        })
     }
 
     pub(crate) async fn prune_snapshots(

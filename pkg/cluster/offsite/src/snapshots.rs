@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use backup::directory::{ListedSnapshot, check_name, time_of};
 use backup::{Archive, SnapshotHeader};
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use sorting::{CollectTree as _, Sort as _};
 
 use crate::checksum::Checksum;
 use crate::keys::{self, RecoveryKey};
@@ -52,23 +54,25 @@ pub fn without_ending(name: &str) -> &str {
 
 impl Bucket {
     /// Lists the snapshots, oldest first, each with the damage that shows without the recovery key.
-    pub async fn snapshots(&self) -> Result<Vec<ListedSnapshot>, Error> {
-        let judge = |remote: RemoteSnapshot| async move {
-            let damage = match remote.listed.problem {
-                Some(_) => None,
-                None => Error::of_object(self.verify_snapshot(&remote, false).await)?.err(),
+    pub fn snapshots(&self) -> BoxFuture<'_, Result<Vec<ListedSnapshot>, Error>> {
+        Box::pin(async move {
+            let judge = |remote: RemoteSnapshot| async move {
+                let damage = match remote.listed.problem {
+                    Some(_) => None,
+                    None => Error::of_object(self.verify_snapshot(&remote, false).await)?.err(),
+                };
+                let problem = damage.map(|error| error.reason()).or(remote.listed.problem);
+                Ok(ListedSnapshot { problem, ..remote.listed })
             };
-            let problem = damage.map(|error| error.reason()).or(remote.listed.problem);
-            Ok(ListedSnapshot { problem, ..remote.listed })
-        };
-        stream::iter(self.remotes(&self.list().await?).await?).map(judge).buffered(PARALLEL).try_collect().await
+            stream::iter(self.remotes(&self.list().await?).await?).map(judge).buffered(PARALLEL).try_collect().await
+        })
     }
 
     /// The snapshots among the objects of [`Self::list`], oldest first.
     pub(crate) async fn remotes(&self, objects: &[BucketObject]) -> Result<Vec<RemoteSnapshot>, Error> {
         let find =
             |name: String| objects.binary_search_by(|one| one.name.cmp(&name)).ok().map(|at| objects[at].clone());
-        let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect();
+        let names: BTreeSet<&str> = objects.iter().map(|object| without_ending(&object.name)).collect_tree();
         let mut describing = Vec::new();
         for name in names.into_iter().filter(|name| check_name(name).is_ok()) {
             let data = find(format!("{name}.age"));
@@ -80,7 +84,7 @@ impl Bucket {
         }
         let found: Vec<_> = stream::iter(describing).buffered(PARALLEL).try_collect().await?;
         let mut all: Vec<RemoteSnapshot> = found.into_iter().flatten().collect();
-        all.sort_by(|a, b| (a.header().created, &a.listed.name).cmp(&(b.header().created, &b.listed.name)));
+        all.sort_stable_by(|a, b| (a.header().created, &a.listed.name).cmp(&(b.header().created, &b.listed.name)));
         Ok(all)
     }
 
@@ -125,7 +129,7 @@ impl Bucket {
 
     pub(crate) async fn description(&self, object: &str) -> Result<SnapshotDescription, Error> {
         let text = self.get_start(object, DESCRIPTION_BYTES_MAX).await?;
-        serde_json::from_slice(&text)
+        apimachinery::json::from_slice(&text)
             .map_err(|why| Error::Damaged { location: self.location(object), why: why.to_string() })
     }
 

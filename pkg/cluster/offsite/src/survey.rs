@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use backup::SnapshotHeader;
 use backup::lineage::ReplacedCluster;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use sorting::Sort as _;
 
 use crate::lines::{BackupEntry, BackupLines, LineId};
 use crate::segments::{self, Log};
@@ -36,29 +38,32 @@ impl Bucket {
     }
 
     /// With the key, a snapshot whose description is lost is known by its own header.
-    pub async fn survey_with(&self, key: Option<&RecoveryKey>) -> Result<BucketSurvey, Error> {
-        // A line uploads a snapshot before its first segment, so this order shows no new line as one without snapshots.
-        let logs = segments::list_all(self).await?;
-        let objects = self.list().await?;
-        let mut snapshots = self.remotes(&objects).await?;
-        for remote in snapshots.iter_mut().filter(|remote| remote.listed.problem.is_some()) {
-            let Some(key) = key else { break };
-            if let Ok(header) = Error::of_object(self.fetch_header(&remote.listed.name, key).await)? {
-                remote.listed.header = header;
+    pub fn survey_with<'a>(&'a self, key: Option<&'a RecoveryKey>) -> BoxFuture<'a, Result<BucketSurvey, Error>> {
+        Box::pin(async move {
+            // A line uploads a snapshot before its first segment, so this order shows no new line as one without snapshots.
+            let logs = segments::list_all(self).await?;
+            let objects = self.list().await?;
+            let mut snapshots = self.remotes(&objects).await?;
+            for remote in snapshots.iter_mut().filter(|remote| remote.listed.problem.is_some()) {
+                let Some(key) = key else { break };
+                if let Ok(header) = Error::of_object(self.fetch_header(&remote.listed.name, key).await)? {
+                    remote.listed.header = header;
+                }
             }
-        }
-        let choice = match objects.iter().any(|object| object.name == CHOICE) {
-            true => Error::of_object(self.choice().await)?,
-            false => Ok(LineChoice::default()),
-        };
-        let choice_problem = choice.as_ref().err().map(Error::to_string);
-        let lines = BackupLines::new(self.location(""), traces(&snapshots, &logs), &choice.unwrap_or_default().dropped);
-        Ok(BucketSurvey { snapshots, logs, lines, choice_problem })
+            let choice = match objects.iter().any(|object| object.name == CHOICE) {
+                true => Error::of_object(self.choice().await)?,
+                false => Ok(LineChoice::default()),
+            };
+            let choice_problem = choice.as_ref().err().map(Error::to_string);
+            let lines =
+                BackupLines::new(self.location(""), traces(&snapshots, &logs), &choice.unwrap_or_default().dropped);
+            Ok(BucketSurvey { snapshots, logs, lines, choice_problem })
+        })
     }
 
     async fn choice(&self) -> Result<LineChoice, Error> {
         let text = self.get_start(CHOICE, CHOICE_BYTES_MAX).await?;
-        serde_json::from_slice(&text)
+        apimachinery::json::from_slice(&text)
             .map_err(|why| Error::Damaged { location: self.location(CHOICE), why: why.to_string() })
     }
 
@@ -108,7 +113,7 @@ impl BucketSurvey {
     /// The snapshots of a cluster, newest first.
     pub(crate) fn snapshots_of(&self, cluster: u64) -> Vec<&RemoteSnapshot> {
         let mut own: Vec<_> = self.snapshots.iter().filter(|one| one.header().cluster == Some(cluster)).collect();
-        own.sort_by(|a, b| b.order().cmp(&a.order()));
+        own.sort_stable_by(|a, b| b.order().cmp(&a.order()));
         own
     }
 

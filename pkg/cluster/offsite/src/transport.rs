@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use component_base::http::{Client, body};
 use component_base::proxy;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -12,23 +13,18 @@ use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,
-    HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use tokio::net::TcpStream;
 use tower::BoxError;
-use tower::util::ServiceFn;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-type Dialling = BoxFuture<'static, Result<TokioIo<TcpStream>, BoxError>>;
-type Connector = hyper_rustls::HttpsConnector<ServiceFn<fn(http::Uri) -> Dialling>>;
-
 #[derive(Clone, Debug)]
-pub(crate) struct S3Transport(legacy::Client<Connector, HttpRequestBody>);
+pub(crate) struct S3Transport(Client);
 
-fn dial(url: http::Uri) -> Dialling {
+fn dial(url: http::Uri) -> BoxFuture<'static, Result<TokioIo<TcpStream>, BoxError>> {
     let mut direct = legacy::connect::HttpConnector::new();
     direct.enforce_http(false);
     direct.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -55,19 +51,19 @@ impl S3Transport {
             .with_tls_config(tls.with_no_client_auth())
             .https_or_http()
             .enable_http1()
-            .wrap_connector(tower::service_fn(dial as fn(http::Uri) -> Dialling));
-        Ok(Self(legacy::Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector)))
+            .wrap_connector(tower::service_fn(dial));
+        Ok(Self(Client::new(legacy::Builder::new(TokioExecutor::new()).pool_timer(TokioTimer::new()), connector)))
     }
 }
 
 #[async_trait]
 impl HttpService for S3Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let response = self.0.request(request).await.map_err(|error| {
+        let response = self.0.request(request.map(body)).await.map_err(|error| {
             HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)
         })?;
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
-        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
+        Ok(response.map(|received| HttpResponseBody::new(received.map_err(interrupted))))
     }
 }
 

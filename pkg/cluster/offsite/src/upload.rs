@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use backup::directory::{ListedSnapshot, time_of};
 use backup::{Lineage, SnapshotHeader, SnapshotKeeper};
+use component_base::task::spawn_blocking;
 
 use crate::keys::{self, AgeRecipient};
 use crate::objects::SnapshotDescription;
@@ -43,7 +44,7 @@ impl OffsiteTarget {
             let directory = keeper.directory().to_owned();
             let local = snapshot.name.clone();
             let recipients = self.recipients.clone();
-            let encrypted = tokio::task::spawn_blocking(move || encrypt(&directory, &local, &recipients)).await??;
+            let encrypted = spawn_blocking(move || encrypt(&directory, &local, &recipients)).await??;
             let checksum = self.bucket.put_from(&format!("{name}.age"), tokio::fs::File::from_std(encrypted)).await?;
             let mut header = snapshot.header.clone();
             let late = snapshot.header.cluster != Some(lineage.cluster);

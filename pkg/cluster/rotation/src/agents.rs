@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use client::{Client, Informers, WatchScope};
+use apimachinery::tree::json;
+use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
 use join::protocol::{KEYS_KNOWN, KEYS_WANTED};
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, Patch, PatchParams};
-use serde_json::json;
+use kube::api::{Patch, PatchParams};
+use sorting::Sort as _;
 use tokio::time::Instant;
 
 /// How long to wait for the next agent to follow. A change of the controllers' leader fits in.
@@ -49,7 +50,7 @@ pub(crate) async fn follow(admin: &Client, generation: u64, servers: &[String]) 
             (fewest, deadline) = (behind.len(), Instant::now() + PATIENCE);
         }
         if behind.is_empty() || tokio::time::timeout_at(deadline, changes.next()).await.is_err() {
-            behind.sort();
+            behind.sort_stable();
             return Ok(behind);
         }
     }

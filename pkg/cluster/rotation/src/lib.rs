@@ -19,7 +19,9 @@ use std::sync::Arc;
 
 use client::Client;
 use component_base::Shutdown;
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use sorting::Sort as _;
 
 pub use inspection::ServerInspection;
 use server::PeerMessage;
@@ -161,22 +163,24 @@ impl Rotations {
         Ok(())
     }
 
-    pub async fn report(&self) -> Report {
-        // First, so that the servers' reports are at least as new.
-        let progress = self.server.progress.lock().clone();
-        let members = self.server.members().await;
-        let mut report = Report { servers: self.server.reports(&members).await, progress };
-        // The command that waits for an operation asks several times a second.
-        if !report.is_busy() {
-            let inspecting = members.iter().zip(&mut report.servers).map(async |(member, (_, server))| {
-                let Ok(server) = server else { return };
-                server.inspection =
-                    Some(self.server.ask(member, &PeerMessage::Inspect).await.map_err(|error| error.to_string()));
-            });
-            futures::future::join_all(inspecting).await;
-        }
-        report.servers.sort_by(|a, b| a.0.cmp(&b.0));
-        report
+    pub fn report(&self) -> BoxFuture<'_, Report> {
+        Box::pin(async move {
+            // First, so that the servers' reports are at least as new.
+            let progress = self.server.progress.lock().clone();
+            let members = self.server.members().await;
+            let mut report = Report { servers: self.server.reports(&members).await, progress };
+            // The command that waits for an operation asks several times a second.
+            if !report.is_busy() {
+                let inspecting = members.iter().zip(&mut report.servers).map(async |(member, (_, server))| {
+                    let Ok(server) = server else { return };
+                    server.inspection =
+                        Some(self.server.ask(member, &PeerMessage::Inspect).await.map_err(|error| error.to_string()));
+                });
+                futures::future::join_all(inspecting).await;
+            }
+            report.servers.sort_stable_by(|a, b| a.0.cmp(&b.0));
+            report
+        })
     }
 
     /// Keeps `server/token` valid until shutdown.
@@ -189,10 +193,12 @@ impl Rotations {
     }
 
     /// Takes over newer keys of other servers. This one may have got its keys, but not joined yet, when they were replaced.
-    pub async fn catch_up(&self) {
-        if let Err(error) = self.server.catch_up().await {
-            tracing::error!(error = error.to_string(), "cannot use the newer keys of another server");
-        }
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.server.catch_up().await {
+                tracing::error!(error = error.to_string(), "cannot use the newer keys of another server");
+            }
+        })
     }
 }
 

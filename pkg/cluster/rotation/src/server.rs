@@ -5,15 +5,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::tree::json;
 use auth::authn::join_token;
 use bytes::Bytes;
+use component_base::task::spawn_blocking;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pki::renewal::ServerCertificates;
 use pki::{CaRole, JoinToken, KeySet, Pki};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
+use sorting::Sort as _;
 use storage::{Member, Storage};
 
 use crate::inspection::ServerInspection;
@@ -94,13 +97,13 @@ impl RotationServer {
     }
 
     async fn answer(self: Arc<Self>, message: &[u8]) -> Result<Value, String> {
-        let done = match serde_json::from_slice(message).map_err(|_| UNKNOWN)? {
+        let done = match apimachinery::json::from_slice(message).map_err(|_| UNKNOWN)? {
             PeerMessage::Report => return Ok(json!(self.report())),
             PeerMessage::Keys => return Ok(json!(self.pki.keys())),
             PeerMessage::Check(keys) => self.pki.check(&keys).map_err(|error| error.to_string()),
             PeerMessage::Install(keys) => {
                 let storage = self.storage.clone();
-                let installed = tokio::task::spawn_blocking(move || self.install(&keys)).await;
+                let installed = spawn_blocking(move || self.install(&keys)).await;
                 storage.finish_encrypted_writes().await;
                 installed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
             }
@@ -124,8 +127,7 @@ impl RotationServer {
 
     async fn inspect(self: Arc<Self>) -> Result<ServerInspection, String> {
         self.storage.read_barrier().await.map_err(|error| error.to_string())?;
-        let inspected =
-            tokio::task::spawn_blocking(move || ServerInspection::of(&self.pki, &self.storage, &self.data_dir)).await;
+        let inspected = spawn_blocking(move || ServerInspection::of(&self.pki, &self.storage, &self.data_dir)).await;
         inspected.map_err(|error| error.to_string())?.map_err(|error| format!("cannot read its store's files: {error}"))
     }
 
@@ -161,7 +163,7 @@ impl RotationServer {
     /// All servers, in the same order on each.
     pub(crate) async fn members(&self) -> Vec<Member> {
         let mut members = self.storage.members().await;
-        members.sort_by_key(|member| member.id);
+        members.sort_stable_by_key(|member| member.id);
         members
     }
 
@@ -177,7 +179,7 @@ impl RotationServer {
         let answer = tokio::time::timeout(limit, asking).await.map_err(|_| failed("it does not answer".to_owned()))?;
         let answer = answer.map_err(|error| failed(error.to_string()))?;
         let answer: Result<T, String> =
-            serde_json::from_slice(&answer).map_err(|_| failed("its answer is unreadable".to_owned()))?;
+            apimachinery::json::from_slice(&answer).map_err(|_| failed("its answer is unreadable".to_owned()))?;
         answer.map_err(|why| failed(if why == UNKNOWN { EARLIER.to_owned() } else { why }))
     }
 

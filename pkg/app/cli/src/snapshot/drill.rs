@@ -5,6 +5,7 @@ use std::pin::pin;
 
 use anyhow::{Context as _, bail};
 use component_base::clock::{Clock as _, SystemClock};
+use component_base::task::spawn_blocking;
 use config::offsite::RestorePoint;
 use config::snapshots::{DrillOptions, ListFormat};
 use host::service;
@@ -98,7 +99,7 @@ async fn restore_and_check(
         let volumes = VolumeDrill::of(|resource| export::objects_of(&state, keys.clone(), resource));
         anyhow::Ok((backup::lineage::count_objects(&state), export::unreadable(&state, keys), volumes))
     };
-    let (objects, unreadable, volumes) = tokio::task::spawn_blocking(work).await??;
+    let (objects, unreadable, volumes) = spawn_blocking(work).await??;
     if futures::poll!(&mut signal).is_ready() {
         bail!("cancelled");
     }

@@ -1,9 +1,10 @@
 //! `coracle snapshot lines` and `coracle snapshot choose`.
 
+use apimachinery::tree::json;
 use config::snapshots::ListFormat;
 use offsite::Bucket;
 use offsite::lines::{BackupLine, BackupLines, LineId};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub async fn list(bucket: &Bucket, output: ListFormat) -> anyhow::Result<()> {
     let survey = bucket.survey().await?;

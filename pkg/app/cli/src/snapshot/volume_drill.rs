@@ -47,7 +47,8 @@ pub struct VolumeDrill {
 impl VolumeDrill {
     /// `objects_of` returns the objects of a resource.
     pub fn of(objects_of: impl Fn(&str) -> Vec<Value>) -> Self {
-        let local = |object| LocalVolume::of(serde_json::from_value(object).ok()?).ok().filter(LocalVolume::is_bound);
+        let local =
+            |object| LocalVolume::of(apimachinery::json::from_value(&object).ok()?).ok().filter(LocalVolume::is_bound);
         let is_key =
             |it: &Value| it["metadata"]["namespace"] == keys::NAMESPACE && it["metadata"]["name"] == keys::SECRET;
         Self {
@@ -55,7 +56,7 @@ impl VolumeDrill {
             secret: objects_of("secrets")
                 .into_iter()
                 .find(is_key)
-                .and_then(|object| serde_json::from_value(object).ok()),
+                .and_then(|object| apimachinery::json::from_value(&object).ok()),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use component_base::task::spawn_blocking;
 use config::offsite::BucketOptions;
 use volume_api::files::RepositoryName;
 use volume_api::keys::Password;
@@ -25,5 +26,5 @@ pub async fn in_repository<T: Send + 'static>(
     let files = place.blocking();
     let name = name.to_string();
     let open_and_read = move || VolumeRepository::open(files, &name, &password)?.map(read).transpose();
-    Ok(tokio::task::spawn_blocking(open_and_read).await??)
+    Ok(spawn_blocking(open_and_read).await??)
 }

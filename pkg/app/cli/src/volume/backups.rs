@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use apimachinery::tree::json;
 use backup::keeper::snapshot_directory;
-use client::ObjectKey;
+use client::{Api, ObjectKey};
 use config::offsite::read_recovery_key;
 use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
 use indicatif::HumanBytes;
 use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
 use kube::api::PostParams;
-use serde_json::json;
+use sorting::Sort as _;
 use volume_api::files::RepositoryName;
 use volume_api::keys::{self, Password};
 use volume_copy::StoredCopy;
@@ -48,7 +48,7 @@ impl BackupCatalogue {
         for name in self.repositories.iter().filter(|name| name.claim == *claim) {
             all.extend(self.copies(name).await?.into_iter().map(|copy| (name.clone(), copy)));
         }
-        all.sort_by_key(|(_, copy)| copy.time);
+        all.sort_stable_by_key(|(_, copy)| copy.time);
         Ok(all)
     }
 
@@ -62,7 +62,7 @@ impl BackupCatalogue {
             unreadable += usize::from(copies.is_err());
             rows.extend(copies.into_iter().flatten().map(|copy| (name, copy)));
         }
-        rows.sort_by_key(|(name, copy)| (&name.claim, copy.time));
+        rows.sort_stable_by_key(|(name, copy)| (&name.claim, copy.time));
         if output == ListFormat::Json {
             let row = |(name, copy): &(&RepositoryName, StoredCopy)| {
                 json!({"namespace": *name.claim.namespace, "claim": *name.claim.name, "volume": name.volume,

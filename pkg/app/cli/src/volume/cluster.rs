@@ -1,11 +1,11 @@
 //! The local volumes of the cluster, their claims and the nodes, as of the start of a command.
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use client::{Cached as _, Client, ObjectKey, raw};
+use client::{Api, Cached as _, Client, ObjectKey, raw};
 use failover::suspicion::is_lost;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::Api;
 use kube::api::ListParams;
+use sorting::Sort as _;
 use volume_api::volume::{LocalVolume, VolumeError};
 
 pub struct VolumeCluster {
@@ -36,7 +36,7 @@ pub async fn local_volumes(client: &Client) -> kube::Result<(Vec<LocalVolume>, V
             Err(error) => unreadable.push(error.to_string()),
         }
     }
-    volumes.sort_by(|a, b| a.claim.cmp(&b.claim));
+    volumes.sort_stable_by(|a, b| a.claim.cmp(&b.claim));
     Ok((volumes, unreadable))
 }
 

@@ -1,11 +1,10 @@
 //! Creates the volume of a restore, and its claim and namespace if they are gone.
 
 use anyhow::Context as _;
-use client::{Cached as _, ObjectKey, ObjectReference};
+use apimachinery::tree::json;
+use client::{Api, Cached as _, ObjectKey, ObjectReference};
 use k8s_openapi::api::core::v1::{LocalVolumeSource, Namespace, PersistentVolume, PersistentVolumeClaim};
-use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
-use serde_json::json;
 use volume_api::operation::Operation;
 use volume_api::record::BackupDescription;
 use volume_api::volume::{EPOCH, LocalVolume, affinity_to_no_node};

@@ -8,6 +8,7 @@ use client::ObjectKey;
 use config::volumes::ClaimSelection;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
+use sorting::Sort as _;
 use volume_api::job::CopyMethod;
 use volume_api::operation::{Operation, OperationKind, OperationResult};
 use volume_api::standby::common_instant;
@@ -30,7 +31,7 @@ pub async fn back_up(cluster: &VolumeCluster, selection: &ClaimSelection) -> any
     let mut volumes = named(cluster, &selection.claims)?;
     volumes.extend(cluster.volumes.iter().filter(|volume| volume.is_bound()).filter(is_chosen));
     let mut names = names(&volumes);
-    names.sort();
+    names.sort_stable();
     names.dedup();
     if names.is_empty() {
         eprintln!("No claim has a local volume.");

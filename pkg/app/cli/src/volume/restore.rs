@@ -8,6 +8,7 @@ use apimachinery::validation::is_dns1123_subdomain;
 use client::{Cached as _, ObjectKey};
 use config::volumes::RestoreOptions;
 use jiff::Timestamp;
+use sorting::Sort as _;
 use volume_api::files::RepositoryName;
 use volume_api::operation::{Operation, OperationKind, OperationResult};
 use volume_api::record::BackupDescription;
@@ -135,7 +136,7 @@ fn chosen_claims(
     };
     let mut claims: Vec<ObjectKey> = existing.chain(backed_up).filter(is_chosen).collect();
     claims.extend(selection.claims.iter().map(|name| cluster.key(name)));
-    claims.sort();
+    claims.sort_stable();
     claims.dedup();
     Ok(claims)
 }
@@ -167,7 +168,7 @@ async fn plan<'a>(
         existing.filter(|it| it.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending"));
     let promised =
         pending.and_then(volume_name).filter(|name| name.starts_with("pvc-") && cluster.volume(name).is_none());
-    let description: BackupDescription = serde_json::from_str(&copy.description)
+    let description: BackupDescription = apimachinery::json::from_str(&copy.description)
         .with_context(|| format!("the backup {} of {original} does not describe its claim", copy.id))?;
     let with = description.with.clone();
     let target = if existing.and_then(volume_name).is_some() && promised.is_none() {

@@ -12,6 +12,7 @@ use anyhow::{Context as _, ensure};
 use families::Family;
 use netlink::{Mac, Netlink};
 use serde::{Deserialize, Serialize};
+use sorting::CollectTree as _;
 
 use crate::program::{self, output};
 use crate::record::{self, DevCluster, DevNode};
@@ -143,7 +144,7 @@ pub(super) async fn remove(cluster: &DevCluster) -> anyhow::Result<()> {
 /// Forwarding stays on while there is a newer bridge: that of another cluster, or of a program that found it on.
 fn put_back_sysctls() -> anyhow::Result<()> {
     let Ok(bytes) = fs::read(before_file()) else { return Ok(()) };
-    let before: HostBefore = serde_json::from_slice(&bytes)?;
+    let before: HostBefore = apimachinery::json::from_slice(&bytes)?;
     if bridges().is_subset(&before.bridges) {
         before.sysctls.iter().try_for_each(|(name, value)| fs::write(Path::new("/proc/sys").join(name), value))?;
         fs::remove_file(before_file())?;
@@ -156,5 +157,5 @@ fn bridges() -> BTreeSet<String> {
     links
         .filter(|link| link.path().join("bridge").exists())
         .filter_map(|link| link.file_name().into_string().ok())
-        .collect()
+        .collect_tree()
 }

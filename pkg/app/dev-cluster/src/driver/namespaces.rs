@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use apimachinery::tree::json;
 use config::dev::NodeAction;
 use futures::future::join_all;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 

@@ -12,7 +12,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use serde_json::{Value, json};
+use apimachinery::tree::json;
+use component_base::task::spawn;
+use futures::future::LocalBoxFuture;
+use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
@@ -26,8 +29,10 @@ const PAUSE: Duration = Duration::from_millis(10);
 const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// The ports that lead to Services, Ingresses and Gateways. Fails if the forwarder does not run.
-pub async fn ports(cluster: &DevCluster) -> anyhow::Result<Vec<ForwardedPort>> {
-    control::call(&cluster.directory, FORWARDER, &ForwarderRequest::Ports, control::ANSWER_LIMIT).await
+pub fn ports(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<Vec<ForwardedPort>>> {
+    Box::pin(async move {
+        control::call(&cluster.directory, FORWARDER, &ForwarderRequest::Ports, control::ANSWER_LIMIT).await
+    })
 }
 
 pub(crate) async fn ensure_running(cluster: &DevCluster) -> anyhow::Result<()> {
@@ -69,9 +74,9 @@ pub(crate) async fn run(cluster: DevCluster) -> anyhow::Result<()> {
     std::mem::forget(running);
     let nodes = cluster.nodes();
     let servers = NodeDialer::new(nodes.iter().filter(|node| node.is_server).map(|node| node.address), API_PORT);
-    tokio::spawn(relay::serve(listen(cluster.api_port, "API").await?, servers));
+    spawn(relay::serve(listen(cluster.api_port, "API").await?, servers));
     let pushes = listen(cluster.registry_port, "registry").await?;
-    tokio::spawn(registry::serve(pushes, &cluster.directory, registry::RegistryAccess::Push));
+    spawn(registry::serve(pushes, &cluster.directory, registry::RegistryAccess::Push));
 
     let (publisher, forwarded) = watch::channel(Vec::new());
     let names = Arc::new(resolver::for_nodes(cluster.gateway())?);
@@ -92,7 +97,7 @@ pub(crate) async fn run(cluster: DevCluster) -> anyhow::Result<()> {
             })
         }
     };
-    tokio::spawn(control::serve(control::listen(&cluster.directory, FORWARDER)?, answer));
+    spawn(control::serve(control::listen(&cluster.directory, FORWARDER)?, answer));
     tokio::select! {
         outcome = ports::follow(&cluster, &publisher) => outcome,
         () = quit.notified() => Ok(()),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use client::{Cached, Informer, Informers, WatchScope};
 use component_base::Shutdown;
+use component_base::task::spawn;
 use component_base::watcher::PathWatcher;
 use component_helpers::meta::ObjectMeta;
 use component_helpers::services::Service;
@@ -122,7 +123,7 @@ async fn forward(cluster: &DevCluster, port: u16) -> Option<(u16, AbortOnDropHan
         let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, local)).await else { continue };
         let local = listener.local_addr().ok()?.port();
         let nodes = NodeDialer::new(cluster.nodes().iter().map(|node| node.address), port);
-        return Some((local, AbortOnDropHandle::new(tokio::spawn(relay::serve(listener, nodes)))));
+        return Some((local, AbortOnDropHandle::new(spawn(relay::serve(listener, nodes)))));
     }
     None
 }

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use component_base::task::spawn;
+use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
@@ -55,7 +57,7 @@ impl NodeDialer {
 pub(super) async fn serve(listener: TcpListener, nodes: Arc<NodeDialer>) {
     loop {
         match listener.accept().await {
-            Ok((client, _)) => drop(tokio::spawn(carry(client, nodes.clone()))),
+            Ok((client, _)) => drop(spawn(carry(client, nodes.clone()).map(drop))),
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
     }

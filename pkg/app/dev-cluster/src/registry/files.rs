@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 
 use axum::body::Body;
 use component_base::durable;
+use component_base::task::spawn_blocking;
 use futures::StreamExt as _;
 use sha2::{Digest as _, Sha256};
+use sorting::Sort as _;
 use tokio::io::AsyncWriteExt as _;
 
 const BLOB_BYTES_MAX: u64 = 100 << 30;
@@ -102,7 +104,7 @@ impl RegistryFiles {
             file.sync_all()?;
             Ok(durable::rename(&upload, with_parent(&blob)?)?)
         };
-        tokio::task::spawn_blocking(commit).await.map_err(io::Error::other)?
+        spawn_blocking(commit).await.map_err(io::Error::other)?
     }
 
     /// Returns the digest.
@@ -135,7 +137,7 @@ impl RegistryFiles {
         let entries = fs::read_dir(self.repository(name)?).into_iter().flatten().flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
         let mut tags: Vec<String> = names.filter(|tag| !durable::is_temporary(tag)).collect();
-        tags.sort();
+        tags.sort_stable();
         Ok(tags)
     }
 }

@@ -78,7 +78,7 @@ pub(super) fn expect(reader: &mut FrameReader<impl Read>, kind: FrameKind) -> Re
 }
 
 pub(super) fn json<T: DeserializeOwned>(frame: &ArchiveFrame) -> Result<T, ArchiveError> {
-    serde_json::from_slice(&frame.contents).map_err(|error| frame.damaged(error))
+    apimachinery::json::from_slice(&frame.contents).map_err(|error| frame.damaged(error))
 }
 
 fn read_records(frame: &ArchiveFrame, visit: &mut impl FnMut(Record)) -> Result<u64, ArchiveError> {
