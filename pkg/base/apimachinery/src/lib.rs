@@ -18,6 +18,7 @@ pub mod go_format;
 pub mod gvk;
 pub mod image;
 pub mod intstr;
+pub mod json;
 mod json_syntax;
 pub mod jsonpath;
 pub mod labels;
