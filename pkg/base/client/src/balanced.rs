@@ -9,12 +9,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use component_base::http::{Client as Transport, body};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request, Response, Uri};
 use hyper::body::Incoming;
-use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::{CaptureConnection, Connected, Connection, capture_connection};
 use hyper_util::rt::TokioIo;
 use kube::Client;
@@ -25,7 +25,7 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tower::{BoxError, Service, ServiceBuilder};
 
-use crate::connect::{HttpVersions, Https, transport};
+use crate::connect::{HttpVersions, transport};
 use crate::refusals::reporting_client;
 use crate::servers::{HEAD_START, ServerList};
 
@@ -49,7 +49,7 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 #[derive(Clone)]
 pub struct ServerBalancer {
     servers: ServerList,
-    transport: legacy::Client<Https<FailoverConnector>, Body>,
+    transport: Transport,
 }
 
 impl ServerBalancer {
@@ -84,14 +84,14 @@ impl ServerBalancer {
 
 /// Sends the request, and tells `servers` how that went.
 async fn send(
-    transport: legacy::Client<Https<FailoverConnector>, Body>,
+    transport: Transport,
     servers: ServerList,
     mut request: Request<Body>,
 ) -> Result<Response<Incoming>, BoxError> {
     let connection = capture_connection(&mut request);
     let result = tokio::select! {
         biased;
-        result = transport.request(request) => result,
+        result = transport.request(request.map(body)) => result,
         () = abandoned(connection) => return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection has closed").into()),
     };
     match &result {
@@ -336,16 +336,21 @@ pub fn server_address(url: &str) -> Result<String, AddressError> {
 }
 
 /// Keeps `servers` up to date with the cluster's `kubernetes` EndpointSlice.
-pub async fn follow(servers: ServerList, informers: crate::Informers) -> Result<(), std::convert::Infallible> {
+pub fn follow(
+    servers: ServerList,
+    informers: crate::Informers,
+) -> BoxFuture<'static, Result<(), std::convert::Infallible>> {
     use k8s_openapi::api::discovery::v1::EndpointSlice;
-    let slices = informers.get::<EndpointSlice>(crate::WatchScope::object("default", "kubernetes"));
-    let mut changes = slices.subscribe();
-    while let Some(change) = changes.next().await {
-        if let Some(slice) = change.new {
-            servers.learn(addresses(&slice));
+    Box::pin(async move {
+        let slices = informers.get::<EndpointSlice>(crate::WatchScope::object("default", "kubernetes"));
+        let mut changes = slices.subscribe();
+        while let Some(change) = changes.next().await {
+            if let Some(slice) = change.new {
+                servers.learn(addresses(&slice));
+            }
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 fn addresses(slice: &k8s_openapi::api::discovery::v1::EndpointSlice) -> Vec<String> {

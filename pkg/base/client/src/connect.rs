@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_base::http::{Client as Transport, body};
 use component_base::proxy;
+use futures::future::BoxFuture;
 use http::header::USER_AGENT;
 use http::{HeaderValue, Request, Response};
 use hyper_util::client::legacy;
@@ -78,18 +80,18 @@ pub fn authority(path: &Path) -> Result<String, Error> {
 }
 
 /// A client for the current context of a kubeconfig: TLS with a client certificate or a token, HTTP/2, no rate limit.
-pub async fn from_kubeconfig(path: &Path) -> Result<Client, Error> {
-    from_kubeconfig_with_agent(path, "coracle").await
+pub fn from_kubeconfig(path: &Path) -> BoxFuture<'_, Result<Client, Error>> {
+    from_kubeconfig_with_agent(path, "coracle")
 }
 
 /// The same, with the user agent `agent`.
-pub async fn from_kubeconfig_with_agent(path: &Path, agent: &str) -> Result<Client, Error> {
-    client_of(&read_config(path).await?, agent, HttpVersions::All)
+pub fn from_kubeconfig_with_agent<'a>(path: &'a Path, agent: &'a str) -> BoxFuture<'a, Result<Client, Error>> {
+    Box::pin(async move { client_of(&read_config(path).await?, agent, HttpVersions::All) })
 }
 
 /// A client that speaks only HTTP/1, which a request needs to switch to WebSocket.
-pub async fn from_kubeconfig_for_upgrades(path: &Path) -> Result<Client, Error> {
-    client_of(&read_config(path).await?, "coracle", HttpVersions::Http1)
+pub fn from_kubeconfig_for_upgrades(path: &Path) -> BoxFuture<'_, Result<Client, Error>> {
+    Box::pin(async move { client_of(&read_config(path).await?, "coracle", HttpVersions::Http1) })
 }
 
 /// A client for a webhook whose kubeconfig has its whole URL as the server, and the path and query of that URL.
@@ -104,10 +106,12 @@ pub async fn webhook_from_kubeconfig(path: &Path) -> Result<(Client, String), Er
     ))
 }
 
-async fn read_config(path: &Path) -> Result<Config, Error> {
-    let kubeconfig_error = |source| Error::Kubeconfig { path: path.to_owned(), source: Box::new(source) };
-    let kubeconfig = Kubeconfig::read_from(path).map_err(kubeconfig_error)?;
-    Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(kubeconfig_error)
+fn read_config(path: &Path) -> BoxFuture<'_, Result<Config, Error>> {
+    Box::pin(async move {
+        let kubeconfig_error = |source| Error::Kubeconfig { path: path.to_owned(), source: Box::new(source) };
+        let kubeconfig = Kubeconfig::read_from(path).map_err(kubeconfig_error)?;
+        Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(kubeconfig_error)
+    })
 }
 
 fn client_of(config: &Config, agent: &str, versions: HttpVersions) -> Result<Client, Error> {
@@ -129,7 +133,7 @@ fn client_of(config: &Config, agent: &str, versions: HttpVersions) -> Result<Cli
             request
         })
         .map_err(BoxError::from)
-        .service(transport);
+        .service_fn(move |request: Request<Body>| transport.request(request.map(body)));
     Ok(reporting_client(service, &config.default_namespace))
 }
 
@@ -139,8 +143,6 @@ pub(crate) enum HttpVersions {
     Http1,
 }
 
-pub(crate) type Https<C> = hyper_rustls::HttpsConnector<C>;
-
 /// An HTTP client on the connections that `connector` opens, with HTTP/2 if the server supports it. It probes a
 /// connection after `keep_alive` of silence, and closes it if the probe gets no answer for as long again.
 pub(crate) fn transport<C>(
@@ -148,7 +150,7 @@ pub(crate) fn transport<C>(
     connector: C,
     keep_alive: Duration,
     versions: HttpVersions,
-) -> legacy::Client<Https<C>, Body>
+) -> Transport
 where
     C: Service<http::Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
@@ -160,7 +162,8 @@ where
         HttpVersions::All => builder.enable_all_versions().wrap_connector(connector),
         HttpVersions::Http1 => builder.enable_http1().wrap_connector(connector),
     };
-    legacy::Client::builder(TokioExecutor::new())
+    let mut settings = legacy::Client::builder(TokioExecutor::new());
+    settings
         .timer(TokioTimer::new())
         .pool_timer(TokioTimer::new())
         .http2_keep_alive_interval(keep_alive)
@@ -168,8 +171,8 @@ where
         .http2_keep_alive_while_idle(true)
         // The same flow control windows as client-go, so that long lists need not wait for window updates.
         .http2_initial_stream_window_size(4 << 20)
-        .http2_initial_connection_window_size(16 << 20)
-        .build(https)
+        .http2_initial_connection_window_size(16 << 20);
+    Transport::new(&settings, https)
 }
 
 /// A client that calls `service` directly. The service is the API server's own stack, with an identity attached.

@@ -10,13 +10,15 @@ use std::time::Duration;
 
 use component_base::Shutdown;
 use component_base::clock::until_beat;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use kube::Client;
 use kube::api::{ObjectMeta, PostParams};
-use kube::{Api, Client};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::api::Api;
 use crate::cached::WatchScope;
 use crate::informer::Informers;
 use crate::store::Subscription;
@@ -75,11 +77,21 @@ impl Election {
 /// Runs `lead` whenever this process holds the Lease, until `shutdown`. Its [`Shutdown`] is triggered when the Lease is
 /// lost or the process stops. The Lease is released only after `lead` has returned. If `lead` returns early, the Lease
 /// is released and acquired again.
-pub async fn run<F, Fut>(client: Client, election: Election, shutdown: Shutdown, mut lead: F)
+pub fn run<'a, F, Fut>(client: Client, election: Election, shutdown: Shutdown, mut lead: F) -> BoxFuture<'a, ()>
 where
-    F: FnMut(Shutdown) -> Fut,
-    Fut: Future<Output = ()>,
+    F: FnMut(Shutdown) -> Fut + Send + 'a,
+    Fut: Future<Output = ()> + Send + 'a,
 {
+    run_boxed(client, election, shutdown, Box::new(move |term| Box::pin(lead(term))))
+}
+
+type Lead<'a> = Box<dyn FnMut(Shutdown) -> BoxFuture<'a, ()> + Send + 'a>;
+
+fn run_boxed(client: Client, election: Election, shutdown: Shutdown, lead: Lead<'_>) -> BoxFuture<'_, ()> {
+    Box::pin(campaign(client, election, shutdown, lead))
+}
+
+async fn campaign(client: Client, election: Election, shutdown: Shutdown, mut lead: Lead<'_>) {
     let informers = Informers::new(client.clone(), shutdown.clone());
     let scope = WatchScope::object(&election.namespace, &election.name);
     let api: Api<Lease> = Api::namespaced(client, &election.namespace);
@@ -94,7 +106,7 @@ where
         }
         tracing::info!(lease = elector.election.name, identity = elector.election.identity, "became leader");
         let term = shutdown.child();
-        let mut leading = std::pin::pin!(lead(term.clone()));
+        let mut leading = lead(term.clone());
         let end = tokio::select! {
             () = &mut leading => LeadershipEnd::Returned,
             () = elector.renew() => LeadershipEnd::Lost,

@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use component_base::Shutdown;
+use futures::future::BoxFuture;
 use kube::Client;
 use parking_lot::Mutex;
 
@@ -159,14 +160,14 @@ impl<T: Cached> Informer<T> {
     }
 
     /// Waits until the store holds a complete list.
-    pub async fn synced(&self) {
-        self.shared.core.synced().await;
+    pub fn synced(&self) -> BoxFuture<'_, ()> {
+        self.shared.core.synced()
     }
 
     /// The same for kinds that older servers lack: also returns when the server does not know the kind. The store is then
     /// empty, and fills if the kind appears.
-    pub async fn synced_if_served(&self) {
-        self.shared.core.synced_if_served().await;
+    pub fn synced_if_served(&self) -> BoxFuture<'_, ()> {
+        self.shared.core.synced_if_served()
     }
 
     pub fn is_synced(&self) -> bool {

@@ -12,11 +12,16 @@
 //! while let Some(change) = changes.next().await { queue.add(change.key); }
 //! ```
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+mod answer;
+mod api;
 pub mod balanced;
 mod cached;
 mod connect;
 pub mod election;
 pub mod informer;
+pub mod kinds;
 mod metrics;
 pub mod queue;
 pub mod raw;
@@ -29,6 +34,10 @@ mod servers;
 mod shared;
 mod store;
 
+pub use answer::{Answer, IfFound, request};
+pub use api::{Api, ObjectList};
+#[doc(hidden)]
+pub use apimachinery::json;
 pub use balanced::ServerBalancer;
 pub use cached::{Cached, ListWatchSource, ObjectKey, WatchScope, null_as_empty, percent_encode};
 pub use connect::{

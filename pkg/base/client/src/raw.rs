@@ -1,15 +1,19 @@
 //! Requests by path, for endpoints that have no Kubernetes type and objects that their type cannot always read.
 
+use apimachinery::json;
+use futures::future::BoxFuture;
 use futures::{AsyncBufReadExt as _, Stream, StreamExt as _};
 use http::Request;
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::answer::Answer;
+
 /// Sends a GET request and returns the response as text.
-pub async fn get(client: &Client, path: &str) -> Result<String, kube::Error> {
-    let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
-    client.request_text(request).await
+pub fn get(client: &Client, path: &str) -> BoxFuture<'static, Result<String, kube::Error>> {
+    let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError);
+    Answer::<()>::of(client, request).text()
 }
 
 /// Reads the object at `path` as informers do, or returns `None` if it does not exist.
@@ -24,17 +28,21 @@ pub async fn get_object<T: DeserializeOwned>(client: &Client, path: &str) -> Res
 /// The API accepts a condition of a Service without its time, and serves `null` for it. k8s-openapi cannot read that, so
 /// such a condition gets Go's zero time. Otherwise one object would hide all others of its kind.
 pub(crate) fn parse<T: DeserializeOwned>(object: &str) -> serde_json::Result<T> {
-    const UNSET: &str = r#""lastTransitionTime":null"#;
-    const ZERO: &str = r#""lastTransitionTime":"0001-01-01T00:00:00Z""#;
-    match serde_json::from_str(object) {
-        Err(_) if object.contains(UNSET) => serde_json::from_str(&object.replace(UNSET, ZERO)),
+    match json::from_str(object) {
+        Err(error) => json::from_str(&with_zero_times(object, error)?),
         parsed => parsed,
     }
 }
 
+fn with_zero_times(object: &str, error: serde_json::Error) -> serde_json::Result<String> {
+    const UNSET: &str = r#""lastTransitionTime":null"#;
+    const ZERO: &str = r#""lastTransitionTime":"0001-01-01T00:00:00Z""#;
+    if object.contains(UNSET) { Ok(object.replace(UNSET, ZERO)) } else { Err(error) }
+}
+
 /// Sends `body` as JSON and returns the JSON of the response.
-pub async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Result<Value, kube::Error> {
-    client.request(json_request(method, path, body)?).await
+pub fn send(client: &Client, method: &str, path: &str, body: &Value) -> Answer<Value> {
+    Answer::of(client, json_request(method, path, body))
 }
 
 /// Sends a POST request with JSON whose response is a stream of JSON lines.

@@ -20,6 +20,8 @@ pub use k8s_openapi::api::core::v1::ObjectReference;
 
 use correlate::{CorrelationResult, EventCorrelator};
 
+use crate::answer::Answer;
+
 /// The size of the queue.
 const QUEUE: usize = 1000;
 const ATTEMPTS: u32 = 5;
@@ -278,10 +280,10 @@ fn repeat_body(shape: EventApi, o: &EventOccurrence, count: u32) -> Value {
     }
 }
 
-async fn patch(client: &Client, path: &str, body: &Value) -> Result<Value, kube::Error> {
+async fn patch(client: &Client, path: &str, body: &Value) -> Result<(), kube::Error> {
     let request =
         Request::patch(path).header("content-type", "application/merge-patch+json").body(body.to_string().into());
-    client.request(request.map_err(kube::Error::HttpError)?).await
+    Answer::<()>::of(client, request.map_err(kube::Error::HttpError)).unread().await
 }
 
 /// Creates an Event. Returns whether it was written. Rejections (a namespace being deleted, no permission) are final;
@@ -289,12 +291,8 @@ async fn patch(client: &Client, path: &str, body: &Value) -> Result<Value, kube:
 async fn create(client: &Client, path: &str, body: &Value) -> bool {
     for attempt in 1..=ATTEMPTS {
         let request = Request::post(path).header("content-type", "application/json").body(body.to_string().into());
-        let outcome = match request {
-            Ok(request) => client.request::<Value>(request).await,
-            Err(error) => Err(kube::Error::HttpError(error)),
-        };
-        match outcome {
-            Ok(_) => return true,
+        match Answer::<()>::of(client, request.map_err(kube::Error::HttpError)).unread().await {
+            Ok(()) => return true,
             Err(kube::Error::Api(status)) if status.code < 500 && status.code != 429 => {
                 tracing::debug!(reason = %body["reason"], error = %status.message, "Event refused");
                 return false;

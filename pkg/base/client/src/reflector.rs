@@ -12,8 +12,10 @@ mod receive;
 use std::pin::pin;
 use std::time::Duration;
 
+use apimachinery::json;
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
+use futures::future::BoxFuture;
 use http::{Request, header};
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -99,18 +101,23 @@ impl ListWatchError {
 }
 
 /// Lists and watches `source` until `shutdown`. Failures are logged and retried forever.
-pub async fn run<T: DeserializeOwned + Send + 'static>(
+pub fn run<T: DeserializeOwned + Send + 'static>(
     client: Client,
     source: ListWatchSource,
     sink: impl ReflectorSink<T> + 'static,
     shutdown: Shutdown,
-) {
-    follow(client, source, receiver(sink), shutdown).await;
+) -> BoxFuture<'static, ()> {
+    follow(client, source, receiver(sink), shutdown)
 }
 
 /// Like [`run`], for objects of any type.
-pub(crate) async fn follow(client: Client, source: ListWatchSource, mut sink: Receiver, shutdown: Shutdown) {
-    let reflect = async {
+pub(crate) fn follow(
+    client: Client,
+    source: ListWatchSource,
+    mut sink: Receiver,
+    shutdown: Shutdown,
+) -> BoxFuture<'static, ()> {
+    let reflect = async move {
         let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
         loop {
             let failure = reflect(&client, &source, &mut *sink, &mut backoff).await;
@@ -128,7 +135,9 @@ pub(crate) async fn follow(client: Client, source: ListWatchSource, mut sink: Re
             tokio::time::sleep(delay_after(&failure, &mut backoff)).await;
         }
     };
-    shutdown.race(reflect).await;
+    Box::pin(async move {
+        shutdown.race(reflect).await;
+    })
 }
 
 /// Lists once and watches from there, until a new list is needed.
@@ -238,7 +247,7 @@ async fn send(client: &Client, accept: &str, uri: &str) -> Result<Body, ListWatc
 }
 
 fn status_failure(code: u16, body: &[u8]) -> ListWatchError {
-    let status: StatusBody = serde_json::from_slice(body).unwrap_or_default();
+    let status: StatusBody = json::from_slice(body).unwrap_or_default();
     let code = if status.code == 0 { code } else { status.code };
     ListWatchError::Status { code, reason: status.reason, message: status.message }
 }
@@ -318,8 +327,9 @@ fn apply_unusual(line: &str, revision: &mut String, sink: &mut dyn UntypedSink) 
     let parsed = match &*event.kind {
         "ADDED" | "MODIFIED" => sink.upsert(object, revision),
         "DELETED" => sink.delete(object, revision),
-        "BOOKMARK" => serde_json::from_str(object)
-            .map(|bookmark: JustRevision| advance(revision, &bookmark.metadata.resource_version)),
+        "BOOKMARK" => {
+            json::from_str(object).map(|bookmark: JustRevision| advance(revision, &bookmark.metadata.resource_version))
+        }
         "ERROR" => return Err(status_failure(500, object.as_bytes())),
         kind => {
             tracing::warn!(kind, "unknown kind of watch event; skipped");

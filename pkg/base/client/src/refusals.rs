@@ -1,6 +1,7 @@
 //! Reports writes that the server refuses as invalid or forbidden. A retry does not mend them, so a loop that only
 //! retries would hide a bug or a policy that blocks it.
 
+use apimachinery::json;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Either, Full, Limited};
@@ -50,7 +51,7 @@ where
 }
 
 fn report(method: &Method, path: &str, code: u16, body: &[u8]) {
-    let status: Status = serde_json::from_slice(body).unwrap_or_default();
+    let status: Status = json::from_slice(body).unwrap_or_default();
     if lost_race_with_deletion(&status) {
         return;
     }

@@ -11,14 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::json;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::Shutdown;
+use component_base::task::spawn_blocking;
 use parking_lot::Mutex;
 use pki::SecretKeys;
 use serde::Deserialize;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 
 use self::journal::{CacheJournal, Objects};
 use crate::cached::{ListWatchSource, percent_encode};
@@ -227,7 +228,7 @@ fn key(object: &str) -> serde_json::Result<String> {
         namespace: String,
         name: String,
     }
-    let ObjectName { namespace, name } = serde_json::from_str::<NamedObject>(object)?.metadata;
+    let ObjectName { namespace, name } = json::from_str::<NamedObject>(object)?.metadata;
     let mut key = String::new();
     percent_encode(&format!("{namespace}/{name}"), &mut key);
     Ok(key)

@@ -10,6 +10,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Weak};
 
 use compact_str::CompactString;
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
@@ -93,15 +94,15 @@ impl StoreCore {
         }
     }
 
-    pub(crate) async fn synced(&self) {
-        self.reached(|progress| progress == SyncProgress::Synced).await;
+    pub(crate) fn synced(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.reached(|progress| progress == SyncProgress::Synced))
     }
 
-    pub(crate) async fn synced_if_served(&self) {
-        self.reached(|progress| progress != SyncProgress::Unknown).await;
+    pub(crate) fn synced_if_served(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.reached(|progress| progress != SyncProgress::Unknown))
     }
 
-    async fn reached(&self, is_enough: impl Fn(SyncProgress) -> bool) {
+    async fn reached(&self, is_enough: fn(SyncProgress) -> bool) {
         // This cannot fail, as `self` owns the sender.
         let _ = self.progress.subscribe().wait_for(|progress| is_enough(*progress)).await;
     }

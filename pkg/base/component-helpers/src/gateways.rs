@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::ops::Deref;
 
+use apimachinery::json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -30,7 +31,7 @@ impl<T> Deref for Specification<T> {
 
 impl<'de, T: Default + DeserializeOwned> Deserialize<'de> for Specification<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(match serde_json::from_value(Value::deserialize(deserializer)?) {
+        Ok(match json::from_value(&Value::deserialize(deserializer)?) {
             Ok(value) => Self { value, error: None },
             Err(error) => Self { value: T::default(), error: Some(error.to_string()) },
         })

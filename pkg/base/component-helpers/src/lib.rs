@@ -14,3 +14,17 @@ pub mod namespaces;
 pub mod nodes;
 pub mod scheduling;
 pub mod services;
+
+client::compiled_here! {
+    read:
+        crds::CustomResourceDefinition,
+        gateways::Gateway,
+        gateways::GatewayClass,
+        helm::HelmChartConfig,
+        ingress_classes::IngressClass,
+        meta::PartialObjectMetadata,
+        namespaces::Namespace,
+        nodes::Node,
+        services::EndpointSlice,
+        services::Service;
+}

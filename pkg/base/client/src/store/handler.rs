@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -67,14 +68,20 @@ impl<T: Cached> Handler<T> {
     }
 
     /// Waits until the function panics, and then panics in the caller with the same payload.
-    pub fn panics(self) -> impl Future<Output = ()> + Send {
+    pub fn panics(self) -> BoxFuture<'static, ()> {
         panicked(self.panicked, (self.callee, self._running))
     }
 }
 
-async fn panicked(panicked: oneshot::Receiver<Panic>, _handler: (Arc<WeakHandler>, Arc<dyn Send + Sync>)) {
-    // The sender exists as long as the handler, or until a panic.
-    if let Ok(panic) = panicked.await {
-        std::panic::resume_unwind(panic);
-    }
+fn panicked(
+    panicked: oneshot::Receiver<Panic>,
+    handler: (Arc<WeakHandler>, Arc<dyn Send + Sync>),
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let _handler = handler;
+        // The sender exists as long as the handler, or until a panic.
+        if let Ok(panic) = panicked.await {
+            std::panic::resume_unwind(panic);
+        }
+    })
 }
