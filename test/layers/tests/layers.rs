@@ -30,8 +30,9 @@ const LAYERS: &[(u8, &[&str])] = &[
     (1, &["apiextensions", "html-links", "model", "schema", "structural", "raft", "client", "failover"]),
     (2, &["apis", "storage", "auth", "admission", "device-allocation", "volume-binding", "component-helpers"]),
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
+    (2, &["scheduler-config"]),
     (3, &["reachability", "volume-api"]),
-    (4, &["volume-copy"]),
+    (4, &["gateway-proxy", "volume-copy"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
         5,
@@ -65,6 +66,8 @@ const FOR_ALL: &str = "sorting";
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("mvcc", "component-base"),
     ("cri", "component-base"),
+    ("device-plugin", "component-base"),
+    ("netlink", "component-base"),
     ("pki", "component-base"),
     ("cel", "apimachinery"),
     ("netlink", "families"),
@@ -114,6 +117,7 @@ const LOOPS: &[&str] = &[
     "kubelet-images",
     "controller",
     "scheduler",
+    "scheduler-config",
     "addons",
     "kubelet",
     "proxy",
@@ -122,6 +126,7 @@ const LOOPS: &[&str] = &[
     "overlay",
     "network-policy",
     "gateway",
+    "gateway-proxy",
     "virtual-ip",
 ];
 

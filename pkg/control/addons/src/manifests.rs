@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use client::{Client, EventType, Recorder, raw};
+use client::{Api, Client, EventType, Recorder, raw};
 use component_base::backoff::Backoff;
 use component_base::watcher::PathWatcher;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
-use kube::api::{Api, DynamicObject, GroupVersionKind, Patch, PatchParams};
+use kube::api::{DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::discovery::{ApiCapabilities, ApiResource, Scope, pinned_kind};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -52,28 +53,30 @@ struct ApplyAttempt {
 }
 
 /// Runs until it is dropped, or until the directory cannot be watched.
-pub async fn run(config: ManifestsConfig) -> io::Result<()> {
-    let mut attempts = HashMap::<PathBuf, ApplyAttempt>::new();
-    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
-    loop {
-        std::fs::create_dir_all(&config.directory)?;
-        let watcher = PathWatcher::new(files::list(&config.directory).directories)?;
-        // Listed again, so that no file arrives unseen between the listing and the watch.
-        let mut before = std::mem::take(&mut attempts);
-        for file in files::list(&config.directory).files {
-            let attempt = attempt(&config, &file, before.remove(&file)).await;
-            attempts.insert(file, attempt);
-        }
-        let has_failed = attempts.values().any(|attempt| attempt.problem.is_some());
-        tokio::select! {
-            changed = watcher.changed() => {
-                changed?;
-                backoff.reset();
-                tokio::time::sleep(SETTLE).await;
+pub fn run(config: ManifestsConfig) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(async move {
+        let mut attempts = HashMap::<PathBuf, ApplyAttempt>::new();
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
+        loop {
+            std::fs::create_dir_all(&config.directory)?;
+            let watcher = PathWatcher::new(files::list(&config.directory).directories)?;
+            // Listed again, so that no file arrives unseen between the listing and the watch.
+            let mut before = std::mem::take(&mut attempts);
+            for file in files::list(&config.directory).files {
+                let attempt = attempt(&config, &file, before.remove(&file)).await;
+                attempts.insert(file, attempt);
             }
-            () = backoff.wait(), if has_failed => {}
+            let has_failed = attempts.values().any(|attempt| attempt.problem.is_some());
+            tokio::select! {
+                changed = watcher.changed() => {
+                    changed?;
+                    backoff.reset();
+                    tokio::time::sleep(SETTLE).await;
+                }
+                () = backoff.wait(), if has_failed => {}
+            }
         }
-    }
+    })
 }
 
 async fn attempt(config: &ManifestsConfig, file: &Path, last: Option<ApplyAttempt>) -> ApplyAttempt {
@@ -161,6 +164,6 @@ async fn apply(
         Scope::Cluster => Api::all_with(client.clone(), &resource),
     };
     kinds.insert(wanted, (resource, abilities));
-    api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?;
+    api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).unread().await?;
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, Informers, WatchScope, raw};
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use serde_json::{Value, json};
 
@@ -13,27 +14,29 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// Keeps a headless Service `name` whose endpoints are `port` on all API servers; without a port, removes it. A user's
 /// Service of that name stays as it is. Runs until it is dropped.
-pub async fn run(informers: Informers, name: &str, port: Option<u16>) {
-    let servers = informers.get::<Endpoints>(WatchScope::object("default", "kubernetes"));
-    let services = informers.get::<Service>(WatchScope::object("kube-system", name));
-    let endpoints = informers.get::<Endpoints>(WatchScope::object("kube-system", name));
-    let mut changes = (servers.subscribe(), services.subscribe(), endpoints.subscribe());
-    tokio::join!(servers.synced(), services.synced(), endpoints.synced());
-    loop {
-        let observed = ObservedObjects {
-            servers: json!(servers.store().get("default", "kubernetes")),
-            service: json!(services.store().get("kube-system", name)),
-            endpoints: json!(endpoints.store().get("kube-system", name)),
-        };
-        let has_failed = !write(informers.client(), observed.writes(name, port)).await;
-        tokio::select! {
-            Some(_) = changes.0.next() => {}
-            Some(_) = changes.1.next() => {}
-            Some(_) = changes.2.next() => {}
-            () = tokio::time::sleep(RETRY), if has_failed => {}
-            else => return,
+pub fn run(informers: Informers, name: &str, port: Option<u16>) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let servers = informers.get::<Endpoints>(WatchScope::object("default", "kubernetes"));
+        let services = informers.get::<Service>(WatchScope::object("kube-system", name));
+        let endpoints = informers.get::<Endpoints>(WatchScope::object("kube-system", name));
+        let mut changes = (servers.subscribe(), services.subscribe(), endpoints.subscribe());
+        tokio::join!(servers.synced(), services.synced(), endpoints.synced());
+        loop {
+            let observed = ObservedObjects {
+                servers: json!(servers.store().get("default", "kubernetes")),
+                service: json!(services.store().get("kube-system", name)),
+                endpoints: json!(endpoints.store().get("kube-system", name)),
+            };
+            let has_failed = !write(informers.client(), observed.writes(name, port)).await;
+            tokio::select! {
+                Some(_) = changes.0.next() => {}
+                Some(_) = changes.1.next() => {}
+                Some(_) = changes.2.next() => {}
+                () = tokio::time::sleep(RETRY), if has_failed => {}
+                else => return,
+            }
         }
-    }
+    })
 }
 
 /// Method, path and body.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use client::{Client, ObjectReference};
+use component_base::task::spawn_blocking;
 use controller::QuotaUsage;
 use controller::lost_nodes::{LostNodeForecast, WaitingPod};
 use futures::future::BoxFuture;
@@ -36,7 +37,7 @@ impl LostNodeForecast for EventForecaster {
             })?;
             // The servers answer, so they have a quorum and need not be listed.
             let work = move || waiting_pods(&predict(&snapshot, &settings, &[], &*quota_usage));
-            tokio::task::spawn_blocking(work).await.map_err(|error| controller::Error::Task(error.to_string()))
+            spawn_blocking(work).await.map_err(|error| controller::Error::Task(error.to_string()))
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::json;
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use scheduler::cluster::{ClusterState, NodeIndex};
 use scheduler::configuration::ProfileSettings;
@@ -10,6 +11,7 @@ use scheduler::preemption;
 use scheduler::profile::Profile;
 use scheduler::types::{self, NodeSpec};
 use serde_json::json;
+use sorting::Sort as _;
 
 use crate::fate::FailoverObstacle;
 use crate::snapshot::ClusterSnapshot;
@@ -51,7 +53,7 @@ fn copy(pod: &Pod, is_evicted: bool) -> serde_json::Result<ScheduledPod> {
         "labels": old.labels.clone().unwrap_or_default(),
         "deletionTimestamp": is_evicted.then_some(true),
     });
-    serde_json::from_value(json!({"metadata": metadata, "spec": spec})).map(Arc::new)
+    json::from_value(&json!({"metadata": metadata, "spec": spec})).map(Arc::new)
 }
 
 /// A node that takes no pods. It keeps its labels, as spread rules still count it.
@@ -127,7 +129,7 @@ impl<'a> PlacementSimulator<'a> {
                 Some(node) => {
                     let nodes = found.feasible.iter().filter_map(|index| self.cluster.node(*index));
                     let mut candidates: Vec<String> = nodes.map(|node| node.name.clone()).collect();
-                    candidates.sort();
+                    candidates.sort_stable();
                     return Ok(ReplacementNode { pod, node, candidates, victims: Vec::new() });
                 }
                 None => found.others,
@@ -136,7 +138,7 @@ impl<'a> PlacementSimulator<'a> {
         };
         let mut rooms =
             preemption::candidates(&self.scheduler, &pod, &error, &mut self.cluster, &[]).unwrap_or_default();
-        rooms.sort_by_key(|room| room.node);
+        rooms.sort_stable_by_key(|room| room.node);
         let room = preemption::nominate(&rooms, &self.cluster).ok_or_else(|| self.obstacle(&error))?;
         Ok(ReplacementNode { pod, candidates: vec![room.node.clone()], node: room.node, victims: room.victims })
     }

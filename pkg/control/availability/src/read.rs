@@ -2,6 +2,7 @@
 
 use apimachinery::meta::ObjectExt as _;
 use client::{Client, raw};
+use futures::future::BoxFuture;
 use serde_json::Value;
 
 use crate::snapshot::{ClusterSnapshot, NodeFocus};
@@ -24,24 +25,26 @@ fn explain(error: &kube::Error) -> String {
     }
 }
 
-pub async fn read(client: &Client, focus: NodeFocus) -> Result<ClusterSnapshot, Error> {
-    let mut snapshot = ClusterSnapshot::new(focus);
-    for (group, resource) in ClusterSnapshot::RESOURCES {
-        let undecodable = |cause| Error::Decode { resource, cause };
-        let first = format!("{group}/{resource}?limit={PAGE}");
-        let mut path = first.clone();
-        loop {
-            let text = raw::get(client, &path).await.map_err(|cause| Error::List { resource, cause })?;
-            let page: Value = serde_json::from_str(&text).map_err(undecodable)?;
-            page.array_at("items").iter().try_for_each(|item| snapshot.add(resource, item)).map_err(undecodable)?;
-            match page.meta_str("continue") {
-                "" => break,
-                token => {
-                    path = format!("{first}&continue=");
-                    client::percent_encode(token, &mut path);
+pub fn read(client: &Client, focus: NodeFocus) -> BoxFuture<'_, Result<ClusterSnapshot, Error>> {
+    Box::pin(async move {
+        let mut snapshot = ClusterSnapshot::new(focus);
+        for (group, resource) in ClusterSnapshot::RESOURCES {
+            let undecodable = |cause| Error::Decode { resource, cause };
+            let first = format!("{group}/{resource}?limit={PAGE}");
+            let mut path = first.clone();
+            loop {
+                let text = raw::get(client, &path).await.map_err(|cause| Error::List { resource, cause })?;
+                let page: Value = serde_json::from_str(&text).map_err(undecodable)?;
+                page.array_at("items").iter().try_for_each(|item| snapshot.add(resource, item)).map_err(undecodable)?;
+                match page.meta_str("continue") {
+                    "" => break,
+                    token => {
+                        path = format!("{first}&continue=");
+                        client::percent_encode(token, &mut path);
+                    }
                 }
             }
         }
-    }
-    Ok(snapshot)
+        Ok(snapshot)
+    })
 }

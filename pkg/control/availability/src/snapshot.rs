@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use apimachinery::json;
 use apimachinery::meta::ObjectExt as _;
 use client::ObjectKey;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use scheduler::plugins::{Attachment, PluginState};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use volume_binding::{Claim, Volume};
@@ -80,13 +80,9 @@ pub struct ClusterSnapshot {
     pub(crate) storage: PluginState,
 }
 
-fn decode<T: DeserializeOwned>(object: &Value) -> serde_json::Result<T> {
-    T::deserialize(object)
-}
-
 fn controller_of(object: &Value) -> serde_json::Result<Option<OwnerReference>> {
     let owners = object.array_at("metadata/ownerReferences");
-    owners.iter().find(|owner| owner["controller"] == true).map(decode).transpose()
+    owners.iter().find(|owner| owner["controller"] == true).map(json::from_value).transpose()
 }
 
 impl ClusterSnapshot {
@@ -118,13 +114,13 @@ impl ClusterSnapshot {
         let name = object.name().to_owned();
         match resource {
             "nodes" => {
-                self.scheduled_nodes.insert(name.clone(), Arc::new(decode(object)?));
-                self.nodes.insert(name, Arc::new(decode(object)?));
+                self.scheduled_nodes.insert(name.clone(), Arc::new(json::from_value(object)?));
+                self.nodes.insert(name, Arc::new(json::from_value(object)?));
             }
             "pods" => self.add_pod(object)?,
-            "namespaces" => drop(self.namespaces.insert(name, decode::<Namespace>(object)?.metadata)),
+            "namespaces" => drop(self.namespaces.insert(name, json::from_value::<Namespace>(object)?.metadata)),
             "resourcequotas" => self.quotas.push(object.clone()),
-            "deployments" => drop(self.deployments.insert(object.uid().to_owned(), decode(object)?)),
+            "deployments" => drop(self.deployments.insert(object.uid().to_owned(), json::from_value(object)?)),
             "replicationcontrollers" | "replicasets" | "statefulsets" | "jobs" => {
                 self.owners.insert(object.uid().to_owned(), PodOwner::of(object)?);
             }
@@ -134,11 +130,11 @@ impl ClusterSnapshot {
     }
 
     fn add_pod(&mut self, object: &Value) -> serde_json::Result<()> {
-        let scheduled: scheduler::types::Pod = decode(object)?;
+        let scheduled: scheduler::types::Pod = json::from_value(object)?;
         if scheduled.is_terminal() {
             return Ok(());
         }
-        let whole = self.is_in_focus(&scheduled.node_name).then(|| decode(object)).transpose()?;
+        let whole = self.is_in_focus(&scheduled.node_name).then(|| json::from_value(object)).transpose()?;
         let conditions = object.array_at("status/conditions");
         let is_ready = conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
         let controller = controller_of(object)?;
@@ -152,20 +148,20 @@ impl ClusterSnapshot {
         match resource {
             "persistentvolumeclaims" => {
                 let key = ObjectKey::new(object.namespace(), name);
-                let claim = decode::<Claim>(object)?;
+                let claim = json::from_value::<Claim>(object)?;
                 self.claims.insert(key.clone(), claim.volume.to_string());
                 known.set_claim(key, Some(Arc::new(claim)));
             }
             "persistentvolumes" => {
-                let volume: Arc<Volume> = Arc::new(decode(object)?);
+                let volume: Arc<Volume> = Arc::new(json::from_value(object)?);
                 known.set_volume(name, Some(volume.clone()));
-                self.volumes.insert(name.to_owned(), (decode(object)?, volume));
+                self.volumes.insert(name.to_owned(), (json::from_value(object)?, volume));
             }
-            "storageclasses" => known.set_class(name, Some(Arc::new(decode(object)?))),
-            "csinodes" => known.set_node(name, Some(Arc::new(decode(object)?))),
-            "csidrivers" => known.set_driver(name, Some(Arc::new(decode(object)?))),
+            "storageclasses" => known.set_class(name, Some(Arc::new(json::from_value(object)?))),
+            "csinodes" => known.set_node(name, Some(Arc::new(json::from_value(object)?))),
+            "csidrivers" => known.set_driver(name, Some(Arc::new(json::from_value(object)?))),
             "volumeattachments" => {
-                let attachment: Attachment = decode(object)?;
+                let attachment: Attachment = json::from_value(object)?;
                 let spec = &attachment.spec;
                 self.attachments.insert((spec.source.persistent_volume_name.to_string(), spec.node_name.clone()));
                 known.set_attachment(name, Some(Arc::new(attachment)));

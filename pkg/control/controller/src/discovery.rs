@@ -209,7 +209,7 @@ pub async fn get<T: serde::de::DeserializeOwned>(client: &Client, path: &str) ->
 
 async fn get_as<T: serde::de::DeserializeOwned>(client: &Client, path: &str, accept: &str) -> Result<T, Error> {
     let request = Request::get(path).header("accept", accept).body(Vec::new());
-    Ok(client.request(request.map_err(kube::Error::HttpError)?).await?)
+    Ok(client::request(client, request.map_err(kube::Error::HttpError)?).await?)
 }
 
 #[cfg(test)]

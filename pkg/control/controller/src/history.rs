@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use apimachinery::tree::typed;
-use client::{Cached as _, Client, Index};
+use client::{Api, Cached as _, Client, Index};
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
-use kube::Api;
 use kube::api::PostParams;
 use serde_json::{Value, json};
+use sorting::Sort as _;
 
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists};
 use crate::template;
@@ -59,7 +59,7 @@ impl RevisionHistory<'_> {
     /// Finds or creates the revision of the current template, and makes it the newest.
     pub async fn sync(&self, index: &Index<ControllerRevision>) -> Result<SortedRevisions, Error> {
         let mut all = index.get(&self.owner.uid);
-        all.sort_by_key(|revision| (number(revision), revision.metadata.name.clone()));
+        all.sort_stable_by_key(|revision| (number(revision), revision.metadata.name.clone()));
         let wanted = data(self.template);
         let newest = all.iter().map(|revision| number(revision)).max().unwrap_or(0);
         let found =

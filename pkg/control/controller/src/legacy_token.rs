@@ -7,12 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Store, WatchScope, WorkQueue};
+use client::{Api, Store, WatchScope, WorkQueue};
 use jiff::ToSpan as _;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
-use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
 use serde_json::{Value, json};
 
@@ -123,7 +122,9 @@ impl LegacyTokenController {
             tracing::info!(secret = %format_args!("{namespace}/{name}"), "marking an unused token as invalid");
             let labels = json!({ INVALID_SINCE: today.to_string() });
             let patch = json!({ "metadata": { "uid": metadata.uid, "labels": labels } });
-            return Ok(ignore_not_found(api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await)?);
+            return Ok(ignore_not_found(
+                api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).unread().await,
+            )?);
         }
         tracing::info!(secret = %format_args!("{namespace}/{name}"), "deleting an unused token");
         let preconditions = Preconditions { uid: None, resource_version: metadata.resource_version.clone() };

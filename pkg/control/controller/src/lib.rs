@@ -4,6 +4,8 @@
 //! structure (see [`skeleton`]): informers feed keys into a work queue, `sync(key)` reads caches, a pure function
 //! plans, and a thin async part applies the plan. Start reading at [`skeleton`], then [`replicaset`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod autoscaling;
 mod bootstrap;
 mod certificates;
@@ -128,18 +130,20 @@ pub struct Config {
 }
 
 /// Runs all controllers whenever this process holds the lease, until `shutdown`.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    let election = Election::new(LEASE, &config.identity, config.timings);
-    let config = Arc::new(config);
-    client::election::run(config.client.clone(), election, shutdown, |term| {
-        let config = config.clone();
-        async move {
-            let tasks = start(&config, &term);
-            futures::future::join_all(tasks).await;
-        }
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let election = Election::new(LEASE, &config.identity, config.timings);
+        let config = Arc::new(config);
+        client::election::run(config.client.clone(), election, shutdown, |term| {
+            let config = config.clone();
+            async move {
+                let tasks = start(&config, &term);
+                futures::future::join_all(tasks).await;
+            }
+        })
+        .await;
+        Ok(())
     })
-    .await;
-    Ok(())
 }
 
 /// Starts every controller; they stop with `term`.

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Client, ObjectKey, Store, WatchScope, WorkQueue};
 use futures::{StreamExt as _, stream};
 use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
-use kube::Api;
 use kube::api::PostParams;
 use serde::Deserialize;
 use serde_json::Value;
+use sorting::Sort as _;
 
 use self::conditions::RemainingContent;
 use crate::discovery::{self, DiscoveredResource};
@@ -131,7 +131,7 @@ impl NamespaceController {
             }
         }
         // Sorted, so that the condition does not depend on the order of the responses.
-        remains.errors.sort_unstable();
+        remains.errors.sort_stable();
     }
 
     /// Deletes the objects of one resource; returns those that remain.
@@ -157,7 +157,7 @@ impl NamespaceController {
     async fn list(&self, path: &str) -> Result<Vec<ContentItem>, Error> {
         let accept = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
         let request = Request::get(path).header("accept", accept).body(Vec::new()).map_err(kube::Error::HttpError)?;
-        let list: ContentList = self.client.request(request).await?;
+        let list: ContentList = client::request(&self.client, request).await?;
         Ok(list.items.unwrap_or_default())
     }
 
@@ -165,7 +165,7 @@ impl NamespaceController {
         let options =
             serde_json::json!({ "kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background" });
         let request = Request::delete(path).header("content-type", "application/json").body(options.to_string().into());
-        self.client.request::<Value>(request.map_err(kube::Error::HttpError)?).await?;
+        client::request::<Value>(&self.client, request.map_err(kube::Error::HttpError)?).unread().await?;
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl NamespaceController {
         let path = format!("/api/v1/namespaces/{}/finalize", namespace.metadata.name.as_deref().unwrap_or(""));
         let request =
             Request::put(path).header("content-type", "application/json").body(serde_json::to_vec(&namespace)?);
-        match self.client.request::<Value>(request.map_err(kube::Error::HttpError)?).await {
+        match client::request::<Value>(&self.client, request.map_err(kube::Error::HttpError)?).await {
             Err(error) if is_not_found(&error) => Ok(()),
             outcome => Ok(outcome.map(|_| ())?),
         }

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use client::{Cached, Index, ObjectChange, ObjectKey, Store};
+use client::{Api, Cached, Index, ObjectChange, ObjectKey, Store};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
@@ -108,8 +107,8 @@ async fn adopt(api: &Api<Pod>, pod: &SlimPod, owner: &OwnerReference, finalizer:
     if let Some(finalizer) = finalizer {
         patch["metadata"]["finalizers"] = json!([finalizer]);
     }
-    match api.patch(&pod.name, &PatchParams::default(), &Patch::Strategic(&patch)).await {
-        Ok(_) => Ok(true),
+    match api.patch(&pod.name, &PatchParams::default(), &Patch::Strategic(&patch)).unread().await {
+        Ok(()) => Ok(true),
         Err(error) if is_not_found(&error) || is_invalid(&error) => Ok(false),
         Err(error) => Err(error.into()),
     }

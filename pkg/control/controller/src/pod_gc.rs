@@ -6,12 +6,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
+use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::pod::{SlimPod, disruption_target};
@@ -106,7 +106,7 @@ fn too_many() -> ObjectKey {
 /// The oldest pods beyond the `keep` newest.
 fn oldest_beyond(keep: usize, mut ended: Vec<Arc<SlimPod>>) -> impl Iterator<Item = ObjectKey> {
     let excess = ended.len().saturating_sub(keep);
-    ended.sort_unstable_by(|a, b| (a.created, &a.name).cmp(&(b.created, &b.name)));
+    ended.sort_stable_by(|a, b| (a.created, &a.name).cmp(&(b.created, &b.name)));
     ended.into_iter().take(excess).map(|pod| ObjectKey::of(&*pod))
 }
 
@@ -154,7 +154,9 @@ pub async fn remove(context: &ControllerContext, pod: &SlimPod, disruption: Opti
         if let Some((reason, message)) = disruption {
             patch["status"]["conditions"] = json!([disruption_target(reason, message)]);
         }
-        ignore_not_found(api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await)?;
+        ignore_not_found(
+            api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).unread().await,
+        )?;
     }
     let mut params = delete_uid(&pod.uid);
     params.grace_period_seconds = Some(0);

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{ListWatchSource, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use component_base::task::spawn_in;
 use component_helpers::meta::PartialObjectMetadata;
 use http::Request;
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaStatus};
@@ -21,6 +22,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
+use sorting::CollectTree as _;
 use tokio::task::JoinSet;
 
 use crate::discovery::{DiscoveredResource, ServedResources};
@@ -125,7 +127,7 @@ impl ResourceQuotaController {
         }
         let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
         let mut used: BTreeMap<String, Quantity> =
-            hard.keys().map(|name| (name.clone(), Quantity("0".into()))).collect();
+            hard.keys().map(|name| (name.clone(), Quantity("0".into()))).collect_tree();
         // The rules read the limits from the status, as in admission.
         let mut tree = serde_json::to_value(&*quota)?;
         tree["status"]["hard"] = serde_json::to_value(&hard)?;
@@ -194,7 +196,7 @@ impl ResourceQuotaController {
         // A weak reference, because the controller owns the task.
         let controller = Arc::downgrade(self);
         let mut task = JoinSet::new();
-        task.spawn(async move {
+        spawn_in(&mut task, async move {
             informer.synced().await;
             let mut changes = informer.subscribe();
             // Earlier counts may include objects that were deleted before the watch began.
@@ -220,7 +222,8 @@ impl ResourceQuotaController {
             items: Option<Vec<Value>>,
         }
         let request = Request::get(path).header("accept", "application/json").body(Vec::new());
-        let list: ListResponse = self.context.client.request(request.map_err(kube::Error::HttpError)?).await?;
+        let list: ListResponse =
+            client::request(&self.context.client, request.map_err(kube::Error::HttpError)?).await?;
         Ok(list.items.unwrap_or_default())
     }
 }

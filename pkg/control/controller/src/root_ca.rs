@@ -1,13 +1,12 @@
 //! Creates the ConfigMap `kube-root-ca.crt` in every namespace, with which pods verify the API server.
 //! Follows `k8s.io/kubernetes/pkg/controller/certificates/rootcacertpublisher`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
-use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
+use sorting::CollectTree as _;
 
 use crate::skeleton::{
     ControllerContext, ControllerTasks, Error, SyncResult, enqueue, is_already_exists, is_not_found, is_terminating,
@@ -55,7 +54,7 @@ impl RootCaPublisher {
             return Ok(None);
         }
         let api: Api<ConfigMap> = Api::namespaced(self.context.client.clone(), namespace);
-        let data = BTreeMap::from([(FIELD.to_owned(), self.pem.clone())]);
+        let data = [(FIELD.to_owned(), self.pem.clone())].into_iter().collect_tree();
         let outcome = match self.maps.get(namespace, CONFIG_MAP) {
             Some(map) if map.data.as_ref() == Some(&data) => return Ok(None),
             Some(map) => {

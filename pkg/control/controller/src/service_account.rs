@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use client::{ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
-use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
 use crate::skeleton::{

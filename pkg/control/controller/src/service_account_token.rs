@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{Cached as _, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use kube::Api;
 use kube::api::PostParams;
 
 use crate::skeleton::{
@@ -105,7 +104,7 @@ impl TokenController {
             };
         };
         if let Some(filled) = filled(&secret, &account, &self.root_ca, &self.sign)? {
-            ignore_not_found(api.replace(&key.name, &PostParams::default(), &filled).await)?;
+            ignore_not_found(api.replace(&key.name, &PostParams::default(), &filled).unread().await)?;
         }
         Ok(None)
     }
@@ -127,7 +126,7 @@ impl TokenController {
         for account in self.by_secret.get(&join(&key.namespace, &key.name)) {
             let mut account = (*account).clone();
             account.secrets.get_or_insert_default().retain(|secret| secret.name.as_deref() != Some(&key.name));
-            ignore_not_found(api.replace(account.name(), &PostParams::default(), &account).await)?;
+            ignore_not_found(api.replace(account.name(), &PostParams::default(), &account).unread().await)?;
         }
         Ok(None)
     }

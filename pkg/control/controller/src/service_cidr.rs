@@ -8,12 +8,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use ipnet::IpNet;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR, ServiceCIDRStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::Api;
 use kube::api::{ListParams, PostParams};
 
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue, ignore_not_found};
@@ -77,11 +76,11 @@ async fn sync(context: &ControllerContext, ranges: &Store<ServiceCIDR>, name: &s
         }
         ServiceCidrStep::Report(status, reason, message) => {
             wanted.status = Some(with_condition(wanted.status, status, reason, message));
-            ignore_not_found(api.replace_status(name, &PostParams::default(), &wanted).await)?;
+            ignore_not_found(api.replace_status(name, &PostParams::default(), &wanted).unread().await)?;
             return Ok((status == "False").then_some(BLOCKED));
         }
     }
-    ignore_not_found(api.replace(name, &PostParams::default(), &wanted).await)?;
+    ignore_not_found(api.replace(name, &PostParams::default(), &wanted).unread().await)?;
     Ok(None)
 }
 

@@ -7,13 +7,13 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached, Client, Informer, Informers, ObjectChange, ObjectKey, Recorder, WorkQueue};
+use client::{Api, Cached, Client, Informer, Informers, ObjectChange, ObjectKey, Recorder, WorkQueue};
 use component_base::Shutdown;
 use component_base::clock::Clock;
+use component_base::task::spawn_in;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use kube::Api;
 use kube::api::{DeleteParams, Preconditions};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -121,7 +121,7 @@ impl ControllerTasks {
 
     /// Runs another task of the controller.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.set.spawn(task.boxed());
+        spawn_in(&mut self.set, task);
     }
 
     /// Starts `count` workers that sync the queue's keys. A failed sync is retried after a growing delay; a panic

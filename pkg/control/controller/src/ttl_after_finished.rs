@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
-use kube::Api;
 use kube::api::PropagationPolicy;
 
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found};

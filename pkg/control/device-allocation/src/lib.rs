@@ -36,3 +36,7 @@ pub struct Node<'a> {
     pub name: &'a str,
     pub labels: &'a BTreeMap<String, String>,
 }
+
+client::compiled_here! {
+    read: Slice;
+}

@@ -4,9 +4,10 @@
 //! with the help of [`framework`] plugins, and [`preemption`] makes room. [`run`] feeds them from informers and writes
 //! the bindings. The crate must not know the API server or the other loops. Start reading at [`cycle`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod claims;
 pub mod cluster;
-pub mod configuration;
 mod counts;
 pub mod cycle;
 pub mod driver;
@@ -35,7 +36,8 @@ use std::sync::Arc;
 use client::Client;
 use client::election::{self, Election, ElectionTimings};
 use component_base::Shutdown;
-pub use configuration::Configuration;
+use futures::future::BoxFuture;
+pub use scheduler_config::{self as configuration, Configuration};
 
 #[derive(Clone)]
 pub struct Config {
@@ -48,9 +50,9 @@ pub struct Config {
     pub configuration: Arc<Configuration>,
 }
 
-/// Schedules while this process holds the Lease, until shutdown. The future can move between threads.
-pub fn run(config: Config, shutdown: Shutdown) -> impl Future<Output = ()> + Send {
-    lead(config, shutdown)
+/// Schedules while this process holds the Lease, until shutdown.
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+    Box::pin(lead(config, shutdown))
 }
 
 async fn lead(config: Config, shutdown: Shutdown) {

@@ -17,8 +17,7 @@ pub use crate::metadata::{Labels, Metadata};
 use crate::resources::{ResourceList, Resources};
 use crate::terms::AffinityTerms;
 
-/// The default of `spec.schedulerName`.
-pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
+pub use scheduler_config::DEFAULT_SCHEDULER;
 
 /// A pod's own fields, and the spec that it shares with equal pods.
 #[derive(Debug, Default, Deserialize)]

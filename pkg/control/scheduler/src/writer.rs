@@ -9,7 +9,6 @@ use client::{Client, EventType, ObjectKey, ObjectReference, Recorder};
 use compact_str::CompactString;
 use futures::{StreamExt as _, stream};
 use http::Request;
-use kube::core::Status;
 use serde_json::{Value, json};
 use volume_binding::{BOUND_BY_CONTROLLER, SELECTED_NODE};
 
@@ -81,8 +80,8 @@ impl ApiWriter {
             "target": {"apiVersion": "v1", "kind": "Node", "name": node},
         });
         let request = post(&format!("{}/binding", pod.path()), &binding)?;
-        match self.client.request::<Status>(request).await {
-            Ok(_) => {
+        match client::request::<Value>(&self.client, request).unread().await {
+            Ok(()) => {
                 self.scheduled(pod, node);
                 Ok(())
             }
@@ -128,7 +127,7 @@ impl ApiWriter {
             };
             let request = Request::patch(path).header("content-type", "application/merge-patch+json");
             let request = request.body(patch.to_string().into_bytes()).map_err(kube::Error::HttpError)?;
-            let answer: Value = self.client.request(request).await?;
+            let answer: Value = client::request(&self.client, request).await?;
             let version = answer["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
             match of {
                 PatchTarget::Volume(name) => drop(written.volumes.insert(name, version)),
@@ -167,8 +166,8 @@ impl ApiWriter {
             .header("content-type", "application/strategic-merge-patch+json")
             .body(patch.to_string().into_bytes());
         let Ok(request) = request else { return false };
-        match self.client.request::<Value>(request).await {
-            Ok(_) => true,
+        match client::request::<Value>(&self.client, request).unread().await {
+            Ok(()) => true,
             Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => true,
             Err(error) => {
                 tracing::warn!(pod = %pod.metadata.name, %error, "cannot write the pod's condition");
@@ -188,8 +187,8 @@ impl ApiWriter {
         let path = format!("/apis/scheduling.k8s.io/v1beta1/namespaces/{namespace}/podgroups/{name}/status");
         let request = Request::patch(path).header("content-type", "application/strategic-merge-patch+json");
         let Ok(request) = request.body(patch.to_string().into_bytes()) else { return };
-        match self.client.request::<Value>(request).await {
-            Ok(_) => {}
+        match client::request::<Value>(&self.client, request).unread().await {
+            Ok(()) => {}
             Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => {}
             Err(error) => tracing::warn!(group = %name, %error, "cannot write the group's condition"),
         }
@@ -215,8 +214,8 @@ impl ApiWriter {
         let options = json!({"preconditions": {"uid": victim.metadata.uid}});
         let request = Request::delete(victim.path()).header("content-type", "application/json");
         let Ok(request) = request.body(options.to_string().into_bytes()) else { return false };
-        match self.client.request::<Value>(request).await {
-            Ok(_) => true,
+        match client::request::<Value>(&self.client, request).unread().await {
+            Ok(()) => true,
             // The victim is gone, or another pod has its name.
             Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => true,
             Err(error) => {

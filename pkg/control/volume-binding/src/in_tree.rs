@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::json;
 use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, PersistentVolumeSpec, SecretReference};
 use serde::Deserialize;
+use sorting::CollectTree as _;
 
 const AWS: &str = "ebs.csi.aws.com";
 const AZURE_DISK: &str = "disk.csi.azure.com";
@@ -71,7 +73,7 @@ pub struct SourceOwner<'a> {
 impl InTree {
     /// Reads the sources of a typed spec or volume.
     pub fn of(source: &impl serde::Serialize) -> Self {
-        serde_json::to_value(source).and_then(serde_json::from_value).unwrap_or_default()
+        json::to_value(source).and_then(|source| json::from_value(&source)).unwrap_or_default()
     }
 
     /// `None` for other types, and for Azure's unmanaged disks, which no driver has.
@@ -169,7 +171,7 @@ impl InTreeDisk {
             VSPHERE => vec![("storagepolicyname", self.storage_policy_name.clone())],
             _ => Vec::new(),
         };
-        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
+        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect_tree()
     }
 }
 

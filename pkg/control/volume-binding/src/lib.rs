@@ -43,3 +43,7 @@ pub fn ephemeral_claim(pod: &str, volume: &str) -> String {
 pub fn is_older(version: &str, than: &str) -> bool {
     matches!((version.parse::<u64>(), than.parse::<u64>()), (Ok(a), Ok(b)) if a < b)
 }
+
+client::compiled_here! {
+    read: Claim, Volume;
+}

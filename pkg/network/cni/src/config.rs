@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use apimachinery::json;
 use families::PerFamily;
 use ipnet::IpNet;
 use serde::de::Error as _;
@@ -74,7 +75,7 @@ fn default_protocol() -> String {
 
 impl NetworkConfig {
     pub fn parse(text: &[u8]) -> Result<Self, Error> {
-        let config: Self = serde_json::from_slice(text).map_err(Error::Decode)?;
+        let config: Self = json::from_slice(text).map_err(Error::Decode)?;
         if !VERSIONS.contains(&config.cni_version.as_str()) {
             return Err(Error::Version(config.cni_version));
         }
@@ -98,7 +99,7 @@ pub fn version_of(text: &[u8]) -> &'static str {
     struct VersionedConfig {
         cni_version: String,
     }
-    let asked = serde_json::from_slice::<VersionedConfig>(text).ok();
+    let asked = json::from_slice::<VersionedConfig>(text).ok();
     VERSIONS.into_iter().find(|v| asked.as_ref().is_some_and(|a| a.cni_version == *v)).unwrap_or("1.0.0")
 }
 

@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apimachinery::json;
 use component_base::durable;
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
@@ -246,7 +247,7 @@ fn conflist_plugin(options: &NodeNetworkOptions) -> serde_json::Value {
 fn write_conflist(options: &NodeNetworkOptions) -> Result<(), Error> {
     let path = options.conf_dir.join(CONFLIST);
     let current: serde_json::Value =
-        fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        fs::read(&path).ok().and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default();
     // Istio, Linkerd and others add their plugins behind ours.
     let chained = current["plugins"].as_array().into_iter().flatten().filter(|plugin| plugin["type"] != PLUGIN);
     let plugins: Vec<_> = std::iter::once(conflist_plugin(options)).chain(chained.cloned()).collect();

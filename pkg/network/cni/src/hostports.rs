@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ::nft::prefix;
+use apimachinery::json;
 use families::{Family, HasFamily as _, PerFamily};
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +78,7 @@ pub fn remove(data_dir: &Path, id: &str, interface: &str) -> Result<(), Error> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(Error::io(format!("reading {}", path.display()))(error)),
     };
-    if let Ok(record) = serde_json::from_slice::<HostPortRecord>(&text) {
+    if let Ok(record) = json::from_slice::<HostPortRecord>(&text) {
         // One transaction per line: an element may be missing (after a flush), and the others must still be removed.
         for line in remove_lines(&record)? {
             if let Err(error) = nft::apply(&line)
@@ -115,7 +116,7 @@ pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
         let path = record_path(data_dir, &id, &interface);
         let text = fs::read(&path).map_err(Error::io(format!("reading {}", path.display())))?;
         // A truncated record is from a crash, and its pod never started.
-        let Ok(record) = serde_json::from_slice::<HostPortRecord>(&text) else { continue };
+        let Ok(record) = json::from_slice::<HostPortRecord>(&text) else { continue };
         let script = add_script(&record)?;
         whole.extend([script.as_str(), "\n"]);
         of_pods.push((id, script));

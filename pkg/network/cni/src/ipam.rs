@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use families::{HasFamily as _, PerFamily};
 use rustix::fs::{FlockOperation, flock};
+use sorting::CollectTree as _;
 
 use crate::Error;
 use crate::pool::AddressPool;
@@ -91,7 +92,7 @@ impl Ipam {
         let previous = previous.and_then(|address| self.pool.number_of(address));
         let start = previous.filter(|number| *number < last).map_or(first, |number| number + 1);
         let noted: BTreeMap<u32, PathBuf> =
-            self.notes().filter_map(|(address, pod)| Some((self.pool.number_of(address)?, pod))).collect();
+            self.notes().filter_map(|(address, pod)| Some((self.pool.number_of(address)?, pod))).collect_tree();
         let own = noted.iter().filter(|(_, pod)| pod.as_os_str() == pod_uid).map(|(number, _)| *number);
         let unused = (start..=last).chain(first..start).filter(|number| !noted.contains_key(number));
         for number in own.chain(unused).chain(noted.keys().copied()) {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use component_base::task;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use hickory_proto::op::{Message, ResponseCode};
@@ -92,7 +93,7 @@ impl Forwarder {
         }
         // On a separate task, so that the entry is cleared even if the client goes away.
         let forwarder = self.clone();
-        let task = tokio::spawn(async move {
+        let task = task::spawn_returning(async move {
             let outcome = flight.await;
             forwarder.finish(question, &outcome);
             outcome

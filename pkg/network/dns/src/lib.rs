@@ -8,6 +8,8 @@
 //! nodes, and [`sync`] keeps that up to date. The proxy leaves the address alone (its `own_addresses`). [`service`] is the
 //! servers' part.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod address;
 mod clients;
 mod cluster;
@@ -32,6 +34,7 @@ use std::path::PathBuf;
 use client::Informers;
 use component_base::Shutdown;
 use families::{Family, PerFamily};
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use reachability::{NodeNetwork, Peers};
 use tokio::sync::watch;
@@ -85,8 +88,8 @@ pub enum Error {
 }
 
 /// Serves until `shutdown`. The addresses and the rules stay, so that other nodes answer while this one restarts.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    sync::run(&config, &shutdown).await.inspect_err(|error| config.report(Err(error)))
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move { sync::run(&config, &shutdown).await.inspect_err(|error| config.report(Err(error))) })
 }
 
 /// Removes the rules of an earlier start from a node that no longer serves DNS.

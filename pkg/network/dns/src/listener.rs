@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task;
 use hickory_proto::op::Message;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -38,8 +39,8 @@ impl Listener {
             let address = tcp.local_addr()?;
             let udp = Arc::new(UdpSocket::from_std(bind(address, SocketType::DGRAM)?.into())?);
             let mut tasks = JoinSet::new();
-            tasks.spawn(serve_udp(server.clone(), udp.clone(), admits.clone()));
-            tasks.spawn(serve_tcp(server.clone(), tcp, admits));
+            task::spawn_in(&mut tasks, serve_udp(server.clone(), udp.clone(), admits.clone()));
+            task::spawn_in(&mut tasks, serve_tcp(server.clone(), tcp, admits));
             Ok(Self { address, udp, _tasks: tasks })
         };
         open().map_err(|source| Error::Listen { address, source })
@@ -91,7 +92,7 @@ async fn serve_udp<C: ClusterData>(server: Arc<Server<C>>, socket: Arc<UdpSocket
                     send(&socket, peer, &failure(response), limit).await;
                     continue;
                 };
-                tokio::spawn(async move {
+                task::spawn(async move {
                     let response = server.finish(response, question).await;
                     send(&socket, peer, &response, limit).await;
                     drop(slot);
@@ -115,7 +116,7 @@ async fn serve_tcp<C: ClusterData>(server: Arc<Server<C>>, listener: TcpListener
             Ok((stream, _)) => {
                 let Ok(slot) = server.connections.clone().acquire_owned().await else { return };
                 let server = server.clone();
-                tokio::spawn(async move {
+                task::spawn(async move {
                     // Errors of a connection concern only its client.
                     let _ = converse(&server, stream).await;
                     drop(slot);

@@ -7,10 +7,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use component_base::task;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use sorting::Sort as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
@@ -91,7 +93,7 @@ impl ResolverChannel {
         self.ask_within(TRY_LIMIT, question, edns).await.inspect_err(|error| {
             tracing::debug!(resolver = %self.address, name = %question.name, %error, "no answer");
             if let Ok(permit) = self.prober.clone().try_acquire_owned() {
-                tokio::spawn(probe(Arc::downgrade(self), question.clone()).map(|()| drop(permit)));
+                task::spawn(probe(Arc::downgrade(self), question.clone()).map(|()| drop(permit)));
             }
         })
     }
@@ -116,7 +118,7 @@ async fn probe(channel: Weak<ResolverChannel>, failed: Question) {
 /// Asks the resolvers in their order, but those that are down last. Without a complete answer, returns a truncated one, or
 /// else a refusal.
 pub async fn ask_all(mut resolvers: Vec<Resolver>, question: &Question) -> Option<Message> {
-    resolvers.sort_by_cached_key(|resolver| resolver.udp.is_down().then(|| resolver.tcp.is_down()));
+    resolvers.sort_stable_by_cached_key(|resolver| resolver.udp.is_down().then(|| resolver.tcp.is_down()));
     let mut best: Option<Message> = None;
     let asking = async {
         // Two rounds: a datagram may get lost, and some resolvers do not support EDNS.

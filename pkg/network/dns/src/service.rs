@@ -10,6 +10,7 @@ use std::time::Duration;
 use client::{Cached as _, Client, EventType, Handler, Informers, Recorder, Store, WatchScope, raw};
 use component_helpers::nodes::Node;
 use families::{HasFamily as _, PerFamily};
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
 use reachability::NodeNetwork;
 use serde_json::{Value, json};
@@ -40,46 +41,48 @@ pub struct DnsServiceConfig {
 }
 
 /// Maintains the Service until the future is dropped.
-pub async fn run(config: DnsServiceConfig) {
-    let informers = &config.informers;
-    let nodes = informers.get::<Node>(WatchScope::all());
-    let named = informers.get::<Service>(WatchScope::object(NAMESPACE, NAME));
-    let holders =
-        informers.get::<Service>(WatchScope::all().fields(&format!("spec.clusterIP={}", config.addresses.primary())));
-    let endpoints = informers.get::<Endpoints>(WatchScope::object(NAMESPACE, NAME));
-    let changed = Arc::new(tokio::sync::Notify::new());
-    let [a, b, c, d] = [(); 4].map(|()| changed.clone());
-    let _handlers = (
-        nodes.handle(move |change| {
-            if Node::differs(change) {
-                a.notify_one();
+pub fn run(config: DnsServiceConfig) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let informers = &config.informers;
+        let nodes = informers.get::<Node>(WatchScope::all());
+        let named = informers.get::<Service>(WatchScope::object(NAMESPACE, NAME));
+        let holders = informers
+            .get::<Service>(WatchScope::all().fields(&format!("spec.clusterIP={}", config.addresses.primary())));
+        let endpoints = informers.get::<Endpoints>(WatchScope::object(NAMESPACE, NAME));
+        let changed = Arc::new(tokio::sync::Notify::new());
+        let [a, b, c, d] = [(); 4].map(|()| changed.clone());
+        let _handlers = (
+            nodes.handle(move |change| {
+                if Node::differs(change) {
+                    a.notify_one();
+                }
+            }),
+            named.handle(move |_| b.notify_one()),
+            holders.handle(move |_| c.notify_one()),
+            endpoints.handle(move |_| d.notify_one()),
+        );
+        let _complaints = complain(informers, config.recorder.clone());
+        tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
+        let seen = DnsServiceObjects {
+            nodes: nodes.store(),
+            named: named.store(),
+            holders: holders.store(),
+            endpoints: endpoints.store(),
+        };
+        loop {
+            changed.notified().await;
+            tokio::time::sleep(SPREAD.mul_f32(rand::random())).await;
+            if let Err(error) = sync(&config, &seen).await {
+                let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
+                if !is_conflict && client::should_log(NAME) {
+                    tracing::warn!(cause = raw::root_cause(&error), "cannot update the Service kube-dns; retrying");
+                }
+                // The next change or the end of this time, whichever comes first.
+                let _ = tokio::time::timeout(RETRY, changed.notified()).await;
+                changed.notify_one();
             }
-        }),
-        named.handle(move |_| b.notify_one()),
-        holders.handle(move |_| c.notify_one()),
-        endpoints.handle(move |_| d.notify_one()),
-    );
-    let _complaints = complain(informers, config.recorder.clone());
-    tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
-    let seen = DnsServiceObjects {
-        nodes: nodes.store(),
-        named: named.store(),
-        holders: holders.store(),
-        endpoints: endpoints.store(),
-    };
-    loop {
-        changed.notified().await;
-        tokio::time::sleep(SPREAD.mul_f32(rand::random())).await;
-        if let Err(error) = sync(&config, &seen).await {
-            let is_conflict = matches!(&error, kube::Error::Api(status) if status.code == 409);
-            if !is_conflict && client::should_log(NAME) {
-                tracing::warn!(cause = raw::root_cause(&error), "cannot update the Service kube-dns; retrying");
-            }
-            // The next change or the end of this time, whichever comes first.
-            let _ = tokio::time::timeout(RETRY, changed.notified()).await;
-            changed.notify_one();
         }
-    }
+    })
 }
 
 /// Reports the parts of `coredns-custom` that the nodes leave out.
@@ -98,12 +101,14 @@ fn complain(informers: &Informers, recorder: Recorder) -> Handler<ConfigMap> {
 }
 
 /// Deletes the Service of an earlier start, so that another DNS server can have its address.
-pub async fn remove(client: &Client) -> Result<(), kube::Error> {
-    let path = format!("{SERVICES}/{NAME}");
-    if raw::get_object(client, &path).await?.is_some_and(|service| is_ours(&service)) {
-        raw::send(client, "DELETE", &path, &json!({})).await?;
-    }
-    Ok(())
+pub fn remove(client: &Client) -> BoxFuture<'_, Result<(), kube::Error>> {
+    Box::pin(async move {
+        let path = format!("{SERVICES}/{NAME}");
+        if raw::get_object(client, &path).await?.is_some_and(|service| is_ours(&service)) {
+            raw::send(client, "DELETE", &path, &json!({})).await?;
+        }
+        Ok(())
+    })
 }
 
 struct DnsServiceObjects {

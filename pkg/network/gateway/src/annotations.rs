@@ -4,25 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gateway_proxy::affinity::CookieAffinity;
+use gateway_proxy::annotation_reader::{AnnotationReader, NGINX, TRAEFIK, flag, list, ranges};
+use gateway_proxy::backend::BackendProtocol;
+use gateway_proxy::canary::CanaryPolicy;
+use gateway_proxy::client_limits::ClientLimitSettings;
+use gateway_proxy::cors::CorsPolicy;
+use gateway_proxy::external_auth::AuthSettings;
+use gateway_proxy::guard::SourceRanges;
+use gateway_proxy::notices::EventNotice;
+use gateway_proxy::protections::{asks_for_protection, is_of_controller};
+use gateway_proxy::rewrites::{RewriteTarget, Rewrites};
+use gateway_proxy::rule::RequestLimits;
+use gateway_proxy::target::is_host;
+use gateway_proxy::traefik_routers::RouterSettings;
+use gateway_proxy::variables::VariableTemplate;
 use http::{HeaderName, Method, StatusCode};
 
-use crate::affinity::CookieAffinity;
-use crate::annotation_reader::{AnnotationReader, NGINX, TRAEFIK, flag, list, ranges};
-use crate::backend::BackendProtocol;
-use crate::canary::CanaryPolicy;
 use crate::class::IngressDialect;
-use crate::client_limits::ClientLimitSettings;
-use crate::cors::CorsPolicy;
-use crate::external_auth::AuthSettings;
-use crate::guard::SourceRanges;
-use crate::notices::EventNotice;
-use crate::protections::{asks_for_protection, is_of_controller};
-use crate::rewrites::{RewriteTarget, Rewrites};
-use crate::rule::RequestLimits;
 use crate::service_settings::ServiceSettings;
-use crate::target::is_host;
-use crate::traefik_routers::RouterSettings;
-use crate::variables::VariableTemplate;
 
 /// The gateway streams all bodies, and has room for large headers, so these have nothing to change.
 const BUFFERING: [&str; 5] = [
@@ -236,7 +236,7 @@ fn external(reader: &mut AnnotationReader<'_>) -> Option<AuthSettings> {
         }
         reader.parse_template("auth-signin", &text, true)
     });
-    let name = |text: &str| text.parse::<HeaderName>().ok().filter(|name| !crate::headers::is_framing(name));
+    let name = |text: &str| text.parse::<HeaderName>().ok().filter(|name| !gateway_proxy::headers::is_framing(name));
     let passed_headers = reader.nginx("auth-response-headers", |text| list(text).map(name).collect());
     let method = reader.nginx("auth-method", |text| text.parse().ok()).unwrap_or(Method::GET);
     Some(AuthSettings {

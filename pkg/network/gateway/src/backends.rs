@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use client::ObjectKey;
-
-use crate::backend::{Backend, BackendPort, Endpoints};
-use crate::rule::Rule;
+use gateway_proxy::backend::{Backend, BackendPort, Endpoints};
+use gateway_proxy::rule::Rule;
 
 /// A backend with the rule of Ingresses that lead there.
 struct BackendEntry {

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use client::Client;
+use apimachinery::json;
+use client::{Api, Client};
 use component_helpers::ingress_classes::{AbsentController, GATEWAY_CONTROLLER as CONTROLLER, IngressClass};
+use gateway_proxy::types::Ingress;
 use k8s_openapi::api::networking::v1::IngressClass as ApiIngressClass;
-use kube::api::{Api, DeleteParams, ListParams, PostParams};
+use kube::api::{DeleteParams, ListParams, PostParams};
 use serde_json::json;
-
-use crate::types::Ingress;
 
 const CLASS: &str = "coracle";
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
@@ -123,11 +123,11 @@ pub async fn create_class(client: &Client) -> Result<(), kube::Error> {
     };
     let class =
         json!({ "metadata": { "name": CLASS, "annotations": annotations }, "spec": { "controller": CONTROLLER } });
-    let class = serde_json::from_value(class).map_err(kube::Error::SerdeError)?;
-    match api.create(&PostParams::default(), &class).await {
+    let class = json::from_value(&class).map_err(kube::Error::SerdeError)?;
+    match api.create(&PostParams::default(), &class).unread().await {
         // Another server was faster.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
-        created => created.map(drop),
+        created => created,
     }
 }
 
@@ -140,7 +140,7 @@ pub async fn remove_class(client: &Client) -> Result<(), kube::Error> {
     }
     match api.delete(CLASS, &DeleteParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        deleted => deleted.map(drop),
+        deleted => deleted,
     }
 }
 

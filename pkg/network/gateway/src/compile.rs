@@ -5,21 +5,19 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
-
-use crate::canary::is_canary;
-use crate::hosts::covers;
-use crate::locations::{Location, Locations, PathType};
-use crate::notices::EventNotice;
-use crate::table::{PathMatch, RoutingTable};
-use crate::types::{Ingress, IngressBackend, IngressPath, IngressTls, PortReference, ServiceBackend};
-
-/// The paths of cert-manager's solver. An authority asks there over HTTP and without a password.
-pub const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
+use gateway_proxy::ACME_CHALLENGE;
+use gateway_proxy::canary::is_canary;
+use gateway_proxy::hosts::covers;
+use gateway_proxy::locations::{Location, Locations, PathType};
+use gateway_proxy::notices::EventNotice;
+use gateway_proxy::table::{PathMatch, RoutingTable};
+use gateway_proxy::types::{Ingress, IngressBackend, IngressPath, IngressTls, PortReference, ServiceBackend};
+use sorting::Sort as _;
 
 /// Puts the oldest first: its routes and certificates count if others claim the same host and path. Canaries
 /// come last, because the main Ingress keeps its paths and gives them their share.
 pub fn sort_by_age(ingresses: &mut [Arc<Ingress>]) {
-    ingresses.sort_by(|a, b| {
+    ingresses.sort_stable_by(|a, b| {
         let [a, b] = [&a.metadata, &b.metadata].map(|meta| (is_canary(&meta.annotations), meta.creation_order()));
         a.cmp(&b)
     });

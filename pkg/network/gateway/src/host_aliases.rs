@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::annotation_reader::NGINX;
+use gateway_proxy::annotation_reader::NGINX;
+use gateway_proxy::hosts::covers;
+use gateway_proxy::notices::{EventNotice, PendingNotices};
+use gateway_proxy::types::{Ingress, IngressRule};
+
 use crate::annotations::IngressSettings;
 use crate::class::OwnClasses;
-use crate::hosts::covers;
-use crate::notices::{EventNotice, PendingNotices};
-use crate::types::{Ingress, IngressRule};
 
 /// A host that only sends its clients to another.
 pub struct HostRedirect {

@@ -4,26 +4,26 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::ObjectKey;
+use gateway_proxy::canary::is_canary;
+use gateway_proxy::locations::{Location, literal_start};
+use gateway_proxy::metrics::RouteMetrics;
+use gateway_proxy::notices::{EventNotice, PendingNotices};
+use gateway_proxy::routes::{HostRules, IngressRoute, PortRoutes};
+use gateway_proxy::rule::Rule;
+use gateway_proxy::table::PathMatch;
+use gateway_proxy::traefik_routers::{MatcherKind, PathMatcher, TraefikRouter, TraefikRouters, rule_length};
+use gateway_proxy::types::Ingress;
+use gateway_proxy::variables::VariableTemplate;
 use http::StatusCode;
 
 use crate::annotations::IngressSettings;
 use crate::backends::Backends;
-use crate::canary::is_canary;
 use crate::class::{IngressDialect, OwnClasses};
 use crate::compile::{PathClaim, compile_routes};
 use crate::host_aliases::HostRedirect;
 use crate::ingress_rules::CompiledAnnotationCache;
-use crate::locations::{Location, literal_start};
-use crate::metrics::RouteMetrics;
-use crate::notices::{EventNotice, PendingNotices};
 use crate::path_routes::PathRoutes;
-use crate::routes::{HostRules, IngressRoute, PortRoutes};
-use crate::rule::Rule;
 use crate::sources::IngressSources;
-use crate::table::PathMatch;
-use crate::traefik_routers::{MatcherKind, PathMatcher, TraefikRouter, TraefikRouters, rule_length};
-use crate::types::Ingress;
-use crate::variables::VariableTemplate;
 
 /// The Ingresses of the gateway, the oldest first, with their aliases as rules.
 pub struct ServedIngresses<'a> {

@@ -4,24 +4,24 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use client::ObjectKey;
+use gateway_proxy::annotation_reader::NGINX;
+use gateway_proxy::backend::{Backend, BackendPort, BackendProtocol};
+use gateway_proxy::canary::Canary;
+use gateway_proxy::client_limits::{ClientLimitSettings, ClientLimits};
+use gateway_proxy::external_auth::{AuthSettings, ExternalAuth, ExternalAuthTarget};
+use gateway_proxy::guard::{AccessGuard, BasicAuth, PlainHttp};
+use gateway_proxy::locations::{Location, PathType, literal_start};
+use gateway_proxy::notices::EventNotice;
+use gateway_proxy::passwords::BasicAuthPasswords;
+use gateway_proxy::rule::Rule;
+use gateway_proxy::types::{Ingress, PortReference, Secret};
+use gateway_proxy::variables::RouteVariables;
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::annotation_reader::NGINX;
 use crate::annotations::{HttpsUse, IngressSettings, PasswordSource};
-use crate::backend::{Backend, BackendPort, BackendProtocol};
-use crate::canary::Canary;
 use crate::class::IngressDialect;
-use crate::client_limits::{ClientLimitSettings, ClientLimits};
 use crate::compile::PathClaim;
-use crate::external_auth::{AuthSettings, ExternalAuth, ExternalAuthTarget};
-use crate::guard::{AccessGuard, BasicAuth, PlainHttp};
-use crate::locations::{Location, PathType, literal_start};
-use crate::notices::EventNotice;
-use crate::passwords::BasicAuthPasswords;
-use crate::rule::Rule;
 use crate::service_settings::ServiceSettings;
-use crate::types::{Ingress, PortReference, Secret};
-use crate::variables::RouteVariables;
 
 /// The memory of one regular expression, compiled and for matching.
 const PATTERN_SIZE_MAX: usize = 256 << 10;

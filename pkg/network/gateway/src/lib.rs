@@ -1,75 +1,33 @@
 //! The cluster's controller for Ingresses and the Gateway API: a reverse proxy on the servers' nodes.
 //!
-//! It must not know how objects are stored, nor how pods get their network. Start reading at [`routes`] (pure: request →
-//! rule), [`compile`] (pure: Ingresses → table) and [`gateway_api`], then [`sync`], which keeps the table current, and
-//! [`proxy`], which handles a request.
+//! It must not know how objects are stored, nor how pods get their network. Start reading at [`compile`] (pure:
+//! Ingresses → table) and [`gateway_api`], then [`sync`], which keeps the table current. [`gateway_proxy`] handles the
+//! requests.
 //!
 //! Requests read an immutable table that is replaced as a whole. A table names its backends, and their endpoints are
 //! replaced separately: a new pod costs nothing for the routes. Services, EndpointSlices and Secrets are followed, and
 //! ports are taken, only while there is something to serve.
 
-mod affinity;
-mod annotation_reader;
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod annotations;
-mod backend;
 mod backends;
-mod canary;
-mod certificates;
 mod changes;
 mod class;
-mod client_limits;
 mod compile;
-mod connection;
-mod cors;
 mod detour;
-mod dialer;
-mod external_auth;
-mod filters;
 mod gateway_api;
-mod guard;
-mod headers;
 mod host_aliases;
-mod hosts;
-mod http1_pool;
-mod http2_pool;
 mod ingress_routes;
 mod ingress_rules;
-mod lenient_stream;
-mod listener;
-mod locations;
-mod metrics;
-mod notices;
-mod origin;
-mod passthrough;
-mod passwords;
 mod path_routes;
-mod ports;
-mod protections;
-mod proxy;
-mod proxy_protocol;
-mod ranges;
-mod refusal;
-mod request_body;
-mod response_body;
-mod rewrites;
-mod routes;
-mod rule;
 mod service_settings;
-mod shares;
-mod site;
 mod sources;
 mod status;
 mod sync;
-mod table;
-mod target;
 #[cfg(test)]
 mod tests;
-mod traefik_routers;
 mod traefik_values;
-mod transport;
-mod trusted_proxies;
-mod types;
-mod variables;
 mod writes;
 
 use std::net::IpAddr;
@@ -79,20 +37,20 @@ use std::time::Duration;
 use client::{Client, Informers};
 use component_base::Shutdown;
 use component_base::task::supervise;
+use futures::future::BoxFuture;
+use gateway_proxy::ports::ListeningPorts;
+use gateway_proxy::proxy::Proxy;
+use gateway_proxy::{HTTP_PORT, HTTPS_PORT, dialer, listener};
 use reachability::Peers;
 use tokio::sync::watch;
 
 pub use crate::annotations::{AnnotationProblem, check_annotations};
 pub use crate::detour::end as end_detour;
 use crate::gateway_api::Patches;
-use crate::ports::ListeningPorts;
-use crate::proxy::Proxy;
-pub use crate::ranges::parse_range;
 use crate::sync::{IngressPorts, RouteController};
-pub use crate::trusted_proxies::TrustedProxies;
+pub use gateway_proxy::ranges::parse_range;
+pub use gateway_proxy::trusted_proxies::TrustedProxies;
 
-const HTTP_PORT: u16 = 80;
-const HTTPS_PORT: u16 = 443;
 /// At a shutdown, the time for clients that are just connecting to send their request.
 const LAST_REQUESTS: Duration = Duration::from_millis(500);
 
@@ -128,14 +86,16 @@ pub enum Error {
 }
 
 /// Serves the cluster's Ingresses and Gateways until `shutdown`.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    serve(config, IngressPorts { http: HTTP_PORT, https: HTTPS_PORT }, shutdown).await
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(serve(config, IngressPorts { http: HTTP_PORT, https: HTTPS_PORT }, shutdown))
 }
 
 /// Removes the classes of an earlier start, so that new Ingresses do not get one. For `--disable ingress`.
-pub async fn remove_classes(client: &Client) -> Result<(), kube::Error> {
-    class::remove_class(client).await?;
-    gateway_api::remove_class(client).await
+pub fn remove_classes(client: &Client) -> BoxFuture<'_, Result<(), kube::Error>> {
+    Box::pin(async move {
+        class::remove_class(client).await?;
+        gateway_api::remove_class(client).await
+    })
 }
 
 async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) -> Result<(), Error> {

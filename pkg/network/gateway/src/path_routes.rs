@@ -4,21 +4,21 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use client::ObjectKey;
+use gateway_proxy::backend::{Backend, BackendPort, BackendProtocol, traefik_protocol};
+use gateway_proxy::canary::{Canary, is_canary};
+use gateway_proxy::locations::{Location, literal_start};
+use gateway_proxy::metrics::RouteMetrics;
+use gateway_proxy::notices::{EventNotice, PendingNotices};
+use gateway_proxy::routes::IngressRoute;
+use gateway_proxy::types::Ingress;
 
 use crate::annotations::IngressSettings;
-use crate::backend::{Backend, BackendPort, BackendProtocol, traefik_protocol};
 use crate::backends::Backends;
-use crate::canary::{Canary, is_canary};
 use crate::class::{IngressDialect, OwnClasses};
 use crate::compile::PathClaim;
 use crate::ingress_rules::{CompiledAnnotationCache, IngressRules, PathContext};
-use crate::locations::{Location, literal_start};
-use crate::metrics::RouteMetrics;
-use crate::notices::{EventNotice, PendingNotices};
-use crate::routes::IngressRoute;
 use crate::service_settings::ServiceSettings;
 use crate::sources::IngressSources;
-use crate::types::Ingress;
 
 /// The namespace, the host and the path.
 type PathKey = (String, String, String);

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::affinity::CookieAffinity;
-use crate::annotation_reader::{AnnotationReader, flag};
-use crate::backend::scheme_protocol;
-use crate::notices::EventNotice;
-use crate::protections::is_of_controller;
-use crate::types::Service;
+use gateway_proxy::affinity::CookieAffinity;
+use gateway_proxy::annotation_reader::{AnnotationReader, flag};
+use gateway_proxy::backend::scheme_protocol;
+use gateway_proxy::notices::EventNotice;
+use gateway_proxy::protections::is_of_controller;
+use gateway_proxy::types::Service;
 
 #[derive(Debug, Default)]
 pub struct ServiceSettings {

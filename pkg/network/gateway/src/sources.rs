@@ -7,13 +7,15 @@ use std::time::Duration;
 use client::{Handler, Index, Informers, ObjectKey, Store, WatchScope};
 use component_helpers::helm::{HelmChartConfig, TRAEFIK_CONFIG};
 use component_helpers::services::EndpointSlice;
+use gateway_proxy::backend::{
+    BackendPort, Endpoints, alias_of, annotated_protocol, external_endpoints, find_endpoints,
+};
+use gateway_proxy::notices::{EventNotice, PendingNotices};
+use gateway_proxy::types::{PortReference, Secret, Service};
 
-use crate::backend::{BackendPort, Endpoints, alias_of, annotated_protocol, external_endpoints, find_endpoints};
 use crate::changes::{PendingChanges, on_change};
 use crate::gateway_api::{PortUse, UsedPorts};
-use crate::notices::{EventNotice, PendingNotices};
 use crate::service_settings::ServiceSettings;
-use crate::types::{PortReference, Secret, Service};
 
 /// How long Ingresses wait for the values of Traefik, which an older server does not let the gateway read.
 const TRAEFIK_CONFIG_WAIT: Duration = Duration::from_secs(3);

@@ -5,16 +5,17 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::{Client, Informer, Informers, WatchScope};
+use client::{Api, Client, Informer, Informers, WatchScope};
 use component_helpers::ingress_classes::{GATEWAY_MANAGER as MANAGER, IngressClass};
 use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
+use gateway_proxy::types::Ingress;
 use k8s_openapi::api::networking::v1::Ingress as ApiIngress;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use serde_json::json;
+use sorting::CollectTree as _;
 
 use crate::class::{IngressDialect, OwnClasses};
-use crate::types::Ingress;
 use crate::writes::{RETRY, StatusWrites};
 
 /// Keeps the status of all own Ingresses up to date.
@@ -68,7 +69,7 @@ async fn wait_for_own(ingresses: &Informer<Ingress>, classes: &Informer<IngressC
 pub fn find_addresses(nodes: &[Arc<Node>]) -> BTreeSet<String> {
     let kind =
         |node: &Node| if node.status.addresses_of("ExternalIP").next().is_some() { "ExternalIP" } else { "InternalIP" };
-    nodes.iter().flat_map(|node| node.status.addresses_of(kind(node))).cloned().collect()
+    nodes.iter().flat_map(|node| node.status.addresses_of(kind(node))).cloned().collect_tree()
 }
 
 /// The addresses that clients should use: those of the Ready nodes, or of all if none is. The virtual address replaces
@@ -95,7 +96,9 @@ async fn update(client: &Client, ingress: &Ingress, addresses: &BTreeSet<String>
     let patch = Patch::Merge(json!({ "metadata": { "resourceVersion": resource_version }, "status": status }));
     let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
     let api: Api<ApiIngress> = Api::namespaced(client.clone(), namespace);
-    writes.write(&format!("Ingress {namespace}/{name}"), &status, api.patch_status(name, &parameters, &patch)).await
+    writes
+        .write(&format!("Ingress {namespace}/{name}"), &status, api.patch_status(name, &parameters, &patch).unread())
+        .await
 }
 
 /// Whether the gateway has given its addresses to an Ingress of another controller's class. It takes them back when that

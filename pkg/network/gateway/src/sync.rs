@@ -7,13 +7,19 @@ use std::time::{Duration, Instant};
 use client::{Handler, Informer, Informers, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{AbsentController, IngressClass};
 use component_helpers::nodes::{CONTROL_PLANE, Node};
+use gateway_proxy::backend::{Backend, BackendPort};
+use gateway_proxy::certificates::{SecretCache, ServerNames, self_signed};
+use gateway_proxy::notices::{EventNotice, NoticeRecorder, PendingNotices};
+use gateway_proxy::ports::ListeningPorts;
+use gateway_proxy::proxy::Proxy;
+use gateway_proxy::routes::{PortRoutes, Routes};
+use gateway_proxy::site::ListenerAddress;
+use gateway_proxy::types::{Ingress, Service};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
 use crate::Config;
-use crate::backend::{Backend, BackendPort};
 use crate::backends::Backends;
-use crate::certificates::{SecretCache, ServerNames, self_signed};
 use crate::changes::{PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::{find_tls_hosts, sort_by_age};
@@ -21,14 +27,8 @@ use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, Gate
 use crate::host_aliases;
 use crate::ingress_routes::{IngressRoutes, ServedIngresses};
 use crate::ingress_rules::CompiledAnnotationCache;
-use crate::notices::{EventNotice, NoticeRecorder, PendingNotices};
-use crate::ports::ListeningPorts;
-use crate::proxy::Proxy;
-use crate::routes::{PortRoutes, Routes};
-use crate::site::ListenerAddress;
 use crate::sources::IngressSources;
 use crate::traefik_values::TraefikValues;
-use crate::types::{Ingress, Service};
 
 /// The shortest and the longest interval between two updates.
 const INTERVAL_MIN: Duration = Duration::from_millis(20);

@@ -3,10 +3,9 @@
 
 use apimachinery::decode::decode_yaml_documents;
 use component_helpers::helm::HelmChartConfig;
+use gateway_proxy::annotation_reader::ranges;
 use ipnet::IpNet;
 use serde_json::Value;
-
-use crate::annotation_reader::ranges;
 
 #[derive(Debug, Default, PartialEq)]
 pub struct TraefikValues {

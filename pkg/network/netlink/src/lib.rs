@@ -12,6 +12,7 @@ pub mod neighbour;
 pub mod route;
 mod watch;
 
+use component_base::task;
 use rtnetlink::Handle;
 use tokio::task::AbortHandle;
 
@@ -32,7 +33,7 @@ impl Netlink {
     /// Opens a connection. A task of the current runtime serves it until this is dropped.
     pub fn open() -> Result<Self, Error> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(Error::Open)?;
-        Ok(Self { handle, connection: tokio::spawn(connection).abort_handle() })
+        Ok(Self { handle, connection: task::spawn(connection).abort_handle() })
     }
 }
 

@@ -5,6 +5,7 @@ use std::os::fd::RawFd;
 
 use families::HasFamily as _;
 use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
@@ -49,18 +50,22 @@ impl Netlink {
         Ok(self.find_message(name).await?.as_ref().map(describe))
     }
 
-    async fn find_message(&self, name: &str) -> Result<Option<LinkMessage>, Error> {
-        let mut links = self.handle.link().get().match_name(name.to_owned()).execute();
-        match links.try_next().await {
-            Err(error) if code_of(&error) == Error::NO_DEVICE => Ok(None),
-            found => found.map_err(Error::refused(format!("looking for interface {name}"))),
-        }
+    fn find_message<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<LinkMessage>, Error>> {
+        Box::pin(async move {
+            let mut links = self.handle.link().get().match_name(name.to_owned()).execute();
+            match links.try_next().await {
+                Err(error) if code_of(&error) == Error::NO_DEVICE => Ok(None),
+                found => found.map_err(Error::refused(format!("looking for interface {name}"))),
+            }
+        })
     }
 
     /// All interfaces.
-    pub async fn links(&self) -> Result<Vec<Link>, Error> {
-        let links = self.handle.link().get().execute().try_collect::<Vec<_>>().await;
-        Ok(links.map_err(Error::refused("listing interfaces"))?.iter().map(describe).collect())
+    pub fn links(&self) -> BoxFuture<'_, Result<Vec<Link>, Error>> {
+        Box::pin(async move {
+            let links = self.handle.link().get().execute().try_collect::<Vec<_>>().await;
+            Ok(links.map_err(Error::refused("listing interfaces"))?.iter().map(describe).collect())
+        })
     }
 
     pub async fn require(&self, name: &str) -> Result<Link, Error> {
@@ -68,29 +73,38 @@ impl Netlink {
     }
 
     /// The link with this index.
-    pub async fn link(&self, index: u32) -> Result<Option<Link>, Error> {
-        let mut links = self.handle.link().get().match_index(index).execute();
-        match links.try_next().await {
-            Ok(found) => Ok(found.as_ref().map(describe)),
-            Err(error) if code_of(&error) == Error::NO_DEVICE => Ok(None),
-            Err(error) => Err(Error::refused(format!("looking for interface number {index}"))(error)),
-        }
+    pub fn link(&self, index: u32) -> BoxFuture<'_, Result<Option<Link>, Error>> {
+        Box::pin(async move {
+            let mut links = self.handle.link().get().match_index(index).execute();
+            match links.try_next().await {
+                Ok(found) => Ok(found.as_ref().map(describe)),
+                Err(error) if code_of(&error) == Error::NO_DEVICE => Ok(None),
+                Err(error) => Err(Error::refused(format!("looking for interface number {index}"))(error)),
+            }
+        })
     }
 
     /// Returns the bridge with this name, creating it if missing. Its hardware address is fixed: otherwise a bridge takes
     /// the lowest one of its ports, which changes when that pod ends.
-    pub async fn ensure_bridge(&self, name: &str, mac: Mac, mtu: Option<u32>) -> Result<Link, Error> {
-        if let Some(bridge) = self.find(name).await? {
-            return Ok(bridge);
-        }
-        let mut message = LinkBridge::new(name).address(mac.0.to_vec());
-        if let Some(mtu) = mtu {
-            message = message.mtu(mtu);
-        }
-        let added = self.handle.link().add(message.build()).execute().await;
-        // Another plugin process may have created it first.
-        allow(added, &[Error::EXISTS]).map_err(Error::refused(format!("creating bridge {name}")))?;
-        self.require(name).await
+    pub fn ensure_bridge<'a>(
+        &'a self,
+        name: &'a str,
+        mac: Mac,
+        mtu: Option<u32>,
+    ) -> BoxFuture<'a, Result<Link, Error>> {
+        Box::pin(async move {
+            if let Some(bridge) = self.find(name).await? {
+                return Ok(bridge);
+            }
+            let mut message = LinkBridge::new(name).address(mac.0.to_vec());
+            if let Some(mtu) = mtu {
+                message = message.mtu(mtu);
+            }
+            let added = self.handle.link().add(message.build()).execute().await;
+            // Another plugin process may have created it first.
+            allow(added, &[Error::EXISTS]).map_err(Error::refused(format!("creating bridge {name}")))?;
+            self.require(name).await
+        })
     }
 
     /// Creates a veth pair: `host` here, `peer` directly inside the namespace `netns`, so that its name cannot clash
@@ -180,16 +194,19 @@ impl Netlink {
     }
 
     /// Adds a single address. An IPv4 address gets a label, by which it can be found later (`ip address flush label`).
-    pub async fn add_labelled(&self, index: u32, address: IpAddr, label: &str) -> Result<(), Error> {
-        let length = if address.is_ipv4() { 32 } else { 128 };
-        let mut request = self.handle.address().add(index, address, length);
-        if address.is_ipv4() {
-            request.message_mut().attributes.push(AddressAttribute::Label(label.to_owned()));
-        } else {
-            // Otherwise, nobody could listen there until the check for duplicates is over.
-            request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
-        }
-        allow(request.execute().await, &[Error::EXISTS]).map_err(Error::refused(format!("adding address {address}")))
+    pub fn add_labelled<'a>(&'a self, index: u32, address: IpAddr, label: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let length = if address.is_ipv4() { 32 } else { 128 };
+            let mut request = self.handle.address().add(index, address, length);
+            if address.is_ipv4() {
+                request.message_mut().attributes.push(AddressAttribute::Label(label.to_owned()));
+            } else {
+                // Otherwise, nobody could listen there until the check for duplicates is over.
+                request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
+            }
+            allow(request.execute().await, &[Error::EXISTS])
+                .map_err(Error::refused(format!("adding address {address}")))
+        })
     }
 
     /// Makes `address` the link's only address of its family, apart from a link-local IPv6 address. Routes through
@@ -230,16 +247,20 @@ impl Netlink {
         }
     }
 
-    pub(crate) async fn address_messages(&self) -> Result<Vec<AddressMessage>, Error> {
-        let listed = self.handle.address().get().execute().try_collect::<Vec<_>>().await;
-        listed.map_err(Error::refused("listing addresses"))
+    pub(crate) fn address_messages(&self) -> BoxFuture<'_, Result<Vec<AddressMessage>, Error>> {
+        Box::pin(async move {
+            let listed = self.handle.address().get().execute().try_collect::<Vec<_>>().await;
+            listed.map_err(Error::refused("listing addresses"))
+        })
     }
 
     /// Deletes an interface, if it exists.
-    pub async fn delete(&self, name: &str) -> Result<(), Error> {
-        let Some(link) = self.find(name).await? else { return Ok(()) };
-        let deleted = self.handle.link().del(link.index).execute().await;
-        allow(deleted, &[Error::NO_DEVICE]).map_err(Error::refused(format!("deleting interface {name}")))
+    pub fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(link) = self.find(name).await? else { return Ok(()) };
+            let deleted = self.handle.link().del(link.index).execute().await;
+            allow(deleted, &[Error::NO_DEVICE]).map_err(Error::refused(format!("deleting interface {name}")))
+        })
     }
 }
 

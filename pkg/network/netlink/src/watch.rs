@@ -1,5 +1,6 @@
 //! Notifications about changes of links, addresses, routes and forwarding.
 
+use component_base::task;
 use futures::StreamExt as _;
 use rtnetlink::packet_core::NetlinkPayload;
 use rtnetlink::packet_route::RouteNetlinkMessage;
@@ -45,7 +46,7 @@ impl Watch {
         ];
         let (connection, handle, mut messages) = rtnetlink::new_multicast_connection(&groups).map_err(Error::Open)?;
         let (sender, events) = mpsc::channel(QUEUE);
-        let reading = tokio::spawn(async move {
+        let reading = task::spawn(async move {
             while let Some((message, _)) = messages.next().await {
                 let event = match message.payload {
                     NetlinkPayload::InnerMessage(message) => event_of(&message),
@@ -59,7 +60,7 @@ impl Watch {
                 }
             }
         });
-        let tasks = [tokio::spawn(connection).abort_handle(), reading.abort_handle()];
+        let tasks = [task::spawn(connection).abort_handle(), reading.abort_handle()];
         Ok(Self { events, tasks, _handle: handle })
     }
 

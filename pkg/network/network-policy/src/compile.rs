@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use families::Family;
 use ipnet::IpNet;
+use sorting::CollectTree as _;
 
 use crate::cluster_policy::{Action, ClusterPolicy, Tier};
 use crate::policy::{Direction, Peer, PeerPods, Policy, Port, Rule};
@@ -95,7 +96,7 @@ impl Compiler {
         }
         // Names of policies and peers that are gone are not needed again.
         let names = compiled.contents.sets.keys().chain(compiled.contents.chains.keys());
-        let used: BTreeSet<u64> = names.filter_map(|name| number_of(name)).collect();
+        let used: BTreeSet<u64> = names.filter_map(|name| number_of(name)).collect_tree();
         self.names.numbers.retain(|_, number| used.contains(number));
         compiled
     }

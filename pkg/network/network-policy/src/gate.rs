@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::json;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
@@ -44,7 +45,7 @@ struct LocalPods {
 impl LocalPodAddresses {
     /// Registers a pod that has just got its addresses, and waits until its policies are in force.
     pub async fn enter(&self, pod: Value, addresses: &[IpAddr]) -> Result<(), GateError> {
-        let mut pod: Pod = serde_json::from_value(pod)?;
+        let mut pod: Pod = json::from_value(&pod)?;
         pod.status.pod_ips = addresses.iter().map(|ip| PodIp { ip: *ip }).collect();
         let version = self.change(|pods| pods.insert(pod.metadata.uid.clone(), Arc::new(pod)));
         let mut in_force = self.0.in_force.subscribe();

@@ -6,6 +6,8 @@
 //! Sets hold the addresses of the pods that a policy names, so a new pod changes elements and no rules. Chains exist only
 //! for this node's pods. The rules stay in the kernel when the process ends, and are replaced in one transaction.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 mod cluster_policy;
 mod compile;
 mod follow;
@@ -27,6 +29,7 @@ use std::path::PathBuf;
 use client::Informers;
 use component_base::Shutdown;
 use families::Family;
+use futures::future::BoxFuture;
 
 pub use gate::LocalPodAddresses;
 pub use nft::Error;
@@ -47,8 +50,8 @@ pub struct Config {
 }
 
 /// Keeps the node's rules equal to the cluster's policies until `shutdown`.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    sync::run(config, shutdown).await
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(sync::run(config, shutdown))
 }
 
 /// Removes the rules of an earlier start from a node that no longer enforces policies.

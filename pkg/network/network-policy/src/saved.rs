@@ -4,7 +4,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use apimachinery::json;
 use component_base::durable;
+use component_base::task::spawn_blocking;
 use component_helpers::ingress_classes::AbsentController;
 use component_helpers::namespaces::Namespace;
 use serde::{Deserialize, Serialize};
@@ -29,13 +31,13 @@ pub struct SavedPolicies {
 pub async fn write(path: &Path, saved: &SavedPolicies) -> io::Result<()> {
     let path = path.to_owned();
     let bytes = serde_json::to_vec(saved)?;
-    tokio::task::spawn_blocking(move || durable::write_private(&path, &bytes)).await?.map_err(io::Error::other)
+    spawn_blocking(move || durable::write_private(&path, &bytes)).await?.map_err(io::Error::other)
 }
 
 /// Returns nothing if there is no readable file: then no policy was known.
 pub fn read(path: &Path) -> SavedPolicies {
     let Ok(bytes) = std::fs::read(path) else { return SavedPolicies::default() };
-    serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+    json::from_slice(&bytes).unwrap_or_else(|error| {
         tracing::warn!(%error, path = %path.display(), "cannot read the saved network policies; waiting for a server");
         SavedPolicies::default()
     })

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -24,8 +25,8 @@ pub enum Error {
 }
 
 /// Applies a script atomically.
-pub async fn apply(script: &str) -> Result<(), Error> {
-    tokio::time::timeout(LIMIT, run(script)).await.unwrap_or(Err(Error::Slow))
+pub fn apply(script: &str) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move { tokio::time::timeout(LIMIT, run(script)).await.unwrap_or(Err(Error::Slow)) })
 }
 
 /// Removes a table that may not exist. Failures do not matter: a kernel without support for its family has no such table.

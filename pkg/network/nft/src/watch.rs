@@ -2,6 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
+use futures::future::BoxFuture;
 use rustix::io::Errno;
 use rustix::net::{self, RecvFlags, SendFlags};
 use tokio::io::Interest;
@@ -38,13 +39,15 @@ impl RulesetWatch {
     }
 
     /// Returns when one of the places is missing or empty after a transaction. Safe to cancel.
-    pub async fn removed(&self) {
-        self.until(|| {
-            // Large transactions overflow the socket, so events are only a reason to look.
-            while let Ok(_) | Err(Errno::NOBUFS) = net::recv(&self.events, &mut [0; 1], RecvFlags::empty()) {}
-            self.is_missing()
+    pub fn removed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.until(|| {
+                // Large transactions overflow the socket, so events are only a reason to look.
+                while let Ok(_) | Err(Errno::NOBUFS) = net::recv(&self.events, &mut [0; 1], RecvFlags::empty()) {}
+                self.is_missing()
+            })
+            .await;
         })
-        .await;
     }
 
     /// Returns when the chains or rules in a table of another program may have changed. Safe to cancel.

@@ -26,6 +26,7 @@ use std::str::FromStr;
 use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
 use families::{Family, PerFamily};
+use futures::future::BoxFuture;
 use netlink::{Link, Netlink};
 
 pub use kernel::KernelRoutes;
@@ -145,8 +146,8 @@ pub enum Error {
 }
 
 /// Keeps the routes to all nodes' pods up to date until `shutdown`.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    sync::run(config, shutdown).await
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(sync::run(config, shutdown))
 }
 
 /// The link towards other nodes, with its address of this family. `None` on a machine whose only address is loopback: it

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use apimachinery::json;
 use component_helpers::meta::{ObjectMeta, StringMap};
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 use netlink::Mac;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use sorting::{CollectTree as _, Sort as _};
 
 use crate::{Backend, VNI};
 
@@ -104,17 +106,19 @@ struct VxlanData {
 pub fn announcement(backend: Backend, address: IpAddr, mac: Option<Mac>) -> BTreeMap<&'static str, String> {
     let data = mac.map(|mac| VxlanData { vni: VNI, mac: mac.to_string() });
     let (address_key, data_key) = keys(address.family());
-    BTreeMap::from([
+    [
         (address_key, address.to_string()),
         (BACKEND_TYPE, backend.as_str().to_owned()),
         (data_key, serde_json::to_string(&data).unwrap_or_default()),
         (KUBE_SUBNET_MANAGER, "true".to_owned()),
-    ])
+    ]
+    .into_iter()
+    .collect_tree()
 }
 
 /// The annotations that the Node does not have yet.
 pub fn news(node: &Node, announcement: BTreeMap<&'static str, String>) -> BTreeMap<&'static str, String> {
-    announcement.into_iter().filter(|(key, value)| node.annotation(key) != value).collect()
+    announcement.into_iter().filter(|(key, value)| node.annotation(key) != value).collect_tree()
 }
 
 /// The peer that a Node describes for one family. `Ok(None)` while the Node has no range or no announcement; an error with the remedy
@@ -139,7 +143,7 @@ pub fn peer_of(node: &Node, backend: Backend, family: Family) -> Result<Option<P
 }
 
 fn vxlan_mac(data: &str) -> Result<Mac, PeerError> {
-    let data: VxlanData = serde_json::from_str(data).map_err(|error| PeerError::VxlanData(error.to_string()))?;
+    let data: VxlanData = json::from_str(data).map_err(|error| PeerError::VxlanData(error.to_string()))?;
     if data.vni != VNI {
         return Err(PeerError::Network(data.vni));
     }
@@ -151,7 +155,7 @@ fn vxlan_mac(data: &str) -> Result<Mac, PeerError> {
 pub fn peers_of(nodes: &[impl AsRef<Node>], own: &Node, address: IpAddr, backend: Backend) -> (Vec<Peer>, Vec<String>) {
     let mut others: Vec<&Node> = nodes.iter().map(AsRef::as_ref).collect();
     others.retain(|node| node.metadata.name != own.metadata.name);
-    others.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    others.sort_stable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let family = address.family();
     let mut peers: Vec<Peer> = Vec::new();
     let mut problems: Vec<String> = Vec::new();

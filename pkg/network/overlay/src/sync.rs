@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{EventType, ObjectChange, ObjectReference, Store, WatchScope};
+use client::{Api, EventType, ObjectChange, ObjectReference, Store, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use ipnet::IpNet;
-use kube::api::{Api, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use netlink::{Event, Watch};
 use serde_json::json;
+use sorting::CollectTree as _;
 use tokio::time::Instant;
 
 use crate::kernel::{KernelRoutes, LocalEndpoint};
@@ -156,7 +157,7 @@ impl OverlayController {
 
     /// Logs the problems that are new.
     fn tell(&mut self, own: &Node, problems: Vec<String>) {
-        let problems: BTreeSet<String> = problems.into_iter().collect();
+        let problems: BTreeSet<String> = problems.into_iter().collect_tree();
         let reference = ObjectReference {
             api_version: Some("v1".into()),
             kind: Some("Node".into()),
@@ -176,7 +177,8 @@ impl OverlayController {
         for end in ends.iter().filter(|end| !self.told.contains(end)) {
             tracing::info!(backend = backend.as_str(), address = %end.address, "pods of other nodes are reachable");
         }
-        let all: BTreeMap<_, _> = ends.iter().flat_map(|end| announcement(backend, end.address, end.mac)).collect();
+        let all: BTreeMap<_, _> =
+            ends.iter().flat_map(|end| announcement(backend, end.address, end.mac)).collect_tree();
         self.told = ends;
         let news = news(own, all);
         if news.is_empty() {
@@ -184,7 +186,7 @@ impl OverlayController {
         }
         let patch = json!({ "metadata": { "uid": own.metadata.uid, "annotations": news } });
         let nodes: Api<k8s_openapi::api::core::v1::Node> = Api::all(self.config.client.clone());
-        nodes.patch(&own.metadata.name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
+        nodes.patch(&own.metadata.name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await?;
         Ok(())
     }
 }

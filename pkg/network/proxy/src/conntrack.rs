@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use component_base::task::spawn_blocking;
 use families::HasFamily as _;
 use ipnet::IpNet;
 use nft::conntrack::{ConntrackFlow, ConntrackScope};
+use sorting::Sort as _;
 
 use crate::model::{EndpointTarget, PortRules, Protocol};
 
@@ -42,7 +44,7 @@ fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, FrontendEndpoints> {
     for port in ports {
         let targets = |is_local: bool| {
             let mut targets = if is_local { port.local.clone() } else { port.cluster.clone() };
-            targets.sort_unstable();
+            targets.sort_stable();
             targets
         };
         let at = |address| Frontend { protocol: port.protocol, address, port: port.port };
@@ -105,7 +107,7 @@ impl StaleFrontends {
         }
         let is_only_tcp = self.0.keys().all(|frontend| frontend.protocol == Protocol::Tcp);
         let among = if is_only_tcp { ConntrackScope::Unanswered } else { ConntrackScope::All };
-        let removal = tokio::task::spawn_blocking(move || {
+        let removal = spawn_blocking(move || {
             let is_local = netlink::address::local_test().map_err(std::io::Error::other)?;
             nft::conntrack::remove(among, |flow| self.is_stale(flow, pods, &is_local))
         });

@@ -15,11 +15,9 @@ use axum::{Json, Router};
 use client::{ObjectKey, Store};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
-use hyper_util::service::TowerToHyperService;
+use component_base::http::{BoxError, ByteStream, Handler, server_settings};
+use component_base::task;
 use serde_json::{Value, json};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 
 use crate::types::Node;
@@ -168,7 +166,7 @@ async fn serve(address: SocketAddr, router: Router) {
             continue;
         };
         let serving = serve_connection(connection, router.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             // Errors of a connection concern only its client.
             let _ = tokio::time::timeout(LIMIT, serving).await;
             drop(slot);
@@ -177,10 +175,16 @@ async fn serve(address: SocketAddr, router: Router) {
 }
 
 /// Serves one request. Simple checkers close their side after it, and match headers by their case.
-async fn serve_connection(connection: impl AsyncRead + AsyncWrite + Unpin, router: Router) -> hyper::Result<()> {
-    let mut http = http1::Builder::new();
-    http.keep_alive(false).half_close(true).title_case_headers(true).auto_date_header(false).max_buf_size(HEAD_MAX);
-    http.serve_connection(TokioIo::new(connection), TowerToHyperService::new(router)).await
+async fn serve_connection(connection: impl ByteStream + 'static, router: Router) -> Result<(), BoxError> {
+    let mut settings = server_settings().http1_only();
+    settings
+        .http1()
+        .keep_alive(false)
+        .half_close(true)
+        .title_case_headers(true)
+        .auto_date_header(false)
+        .max_buf_size(HEAD_MAX);
+    component_base::http::serve(settings, Box::new(connection), Handler::of_service(router)).await
 }
 
 #[cfg(test)]

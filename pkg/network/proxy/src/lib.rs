@@ -30,6 +30,7 @@ use std::net::IpAddr;
 use client::{Informers, WatchScope};
 use component_base::Shutdown;
 use families::{Family, PerFamily};
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use reachability::Peers;
 use tokio::sync::watch;
@@ -70,13 +71,15 @@ pub async fn remove_rules(route_localnet: RouteLocalnet) {
 }
 
 /// Keeps the node's rules in sync with the cluster's Services until `shutdown`.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    let health = config.health.clone();
-    // The ports are closed when this attempt ends, so that the next one can have them.
-    let attempt = shutdown.child();
-    let nodes = config.informers.get(WatchScope::object("", &config.node_name));
-    health::serve_own(health.subscribe(), nodes.store(), config.node_name.clone(), &attempt);
-    let outcome = sync::run(config, attempt.clone()).await;
-    attempt.trigger();
-    outcome.inspect_err(|error| drop(health.send_replace(Some(Err(error.to_string())))))
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let health = config.health.clone();
+        // The ports are closed when this attempt ends, so that the next one can have them.
+        let attempt = shutdown.child();
+        let nodes = config.informers.get(WatchScope::object("", &config.node_name));
+        health::serve_own(health.subscribe(), nodes.store(), config.node_name.clone(), &attempt);
+        let outcome = sync::run(config, attempt.clone()).await;
+        attempt.trigger();
+        outcome.inspect_err(|error| drop(health.send_replace(Some(Err(error.to_string())))))
+    })
 }

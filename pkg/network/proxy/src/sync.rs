@@ -8,6 +8,7 @@ use client::{Index, ObjectChange, ObjectKey, Store, WatchScope};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::clock::until_beat;
+use component_base::task::spawn_blocking;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
 use nft::Error;
@@ -198,7 +199,7 @@ impl Proxy {
         if self.load_balancers.is_empty() {
             return Vec::new();
         }
-        match tokio::task::spawn_blocking(HostListeners::read).await {
+        match spawn_blocking(HostListeners::read).await {
             Ok(listeners) if listeners != self.node.listeners => {
                 self.node.listeners = listeners;
                 self.load_balancers.iter().cloned().collect()

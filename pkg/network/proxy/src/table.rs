@@ -8,6 +8,7 @@ use std::sync::Arc;
 use client::ObjectKey;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
+use sorting::CollectTree as _;
 
 use crate::conntrack::StaleFrontends;
 use crate::model::PortRules;
@@ -153,7 +154,7 @@ impl NftTable {
     }
 
     fn all(&self) -> Ruleset {
-        let ordered: BTreeMap<&Arc<ObjectKey>, &ComputedRules> = self.computed.iter().collect();
+        let ordered: BTreeMap<&Arc<ObjectKey>, &ComputedRules> = self.computed.iter().collect_tree();
         let mut all = Ruleset::default();
         ordered.values().for_each(|computed| all.merge(&computed.rules));
         all

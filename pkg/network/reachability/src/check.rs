@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use client::{Informers, WatchScope};
 use component_helpers::nodes::Node;
 use component_helpers::services::EndpointSlice;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -32,16 +33,18 @@ pub struct Config {
 }
 
 /// Checks the peers until the future is dropped.
-pub async fn run(config: Config) -> Result<(), Error> {
-    let (verdicts, to_save) = watch::channel(saved::read(&config.file));
-    let outcome = tokio::select! {
-        outcome = check(&config, &verdicts) => outcome,
-        () = saved::keep(&config.file, to_save) => Ok(()),
-    };
-    // Without checks, no peer could ever return.
-    config.peers.set(Default::default());
-    config.silent_nodes.set(Default::default());
-    outcome
+pub fn run(config: Config) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let (verdicts, to_save) = watch::channel(saved::read(&config.file));
+        let outcome = tokio::select! {
+            outcome = check(&config, &verdicts) => outcome,
+            () = saved::keep(&config.file, to_save) => Ok(()),
+        };
+        // Without checks, no peer could ever return.
+        config.peers.set(Default::default());
+        config.silent_nodes.set(Default::default());
+        outcome
+    })
 }
 
 async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<(), Error> {

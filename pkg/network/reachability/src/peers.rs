@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sorting::CollectTree as _;
 use tokio::sync::watch;
 
 /// How well a node reaches a machine. A smaller one is better.
@@ -23,7 +24,7 @@ struct MachineSet {
 
 impl MachineSet {
     fn new(names: impl IntoIterator<Item = String>, addresses: impl IntoIterator<Item = IpAddr>) -> Arc<Self> {
-        Arc::new(Self { names: names.into_iter().collect(), addresses: addresses.into_iter().collect() })
+        Arc::new(Self { names: names.into_iter().collect_tree(), addresses: addresses.into_iter().collect_tree() })
     }
 
     fn includes(&self, node_name: &str, address: IpAddr) -> bool {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 
+use sorting::CollectTree as _;
 use tokio::sync::watch;
 
 use crate::detector::{PeerState, Verdicts};
@@ -68,7 +69,7 @@ impl ReplyGaps {
         }
         self.0.values_mut().for_each(|gap| gap.rounds += 1);
         let silent = self.0.values().filter(|gap| gap.rounds >= ROUNDS && gap.misses >= MISSES);
-        silent.map(|gap| gap.node.clone()).collect()
+        silent.map(|gap| gap.node.clone()).collect_tree()
     }
 }
 

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use sorting::CollectTree as _;
 use tokio::sync::watch;
 
 use crate::detector::ROUND;
@@ -40,7 +41,7 @@ pub struct LinkAssessment {
 
 fn judge(meter: &LossMeter, others: &OtherServers) -> LinkAssessment {
     let those = |holds: fn(LinkHistory) -> bool| -> BTreeSet<u64> {
-        others.iter().filter(|(_, address)| holds(meter.link(**address))).map(|(id, _)| *id).collect()
+        others.iter().filter(|(_, address)| holds(meter.link(**address))).map(|(id, _)| *id).collect_tree()
     };
     // With this server, so many others are a quorum.
     let needed = others.len().div_ceil(2);

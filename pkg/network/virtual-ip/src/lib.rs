@@ -34,6 +34,7 @@ use std::ops::RangeInclusive;
 
 use client::Informers;
 use component_base::Shutdown;
+use futures::future::BoxFuture;
 use netlink::Netlink;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -98,28 +99,32 @@ pub enum Error {
 }
 
 /// Holds the addresses whenever it is this server's turn, until `shutdown`.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    let Some(first) = config.first() else { return Ok(()) };
-    let netlink = Netlink::open()?;
-    let link = find_link(&netlink, first, config.interface.as_deref()).await?;
-    let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
-    let failed = |source| Error::Packets { interface: link.name.clone(), source };
-    let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
-    let own = Heartbeat { addresses: place::own_addresses(&netlink, &link).await?, ..Heartbeat::new(mac, first) };
-    let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
-        let forwards = spread::forward(address);
-        forwards.inspect_err(|error| tracing::error!(%error, "cannot forward packets; ignoring --vip-spread")).ok()?;
-        Some(spread::ApiBalancer::new(address, port))
-    });
-    let speaker = Speaker {
-        spread,
-        link: &link,
-        neighbours: &neighbours,
-        // Every server reads them, so that a successor knows them at once.
-        holders: (!config.pool.is_empty()).then(|| AddressOwners::new(&config.informers, &config.pool)),
-        election: Election::new(own, config.has_others, Instant::now()),
-        announcer: VipAnnouncer::new(&netlink, &link, &neighbours),
-        config,
-    };
-    speaker.run(&shutdown).await.map_err(failed)
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        let Some(first) = config.first() else { return Ok(()) };
+        let netlink = Netlink::open()?;
+        let link = find_link(&netlink, first, config.interface.as_deref()).await?;
+        let mac = link.mac.ok_or_else(|| Error::NoHardwareAddress(link.name.clone()))?;
+        let failed = |source| Error::Packets { interface: link.name.clone(), source };
+        let neighbours = NeighborSockets::open(&link, mac).map_err(failed)?;
+        let own = Heartbeat { addresses: place::own_addresses(&netlink, &link).await?, ..Heartbeat::new(mac, first) };
+        let spread = config.server.zip(config.spread_port).and_then(|(address, port)| {
+            let forwards = spread::forward(address);
+            forwards
+                .inspect_err(|error| tracing::error!(%error, "cannot forward packets; ignoring --vip-spread"))
+                .ok()?;
+            Some(spread::ApiBalancer::new(address, port))
+        });
+        let speaker = Speaker {
+            spread,
+            link: &link,
+            neighbours: &neighbours,
+            // Every server reads them, so that a successor knows them at once.
+            holders: (!config.pool.is_empty()).then(|| AddressOwners::new(&config.informers, &config.pool)),
+            election: Election::new(own, config.has_others, Instant::now()),
+            announcer: VipAnnouncer::new(&netlink, &link, &neighbours),
+            config,
+        };
+        speaker.run(&shutdown).await.map_err(failed)
+    })
 }

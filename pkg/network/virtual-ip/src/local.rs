@@ -11,8 +11,10 @@ use client::{Informers, ObjectChange, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use component_helpers::services::EndpointSlice;
+use futures::future::BoxFuture;
 use netlink::Netlink;
 use reachability::{Peers, UnreachablePeers};
+use sorting::CollectTree as _;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -33,49 +35,51 @@ pub struct LocalConfig {
 }
 
 /// Answers for the addresses of this node's pods until `shutdown`.
-pub async fn run_local(config: LocalConfig, shutdown: Shutdown) {
-    let services = config.informers.get::<Service>(WatchScope::all().fields("spec.type=LoadBalancer"));
-    let slices = config.informers.get::<EndpointSlice>(WatchScope::all());
-    let changed = Arc::new(Notify::new());
-    let _services = services.handle({
-        let changed = changed.clone();
-        move |_: &ObjectChange<Service>| changed.notify_one()
-    });
-    let _slices = slices.handle({
-        let changed = changed.clone();
-        let services = services.store();
-        move |change: &ObjectChange<EndpointSlice>| {
-            let mut names = change.old.iter().chain(&change.new).filter_map(|slice| slice.service());
-            if names.any(|name| services.get(&change.key.namespace, name).is_some()) {
-                changed.notify_one();
+pub fn run_local(config: LocalConfig, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let services = config.informers.get::<Service>(WatchScope::all().fields("spec.type=LoadBalancer"));
+        let slices = config.informers.get::<EndpointSlice>(WatchScope::all());
+        let changed = Arc::new(Notify::new());
+        let _services = services.handle({
+            let changed = changed.clone();
+            move |_: &ObjectChange<Service>| changed.notify_one()
+        });
+        let _slices = slices.handle({
+            let changed = changed.clone();
+            let services = services.store();
+            move |change: &ObjectChange<EndpointSlice>| {
+                let mut names = change.old.iter().chain(&change.new).filter_map(|slice| slice.service());
+                if names.any(|name| services.get(&change.key.namespace, name).is_some()) {
+                    changed.notify_one();
+                }
+            }
+        });
+        let mut unreachable = config.peers.subscribe();
+        let mut answering = BTreeMap::<_, Shutdown>::new();
+        loop {
+            let mut wanted = BTreeSet::new();
+            for service in services.store().list() {
+                for address in service.local_addresses() {
+                    let nodes = find_candidates(&service, &slices.store().list(), &unreachable.borrow());
+                    // Other candidates start the announcements again: one of them may have answered during a partition.
+                    wanted.extend((nodes.first() == Some(&config.node_name)).then_some((address, nodes)));
+                }
+            }
+            answering.extract_if(.., |key, _| !wanted.contains(key)).for_each(|(_, stop)| stop.trigger());
+            for key in wanted {
+                answering.entry(key).or_insert_with_key(|&(address, _)| {
+                    let stop = shutdown.child();
+                    supervise("load balancer address", &stop, move || answer_for(address, config.node_address));
+                    stop
+                });
+            }
+            tokio::select! {
+                () = shutdown.triggered() => return,
+                () = changed.notified() => {}
+                Ok(()) = unreachable.changed() => {}
             }
         }
-    });
-    let mut unreachable = config.peers.subscribe();
-    let mut answering = BTreeMap::<_, Shutdown>::new();
-    loop {
-        let mut wanted = BTreeSet::new();
-        for service in services.store().list() {
-            for address in service.local_addresses() {
-                let nodes = find_candidates(&service, &slices.store().list(), &unreachable.borrow());
-                // Other candidates start the announcements again: one of them may have answered during a partition.
-                wanted.extend((nodes.first() == Some(&config.node_name)).then_some((address, nodes)));
-            }
-        }
-        answering.extract_if(.., |key, _| !wanted.contains(key)).for_each(|(_, stop)| stop.trigger());
-        for key in wanted {
-            answering.entry(key).or_insert_with_key(|&(address, _)| {
-                let stop = shutdown.child();
-                supervise("load balancer address", &stop, move || answer_for(address, config.node_address));
-                stop
-            });
-        }
-        tokio::select! {
-            () = shutdown.triggered() => return,
-            () = changed.notified() => {}
-            Ok(()) = unreachable.changed() => {}
-        }
-    }
+    })
 }
 
 /// The nodes that could serve the Service's clients.
@@ -89,7 +93,7 @@ fn find_candidates(
     });
     let ready = own.flat_map(|slice| &slice.endpoints).filter(|endpoint| endpoint.is_ready());
     let nodes = ready.map(|endpoint| &endpoint.node_name);
-    nodes.filter(|name| !name.is_empty() && !unreachable.has_node(name)).cloned().collect()
+    nodes.filter(|name| !name.is_empty() && !unreachable.has_node(name)).cloned().collect_tree()
 }
 
 async fn answer_for(address: IpAddr, node_address: IpAddr) -> Result<(), Error> {

@@ -2,30 +2,37 @@
 
 use std::net::IpAddr;
 
+use futures::future::BoxFuture;
 use netlink::{Address, Link, Mac, Netlink};
 
 use crate::Error;
 
 /// Returns the interface with this name or, without a name, the one whose network contains the address. An address that
 /// somebody else has configured here is an error.
-pub async fn find_link(netlink: &Netlink, address: IpAddr, interface: Option<&str>) -> Result<Link, Error> {
-    let all = netlink.all_addresses().await?;
-    if let Some(found) = all.iter().find(|one| one.is_permanent && one.net.addr() == address) {
-        let interface = netlink.link(found.link).await?.map(|link| link.name).unwrap_or_default();
-        return Err(Error::Configured { address, interface });
-    }
-    let link = match interface {
-        Some(name) => netlink.require(name).await?,
-        None => {
-            let index = choose(&all, address).ok_or(Error::NoLink(address))?;
-            netlink.link(index).await?.ok_or(Error::NoLink(address))?
+pub fn find_link<'a>(
+    netlink: &'a Netlink,
+    address: IpAddr,
+    interface: Option<&'a str>,
+) -> BoxFuture<'a, Result<Link, Error>> {
+    Box::pin(async move {
+        let all = netlink.all_addresses().await?;
+        if let Some(found) = all.iter().find(|one| one.is_permanent && one.net.addr() == address) {
+            let interface = netlink.link(found.link).await?.map(|link| link.name).unwrap_or_default();
+            return Err(Error::Configured { address, interface });
         }
-    };
-    // That of loopback is zero.
-    match link.mac {
-        None | Some(Mac([0, 0, 0, 0, 0, 0])) => Err(Error::NoHardwareAddress(link.name)),
-        Some(_) => Ok(link),
-    }
+        let link = match interface {
+            Some(name) => netlink.require(name).await?,
+            None => {
+                let index = choose(&all, address).ok_or(Error::NoLink(address))?;
+                netlink.link(index).await?.ok_or(Error::NoLink(address))?
+            }
+        };
+        // That of loopback is zero.
+        match link.mac {
+            None | Some(Mac([0, 0, 0, 0, 0, 0])) => Err(Error::NoHardwareAddress(link.name)),
+            Some(_) => Ok(link),
+        }
+    })
 }
 
 /// Returns the interface whose network contains the address, or else the one with the node's own address.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use component_base::Shutdown;
 use netlink::Link;
 use rustix::io::Errno;
+use sorting::CollectTree as _;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use crate::announcer::VipAnnouncer;
@@ -172,7 +173,7 @@ impl Speaker<'_> {
 
     fn wanted(&self) -> BTreeMap<IpAddr, ArpResponder> {
         let of_pool = self.holders.iter().flat_map(AddressOwners::addresses);
-        of_pool.chain(self.config.server.map(|address| (address, ArpResponder::Kernel))).collect()
+        of_pool.chain(self.config.server.map(|address| (address, ArpResponder::Kernel))).collect_tree()
     }
 }
 

@@ -3,6 +3,8 @@
 //!
 //! It must not know Pods as API objects. Start reading at [`service`], then [`client`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod bytes_source;
 pub mod client;
 pub mod containerd;

@@ -7,11 +7,11 @@ mod authority;
 use std::convert::Infallible;
 use std::io;
 
+use component_base::http::{Handler, server_settings};
+use component_base::task::spawn_in;
+use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper::server::conn::http2::Builder;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::service::TowerToHyperService;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
 use tonic::body::Body;
@@ -40,23 +40,29 @@ pub mod pod_resources {
 }
 
 /// Serves gRPC on a socket until the listener fails. Dropping this ends all connections.
-pub async fn serve<S>(listener: UnixListener, service: S) -> io::Error
+pub fn serve<S>(listener: UnixListener, service: S) -> BoxFuture<'static, io::Error>
 where
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Clone + Send + Sync + 'static,
     S::Future: Send + 'static,
 {
-    let mut connections = JoinSet::new();
-    loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => return error,
-        };
-        while connections.len() >= CONNECTIONS_MAX {
-            connections.join_next().await;
+    serve_with(listener, Handler::of_service(service))
+}
+
+fn serve_with(listener: UnixListener, handler: Handler) -> BoxFuture<'static, io::Error> {
+    Box::pin(async move {
+        let mut connections = JoinSet::new();
+        loop {
+            let stream = match listener.accept().await {
+                Ok((stream, _)) => stream,
+                Err(error) => return error,
+            };
+            while connections.len() >= CONNECTIONS_MAX {
+                connections.join_next().await;
+            }
+            let (mended, mending) = authority::mend(stream);
+            let serving =
+                component_base::http::serve(server_settings().http2_only(), Box::new(mended), handler.clone());
+            spawn_in(&mut connections, async move { drop(tokio::join!(serving, mending)) });
         }
-        let service = TowerToHyperService::new(service.clone());
-        let (mended, mending) = authority::mend(stream);
-        let serving = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(mended), service);
-        connections.spawn(async move { drop(tokio::join!(serving, mending)) });
-    }
+    })
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use component_base::mountinfo::{self, Mount, mounts};
 use serde::{Deserialize, Serialize};
+use sorting::CollectTree as _;
 
 /// The writable mounts below the directory `volumes`.
 fn of_pod<'t>(table: &'t str, volumes: &Path) -> Vec<Mount<'t>> {
@@ -37,8 +38,8 @@ impl FileSystems {
         self.0.extend(of_pod.iter().map(name));
         // The machine's own file systems stay.
         let own: BTreeSet<_> =
-            mounts(table).filter(|mount| volumes.starts_with(&mount.at)).map(|it| name(&it)).collect();
-        let mounted: BTreeSet<_> = mounts(table).map(|mount| name(&mount)).collect();
+            mounts(table).filter(|mount| volumes.starts_with(&mount.at)).map(|it| name(&it)).collect_tree();
+        let mounted: BTreeSet<_> = mounts(table).map(|mount| name(&mount)).collect_tree();
         self.0.retain(|system| mounted.contains(system) && !own.contains(system));
         !of_pod.is_empty() || !self.0.is_empty()
     }

@@ -5,13 +5,12 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::time::Duration;
 
-use client::{Client, ServerBalancer, ServerList};
+use client::{Api, Client, ServerBalancer, ServerList};
 use failover::permit::PermitRecord;
 use failover::permit::protocol::{Permit, READ_EVERY};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use tokio::sync::{Notify, mpsc};
 
 use crate::files::{Directory, Settings};

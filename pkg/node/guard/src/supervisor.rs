@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task;
 use failover::permit::protocol::FEED_EVERY;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
@@ -83,7 +84,7 @@ impl Supervisor {
     /// Safe to cancel.
     pub async fn ask(self: &Arc<Self>, request: Request) -> Result<GuardVerdict, GuardUnavailable> {
         let this = self.clone();
-        let exchange = tokio::spawn(async move {
+        let exchange = task::spawn_returning(async move {
             let mut guard = this.guard.lock().await;
             let reply = this.exchange(&mut guard, &request).await?;
             if reply.pods.is_empty() && reply.answer != GuardVerdict::NoPermit {

@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 
 use crate::pod::{PodExt as _, is_safe_name};
 use crate::warn_once;
+use apimachinery::json;
 use unsynced::UnsyncedPaths;
 
 /// How long a pod with stored copies of its objects waits for the server after its start.
@@ -199,7 +200,7 @@ fn make_private(directory: &Path) -> std::io::Result<()> {
 
 /// The value as JSON, unless the file already has this content.
 fn changed_text<T: Serialize>(path: &Path, value: &T) -> std::io::Result<Option<Vec<u8>>> {
-    let text = serde_json::to_vec(value)?;
+    let text = serde_json::to_vec(&json::to_value(value)?)?;
     Ok(Some(text).filter(|text| !fs::read(path).is_ok_and(|before| before == *text)))
 }
 
@@ -221,7 +222,7 @@ fn write_unsynced<T: Serialize>(path: &Path, value: &T, unsynced: &UnsyncedPaths
 pub fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let text = fs::read(path).ok()?;
     let text = std::str::from_utf8(&text).map_err(serde::de::Error::custom);
-    let parsed = text.and_then(serde_json::from_str);
+    let parsed = text.and_then(json::from_str);
     parsed.map_err(|error| tracing::warn!(path = %path.display(), %error, "skipping unreadable checkpoint")).ok()
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use client::informer::Informer;
 use client::{Informers, WatchScope};
+use component_base::task;
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EphemeralContainer, PersistentVolume, PersistentVolumeClaim, Pod, Secret,
@@ -230,7 +231,7 @@ fn optional_or<T>(found: Result<Arc<T>, ObjectError>, optional: bool) -> Result<
 
 fn notify_on_change<T: client::Cached>(informer: &Informer<T>, changed: Arc<Notify>) -> AbortOnDropHandle<()> {
     let mut changes = informer.subscribe();
-    AbortOnDropHandle::new(tokio::spawn(async move {
+    AbortOnDropHandle::new(task::spawn(async move {
         while changes.next().await.is_some() {
             changed.notify_one();
         }

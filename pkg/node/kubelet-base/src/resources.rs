@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use cri::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use sorting::{CollectTree as _, Sort as _};
 
 use crate::machine::MachineInfo;
 use crate::pod::{PodExt as _, QosClass, is_sidecar};
@@ -70,13 +71,13 @@ pub fn pod_request_milli(spec: &PodSpec, resource: &str) -> i64 {
 pub fn pod_requests(spec: &PodSpec) -> List {
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten()).map(requests);
     let whole = spec.resources.iter().filter_map(|whole| whole.requests.clone());
-    let named: List = containers.chain(whole).chain(spec.overhead.clone()).flatten().collect();
+    let named: List = containers.chain(whole).chain(spec.overhead.clone()).flatten().collect_tree();
     let total = |(name, sample): (String, Quantity)| {
         let sum =
             apimachinery::quantity::Quantity::from_milli(pod_request_milli(spec, &name), parse(&sample)?.format());
         Some((name, Quantity(sum.to_string())))
     };
-    named.into_iter().filter_map(total).collect()
+    named.into_iter().filter_map(total).collect_tree()
 }
 
 fn containers_request_milli(spec: &PodSpec, resource: &str) -> i64 {
@@ -199,7 +200,7 @@ fn huge_page_sizes() -> Vec<String> {
         directory.file_name().to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()
     });
     let mut sizes: Vec<u64> = kib.collect();
-    sizes.sort_unstable();
+    sizes.sort_stable();
     sizes.into_iter().map(page_size_name).collect()
 }
 

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use apimachinery::decode::{self, ContentType};
+use apimachinery::json;
 use cri::v1;
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use sorting::{CollectTree as _, Sort as _};
 
 use crate::devices::{DeviceFile, DeviceGrant, DeviceMount};
 
@@ -110,7 +112,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|end| end == "json" || end == "yaml")).collect();
-    files.sort();
+    files.sort_stable();
     files
 }
 
@@ -119,7 +121,7 @@ fn read(file: &Path) -> Option<CdiSpec> {
     // It may have been removed since.
     let text = std::fs::read(file).ok()?;
     let decoded = decode::decode(&text, kind).map_err(|error| error.to_string());
-    let spec = decoded.and_then(|of| serde_json::from_value(of.object).map_err(|error| error.to_string()));
+    let spec = decoded.and_then(|of| json::from_value(&of.object).map_err(|error| error.to_string()));
     spec.map_err(|error| tracing::warn!(file = %file.display(), error, "skipping an unreadable file of CDI devices"))
         .ok()
 }
@@ -146,7 +148,7 @@ fn granted(edits: &ContainerEdits) -> Result<DeviceGrant, String> {
         permissions: or(&node.permissions, "rwm"),
     };
     Ok(DeviceGrant {
-        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        environment: environment.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
         mounts: edits.mounts.iter().map(mount).collect(),
         devices: edits.device_nodes.iter().map(device).collect(),
         ..DeviceGrant::default()

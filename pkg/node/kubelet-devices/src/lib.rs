@@ -3,6 +3,8 @@
 //!
 //! It must not know the kubelet's workers. Start reading at [`devices`], then [`claims`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod cdi;
 pub mod claims;
 pub mod devices;

@@ -23,6 +23,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use apimachinery::image::{default_pull_policy, normalize};
+use component_base::task;
 use cri::containerd::Containerd;
 use cri::{ImageService, v1};
 use jiff::Timestamp;
@@ -252,7 +253,7 @@ impl ImageManager {
 
     fn wake_at_arrival(self: &Arc<Self>, key: String, request: ImagePullRequest, observer: Arc<dyn PullObserver>) {
         let images = self.clone();
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             images.arrival(&request).await;
             observer.wake();
         });
@@ -279,7 +280,7 @@ impl ImageManager {
         let name = name.to_owned();
         let result = Arc::new(OnceLock::new());
         let pull = Some(result.clone());
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             // Cannot fail: only this task sets it.
             let _ = result.set(images.pull_for_pod(&name, &request, &*observer).await);
             observer.wake();

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task::spawn_blocking;
 use cri::ImageService;
 use cri::bytes_source::BlobSource;
 use cri::containerd::{Containerd, Descriptor, LEASE_LIFETIME, Lease, cri_image_labels};
@@ -142,7 +143,7 @@ pub type Progress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 async fn read_archive(path: &Path, scratch_dir: &Path) -> Result<archive::ArchiveContents, Error> {
     let path = path.to_owned();
     let scratch_dir = scratch_dir.to_owned();
-    let contents = tokio::task::spawn_blocking(move || archive::read(&path, &scratch_dir)).await;
+    let contents = spawn_blocking(move || archive::read(&path, &scratch_dir)).await;
     contents.map_err(|e| Error::Format(e.to_string()))?
 }
 

@@ -2,5 +2,7 @@
 //!
 //! It must not know the kubelet: a pod's inputs come in a [`volumes::SetUpContext`]. Start reading at [`volumes`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod drivers;
 pub mod volumes;

@@ -12,6 +12,7 @@ use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::{PodVolumes, TearDownScope};
+use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::kubelet::Kubelet;
@@ -98,7 +99,7 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>) -> Result<(), cri::E
     }
     let mut used_sandboxes = HashSet::new();
     for ((uid, _), mut group) in groups {
-        group.sort_by_key(|c| std::cmp::Reverse(c.created_at));
+        group.sort_stable_by_key(|c| std::cmp::Reverse(c.created_at));
         for (at, container) in group.iter().enumerate() {
             let ended = container.state() == v1::ContainerState::ContainerExited;
             if at > DEAD_KEPT && ended && !uid.is_empty() {
@@ -110,7 +111,7 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>) -> Result<(), cri::E
     }
     let mut newest: HashSet<String> = HashSet::new();
     let mut sandboxes = runtime.list_pod_sandboxes(None).await?;
-    sandboxes.sort_by_key(|s| std::cmp::Reverse(s.created_at));
+    sandboxes.sort_stable_by_key(|s| std::cmp::Reverse(s.created_at));
     for sandbox in sandboxes {
         let Some(uid) = sandbox.labels.get(names::POD_UID) else { continue };
         let is_newest = newest.insert(uid.clone());
@@ -187,7 +188,7 @@ impl ImageGc {
         unused.retain(|i| {
             !i.repo_tags.iter().chain(&i.repo_digests).any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t))
         });
-        unused.sort_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
+        unused.sort_stable_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
         let mut freed = 0;
         for image in unused {
             let arrival = self.seen.get(&image.id).and_then(|(arrival, _)| *arrival);

@@ -4,6 +4,8 @@
 //! It uses the API server only through [`client`], and keeps working without it. Start reading at [`worker`] (one task
 //! per pod), then the two pure cores: [`actions`] (what to do) and [`status`] (what to report).
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod actions;
 mod admission;
 mod allocatable;
@@ -54,6 +56,7 @@ use std::sync::{Arc, OnceLock};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use cri::{RemoteRuntime, RuntimeService as _};
+use futures::future::BoxFuture;
 use kubelet_base::backoff;
 use kubelet_base::checkpoint;
 use kubelet_base::events;
@@ -91,12 +94,14 @@ pub enum Error {
 }
 
 /// Runs until shutdown. The containers keep running afterwards.
-pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
-    // All tasks end with this call, even if it fails, so that a retry never runs beside an earlier attempt.
-    let own = shutdown.child();
-    let outcome = run_until(config, &own).await;
-    own.trigger();
-    outcome
+pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move {
+        // All tasks end with this call, even if it fails, so that a retry never runs beside an earlier attempt.
+        let own = shutdown.child();
+        let outcome = run_until(config, &own).await;
+        own.trigger();
+        outcome
+    })
 }
 
 async fn run_until(mut config: Config, shutdown: &Shutdown) -> Result<(), Error> {

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::json;
+use client::Api;
 use client::informer::Informer;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kubelet_base::failures::in_time;
 use kubelet_base::names;
@@ -94,7 +95,7 @@ async fn create(client: &client::Client, kubelet: &Kubelet, pod: &Pod) -> Result
     let owner = node.and_then(|node| node.metadata.uid.clone()).map(|uid| {
         json!([{"apiVersion": "v1", "kind": "Node", "name": kubelet.config.node_name, "uid": uid, "controller": true}])
     });
-    mirror.metadata.owner_references = owner.and_then(|owner| serde_json::from_value(owner).ok());
+    mirror.metadata.owner_references = owner.and_then(|owner| json::from_value(&owner).ok());
     match Api::<Pod>::namespaced(client.clone(), pod.namespace()).create(&PostParams::default(), &mirror).await {
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
         Err(error) => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
+use component_base::task;
 use component_base::watcher::{DirectoryWatcher, WatchFlags};
 use csi::registration::registration_client::RegistrationClient;
 use csi::registration::{InfoRequest, PluginInfo, RegistrationStatus};
@@ -63,7 +64,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
         }
     };
     let _link = KubeletDirLink::new(Path::new(USUAL), &kubelet.config.root_dir);
-    let announce = || AbortOnDropHandle::new(tokio::spawn(node_object::announce(kubelet.csi.clone())));
+    let announce = || AbortOnDropHandle::new(task::spawn(node_object::announce(kubelet.csi.clone())));
     let mut announced = announce();
     let lost = Arc::new(tokio::sync::Notify::new());
     let _restores = kubelet.node.as_ref().map(|node| kubelet_base::restores::follow(node, lost.clone()));
@@ -79,7 +80,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
         }
         for (path, id) in found {
             known.entry(path.clone()).or_insert_with(|| {
-                let task = tokio::spawn(register_until_done(kubelet.clone(), path));
+                let task = task::spawn(register_until_done(kubelet.clone(), path));
                 (id, AbortOnDropHandle::new(task))
             });
         }

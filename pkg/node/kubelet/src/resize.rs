@@ -6,6 +6,7 @@ mod allocations;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use apimachinery::json;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
@@ -47,7 +48,7 @@ pub struct ResizeProgress {
 impl ActuatedResources {
     pub fn load(pod_directory: &Path) -> Self {
         let path = pod_directory.join("resources.json");
-        let by_id = std::fs::read(&path).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
+        let by_id = std::fs::read(&path).ok().and_then(|text| json::from_slice(&text).ok()).unwrap_or_default();
         Self { path, by_id }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
+use component_base::task;
 use cri::{EventKind, RuntimeService, v1};
 use futures::StreamExt as _;
 use kubelet_base::warn_once;
@@ -56,7 +57,7 @@ async fn follow(kubelet: &Arc<Kubelet>, mut events: cri::EventStream) {
         match event {
             Ok(event) => {
                 let kubelet = kubelet.clone();
-                tokio::spawn(async move { deliver(&kubelet, &event).await });
+                task::spawn(async move { deliver(&kubelet, &event).await });
             }
             Err(error) => return warn_once!((), error, "runtime closed the event stream; subscribing again"),
         }

@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use apimachinery::quantity::{Quantity, QuantityFormat};
 use kubelet_base::machine::{FileSystem, file_system, meminfo};
+use sorting::CollectTree as _;
 
 /// Why a text is not a list of thresholds.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -142,13 +143,17 @@ impl Default for EvictionThresholds {
     /// Upstream's default for memory; for disks 5 %, like k3s, which small machines can spare.
     fn default() -> Self {
         let five = ThresholdAmount::Percent(5.0);
-        Self(BTreeMap::from([
-            (EvictionSignal::MemoryAvailable, ThresholdAmount::Count(100 << 20)),
-            (EvictionSignal::NodefsAvailable, five),
-            (EvictionSignal::NodefsInodesFree, five),
-            (EvictionSignal::ImagefsAvailable, five),
-            (EvictionSignal::ImagefsInodesFree, five),
-        ]))
+        Self(
+            [
+                (EvictionSignal::MemoryAvailable, ThresholdAmount::Count(100 << 20)),
+                (EvictionSignal::NodefsAvailable, five),
+                (EvictionSignal::NodefsInodesFree, five),
+                (EvictionSignal::ImagefsAvailable, five),
+                (EvictionSignal::ImagefsInodesFree, five),
+            ]
+            .into_iter()
+            .collect_tree(),
+        )
     }
 }
 

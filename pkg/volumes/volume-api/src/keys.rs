@@ -3,9 +3,10 @@
 //! One Secret has a random key, from which each repository's password follows. So a snapshot of the cluster also opens
 //! the backups of later volumes, and a node that learns one password learns no other.
 
+use client::Api;
+use futures::future::BoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -51,15 +52,17 @@ pub fn import(secret: &mut Secret, repository: &RepositoryName, password: &Passw
     secret.data.get_or_insert_default().insert(repository.volume.clone(), ByteString(password.0.clone().into()));
 }
 
-pub async fn get_or_create(client: &kube::Client) -> kube::Result<Secret> {
-    let secrets: Api<Secret> = Api::namespaced(client.clone(), NAMESPACE);
-    if let Some(secret) = secrets.get_opt(SECRET).await? {
-        return Ok(secret);
-    }
-    match secrets.create(&PostParams::default(), &new_secret()).await {
-        Err(kube::Error::Api(status)) if status.code == 409 => secrets.get(SECRET).await,
-        created => created,
-    }
+pub fn get_or_create(client: &kube::Client) -> BoxFuture<'_, kube::Result<Secret>> {
+    Box::pin(async move {
+        let secrets: Api<Secret> = Api::namespaced(client.clone(), NAMESPACE);
+        if let Some(secret) = secrets.get_opt(SECRET).await? {
+            return Ok(secret);
+        }
+        match secrets.create(&PostParams::default(), &new_secret()).await {
+            Err(kube::Error::Api(status)) if status.code == 409 => secrets.get(SECRET).await,
+            created => created,
+        }
+    })
 }
 
 fn new_secret() -> Secret {

@@ -11,6 +11,8 @@
 //!
 //! Versions mix during an upgrade, so fields are only ever added. It copies nothing. Start reading at [`record`].
 
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod files;
 pub mod job;
 pub mod job_thread;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::duration::parse_go_duration;
+use apimachinery::json;
 use jiff::Timestamp;
+use sorting::CollectTree as _;
 
 use crate::record::{CompleteCopy, NodeLoss};
 
@@ -51,7 +53,8 @@ pub enum StandbySettingsError {
 impl StandbySettings {
     /// The annotation for the volumes of a class. `None` if the class has none of the parameters.
     pub fn annotation_for(parameters: &BTreeMap<String, String>) -> Result<Option<String>, StandbySettingsError> {
-        let own: BTreeMap<_, _> = parameters.iter().filter(|(key, _)| PARAMETERS.contains(&key.as_str())).collect();
+        let own: BTreeMap<_, _> =
+            parameters.iter().filter(|(key, _)| PARAMETERS.contains(&key.as_str())).collect_tree();
         if own.is_empty() {
             return Ok(None);
         }
@@ -60,7 +63,7 @@ impl StandbySettings {
     }
 
     pub fn parse(annotation: &str) -> Result<Self, StandbySettingsError> {
-        let all: BTreeMap<String, String> = serde_json::from_str(annotation)?;
+        let all: BTreeMap<String, String> = json::from_str(annotation)?;
         if let Some(key) = all.keys().find(|key| !PARAMETERS.contains(&key.as_str())) {
             return Err(StandbySettingsError::Unknown(key.clone()));
         }

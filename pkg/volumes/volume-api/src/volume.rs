@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
+use apimachinery::json;
 use apimachinery::validation::is_dns1123_subdomain;
-use client::{ObjectKey, ObjectReference};
+use client::{Api, ObjectKey, ObjectReference};
 use failover::storage::STANDBY;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, VolumeNodeAffinity,
 };
-use kube::Api;
 use kube::api::PostParams;
 use volume_binding::{COPIES, LOCAL_PATH, PROVISIONED_BY};
 
@@ -90,7 +90,7 @@ impl LocalVolume {
             spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path))
         });
         let (Some(node), Some(path)) = (node_of(&object), path) else { return Err(VolumeError::NotLocal(name)) };
-        let record = annotation(&object, COPIES).map(serde_json::from_str).transpose();
+        let record = annotation(&object, COPIES).map(json::from_str).transpose();
         let record = record.map_err(|error| VolumeError::Record(name.clone(), error))?.unwrap_or_default();
         let claim = spec.and_then(|spec| spec.claim_ref.as_ref()).and_then(|claim| {
             let parts = [claim.namespace.as_deref()?, claim.name.as_deref()?];
@@ -237,7 +237,7 @@ pub(crate) fn example(name: &str, standby: Option<&str>) -> LocalVolume {
         "spec": {"local": {"path": "/data/x"}, "claimRef": {"namespace": "shop", "name": name}},
         "status": {"phase": "Bound"},
     });
-    LocalVolume::of(serde_json::from_value(object).unwrap()).unwrap()
+    LocalVolume::of(json::from_value(&object).unwrap()).unwrap()
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use apimachinery::json;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -52,7 +53,7 @@ impl JobMessage {
     }
 
     fn decode(json_length: usize, both: Vec<u8>) -> io::Result<Self> {
-        let mut message: Self = serde_json::from_slice(&both[..json_length])?;
+        let mut message: Self = json::from_slice(&both[..json_length])?;
         if let Some(contents) = message.contents() {
             *contents = Bytes::from(both).slice(json_length..);
         }

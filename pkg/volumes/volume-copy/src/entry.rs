@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
+use apimachinery::json;
 use jiff::Timestamp;
 use rustic_core::repofile::{Metadata, Node, NodeType};
 use rustix::fs::{FileType, Stat};
@@ -102,7 +103,7 @@ impl FileEntry {
         };
         for (name, value) in &self.attributes {
             // rustic does not export the type.
-            meta.extended_attributes.push(serde_json::from_value(serde_json::json!({"name": name, "value": null}))?);
+            meta.extended_attributes.push(json::from_value(&serde_json::json!({"name": name, "value": null}))?);
             meta.extended_attributes.iter_mut().last().into_iter().for_each(|last| last.value = Some(value.clone()));
         }
         Ok(Node::new_node(self.path().file_name().unwrap_or(OsStr::new(TOP)), kind, meta))

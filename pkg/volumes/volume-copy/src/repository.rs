@@ -10,6 +10,7 @@ use rustic_core::{
     ConfigOptions, Credentials, IndexedFullStatus, IndexedIdsStatus, KeyOptions, LimitOption, LsOptions, OpenStatus,
     PruneOptions, Repository, RepositoryBackends, RepositoryOptions, RusticResult,
 };
+use sorting::Sort as _;
 use volume_api::keys::Password;
 
 use crate::backend::{RepositoryBackend, RepositoryFiles};
@@ -145,7 +146,7 @@ impl VolumeRepository {
     /// The oldest first.
     fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
         let mut all = self.checked(self.open.get_all_snapshots())?;
-        all.sort_by_key(|snapshot| snapshot.time.timestamp());
+        all.sort_stable_by_key(|snapshot| snapshot.time.timestamp());
         Ok(all)
     }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
+use sorting::Sort as _;
 
 use crate::entry::{FileEntry, FileStamp};
 use crate::error::{AtPath as _, Error, Result};
@@ -149,7 +150,7 @@ fn sorted_names(directory: &OwnedFd) -> rustix::io::Result<Vec<CString>> {
             names.push(name);
         }
     }
-    names.sort_unstable();
+    names.sort_stable();
     Ok(names)
 }
 
@@ -173,6 +174,6 @@ pub(crate) fn attributes(path: &Path) -> rustix::io::Result<Vec<(String, Vec<u8>
             length => all.push((name.to_owned(), value[..length?].to_vec())),
         }
     }
-    all.sort();
+    all.sort_stable();
     Ok(all)
 }

@@ -3,10 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use bytes::Bytes;
+use component_base::http::{Body, open_http1};
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{Request, StatusCode};
-use http_body_util::Empty;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -33,12 +32,10 @@ async fn upgrade(tls: &TlsConnector, address: &KubeletAddress) -> Result<Result<
     let tcp = TcpStream::connect((address.host.as_str(), address.port)).await?;
     tcp.set_nodelay(true)?;
     let stream = tls.connect(ServerName::try_from(address.host.clone())?, tcp).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends with the upgrade, or with the sender.
-    tokio::spawn(connection.with_upgrades());
+    let mut sender = open_http1(Box::new(stream)).await?;
     let request =
         Request::post(PATH).header(HOST, &address.node).header(CONNECTION, "Upgrade").header(UPGRADE, PROTOCOL);
-    let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
+    let response = sender.send_request(request.body(Body::default())?).await?;
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => Ok(Ok(hyper::upgrade::on(response).await?)),
         refusal => Ok(Err(refusal)),

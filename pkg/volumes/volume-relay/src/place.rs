@@ -4,7 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use component_base::task::spawn_blocking;
+use futures::future::BoxFuture;
 use offsite::VolumeFolder;
+use sorting::Sort as _;
 use tokio::runtime::Handle;
 use volume_api::files::{FileAction, FileError, FileReply, FileRequest, FileResult, RepositoryName, is_id};
 use volume_copy::{RepositoryFiles, directory_request};
@@ -40,54 +43,61 @@ impl BackupPlace {
     }
 
     /// In the order of their claims.
-    pub async fn repositories(&self) -> Result<Vec<RepositoryName>, FileError> {
-        let names = match self {
-            Self::Bucket(folder) => folder.repositories().await.map_err(from_bucket)?,
-            Self::Directory(directory) => match std::fs::read_dir(directory) {
-                Ok(entries) => {
-                    entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                Err(error) => return Err(self.failed(&error)),
-            },
-        };
-        let mut names: Vec<_> = names.iter().filter_map(|name| RepositoryName::parse(name)).collect();
-        names.sort();
-        Ok(names)
+    pub fn repositories(&self) -> BoxFuture<'_, Result<Vec<RepositoryName>, FileError>> {
+        Box::pin(async move {
+            let names = match self {
+                Self::Bucket(folder) => folder.repositories().await.map_err(from_bucket)?,
+                Self::Directory(directory) => match std::fs::read_dir(directory) {
+                    Ok(entries) => {
+                        entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+                    }
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+                    Err(error) => return Err(self.failed(&error)),
+                },
+            };
+            let mut names: Vec<_> = names.iter().filter_map(|name| RepositoryName::parse(name)).collect();
+            names.sort_stable();
+            Ok(names)
+        })
     }
 
-    pub async fn request(&self, request: FileRequest) -> FileResult {
-        let repository = RepositoryName::parse(&request.repository)
-            .ok_or_else(|| self.failed(&format_args!("{:?} is not the name of a repository", request.repository)))?;
-        match self {
-            Self::Bucket(folder) => {
-                let path = format!("{repository}/{}", request.path()?);
-                bucket_request(folder, &path, request).await.map_err(from_bucket)
+    pub fn request(&self, request: FileRequest) -> BoxFuture<'_, FileResult> {
+        Box::pin(async move {
+            let repository = RepositoryName::parse(&request.repository).ok_or_else(|| {
+                self.failed(&format_args!("{:?} is not the name of a repository", request.repository))
+            })?;
+            match self {
+                Self::Bucket(folder) => {
+                    let path = format!("{repository}/{}", request.path()?);
+                    bucket_request(folder, &path, request).await.map_err(from_bucket)
+                }
+                Self::Directory(directory) => {
+                    let directory = directory.join(repository.to_string());
+                    let answering = spawn_blocking(move || directory_request(&directory, &request));
+                    answering.await.map_err(|error| self.failed(&error))?
+                }
             }
-            Self::Directory(directory) => {
-                let directory = directory.join(repository.to_string());
-                let answering = tokio::task::spawn_blocking(move || directory_request(&directory, &request));
-                answering.await.map_err(|error| self.failed(&error))?
-            }
-        }
+        })
     }
 
     /// Deletes all backups of a volume. The snapshots go first, so that an interruption leaves no damaged one.
-    pub async fn delete(&self, repository: &RepositoryName) -> Result<(), FileError> {
-        for part in [format!("{repository}/snapshots"), repository.to_string()] {
-            match self {
-                Self::Bucket(folder) => {
-                    for (path, _) in folder.list(&part).await.map_err(from_bucket)? {
-                        folder.delete(&path).await.map_err(from_bucket)?;
+    pub fn delete<'a>(&'a self, repository: &'a RepositoryName) -> BoxFuture<'a, Result<(), FileError>> {
+        Box::pin(async move {
+            for part in [format!("{repository}/snapshots"), repository.to_string()] {
+                match self {
+                    Self::Bucket(folder) => {
+                        for (path, _) in folder.list(&part).await.map_err(from_bucket)? {
+                            folder.delete(&path).await.map_err(from_bucket)?;
+                        }
                     }
+                    Self::Directory(directory) => match tokio::fs::remove_dir_all(directory.join(part)).await {
+                        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(self.failed(&error)),
+                        _ => {}
+                    },
                 }
-                Self::Directory(directory) => match tokio::fs::remove_dir_all(directory.join(part)).await {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(self.failed(&error)),
-                    _ => {}
-                },
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// For threads outside of the present runtime, such as those of `spawn_blocking`.

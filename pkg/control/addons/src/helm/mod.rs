@@ -15,6 +15,7 @@ use client::{Client, Informers, WatchScope, raw};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_helpers::helm::{HelmChartConfig, TRAEFIK_CONFIG};
+use futures::future::BoxFuture;
 use serde_json::Value;
 
 use self::chart::HelmChart;
@@ -35,23 +36,25 @@ pub struct HelmControllerConfig {
 }
 
 /// Runs until `shutdown`.
-pub async fn run(config: HelmControllerConfig, shutdown: Shutdown) {
-    let informers = Informers::new(config.client.clone(), shutdown.clone());
-    let waiting = async {
-        if !define_kinds(&config.client).await {
-            tracing::info!("another controller has defined HelmCharts; leaving them to it");
-            std::future::pending::<()>().await;
+pub fn run(config: HelmControllerConfig, shutdown: Shutdown) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let informers = Informers::new(config.client.clone(), shutdown.clone());
+        let waiting = async {
+            if !define_kinds(&config.client).await {
+                tracing::info!("another controller has defined HelmCharts; leaving them to it");
+                std::future::pending::<()>().await;
+            }
+            wait_for_work(&informers).await;
+        };
+        if shutdown.race(waiting).await.is_none() {
+            return;
         }
-        wait_for_work(&informers).await;
-    };
-    if shutdown.race(waiting).await.is_none() {
-        return;
-    }
-    let lead = |term: Shutdown| {
-        let config = config.clone();
-        async move { _ = term.race(sync::run(&config, &term)).await }
-    };
-    election::run(config.client.clone(), config.election.clone(), shutdown, lead).await;
+        let lead = |term: Shutdown| {
+            let config = config.clone();
+            async move { _ = term.race(sync::run(&config, &term)).await }
+        };
+        election::run(config.client.clone(), config.election.clone(), shutdown, lead).await;
+    })
 }
 
 /// Returns false if somebody else has defined the kinds.

@@ -95,7 +95,7 @@ pub async fn run(config: &HelmControllerConfig, term: &Shutdown) {
 pub async fn apply(client: &Client, collection: &str, object: &Value) -> Result<(), kube::Error> {
     let parameters = PatchParams::apply(MANAGER).force();
     let request = kube::core::Request::new(collection).patch(object.name(), &parameters, &Patch::Apply(object));
-    client.request_text(request.map_err(kube::Error::BuildRequest)?).await.map(drop)
+    client::request::<Value>(client, request.map_err(kube::Error::BuildRequest)?).unread().await
 }
 
 /// A write that finds its object changed or gone needs no second attempt: that change wakes the loop.

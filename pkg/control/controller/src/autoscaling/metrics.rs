@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use apimachinery::json;
 use apimachinery::quantity::Quantity;
 use client::{Client, raw};
 use jiff::Timestamp;
@@ -60,7 +61,7 @@ struct MetricValue {
 
 async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, Error> {
     let text = raw::get(client, path).await?;
-    let list: MetricList<T> = serde_json::from_str(&text)?;
+    let list: MetricList<T> = json::from_str(&text)?;
     Ok(list.items)
 }
 

@@ -17,13 +17,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Client, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Client, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
 use kube::api::ListParams;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use sorting::Sort as _;
 
 use crate::autoscaling::behavior::{ReplicaRange, ScalingHistory};
 use crate::autoscaling::error::AutoscalerError;
@@ -212,7 +212,7 @@ impl Autoscaler {
             return Ok(pods);
         }
         ambiguous.push(key);
-        ambiguous.sort();
+        ambiguous.sort_stable();
         let names: Vec<String> = ambiguous.iter().map(ToString::to_string).collect();
         let why =
             format!("pods by selector {} are controlled by multiple HPAs: [{}]", target.selector, names.join(" "));

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use client::Api;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use kube::Api;
 use kube::api::PostParams;
 use pki::{CsrSubject, Sans, SignerName};
 
@@ -64,7 +64,7 @@ async fn sync(context: &ControllerContext, reserved: &Sans, request: &Certificat
     );
     let api: Api<CertificateSigningRequest> = Api::all(context.client.clone());
     let decided = with_condition(request, kind, reason, message);
-    ignore_not_found(api.replace_subresource("approval", name, &PostParams::default(), &decided).await)?;
+    ignore_not_found(api.replace_subresource("approval", name, &PostParams::default(), &decided).unread().await)?;
     Ok(None)
 }
 

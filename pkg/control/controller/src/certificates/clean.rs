@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use client::Api;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use kube::Api;
 
 use super::{APPROVED, DENIED, FAILED, certificate, conditions, follow};
 use crate::skeleton::{ControllerContext, Error, SyncResult, delete_uid, ignore_not_found};

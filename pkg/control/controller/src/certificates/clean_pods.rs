@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::PodCertificateRequest;
-use kube::Api;
 
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found};
 

@@ -2,19 +2,18 @@
 //! `kube-system/<node>.node-identity.coracle`. With a token, a machine can join under a new name or, if it has the same
 //! key, under its old one, but not under another node's name. The Secret belongs to the Node and is deleted with it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Node, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use pki::CsrSubject;
 use serde_json::json;
+use sorting::CollectTree as _;
 
 use crate::skeleton::{
     ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_already_exists,
@@ -61,7 +60,7 @@ pub(super) async fn claim(
             CsrOrigin::First => Ok(Err(taken(node))),
             CsrOrigin::Renew => {
                 let patch = json!({ "data": { KEY: ByteString(key.into_bytes()) } });
-                api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
+                api.patch(&name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await?;
                 Ok(Ok(()))
             }
         };
@@ -89,7 +88,7 @@ fn secret(name: &str, key: &str) -> Secret {
     Secret {
         metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
         type_: Some(TYPE.to_owned()),
-        data: Some(BTreeMap::from([(KEY.to_owned(), ByteString(key.as_bytes().to_vec()))])),
+        data: Some([(KEY.to_owned(), ByteString(key.as_bytes().to_vec()))].into_iter().collect_tree()),
         ..Secret::default()
     }
 }
@@ -134,7 +133,7 @@ async fn sync(context: &ControllerContext, secrets: &Store<Secret>, nodes: &Stor
             let patch = json!({ "metadata": {
                 "uid": secret.metadata.uid, "resourceVersion": secret.metadata.resource_version, "ownerReferences": [owner],
             } });
-            ignore_not_found(api.patch(&key.name, &PatchParams::default(), &Patch::Merge(&patch)).await)?;
+            ignore_not_found(api.patch(&key.name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await)?;
             Ok(None)
         }
         NodeIdentityPlan::Remove => {

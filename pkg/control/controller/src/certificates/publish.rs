@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use client::{Cached as _, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, ClusterTrustBundleSpec};
-use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
 use crate::skeleton::{
@@ -56,7 +55,7 @@ async fn sync(
         },
         Some(known) if known.spec != wanted.spec => {
             let changed = ClusterTrustBundle { metadata: known.metadata.clone(), spec: wanted.spec.clone() };
-            api.replace(wanted.name(), &PostParams::default(), &changed).await?;
+            api.replace(wanted.name(), &PostParams::default(), &changed).unread().await?;
         }
         Some(_) => {}
     }

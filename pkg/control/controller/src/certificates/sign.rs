@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Api;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use kube::Api;
 use kube::api::PostParams;
 use pki::{CertificateAuthority, CsrError, Sans, SignerName};
 
@@ -39,7 +39,7 @@ async fn sync(context: &ControllerContext, signers: &CsrSigners, request: &Certi
     let Some(signed) = signed(signers, request)? else { return Ok(None) };
     let api: Api<CertificateSigningRequest> = Api::all(context.client.clone());
     let name = request.metadata.name.as_deref().unwrap_or("");
-    ignore_not_found(api.replace_status(name, &PostParams::default(), &signed).await)?;
+    ignore_not_found(api.replace_status(name, &PostParams::default(), &signed).unread().await)?;
     Ok(None)
 }
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::cron::CronSchedule;
-use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::SignedDuration;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
-use kube::Api;
 use kube::api::{PostParams, PropagationPolicy};
+use sorting::Sort as _;
 
 use crate::owner;
 use crate::skeleton::{
@@ -254,7 +254,7 @@ impl CronJobController {
                 .iter()
                 .filter(|job| ended(job) == Some(how) && job.metadata.deletion_timestamp.is_none())
                 .collect();
-            done.sort_by_key(|job| (job.metadata.creation_timestamp.clone(), job.name().to_owned()));
+            done.sort_stable_by_key(|job| (job.metadata.creation_timestamp.clone(), job.name().to_owned()));
             let surplus = done.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
             old.extend(done.into_iter().take(surplus));
         }

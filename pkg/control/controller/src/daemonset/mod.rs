@@ -7,11 +7,10 @@ mod plan;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
-use kube::Api;
 use kube::api::PostParams;
 use tokio::time::Instant;
 
@@ -206,8 +205,8 @@ impl DaemonSetController {
             place::pin(pod.spec.get_or_insert_default(), &node);
             let name = ObjectKey::new(&key.namespace, pod.metadata.name.as_deref().unwrap_or(""));
             self.expectations.expect_creation(key, name.clone());
-            match api.create(&PostParams::default(), &pod).await {
-                Ok(_) => {
+            match api.create(&PostParams::default(), &pod).unread().await {
+                Ok(()) => {
                     self.event(set, EventType::Normal, "SuccessfulCreate", &format!("Created pod: {}", name.name));
                     Ok(())
                 }

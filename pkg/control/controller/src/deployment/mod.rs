@@ -9,10 +9,9 @@ mod strategy;
 
 use std::sync::Arc;
 
-use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Informer, ObjectChange, ObjectKey, WorkQueue};
+use client::{Api, Cached as _, Informer, ObjectChange, ObjectKey, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 

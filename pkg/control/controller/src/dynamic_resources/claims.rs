@@ -5,10 +5,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimTemplate};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -203,7 +202,7 @@ impl ResourceClaimController {
             let patch = json!({
                 "metadata": { "resourceVersion": claim.metadata.resource_version }, "status": { "reservedFor": all },
             });
-            ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await)?;
+            ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).unread().await)?;
         }
         Ok(())
     }

@@ -1,9 +1,8 @@
 //! Ends the use of ResourceClaims: pods that are over leave them, and a claim without users loses its devices.
 
-use client::{ObjectKey, Store};
+use client::{Api, ObjectKey, Store};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::resource::v1::{ResourceClaim, ResourceClaimConsumerReference};
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
@@ -42,7 +41,7 @@ pub async fn sync(
     }
     if let Some(finalizers) = change.finalizers {
         let patch = json!({ "metadata": { "resourceVersion": version, "finalizers": finalizers } });
-        ignore_not_found(api.patch(&key.name, &PatchParams::default(), &Patch::Merge(patch)).await)?;
+        ignore_not_found(api.patch(&key.name, &PatchParams::default(), &Patch::Merge(patch)).unread().await)?;
     }
     // The garbage collector deletes the claims of deleted pods, but a finished pod may stay for long.
     let pod = owner(&claim).and_then(|owner| Some((owner, pods.get(&key.namespace, &owner.name)?)));

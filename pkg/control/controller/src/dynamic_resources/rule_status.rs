@@ -1,7 +1,7 @@
 //! The condition of a DeviceTaintRule, which tells how many pods it ends.
 
+use client::Api;
 use k8s_openapi::api::resource::v1::DeviceTaintRule;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
@@ -80,7 +80,7 @@ pub async fn write(
     let patch = json!({ "metadata": { "uid": rule.metadata.uid }, "status": { "conditions": [condition] } });
     let name = rule.metadata.name.as_deref().unwrap_or_default();
     let api: Api<DeviceTaintRule> = Api::all(context.client.clone());
-    ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).await)?;
+    ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Strategic(patch)).unread().await)?;
     Ok(())
 }
 

@@ -1,9 +1,8 @@
 //! Writes planned slices. Their names are chosen here, so that a late cache does not lead to duplicates.
 
-use client::{Cached as _, ObjectKey};
+use client::{Api, Cached as _, ObjectKey};
 use futures::future::{join_all, try_join_all};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Api;
 use kube::api::PostParams;
 
 use super::slice_plan::EndpointSlicePlan;

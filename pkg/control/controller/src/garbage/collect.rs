@@ -280,7 +280,7 @@ impl GarbageCollector {
         let path = format!("{}/{}", resource.path(&identity.namespace), identity.name);
         let accept = format!("{},application/json", client::ListWatchSource::METADATA_ONLY);
         let request = Request::get(path).header("accept", accept).body(Vec::new()).map_err(kube::Error::HttpError)?;
-        match self.client.request::<GraphMeta>(request).await {
+        match client::request::<GraphMeta>(&self.client, request).await {
             Ok(object) => Ok(Some(object.metadata)),
             Err(error) if is_not_found(&error) => Ok(None),
             Err(error) => Err(error.into()),
@@ -289,7 +289,7 @@ impl GarbageCollector {
 
     async fn get_whole(&self, path: &str) -> Result<Option<Value>, Error> {
         let request = Request::get(path).header("accept", "application/json").body(Vec::new());
-        match self.client.request::<Value>(request.map_err(kube::Error::HttpError)?).await {
+        match client::request::<Value>(&self.client, request.map_err(kube::Error::HttpError)?).await {
             Ok(object) => Ok(Some(object)),
             Err(error) if is_not_found(&error) => Ok(None),
             Err(error) => Err(error.into()),
@@ -299,7 +299,7 @@ impl GarbageCollector {
     async fn patch(&self, path: &str, patch: &Value) -> SyncResult {
         let request = Request::patch(path).header("content-type", "application/merge-patch+json");
         let request = request.body(patch.to_string().into()).map_err(kube::Error::HttpError)?;
-        match self.client.request::<Value>(request).await {
+        match client::request::<Value>(&self.client, request).await {
             // Gone or replaced by another object, whose own events lead to what is needed.
             Err(error) if is_not_found(&error) || is_invalid(&error) => Ok(None),
             Err(error) if is_conflict(&error) => Err(Error::Wait("the object changed meanwhile")),
@@ -321,7 +321,7 @@ impl GarbageCollector {
         });
         let path = format!("{}/{}", resource.path(&identity.namespace), identity.name);
         let request = Request::delete(path).header("content-type", "application/json").body(options.to_string().into());
-        match self.client.request::<Value>(request.map_err(kube::Error::HttpError)?).await {
+        match client::request::<Value>(&self.client, request.map_err(kube::Error::HttpError)?).await {
             Err(error) if is_conflict(&error) => Err(Error::Wait("the object changed meanwhile")),
             outcome => Ok(ignore_not_found(outcome).map(|()| None)?),
         }

@@ -9,10 +9,9 @@ mod track;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector, Pod};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -197,8 +196,8 @@ impl JobController {
         let name = ObjectKey::new(&key.namespace, pod.metadata.name.as_deref().unwrap_or(""));
         let reference = client::recorder::reference(job);
         self.expectations.expect_creation(key, name.clone());
-        match api.create(&PostParams::default(), &pod).await {
-            Ok(_) => {
+        match api.create(&PostParams::default(), &pod).unread().await {
+            Ok(()) => {
                 let text = format!("Created pod: {}", name.name);
                 self.context.recorder.event(&reference, EventType::Normal, "SuccessfulCreate", &text);
                 Ok(())

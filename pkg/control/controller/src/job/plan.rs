@@ -12,6 +12,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use sorting::{CollectTree as _, Sort as _};
 
 use super::index::CompletionIndexes;
 use super::state::{JobBackoff, JobPlan, NewPod, condition, index_of, is_tracked, is_true};
@@ -226,7 +227,7 @@ fn manage(view: &JobView<'_>, counted: &CountedPods, plan: &mut JobPlan) {
 /// The pods with the least progress: unready ones first, then the youngest; for indexed jobs the highest indexes.
 fn surplus(view: &JobView<'_>, number: usize) -> Vec<Arc<SlimPod>> {
     let mut pods = view.active.clone();
-    pods.sort_by_key(|pod| {
+    pods.sort_stable_by_key(|pod| {
         let index = index_of(pod).filter(|_| view.is_indexed()).unwrap_or(0);
         let scheduled = !pod.node_name.is_empty();
         (std::cmp::Reverse(index), scheduled, pod.is_ready(), std::cmp::Reverse(pod.created))
@@ -237,7 +238,7 @@ fn surplus(view: &JobView<'_>, number: usize) -> Vec<Arc<SlimPod>> {
 
 /// Indexes to start now. The backoff of a failed index delays only that index.
 fn pending_indexes(view: &JobView<'_>, counted: &CountedPods, number: usize, plan: &mut JobPlan) -> Vec<NewPod> {
-    let mut held: BTreeSet<i32> = view.active.iter().filter_map(|pod| index_of(pod)).collect();
+    let mut held: BTreeSet<i32> = view.active.iter().filter_map(|pod| index_of(pod)).collect_tree();
     if view.only_replaces_failed() {
         let terminating = view.pods.iter().filter(|pod| pod.is_deleting() && !pod.is_finished());
         held.extend(terminating.filter_map(|pod| index_of(pod)));

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use k8s_openapi::api::core::v1::Node;
+use sorting::CollectTree as _;
 
 use crate::node;
 
@@ -67,7 +68,7 @@ impl LoadBalancerHost {
             external: addresses("ExternalIP"),
             internal: addresses("InternalIP"),
             kubelet: kubelet.and_then(|endpoint| Some(HostPort::new(endpoint.port.try_into().ok()?, "TCP"))),
-            labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect(),
+            labels: labels.map(|(key, value)| (key.clone(), value.clone())).collect_tree(),
         }
     }
 

@@ -16,15 +16,15 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{EventType, Index, ObjectChange, Store, WatchScope, WorkQueue};
+use client::{Api, EventType, Index, ObjectChange, Store, WatchScope, WorkQueue};
 use component_helpers::gateways::GROUP;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Api;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
+use sorting::CollectTree as _;
 use tokio::time::Instant;
 
 use self::gateway::GatewayAddresses;
@@ -148,7 +148,7 @@ impl LoadBalancerController {
         let slices = self.slices.get(&service.metadata.key().to_string());
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
         let ready = endpoints.filter(|e| e.conditions.as_ref().and_then(|c| c.ready) != Some(false));
-        ready.filter_map(|endpoint| endpoint.node_name.clone()).collect()
+        ready.filter_map(|endpoint| endpoint.node_name.clone()).collect_tree()
     }
 
     /// Records an Event for each obstacle and ignored setting that is new or due again.
@@ -199,7 +199,7 @@ impl LoadBalancerController {
         // The typed Service cannot be read if one of its conditions has no time.
         let kind = ApiResource::erase::<k8s_openapi::api::core::v1::Service>(&());
         let api: Api<DynamicObject> = Api::namespaced_with(self.context.client.clone(), &metadata.namespace, &kind);
-        ignore_not_found(api.patch_status(&metadata.name, &parameters, &Patch::Merge(patch)).await)?;
+        ignore_not_found(api.patch_status(&metadata.name, &parameters, &Patch::Merge(patch)).unread().await)?;
         Ok(())
     }
 
@@ -208,7 +208,7 @@ impl LoadBalancerController {
         let kind = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, "v1", "Gateway"));
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
         let api: Api<DynamicObject> = Api::namespaced_with(self.context.client.clone(), &metadata.namespace, &kind);
-        ignore_not_found(api.patch_status(&metadata.name, &parameters, &Patch::Merge(reach.patch())).await)?;
+        ignore_not_found(api.patch_status(&metadata.name, &parameters, &Patch::Merge(reach.patch())).unread().await)?;
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ async fn change(
     }
     let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{resource}");
     let request = Request::get(&path).body(Vec::new()).map_err(kube::Error::HttpError)?;
-    let definition = match client.request::<Value>(request).await {
+    let definition = match client::request::<Value>(client, request).await {
         Err(error) if is_not_found(&error) => return Ok(()),
         answer => answer?,
     };
@@ -44,7 +44,7 @@ async fn change(
     let request = Request::patch(format!("{path}/status?fieldManager={MANAGER}"))
         .header("content-type", "application/merge-patch+json")
         .body(patch.to_string().into_bytes());
-    match client.request::<Value>(request.map_err(kube::Error::HttpError)?).await {
+    match client::request::<Value>(client, request.map_err(kube::Error::HttpError)?).await {
         Err(error) if is_conflict(&error) => Err(Error::Wait("the definition changed meanwhile")),
         outcome => Ok(outcome.map(drop)?),
     }

@@ -12,11 +12,10 @@ mod objects;
 use std::sync::Arc;
 
 use apimachinery::GroupResource;
-use client::{Cached as _, WatchScope, WorkQueue};
+use client::{Api, Cached as _, WatchScope, WorkQueue};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
-use kube::Api;
 use kube::api::{ListParams, PostParams};
 
 use self::objects::{MigrationPace, MigrationStop};

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use client::Client;
+use client::{Api, Client};
+use kube::ResourceExt as _;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams};
 use kube::core::PartialObjectMeta;
-use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Interval, MissedTickBehavior, interval};

@@ -4,11 +4,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use client::{Cached as _, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;

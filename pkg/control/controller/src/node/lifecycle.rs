@@ -8,11 +8,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Client, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, Client, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use component_base::clock::until_beat;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, Taint};
-use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -89,7 +88,7 @@ pub(super) async fn write_taints(client: &Client, node: &Node, taints: &[Taint])
     let patch = json!({
         "metadata": { "resourceVersion": node.metadata.resource_version }, "spec": { "taints": taints }
     });
-    Api::<Node>::all(client.clone()).patch(node.name(), &PatchParams::default(), &Patch::Merge(&patch)).await.map(drop)
+    Api::<Node>::all(client.clone()).patch(node.name(), &PatchParams::default(), &Patch::Merge(&patch)).unread().await
 }
 
 /// Logs why a node is not ready, and when it returns.
@@ -208,7 +207,7 @@ impl NodeLifecycleController {
         let api: Api<Node> = Api::all(self.context.client.clone());
         let metadata = json!({ "resourceVersion": node.metadata.resource_version });
         let patch = json!({ "metadata": metadata, "status": { "conditions": conditions } });
-        ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Strategic(&patch)).await)?;
+        ignore_not_found(api.patch_status(name, &PatchParams::default(), &Patch::Strategic(&patch)).unread().await)?;
         tracing::warn!(node = name, "node is NotReady: its kubelet has sent no heartbeat for {} s", silent.as_secs());
         self.event(node, "NodeNotReady", &format!("Node {name} status is now: NodeNotReady"));
         // The change triggers another sync through the cache.

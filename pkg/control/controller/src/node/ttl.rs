@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use client::{ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -70,7 +69,7 @@ async fn sync(context: &ControllerContext, nodes: &Store<Node>, step: usize, nam
     }
     let patch = json!({ "metadata": { "annotations": { ANNOTATION: STEPS[step].2.to_string() } } });
     let api: Api<Node> = Api::all(context.client.clone());
-    ignore_not_found(api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await)?;
+    ignore_not_found(api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).unread().await)?;
     Ok(None)
 }
 

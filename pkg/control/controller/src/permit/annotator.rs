@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached, EventType, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::choice::{ANNOTATION, FailoverMode};
 use failover::permit::{INHERITED_FROM, PermitRecord, PermitRefusal};
 use failover::suspicion::is_lost;
@@ -13,7 +13,6 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
@@ -183,7 +182,7 @@ impl PermitAnnotator {
         let annotations = json!({ ANNOTATION: source.as_ref().map(|_| "permit"), INHERITED_FROM: source });
         let patch = json!({ "metadata": { "resourceVersion": pod.resource_version, "annotations": annotations } });
         let pods: Api<Pod> = Api::namespaced(self.context.client.clone(), &pod.namespace);
-        ignore_not_found(pods.patch(&pod.name, &PatchParams::default(), &Patch::Merge(&patch)).await)?;
+        ignore_not_found(pods.patch(&pod.name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await)?;
         Ok(None)
     }
 

@@ -4,12 +4,11 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use failover::permit::protocol::{self, ControllerStep, FencingCountdown};
 use failover::permit::{self, PermitRecord, PermitState};
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -136,14 +135,14 @@ impl FencingController {
         let patch =
             json!({ "metadata": { "resourceVersion": node.resource_version() }, "status": { "volumesInUse": kept } });
         let nodes: Api<Node> = Api::all(self.context.client.clone());
-        nodes.patch_status(node.name(), &PatchParams::default(), &Patch::Merge(&patch)).await?;
+        nodes.patch_status(node.name(), &PatchParams::default(), &Patch::Merge(&patch)).unread().await?;
         Ok(true)
     }
 
     async fn write(&self, node: &Node, record: Option<PermitRecord>) -> Result<(), Error> {
         let nodes: Api<Node> = Api::all(self.context.client.clone());
         let patch = Patch::Merge(PermitRecord::patch(record.as_ref(), &node.metadata));
-        Ok(nodes.patch(node.name(), &PatchParams::default(), &patch).await.map(drop)?)
+        Ok(nodes.patch(node.name(), &PatchParams::default(), &patch).unread().await?)
     }
 
     fn tell(&self, pods: &[Arc<SlimPod>], kind: EventType, reason: &str, text: &str) {

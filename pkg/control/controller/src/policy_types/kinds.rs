@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::GroupVersionKind;
 use k8s_openapi::api::admissionregistration::v1::NamedRuleWithOperations;
+use sorting::Sort as _;
 
 use crate::discovery::KnownKind;
 
@@ -34,7 +35,7 @@ pub fn exact(rules: &[NamedRuleWithOperations]) -> Vec<ExactResourceRule<'_>> {
 fn sorted(names: Option<&[String]>, is_meant: impl Fn(&str) -> bool) -> Vec<&str> {
     let names = names.unwrap_or_default().iter().map(String::as_str);
     let mut names: Vec<&str> = names.filter(|name| is_meant(name)).collect();
-    names.sort_unstable();
+    names.sort_stable();
     names
 }
 

@@ -11,14 +11,15 @@ mod kinds;
 use std::sync::Arc;
 
 use apimachinery::{GroupVersion, GroupVersionKind};
-use client::{Client, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Client, ObjectKey, Store, WatchScope, WorkQueue};
+use component_base::task::spawn_blocking;
 use k8s_openapi::api::admissionregistration::v1::{
     ExpressionWarning, ValidatingAdmissionPolicy, ValidatingAdmissionPolicySpec,
 };
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sorting::Sort as _;
 use structural::published::PublishedSchema;
 
 use self::check::{TypedKind, warnings};
@@ -86,7 +87,7 @@ async fn sync(client: &Client, policies: &Store<AdmissionPolicy>, name: &str) ->
         "status": { "observedGeneration": policy.metadata.generation, "typeChecking": checked },
     });
     let params = PatchParams::apply(NAME).force();
-    ignore_not_found(api.patch_status(name, &params, &Patch::Apply(&status)).await)?;
+    ignore_not_found(api.patch_status(name, &params, &Patch::Apply(&status)).unread().await)?;
     Ok(None)
 }
 
@@ -103,7 +104,7 @@ async fn check(client: &Client, spec: ValidatingAdmissionPolicySpec) -> Result<V
     });
     let (objects, params) = schemas(client, named, params).await?;
     // This takes some milliseconds, and much longer for a malicious policy.
-    let checked = tokio::task::spawn_blocking(move || warnings(&spec, &objects, params.as_ref())).await;
+    let checked = spawn_blocking(move || warnings(&spec, &objects, params.as_ref())).await;
     checked.map_err(|error| Error::Task(error.to_string()))
 }
 
@@ -130,7 +131,7 @@ async fn schemas(
     let mut own = None;
     let mut wanted: Vec<(GroupVersionKind, bool)> = objects.into_iter().map(|kind| (kind, false)).collect();
     wanted.extend(params.map(|kind| (kind, true)));
-    wanted.sort_by(|(a, _), (b, _)| a.cmp(b));
+    wanted.sort_stable_by(|(a, _), (b, _)| a.cmp(b));
     for same in wanted.chunk_by(|(a, _), (b, _)| (&a.group, &a.version) == (&b.group, &b.version)) {
         let Some((first, _)) = same.first() else { continue };
         let Some(document) = document(client, first).await? else { continue };

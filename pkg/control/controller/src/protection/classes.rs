@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use client::{ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use http::Request;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
-use kube::Api;
 use kube::api::PostParams;
 use serde::Deserialize;
 use volume_binding::{Claim, Volume};
@@ -65,7 +64,7 @@ async fn sync(context: &ControllerContext, classes: &Store<VolumeAttributesClass
     let mut wanted = (*class).clone();
     super::turn(&mut wanted.metadata, FINALIZER);
     let api: Api<VolumeAttributesClass> = Api::all(context.client.clone());
-    ignore_not_found(api.replace(name, &PostParams::default(), &wanted).await)?;
+    ignore_not_found(api.replace(name, &PostParams::default(), &wanted).unread().await)?;
     Ok(None)
 }
 
@@ -79,8 +78,8 @@ struct ListResponse<K> {
 async fn is_used(context: &ControllerContext, name: &str) -> Result<bool, Error> {
     let list =
         |plural: &str| Request::get(format!("/api/v1/{plural}")).body(Vec::new()).map_err(kube::Error::HttpError);
-    let claims: ListResponse<Claim> = context.client.request(list("persistentvolumeclaims")?).await?;
-    let volumes: ListResponse<Volume> = context.client.request(list("persistentvolumes")?).await?;
+    let claims: ListResponse<Claim> = client::request(&context.client, list("persistentvolumeclaims")?).await?;
+    let volumes: ListResponse<Volume> = client::request(&context.client, list("persistentvolumes")?).await?;
     Ok(claims.items.iter().any(|claim| named_by_claim(claim).contains(&name))
         || volumes.items.iter().any(|volume| named_by_volume(volume).contains(&name)))
 }

@@ -5,9 +5,8 @@ pub mod classes;
 
 use std::sync::Arc;
 
-use client::{Cached, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::Api;
 use kube::api::{ListParams, ObjectMeta, PostParams};
 use serde::Serialize;
 use volume_binding::{Claim, Volume, VolumePhase};
@@ -59,7 +58,7 @@ where
         live => live?,
     };
     turn(live.metadata_mut(), finalizer);
-    ignore_not_found(api.replace(name, &PostParams::default(), &live).await)?;
+    ignore_not_found(api.replace(name, &PostParams::default(), &live).unread().await)?;
     Ok(None)
 }
 

@@ -1,14 +1,13 @@
 //! The differences between ReplicaSet and ReplicationController: names and locations of fields, not their meaning.
 
 use apimachinery::labels::LabelSelector;
-use client::{Cached, Client};
+use client::{Api, Cached, Client};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{
     PodTemplateSpec, ReplicationController, ReplicationControllerCondition, ReplicationControllerStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::Api;
 use serde::Serialize;
 use serde_json::{Map, Value};
 

@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use client::{EventType, Index, ObjectChange, ObjectKey, Store, WorkQueue};
+use client::{Api, EventType, Index, ObjectChange, ObjectKey, Store, WorkQueue};
 use compact_str::CompactString;
 use failover::spare::SPARE_FOR;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
 use kube::api::PostParams;
 
 pub use kind::{ReplicaKind, ReplicaStatus};

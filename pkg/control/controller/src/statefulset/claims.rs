@@ -1,9 +1,9 @@
 //! The claims of a StatefulSet's pods and their owners, according to `persistentVolumeClaimRetentionPolicy`.
 
+use client::Api;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use kube::Api;
 use kube::api::PostParams;
 use volume_binding::Claim;
 
@@ -155,7 +155,7 @@ pub(super) async fn set_owners(
         live => live?,
     };
     live.metadata.owner_references = (!owners.is_empty()).then_some(owners);
-    Ok(ignore_not_found(api.replace(&claim.name, &PostParams::default(), &live).await)?)
+    Ok(ignore_not_found(api.replace(&claim.name, &PostParams::default(), &live).unread().await)?)
 }
 
 #[cfg(test)]

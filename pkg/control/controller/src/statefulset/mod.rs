@@ -8,12 +8,12 @@ mod pod;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use client::{Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
+use sorting::CollectTree as _;
 use volume_binding::Claim;
 
 use self::claims::ClaimOrdinal;
@@ -222,17 +222,18 @@ impl StatefulSetController {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), set.namespace());
         let labels = json!({ pod::POD_NAME: pod.name, pod::POD_INDEX: ordinal.to_string() });
         let patch = json!({ "metadata": { "uid": pod.uid, "labels": labels } });
-        Ok(ignore_not_found(api.patch(&pod.name, &PatchParams::default(), &Patch::Merge(&patch)).await)?)
+        Ok(ignore_not_found(api.patch(&pod.name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await)?)
     }
 
     /// Updates the owners of the set's claims according to its policy.
     async fn repair_claims(&self, set: &StatefulSet, pods: &[Arc<SlimPod>]) -> Result<(), Error> {
         let seats: BTreeMap<i32, &SlimPod> =
-            pods.iter().filter_map(|pod| Some((plan::ordinal(set, pod)?, &**pod))).collect();
+            pods.iter().filter_map(|pod| Some((plan::ordinal(set, pod)?, &**pod))).collect_tree();
         let of_pods = seats.keys().flat_map(|ordinal| claims::names(set, *ordinal));
         let of_pods = of_pods.filter_map(|name| self.claims.get(set.namespace(), &name));
         let owned = self.claims_by_owner.get(set.metadata.uid.as_deref().unwrap_or(""));
-        let all: BTreeMap<String, _> = of_pods.chain(owned).map(|claim| (claim.name().to_owned(), claim)).collect();
+        let all: BTreeMap<String, _> =
+            of_pods.chain(owned).map(|claim| (claim.name().to_owned(), claim)).collect_tree();
         let api: Api<PersistentVolumeClaim> = Api::namespaced(self.context.client.clone(), set.namespace());
         let mut outcome = Ok(());
         for (name, claim) in all {
@@ -255,8 +256,8 @@ impl StatefulSetController {
         let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let name = ObjectKey::new(&key.namespace, pod.metadata.name.as_deref().unwrap_or(""));
         self.expectations.expect_creation(key, name.clone());
-        match api.create(&PostParams::default(), &pod).await {
-            Ok(_) => {
+        match api.create(&PostParams::default(), &pod).unread().await {
+            Ok(()) => {
                 let text = format!("create Pod {} in StatefulSet {} successful", name.name, key.name);
                 self.event(set, EventType::Normal, "SuccessfulCreate", &text);
                 Ok(())
@@ -306,8 +307,8 @@ impl StatefulSetController {
             }
             let set_name = set.name();
             let pod = format!("{}-{ordinal}", set.name());
-            match api.create(&PostParams::default(), &claim).await {
-                Ok(_) => {
+            match api.create(&PostParams::default(), &claim).unread().await {
+                Ok(()) => {
                     let text = format!("create Claim {} Pod {pod} in StatefulSet {set_name} success", claim.name());
                     self.event(set, EventType::Normal, "SuccessfulCreate", &text);
                 }

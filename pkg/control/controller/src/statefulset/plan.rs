@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetStatus};
+use sorting::CollectTree as _;
 
 use crate::history::HASH_LABEL;
 use crate::pod::SlimPod;
@@ -84,7 +85,7 @@ struct StatefulSetView<'a> {
 impl<'a> StatefulSetView<'a> {
     fn new(set: &'a StatefulSet, pods: &[Arc<SlimPod>], revisions: &'a StatefulSetRevisions, now: Timestamp) -> Self {
         let range = start(set)..start(set) + replicas(set);
-        let mut wanted: BTreeMap<i32, Option<Arc<SlimPod>>> = range.map(|i| (i, None)).collect();
+        let mut wanted: BTreeMap<i32, Option<Arc<SlimPod>>> = range.map(|i| (i, None)).collect_tree();
         let mut condemned = BTreeMap::new();
         for pod in pods {
             let Some(ordinal) = ordinal(set, pod) else { continue };

@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use client::{EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, EventType, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 use volume_binding::{Claim, ephemeral_claim};
 

@@ -1,9 +1,9 @@
 //! Writes both sides of a binding, the volume's first. If the work is interrupted in between, the next sync can tell
 //! from the volume which claim was intended, and no other claim gets it.
 
-use client::Cached;
+use apimachinery::json;
+use client::{Api, Cached};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};
-use kube::Api;
 use kube::api::PostParams;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,7 +18,7 @@ use crate::skeleton::{Error, live};
 const CAPACITY_BEFORE_RESIZE: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 fn slim<S: DeserializeOwned>(object: &impl Serialize) -> Result<S, Error> {
-    Ok(serde_json::from_str(&serde_json::to_string(object)?)?)
+    Ok(json::from_value(&json::to_value(object)?)?)
 }
 
 impl VolumeBinder {

@@ -1,12 +1,13 @@
 //! Sends a question to an extender, and limits the time and the size of its answer.
 
-use bytes::Bytes;
+use apimachinery::json;
 use client::raw::root_cause;
+use component_base::http::{Client, full_body};
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
+use http_body_util::{BodyExt as _, Limited};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
+use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use serde::Serialize;
@@ -20,7 +21,7 @@ use crate::configuration::{ExtenderConfig, ExtenderTls};
 const ANSWER_EXTRA: usize = 1 << 20;
 
 /// The connections to an extender.
-pub struct ExtenderConnection(Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
+pub struct ExtenderConnection(Client);
 
 impl ExtenderConnection {
     pub fn new(tls: &ExtenderTls) -> Self {
@@ -31,9 +32,9 @@ impl ExtenderConnection {
         if let Some(name) = &tls.server_name {
             builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name.clone()));
         }
-        let mut client = Client::builder(TokioExecutor::new());
-        client.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
-        Self(client.build(builder.enable_all_versions().wrap_connector(http)))
+        let mut settings = legacy::Client::builder(TokioExecutor::new());
+        settings.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
+        Self(Client::new(&settings, builder.enable_all_versions().wrap_connector(http)))
     }
 
     /// Posts `question` to a verb of the extender, and returns its answer.
@@ -48,13 +49,13 @@ impl ExtenderConnection {
             let body = serde_json::to_vec(question)?;
             let limit = body.len() + ANSWER_EXTRA;
             let request = Request::builder().method(Method::POST).uri(&url).header(CONTENT_TYPE, "application/json");
-            let request = request.body(Full::new(body.into()))?;
+            let request = request.body(full_body(body.into()))?;
             let response = self.0.request(request).await.map_err(|error| root_cause(&error))?;
             if response.status() != 200 {
                 return Err(format!("code {}", response.status().as_u16()).into());
             }
             let answer = Limited::new(response.into_body(), limit).collect().await?.to_bytes();
-            serde_json::from_slice(&answer).map_err(|error| BoxError::from(format!("answer: {error}")))
+            json::from_slice(&answer).map_err(|error| BoxError::from(format!("answer: {error}")))
         };
         let answer = tokio::time::timeout(extender.timeout, asking).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {:?}", extender.timeout).into()));

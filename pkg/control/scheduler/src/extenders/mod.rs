@@ -60,7 +60,7 @@ impl Extenders {
 
     /// The extenders that answer a question about this pod.
     fn asked(&self, pod: &Pod, verb: impl Fn(&ExtenderConfig) -> &str) -> impl Iterator<Item = &ExtenderClient> {
-        self.all.iter().filter(move |one| !verb(&one.settings).is_empty() && one.settings.is_concerned_with(pod))
+        self.all.iter().filter(move |one| !verb(&one.settings).is_empty() && one.is_concerned_with(pod))
     }
 
     /// Whether an extender takes part in choosing the pod's node.
@@ -155,16 +155,14 @@ impl Extenders {
     }
 }
 
-impl ExtenderConfig {
+impl ExtenderClient {
     /// Whether the pod requests a resource of the extender, or that does not matter.
     fn is_concerned_with(&self, pod: &Pod) -> bool {
         let containers = || pod.spec.containers.iter().chain(&pod.spec.init_containers);
-        self.managed_resources.is_empty()
-            || self.managed_resources.iter().any(|name| containers().any(|c| c.resources.requests.contains_key(name)))
+        let managed = &self.settings.managed_resources;
+        managed.is_empty() || managed.iter().any(|name| containers().any(|c| c.resources.requests.contains_key(name)))
     }
-}
 
-impl ExtenderClient {
     /// Fails unless the extender can be ignored.
     fn pass_over(&self, error: ExtenderError) -> Result<(), ExtenderError> {
         if !self.settings.is_ignorable {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use apimachinery::json;
 use client::{Client, Informers, Store, WatchScope, raw};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Node;
@@ -36,7 +37,7 @@ impl ExtenderObjects {
     }
 
     pub fn nodes(&self, names: &[&str]) -> NodeList {
-        let find = |name: &&str| self.nodes.as_ref()?.get("", name);
+        let find = |name: &&str| json::to_value(&*self.nodes.as_ref()?.get("", name)?).ok();
         NodeList { items: names.iter().filter_map(find).collect() }
     }
 
@@ -48,7 +49,7 @@ impl ExtenderObjects {
     pub async fn pods(&self, pods: &[Arc<Pod>]) -> Result<Vec<Value>, ExtenderError> {
         let reads = pods.iter().cloned().map(|pod| async move {
             let text = self.pod(&pod).await?;
-            Ok(serde_json::from_str(text.get())?)
+            Ok(json::from_str(text.get())?)
         });
         stream::iter(reads).buffered(READS).try_collect().await
     }

@@ -1,9 +1,6 @@
 //! The JSON of requests and answers, as in `k8s.io/kube-scheduler/extender/v1`.
 //! Go reads field names in any case, so extenders in other languages differ in it.
 
-use std::sync::Arc;
-
-use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
@@ -21,7 +18,7 @@ pub struct ExtenderArgs<'a> {
 
 #[derive(Serialize)]
 pub struct NodeList {
-    pub items: Vec<Arc<Node>>,
+    pub items: Vec<Value>,
 }
 
 /// The victims on each node, complete or by their UIDs.

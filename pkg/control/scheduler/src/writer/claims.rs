@@ -3,10 +3,10 @@
 //! All are strategic merge patches, which add or remove one pod whatever others write at the same time. The server
 //! refuses to change an existing allocation.
 
-use client::EventType;
+use apimachinery::json;
+use client::{Api, EventType};
 use http::Request;
-use k8s_openapi::api::resource::v1::ResourceClaim;
-use kube::Api;
+use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
@@ -58,7 +58,7 @@ impl ApiWriter {
             if !claim.metadata.finalizers.iter().flatten().any(|known| known == FINALIZER) {
                 self.patch_claim(claim, "", json!({ "metadata": { "finalizers": [FINALIZER] } })).await?;
             }
-            status["allocation"] = json!(allocation);
+            status["allocation"] = json::to_value::<AllocationResult>(allocation).map_err(kube::Error::SerdeError)?;
             status["allocation"]["allocationTimestamp"] =
                 jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string().into();
         }
@@ -74,7 +74,7 @@ impl ApiWriter {
                 .await?;
             let preconditions = Some(Preconditions { uid: claim.metadata.uid.clone(), resource_version: None });
             let claims: Api<ResourceClaim> = Api::namespaced(self.client.clone(), &key.namespace);
-            claims.delete(&key.name, &DeleteParams { preconditions, ..DeleteParams::default() }).await.map(drop)
+            claims.delete(&key.name, &DeleteParams { preconditions, ..DeleteParams::default() }).await
         };
         log_failure(claim, deletion.await, "cannot delete the claim");
     }
@@ -120,7 +120,7 @@ impl ApiWriter {
             .header("content-type", "application/strategic-merge-patch+json")
             .body(patch.to_string().into_bytes())
             .map_err(kube::Error::HttpError)?;
-        self.client.request(request).await
+        client::request(&self.client, request).await
     }
 }
 

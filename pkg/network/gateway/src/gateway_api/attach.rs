@@ -7,12 +7,12 @@ use std::sync::Arc;
 use apimachinery::labels::LabelSelector;
 use client::ObjectKey;
 use component_helpers::gateways::GROUP;
+use gateway_proxy::site::ListenerAddress;
 
 use super::listeners::{ListenerState, do_hosts_meet};
 use super::references::ConditionFault;
 use super::route_types::{ParentReference, Route, RouteKind};
 use super::types::Gateway;
-use crate::site::ListenerAddress;
 
 /// A Gateway of this controller and its listeners.
 pub struct OwnGateway<'a> {

@@ -1,8 +1,9 @@
 //! The GatewayClass `coracle`.
 
-use client::Client;
+use apimachinery::json;
+use client::{Api, Client};
 use component_helpers::gateways::{CONTROLLER, GROUP};
-use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, PostParams};
+use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, PostParams};
 use serde_json::json;
 
 use super::kinds::VERSION;
@@ -17,11 +18,11 @@ fn classes(client: &Client) -> Api<DynamicObject> {
 /// Creates the class if it is missing.
 pub async fn create(client: &Client) -> Result<(), kube::Error> {
     let class = json!({ "metadata": { "name": CLASS }, "spec": { "controllerName": CONTROLLER } });
-    let class = serde_json::from_value(class).map_err(kube::Error::SerdeError)?;
-    match classes(client).create(&PostParams::default(), &class).await {
+    let class = json::from_value(&class).map_err(kube::Error::SerdeError)?;
+    match classes(client).create(&PostParams::default(), &class).unread().await {
         // Another server was faster.
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
-        created => created.map(drop),
+        created => created,
     }
 }
 
@@ -38,6 +39,6 @@ pub async fn remove(client: &Client) -> Result<(), kube::Error> {
     }
     match api.delete(CLASS, &DeleteParams::default()).await {
         Err(error) if is_missing(&error) => Ok(()),
-        deleted => deleted.map(drop),
+        deleted => deleted,
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use client::ObjectKey;
 use component_helpers::gateways::GROUP;
+use gateway_proxy::certificates::UnusableCertificate;
 use rustls::sign::CertifiedKey;
 
 use super::references::{ConditionFault, ReferenceGrants};
 use super::route_types::RouteKind;
 use super::types::{Gateway, Listener};
-use crate::certificates::UnusableCertificate;
 
 /// Finds a Secret's certificate.
 pub type FindCertificate<'a> = dyn FnMut(&ObjectKey) -> Result<Arc<CertifiedKey>, UnusableCertificate> + 'a;

@@ -28,6 +28,7 @@ use std::sync::Arc;
 
 use apimachinery::time::now_rfc3339;
 use client::{Handler, Informers, Store, WatchScope};
+use component_base::task::spawn_in;
 use component_helpers::namespaces::Namespace;
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use tokio::sync::watch;
@@ -112,7 +113,10 @@ impl GatewayApi {
             self.class_creation = JoinSet::new();
         } else if self.class_creation.is_empty() {
             let client = self.informers.client().clone();
-            self.class_creation.spawn(async move { insist("the GatewayClass", || class::create(&client)).await });
+            spawn_in(
+                &mut self.class_creation,
+                async move { insist("the GatewayClass", || class::create(&client)).await },
+            );
         }
         if !snapshot.as_ref().is_some_and(GatewayApiSnapshot::has_own_gateways) {
             self.sources = None;

@@ -5,6 +5,12 @@ use std::time::Duration;
 
 use apimachinery::duration::parse_go_duration;
 use client::ObjectKey;
+use gateway_proxy::backend::{Backend, BackendPort};
+use gateway_proxy::filters::{HeaderChanges, Mirror, PathChange, Redirect, RouteFilters};
+use gateway_proxy::headers::is_framing;
+use gateway_proxy::rule::{MatchConditions, Rule, WeightedBackend};
+use gateway_proxy::types::PortReference;
+use gateway_proxy::types::Service;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 
@@ -13,12 +19,6 @@ use super::route_types::{
     BackendReference, Filter, HeaderModifier, MethodMatch, PathModifier, RequestRedirect, Route, RouteKind, RouteMatch,
     RouteRule, ValueMatch,
 };
-use crate::backend::{Backend, BackendPort};
-use crate::filters::{HeaderChanges, Mirror, PathChange, Redirect, RouteFilters};
-use crate::headers::is_framing;
-use crate::rule::{MatchConditions, Rule, WeightedBackend};
-use crate::types::PortReference;
-use crate::types::Service;
 
 /// The API's own limit, which keeps the sum of all weights small.
 const WEIGHT_MAX: u32 = 1_000_000;
@@ -131,7 +131,7 @@ impl<'a> RuleCompiler<'a> {
             &key,
             BackendPort {
                 port,
-                protocol: (self.kind == RouteKind::Grpc).then_some(crate::backend::BackendProtocol::Http2),
+                protocol: (self.kind == RouteKind::Grpc).then_some(gateway_proxy::backend::BackendProtocol::Http2),
             },
         ))
     }

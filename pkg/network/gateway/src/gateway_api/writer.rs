@@ -41,5 +41,5 @@ async fn send(client: &Client, patch: &StatusPatch) -> Result<(), kube::Error> {
     let request = Request::patch(format!("{}?fieldManager=coracle-gateway", patch.path))
         .header(CONTENT_TYPE, "application/merge-patch+json")
         .body(patch.body.to_string().into_bytes());
-    client.request::<Value>(request.map_err(kube::Error::HttpError)?).await.map(drop)
+    client::request::<Value>(client, request.map_err(kube::Error::HttpError)?).unread().await
 }

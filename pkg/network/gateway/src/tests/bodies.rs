@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use gateway_proxy::backend::{Backend, BackendProtocol, Endpoints};
+use gateway_proxy::rule::{RequestLimits, Rule};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::servers::{Gateway, serve_echo};
-use crate::backend::{Backend, BackendProtocol, Endpoints};
-use crate::rule::{RequestLimits, Rule};
 
 async fn exchange(gateway: &Gateway, method: &str, rest: &str) -> String {
     let mut stream = TcpStream::connect(gateway.http).await.unwrap();

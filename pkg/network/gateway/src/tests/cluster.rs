@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use client::Informers;
 use component_base::Shutdown;
+use gateway_proxy::backend::BackendProtocol;
 use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -11,7 +12,6 @@ use tokio::net::TcpStream;
 use super::api::Api;
 use super::closed_port;
 use super::servers::{Wire, fetch, get, serve_echo};
-use crate::backend::BackendProtocol;
 use crate::sync::IngressPorts;
 
 const INGRESSES: &str = "/apis/networking.k8s.io/v1/ingresses";

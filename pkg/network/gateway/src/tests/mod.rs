@@ -14,6 +14,8 @@ use bytes::Bytes;
 use client::ObjectKey;
 use futures::channel::mpsc;
 use futures::{StreamExt as _, stream};
+use gateway_proxy::backend::BackendProtocol;
+use gateway_proxy::types::Secret;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -25,8 +27,6 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Barrier;
 
 use self::servers::{Gateway, Wire, empty, fetch, get, serve_echo};
-use crate::backend::BackendProtocol;
-use crate::types::Secret;
 
 fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
     crate::Config {
@@ -345,7 +345,8 @@ async fn certificates_are_chosen_by_server_name() {
 fn the_fault_of_a_secret_is_named() {
     let authority = CertificateAuthority::generate("test").unwrap();
     let good = secret(&authority, "1").0;
-    let with_key = |key| Secret { data: crate::types::SecretData { key, ..good.data.clone() }, ..Secret::default() };
+    let with_key =
+        |key| Secret { data: gateway_proxy::types::SecretData { key, ..good.data.clone() }, ..Secret::default() };
     for (secret, host, expected) in [
         (Some(&*good), "a.apps.example", None),
         (Some(&*good), "other.example", Some("not among the DNS names")),
@@ -355,7 +356,7 @@ fn the_fault_of_a_secret_is_named() {
         (Some(&expired_version_1()), "web.example", Some("has expired")),
     ] {
         let key = ObjectKey::new("default", "tls");
-        let mut cache = crate::certificates::SecretCache::default();
+        let mut cache = gateway_proxy::certificates::SecretCache::default();
         cache.begin();
         drop(cache.get(&key, secret));
         let fault = cache.find_fault(&key, host);
@@ -366,7 +367,7 @@ fn the_fault_of_a_secret_is_named() {
 fn expired_version_1() -> Secret {
     let pem = ByteString(include_bytes!("expired-version-1.txt").to_vec());
     Secret {
-        data: crate::types::SecretData { certificate: pem.clone(), key: pem, ..Default::default() },
+        data: gateway_proxy::types::SecretData { certificate: pem.clone(), key: pem, ..Default::default() },
         ..Secret::default()
     }
 }

@@ -2,13 +2,13 @@
 
 use std::net::Ipv4Addr;
 
+use gateway_proxy::backend::BackendProtocol;
 use http::StatusCode;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::read_head;
 use super::servers::{Gateway, Wire, fetch, get};
-use crate::backend::BackendProtocol;
 
 /// A gateway whose endpoint sends `answer` without a look at the request.
 async fn gateway_to(answer: String) -> Gateway {

@@ -9,6 +9,16 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use client::ObjectKey;
 use component_base::Shutdown;
+use gateway_proxy::backend::{Backend, BackendProtocol, Endpoints};
+use gateway_proxy::certificates::{Certificates, SecretCache, ServerNames, self_signed};
+use gateway_proxy::listener::Listener;
+use gateway_proxy::metrics::RouteMetrics;
+use gateway_proxy::proxy::Proxy;
+use gateway_proxy::routes::{IngressRoute, IngressTable, PortRoutes, Routes};
+use gateway_proxy::rule::Rule;
+use gateway_proxy::site::{ListenerAddress, ListenerHandle, ListenerHandles};
+use gateway_proxy::table::PathMatch;
+use gateway_proxy::types::Secret;
 use http::header::{HOST, HeaderName, HeaderValue, UPGRADE};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
@@ -24,17 +34,6 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::client::TlsStream;
-
-use crate::backend::{Backend, BackendProtocol, Endpoints};
-use crate::certificates::{Certificates, SecretCache, ServerNames, self_signed};
-use crate::listener::Listener;
-use crate::metrics::RouteMetrics;
-use crate::proxy::Proxy;
-use crate::routes::{IngressRoute, IngressTable, PortRoutes, Routes};
-use crate::rule::Rule;
-use crate::site::{ListenerAddress, ListenerHandle, ListenerHandles};
-use crate::table::PathMatch;
-use crate::types::Secret;
 
 /// The HTTP version of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use component_base::task::spawn_blocking;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -31,7 +32,7 @@ impl UnsyncedPaths {
         if paths.is_empty() {
             return Ok(());
         }
-        let task = tokio::task::spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             // In reverse order, files come before their directories.
             let outcome = paths.iter().rev().try_for_each(|path| sync_path(path));
             if outcome.is_err() {

@@ -6,10 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use component_base::backoff::Backoff;
+use component_base::http::handshake_http2;
 use dra::health::v1::NodeWatchResourcesResponse;
-use http_body_util::Empty;
-use hyper::body::Bytes;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::ResourceHealth;
 use parking_lot::Mutex;
 use tokio::net::UnixStream;
@@ -143,8 +141,7 @@ async fn follow_connection(drivers: &DraDrivers, plugin: &DriverProcess) {
     let mut backoff = Backoff::new(RETRY, RETRY_MAX);
     loop {
         if let Ok(stream) = UnixStream::connect(&plugin.endpoint).await {
-            let io = TokioIo::new(stream);
-            let held = hyper::client::conn::http2::handshake::<_, _, Empty<Bytes>>(TokioExecutor::new(), io).await;
+            let held = handshake_http2(Box::new(stream)).await;
             if let Ok((_sender, connection)) = held {
                 drivers.connected(&plugin.registration, true);
                 backoff.reset();

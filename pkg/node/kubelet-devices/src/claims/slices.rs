@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Api;
 use k8s_openapi::api::resource::v1::ResourceSlice;
-use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use kubelet_base::warn_once;
 use tokio::time::Instant;

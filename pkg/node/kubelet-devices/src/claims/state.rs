@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use apimachinery::json;
 use component_base::durable;
 use dra::v1;
 use k8s_openapi::api::resource::v1::{DeviceRequestAllocationResult, ResourceClaim};
 use serde::{Deserialize, Serialize};
+use sorting::CollectTree as _;
 
 use super::ClaimError;
 
@@ -82,7 +84,7 @@ impl ClaimEntry {
             name: claim.metadata.name.clone().unwrap_or_default(),
             uid: claim.metadata.uid.clone().unwrap_or_default(),
             pods: BTreeSet::new(),
-            drivers: results.into_iter().map(share).collect(),
+            drivers: results.into_iter().map(share).collect_tree(),
             is_prepared: false,
         })
     }
@@ -202,7 +204,7 @@ impl ClaimState {
     }
 
     pub fn keys_of(&self, pod: &str) -> BTreeSet<String> {
-        self.claims.iter().filter(|(_, claim)| claim.pods.contains(pod)).map(|(key, _)| key.clone()).collect()
+        self.claims.iter().filter(|(_, claim)| claim.pods.contains(pod)).map(|(key, _)| key.clone()).collect_tree()
     }
 
     /// The claims to release when the pod is gone: those that no other pod uses.
@@ -224,12 +226,12 @@ impl ClaimState {
     }
 
     pub fn users(&self) -> BTreeSet<String> {
-        self.claims.values().flat_map(|claim| claim.pods.iter().cloned()).collect()
+        self.claims.values().flat_map(|claim| claim.pods.iter().cloned()).collect_tree()
     }
 
     pub fn users_of(&self, driver: &str) -> BTreeSet<String> {
         let claims = self.claims.values().filter(|claim| claim.drivers.contains_key(driver));
-        claims.flat_map(|claim| claim.pods.iter().cloned()).collect()
+        claims.flat_map(|claim| claim.pods.iter().cloned()).collect_tree()
     }
 }
 
@@ -242,11 +244,11 @@ fn read(file: &Path) -> Result<Vec<ClaimEntry>, ReadError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         outcome => outcome?,
     };
-    let CheckpointVersion { version } = serde_json::from_slice(&bytes)?;
+    let CheckpointVersion { version } = json::from_slice(&bytes)?;
     if version != FORMAT {
         return Err(ReadError::Format(version));
     }
-    Ok(serde_json::from_slice::<ClaimCheckpoint>(&bytes)?.claims)
+    Ok(json::from_slice::<ClaimCheckpoint>(&bytes)?.claims)
 }
 
 #[cfg(test)]

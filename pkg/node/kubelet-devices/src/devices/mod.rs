@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apimachinery::json;
 use component_base::durable;
 use csi::call;
 use device_plugin::pod_resources::ContainerDevices;
@@ -69,7 +70,7 @@ pub struct DeviceManager {
 impl DeviceManager {
     pub fn open(root_dir: &Path) -> Self {
         let file = root_dir.join("devices.json");
-        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice::<DeviceState>(&bytes).ok());
+        let saved = std::fs::read(&file).ok().and_then(|bytes| json::from_slice::<DeviceState>(&bytes).ok());
         let mut state = saved.unwrap_or_default();
         // Until their plugins are back.
         state.lose_all();

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
+use component_base::task;
 use device_plugin::v1beta1::device_plugin_client::DevicePluginClient;
 use device_plugin::v1beta1::registration_server::{Registration, RegistrationServer};
 use device_plugin::v1beta1::{Empty, RegisterRequest};
@@ -93,7 +94,7 @@ impl Registration for RegistrationService {
         let name = request.resource_name.clone();
         // The earlier task ends first, so that it cannot take the new plugin's devices away.
         drop(followed.remove(&name));
-        let task = tokio::spawn(follow(self.devices.clone(), self.wake.clone(), request));
+        let task = task::spawn(follow(self.devices.clone(), self.wake.clone(), request));
         followed.insert(name, AbortOnDropHandle::new(task));
         Ok(Response::new(Empty {}))
     }

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use component_base::task::spawn_blocking;
 use kubelet_base::warn_once;
 
 use super::ImageManager;
@@ -25,6 +26,6 @@ impl ImageManager {
             Err(error) => warn_once!((), error, "cannot flush images to the disk; a power cut could damage new ones"),
         };
         // It fails only while the process ends.
-        let _ = tokio::task::spawn_blocking(sync).await;
+        let _ = spawn_blocking(sync).await;
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task;
 use cri::containerd::Containerd;
 use cri::v1;
 use futures::StreamExt as _;
@@ -113,7 +114,7 @@ impl ImageManager {
             pulls.retain(|image, task| listed.contains(image) && !task.is_finished());
             for image in listed {
                 let start =
-                    |image: &String| AbortOnDropHandle::new(tokio::spawn(self.clone().pull_listed(image.clone())));
+                    |image: &String| AbortOnDropHandle::new(task::spawn(self.clone().pull_listed(image.clone())));
                 pulls.entry(image).or_insert_with_key(start);
             }
         };

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use component_base::task;
 use cri::containerd::{Containerd, Descriptor, Lease};
 use kubelet_base::backoff::go_duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -162,7 +163,7 @@ impl Drop for PullLease {
         let containerd = self.containerd.clone();
         let lease = self.lease.clone();
         let kept_for = self.kept_for;
-        tokio::spawn(async move {
+        task::spawn(async move {
             sleep(kept_for).await;
             while let Err(error) = containerd.end_lease(lease.clone()).await
                 && !error.is_not_found()

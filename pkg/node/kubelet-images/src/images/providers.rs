@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use apimachinery::duration::parse_go_duration;
+use apimachinery::json;
 use apimachinery::text::{SettingsError, parse_settings};
 use cri::v1;
 use serde::Deserialize;
@@ -156,9 +157,8 @@ impl CredentialProvider {
             return Ok(logins.clone());
         }
         let output = tokio::time::timeout(RUN_TIMEOUT, self.run(image)).await??;
-        let response = serde_json::from_slice(&output)
-            .ok()
-            .filter(|one: &ProviderResponse| one.kind == "CredentialProviderResponse");
+        let response =
+            json::from_slice(&output).ok().filter(|one: &ProviderResponse| one.kind == "CredentialProviderResponse");
         let response = response.ok_or(ProviderCallError::Output)?;
         let (_, key) =
             keys.iter().find(|(kind, _)| *kind == response.cache_key_type).ok_or(ProviderCallError::CacheKeyType)?;

@@ -127,6 +127,7 @@ impl RunningPulls {
         let (sender, progress) = watch::channel(None);
         let work = work(sender);
         let slots = self.slots.clone();
+        #[expect(clippy::disallowed_methods, reason = "only tokio's own handle aborts when it is dropped")]
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let _slot = timeout(SLOT_WAIT_MAX, slots.acquire()).await;
             work.await

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use apimachinery::json;
 use component_base::durable;
 use cri::v1;
 use parking_lot::Mutex;
@@ -74,7 +75,7 @@ impl PullRecords {
         let file = root_dir.join("pulled-images.json");
         let saved = match std::fs::read(&file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(SavedPullRecords::default()),
-            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+            read => read.and_then(|bytes| Ok(json::from_slice(&bytes)?)),
         };
         let saved = saved.unwrap_or_else(|error| {
             let advice = "to let all pods use all present images, delete the file and restart";

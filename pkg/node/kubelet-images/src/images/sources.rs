@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use component_base::task;
 use cri::v1;
 use futures::FutureExt as _;
 
@@ -166,7 +167,7 @@ impl Drop for NameLock {
         let images = self.images.clone();
         let image = std::mem::take(&mut self.image);
         let is_from_registry = self.is_from_registry;
-        tokio::spawn(async move {
+        task::spawn(async move {
             // The runtime may still finish a cancelled pull.
             tokio::time::sleep(super::PULL_END_GRACE).await;
             while images.record_leftover(&image, is_from_registry).await.is_err() {

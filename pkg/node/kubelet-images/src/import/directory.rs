@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use apimachinery::json;
 use apimachinery::text::{SettingsError, read_settings};
 use component_base::durable;
 use component_base::watcher::PathWatcher;
@@ -15,6 +16,7 @@ use cri::containerd::Containerd;
 use kubelet_base::warn_once;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sorting::CollectTree as _;
 
 use super::compression::ENDINGS;
 use super::{Error, add_archive, add_other_names, read_archive};
@@ -133,7 +135,7 @@ async fn import_all(
     if let Ok(text) = serde_json::to_vec(&known) {
         let _ = fs::write(records, text);
     }
-    known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect()
+    known.into_iter().filter(|(path, _)| is_list(path)).flat_map(|(_, record)| record.names).collect_tree()
 }
 
 /// The names of imported and listed images, which are never garbage collected.
@@ -164,7 +166,7 @@ pub(super) fn edit_record(root_dir: &Path, edit: impl FnOnce(&mut BTreeSet<Strin
 
 /// An unreadable record counts as empty, so that all archives are imported again.
 fn read<T: DeserializeOwned + Default>(file: &Path) -> T {
-    fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    fs::read(file).ok().and_then(|text| json::from_slice(&text).ok()).unwrap_or_default()
 }
 
 /// Fails for anything but an archive or a list.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::json;
 use cri::bytes_source::BlobSource;
 use cri::containerd::Descriptor;
 use serde::Deserialize;
@@ -24,7 +25,7 @@ struct DockerManifestEntry {
 
 pub fn read(archive: &Archive) -> Result<ArchiveContents, Error> {
     let entries: Vec<DockerManifestEntry> =
-        serde_json::from_slice(&archive.document("manifest.json")?).map_err(|e| Error::Format(e.to_string()))?;
+        json::from_slice(&archive.document("manifest.json")?).map_err(|e| Error::Format(e.to_string()))?;
     let mut contents = ArchiveContents::default();
     for entry in entries {
         read_one(archive, &entry, &mut contents)?;

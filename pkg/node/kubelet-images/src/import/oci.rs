@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::json;
 use cri::containerd::Descriptor;
 use serde_json::Value;
+use sorting::CollectTree as _;
 
 use super::archive::{Archive, ArchiveContents};
 use super::{Error, ImageBlob};
@@ -34,7 +36,7 @@ pub fn read(archive: &Archive) -> Result<ArchiveContents, Error> {
 }
 
 fn parse(data: &[u8]) -> Result<Value, Error> {
-    serde_json::from_slice(data).map_err(|e| Error::Format(e.to_string()))
+    json::from_slice(data).map_err(|e| Error::Format(e.to_string()))
 }
 
 pub fn list<'a>(document: &'a Value, field: &str) -> impl Iterator<Item = &'a Value> {
@@ -121,5 +123,5 @@ fn walk(
 pub fn manifest_references(config: &str, layers: &[String]) -> BTreeMap<String, String> {
     let layers = layers.iter().enumerate().map(|(at, l)| (format!("containerd.io/gc.ref.content.l.{at}"), l.clone()));
     let config = (CONFIG_REFERENCE.to_owned(), config.to_owned());
-    std::iter::once(config).chain(layers).collect()
+    std::iter::once(config).chain(layers).collect_tree()
 }

@@ -10,14 +10,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::json;
+use component_base::http::{Body, open_http1};
+use component_base::task;
 use cri::bytes_source::{BlobSource, Chunks};
 use cri::containerd::Descriptor;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Empty};
-use hyper_util::rt::TokioIo;
+use http_body_util::BodyExt as _;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -84,7 +86,7 @@ pub(crate) async fn offers(peers: &ImagePeers, name: &str, proofs: &str) -> BoxS
     let peer = |address| Peer { address, name: name.to_owned(), proofs: proofs.to_owned(), tls: tls.clone() };
     let all: Vec<Peer> = addresses.into_iter().map(peer).collect();
     // In tasks, so that the questions go on while the caller tries an offer.
-    let answers = stream::iter(all).map(|peer| tokio::spawn(peer.offer())).buffer_unordered(ASKED_AT_ONCE);
+    let answers = stream::iter(all).map(|peer| task::spawn_returning(peer.offer())).buffer_unordered(ASKED_AT_ONCE);
     answers.filter_map(|answer| std::future::ready(answer.ok().flatten())).boxed()
 }
 
@@ -92,7 +94,7 @@ impl Peer {
     async fn offer(self) -> Option<(Self, OfferedImage)> {
         let asking = async { tree::document(self.get(None).await?.ok_or(io::ErrorKind::NotFound)?).await };
         let answer = asking.await.inspect_err(|error| tracing::debug!(peer = %self.address, %error, "no offer"));
-        serde_json::from_slice(&answer.ok()?).ok().map(|offered| (self, offered))
+        json::from_slice(&answer.ok()?).ok().map(|offered| (self, offered))
     }
 
     /// The blobs of the image for this machine, leaves first. A layer is read only when it is written.
@@ -119,14 +121,10 @@ impl Peer {
         let pairs = [("name", self.name.as_str())].into_iter().chain(digest.map(|digest| ("digest", digest)));
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
         let request = Request::get(format!("{PATH}?{query}")).header(header::HOST, self.address.to_string());
-        let request =
-            request.header(PROOFS, &self.proofs).body(Empty::<bytes::Bytes>::new()).map_err(io::Error::other)?;
+        let request = request.header(PROOFS, &self.proofs).body(Body::default()).map_err(io::Error::other)?;
         let sending = async {
             let stream = self.tls.connect(self.address.ip().into(), TcpStream::connect(self.address).await?).await?;
-            let opened = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-            let (mut sender, connection) = opened.map_err(io::Error::other)?;
-            // It ends with the response.
-            tokio::spawn(connection);
+            let mut sender = open_http1(Box::new(stream)).await.map_err(io::Error::other)?;
             sender.send_request(request).await.map_err(io::Error::other)
         };
         let response = timeout(ANSWER_TIMEOUT, sending).await??;

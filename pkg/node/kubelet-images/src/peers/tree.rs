@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use apimachinery::json;
 use cri::bytes_source::Chunks;
 use cri::containerd::Descriptor;
 use futures::TryStreamExt as _;
@@ -73,7 +74,7 @@ async fn read(chunks: Option<Chunks>, wanted: &Descriptor) -> Result<Option<(Vec
     if crate::pause::digest(&bytes) != wanted.digest {
         return Err(Error::Peer(format!("the manifest {} does not match its digest", wanted.digest)));
     }
-    let parsed = serde_json::from_slice(&bytes).map_err(|error| Error::Peer(format!("{}: {error}", wanted.digest)))?;
+    let parsed = json::from_slice(&bytes).map_err(|error| Error::Peer(format!("{}: {error}", wanted.digest)))?;
     Ok(Some((bytes, parsed)))
 }
 

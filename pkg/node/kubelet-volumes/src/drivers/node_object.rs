@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use apimachinery::json;
+use client::Api;
 use component_base::backoff::Backoff;
 use csi::v1::NodeGetInfoResponse;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 
@@ -70,7 +71,7 @@ async fn label(
     let nodes: Api<Node> = Api::all(client.clone());
     let metadata = nodes.get(&host.node_name).await?.metadata;
     let written = metadata.annotations.as_ref().and_then(|annotations| annotations.get(NODE_IDS));
-    let before: BTreeMap<String, String> = written.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let before: BTreeMap<String, String> = written.and_then(|text| json::from_str(text).ok()).unwrap_or_default();
     let mut ids = before.clone();
     edit(&mut ids);
     let is_managed = metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(MANAGED));
@@ -80,7 +81,7 @@ async fn label(
     }
     let text = if ids.is_empty() { None } else { Some(json!(ids).to_string()) };
     let patch = json!({"metadata": {"annotations": {NODE_IDS: text, MANAGED: "true"}, "labels": labels}});
-    nodes.patch(&host.node_name, &PatchParams::default(), &Patch::Merge(&patch)).await.map(drop)
+    nodes.patch(&host.node_name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await
 }
 
 /// Edits the list of drivers in the CSINode, creating it if needed.

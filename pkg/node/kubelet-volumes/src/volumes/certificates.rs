@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Api;
 use client::EventType::Warning;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -13,7 +14,6 @@ use k8s_openapi::api::certificates::v1::{
 };
 use k8s_openapi::api::core::v1::{Node, Pod, PodCertificateProjection, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use kube::Api;
 use kube::api::PostParams;
 use kubelet_base::pod::PodExt as _;
 use parking_lot::Mutex;

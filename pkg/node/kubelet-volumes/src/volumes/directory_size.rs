@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use apimachinery::quantity::Quantity;
 use client::EventType::Warning;
 use client::ObjectReference;
+use component_base::task;
 use kubelet_base::events::KubeletEventRecorder;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
@@ -78,7 +79,7 @@ impl DirectoryMeter {
             last_sent: None,
         };
         let (results, last) = watch::channel(None);
-        let task = tokio::spawn(measure(path.into(), results, alarm, events.clone()));
+        let task = task::spawn(measure(path.into(), results, alarm, events.clone()));
         Some(Arc::new(Self { last, _task: AbortOnDropHandle::new(task) }))
     }
 
@@ -97,7 +98,7 @@ async fn measure(
     while let Ok(turn) = MEASURING.acquire().await {
         let begun = Instant::now();
         let path = path.clone();
-        if let Ok(usage) = tokio::task::spawn_blocking(move || DirectorySize::of(path)).await {
+        if let Ok(usage) = task::spawn_blocking(move || DirectorySize::of(path)).await {
             results.send_replace(Some(usage));
             if let Some(text) = alarm.check(usage.bytes, Instant::now()) {
                 events.about(alarm.claim.clone(), Warning, "VolumeOverRequest", &text);

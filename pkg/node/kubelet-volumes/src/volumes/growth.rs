@@ -1,9 +1,9 @@
 //! Volumes that have grown beyond the size recorded in their claims.
 
+use client::Api;
 use client::EventType::Normal;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use kubelet_base::resources;
 use serde_json::json;

@@ -48,6 +48,7 @@ use kubelet_base::machine::FileSystem;
 use kubelet_base::machine::NodeView;
 use kubelet_base::objects::PodObjects;
 use parking_lot::Mutex;
+use sorting::CollectTree as _;
 
 pub use self::csi::CsiPlugin;
 pub use container::{mount_statuses, wants_recursive_read_only};
@@ -230,7 +231,7 @@ impl Plugins {
 
     /// The volumes that must stay attached to the node, without duplicates.
     pub fn in_use(&self) -> BTreeSet<String> {
-        self.all.iter().flat_map(|plugin| plugin.in_use()).collect()
+        self.all.iter().flat_map(|plugin| plugin.in_use()).collect_tree()
     }
 
     /// Reserves a volume that only a single pod may use. Returns false if another pod has it.

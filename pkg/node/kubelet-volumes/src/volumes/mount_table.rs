@@ -10,11 +10,12 @@ use component_base::mountinfo::{self, Mount, mounts};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 use rustix::mount::MountPropagationFlags;
+use sorting::Sort as _;
 
 /// The mount points at and below `directory`, deepest first. A directory with two mounts appears twice.
 pub fn mounts_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut below = parse(&mountinfo::read()?, directory);
-    below.sort_by_key(|path| std::cmp::Reverse(path.components().count()));
+    below.sort_stable_by_key(|path| std::cmp::Reverse(path.components().count()));
     Ok(below)
 }
 

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, KeyToPath, Pod, PodCertificateProjection, ProjectedVolumeSource, Secret, Volume, VolumeProjection,
 };
 use kubelet_base::pod::PodExt as _;
+use sorting::CollectTree as _;
 
 use super::atomic_writer::ProjectedFile;
 use super::certificates::{CertificateBundle, ProjectedSource};
@@ -85,7 +86,7 @@ fn certificate_files(
     ];
     let wanted =
         wanted.into_iter().filter_map(|(path, text)| Some((path.clone().filter(|path| !path.is_empty())?, text)));
-    wanted.map(|(path, text)| (path, private_file(pod, text.into_bytes(), default_mode, source.user))).collect()
+    wanted.map(|(path, text)| (path, private_file(pod, text.into_bytes(), default_mode, source.user))).collect_tree()
 }
 
 async fn project(
@@ -142,11 +143,11 @@ fn single_user(pod: &Pod) -> Option<u32> {
 fn config_map_entries(map: &ConfigMap) -> BTreeMap<String, Vec<u8>> {
     let text = map.data.iter().flatten().map(|(k, v)| (k.clone(), v.clone().into_bytes()));
     let binary = map.binary_data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone()));
-    text.chain(binary).collect()
+    text.chain(binary).collect_tree()
 }
 
 fn secret_entries(secret: &Secret) -> BTreeMap<String, Vec<u8>> {
-    secret.data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone())).collect()
+    secret.data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone())).collect_tree()
 }
 
 /// Selects all entries, or those in `items` under the paths given there.

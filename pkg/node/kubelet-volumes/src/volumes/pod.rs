@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType::Warning;
+use component_base::task;
 use cri::v1;
 use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, Volume};
 use kubelet_base::pod::{PodExt as _, is_safe_name};
 use parking_lot::Mutex;
+use sorting::CollectTree as _;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
 
@@ -36,7 +38,7 @@ impl BlockingThreads {
         E: From<VolumeError> + Send + 'static,
     {
         let at_work = self.0.clone().read_owned().await;
-        let thread = tokio::task::spawn_blocking(move || {
+        let thread = task::spawn_blocking(move || {
             let outcome = work();
             drop(at_work);
             outcome
@@ -50,7 +52,7 @@ impl BlockingThreads {
         work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
     ) -> Result<T, VolumeError> {
         let at_work = self.0.clone().read_owned().await;
-        let task = tokio::spawn(async move {
+        let task = task::spawn_returning(async move {
             let outcome = work.await;
             drop(at_work);
             outcome
@@ -284,7 +286,7 @@ fn is_whole(volume: &Volume, path: &Path) -> bool {
 /// Unmounts everything in the directory and removes it. Fails if something cannot be unmounted.
 async fn remove(directory: PathBuf) -> Result<(), VolumeError> {
     let what = format!("removing {}", directory.display());
-    let work = tokio::task::spawn_blocking(move || unmount_below(&directory).and_then(|()| remove_tree(&directory)));
+    let work = task::spawn_blocking(move || unmount_below(&directory).and_then(|()| remove_tree(&directory)));
     work.await.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(io_error(what))
 }
 
@@ -378,7 +380,7 @@ async fn make(
 /// Like upstream, reports each failed mount separately, and all volumes that were not attempted in one message.
 fn tell(volume_errors: BTreeMap<&str, VolumeNotReady>) -> PodVolumeErrors {
     let go = |names: &BTreeSet<&str>| format!("[{}]", names.iter().copied().collect::<Vec<_>>().join(" "));
-    let unmounted: BTreeSet<&str> = volume_errors.keys().copied().collect();
+    let unmounted: BTreeSet<&str> = volume_errors.keys().copied().collect_tree();
     let mut unprocessed = BTreeSet::new();
     let mut reasons = Vec::new();
     let mut messages = Vec::new();

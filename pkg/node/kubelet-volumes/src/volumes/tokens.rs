@@ -130,7 +130,7 @@ impl TokenManager {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(body.to_string().into_bytes())
             .map_err(kube::Error::HttpError)?;
-        let status = client.request::<TokenRequest>(request).await?.status.ok_or(TokenError::Empty)?;
+        let status = client::request::<TokenRequest>(client, request).await?.status.ok_or(TokenError::Empty)?;
         let now = Timestamp::now();
         let asked = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
         let expires_at = status.expiration_timestamp.map_or(now + asked, |at| at.0);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task::spawn_blocking;
 use futures::future::join_all;
 use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::machine::{FileSystem, file_system};
@@ -92,7 +93,7 @@ impl ClaimedVolumes {
             return None;
         }
         let busy = self.busy.clone();
-        let thread = tokio::task::spawn_blocking(move || {
+        let thread = spawn_blocking(move || {
             let found = file_system(&path);
             busy.lock().remove(&path);
             found

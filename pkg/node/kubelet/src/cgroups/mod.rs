@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::{PodExt as _, QosClass};
 use kubelet_base::resources;
 
+use component_base::task;
 use slices::SystemdSlices;
 
 const ROOT: &str = "/sys/fs/cgroup";
@@ -181,7 +182,7 @@ impl CgroupManager {
         }
         // Several runs may overlap; the last one finds the newest sum.
         let newest = self.burstable_milli.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let turn = slices.turn().await;
             if let Err(error) = turn.set(&group, &shares(newest.load(Ordering::Acquire))).await {
                 tracing::warn!(%error, "cannot set the CPU weight of burstable pods");
@@ -223,7 +224,7 @@ impl CgroupManager {
 
     fn remove(&self, group: String) {
         if let Some(slices) = self.systemd.clone() {
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Err(error) = slices.turn().await.remove(&group).await {
                     tracing::warn!(group, %error, "cannot remove the slice of a pod");
                 }

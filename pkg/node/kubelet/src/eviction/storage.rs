@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use component_base::task;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_base::names;
@@ -14,6 +15,7 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
 use kubelet_volumes::volumes::{Directories, DirectorySize};
+use sorting::Sort as _;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::kubelet::Kubelet;
@@ -39,7 +41,7 @@ impl DiskUsageMonitor {
         }
         let limited = |pod: &Arc<Pod>| !pod.is_deleting() && super::may_go(pod) && StorageLimits::of(pod).is_some();
         let pods: Vec<Arc<Pod>> = kubelet.active_pods("").into_iter().filter(limited).collect();
-        self.round = (!pods.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(round(kubelet.clone(), pods))));
+        self.round = (!pods.is_empty()).then(|| AbortOnDropHandle::new(task::spawn(round(kubelet.clone(), pods))));
     }
 }
 
@@ -53,7 +55,7 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
         let measured = pod.clone();
         let layers = layers.remove(pod.uid()).unwrap_or_default();
         let measure = move || limits.exceeded(&DiskUsage::measure(&directories, &measured, &limits, layers), one_disk);
-        if let Ok(Some(message)) = tokio::task::spawn_blocking(measure).await {
+        if let Ok(Some(message)) = task::spawn_blocking(measure).await {
             super::evict(&kubelet, &pod, PodFailure::new(super::EVICTED, message), GRACE);
         }
     }
@@ -63,7 +65,7 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
 /// By pod and container: the size of the newest instance's writable layer, as reported by the runtime.
 async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>> {
     let mut stats = kubelet.runtime.list_container_stats().await.unwrap_or_default();
-    stats.sort_by_key(|s| s.attributes.as_ref().and_then(|a| a.metadata.as_ref()).map_or(0, |m| m.attempt));
+    stats.sort_stable_by_key(|s| s.attributes.as_ref().and_then(|a| a.metadata.as_ref()).map_or(0, |m| m.attempt));
     let mut layers: HashMap<String, BTreeMap<String, u64>> = HashMap::new();
     for stats in stats {
         let labels = stats.attributes.map(|a| a.labels).unwrap_or_default();

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use component_base::clock::until_beat;
 use component_base::durable;
+use component_base::task::spawn_blocking;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::Pod;
+use sorting::Sort as _;
 
 /// How much of its log a container keeps.
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +93,7 @@ async fn rotate_all(runtime: &dyn RuntimeService, limits: LogLimits, pods: &[Arc
             }
             let log = path.clone();
             let files = limits.files;
-            let pruned = tokio::task::spawn_blocking(move || prune(&log, files)).await;
+            let pruned = spawn_blocking(move || prune(&log, files)).await;
             pruned.map_err(io::Error::from).flatten().map_err(failed)?;
         }
     }
@@ -115,7 +117,7 @@ pub fn parts(path: &Path) -> Vec<PathBuf> {
         .filter(|p| p.file_name().is_some_and(|n| n.to_string_lossy().starts_with(&prefix)))
         .filter(|p| p.extension().is_none_or(|e| e != "tmp"))
         .collect();
-    parts.sort();
+    parts.sort_stable();
     parts
 }
 

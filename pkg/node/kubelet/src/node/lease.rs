@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::tree::typed;
-use client::{Handler, Informer};
+use client::{Api, Handler, Informer};
 use component_base::clock::until_beat;
 use failover::suspicion::is_suspected;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use kubelet_base::failures::within;
 use kubelet_base::warn_once;
@@ -84,7 +83,7 @@ async fn set_owner(client: &client::Client, leases: &Api<Lease>, node: &str) -> 
     let Some(found) = Api::<Node>::all(client.clone()).get_opt(node).await? else { return Ok(()) };
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": node, "uid": found.metadata.uid});
     let patch = Patch::Merge(json!({"metadata": {"ownerReferences": [owner]}}));
-    leases.patch(node, &PatchParams::default(), &patch).await.map(drop)
+    leases.patch(node, &PatchParams::default(), &patch).unread().await
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ mod status;
 
 use std::sync::Arc;
 
+use component_base::task;
+
 use crate::kubelet::Kubelet;
 
 /// Registers the node, and keeps its status and Lease up to date until shutdown.
@@ -20,7 +22,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     let suspected = Arc::new(tokio::sync::Notify::new());
     let _suspicions = kubelet.node.as_ref().map(|node| lease::follow_suspicion(node, suspected.clone()));
     // A separate task, so that nothing here can delay the heartbeat.
-    let heartbeat = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(lease::run(
+    let heartbeat = tokio_util::task::AbortOnDropHandle::new(task::spawn(lease::run(
         client.clone(),
         kubelet.config.node_name.clone(),
         kubelet.config.timings,

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::tree::typed;
+use client::Api;
 use component_base::backoff::Backoff;
 use k8s_openapi::api::core::v1::{Node, Taint};
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use kubelet_base::failures::in_time;
 use kubelet_base::warn_once;
 use kubelet_images::containerd::runtimes::LABEL_PREFIX;
 use serde_json::{Value, json};
+use sorting::CollectTree as _;
 
 use super::status;
 use crate::config::Config;
@@ -61,7 +62,7 @@ async fn update(nodes: &Api<Node>, config: &Config) -> Result<(), kube::Error> {
     let present = existing.metadata.labels.unwrap_or_default();
     let wanted = labels(config);
     let removed = present.keys().filter(|key| key.starts_with(LABEL_PREFIX) && !wanted.contains_key(*key));
-    let mut labels: BTreeMap<_, _> = removed.map(|key| (key, None)).collect();
+    let mut labels: BTreeMap<_, _> = removed.map(|key| (key, None)).collect_tree();
     labels.extend(
         wanted.iter().filter(|(key, value)| present.get(*key) != Some(value)).map(|(key, value)| (key, Some(value))),
     );
@@ -77,7 +78,7 @@ async fn update(nodes: &Api<Node>, config: &Config) -> Result<(), kube::Error> {
     if let Some(id) = provider_id {
         patch["spec"] = json!({"providerID": id});
     }
-    nodes.patch(&config.node_name, &PatchParams::default(), &Patch::Merge(&patch)).await.map(drop)
+    nodes.patch(&config.node_name, &PatchParams::default(), &Patch::Merge(&patch)).unread().await
 }
 
 /// Only pods that tolerate it run on a node before its cloud's controller has initialised it.
@@ -95,7 +96,7 @@ fn taints(config: &Config) -> Vec<Taint> {
 fn annotations(config: &Config) -> BTreeMap<&'static str, String> {
     let addresses: Vec<String> = config.node_ips.iter().map(ToString::to_string).collect();
     let is_told = config.cloud.is_external && config.cloud.has_chosen_addresses;
-    is_told.then(|| ("alpha.kubernetes.io/provided-node-ip", addresses.join(","))).into_iter().collect()
+    is_told.then(|| ("alpha.kubernetes.io/provided-node-ip", addresses.join(","))).into_iter().collect_tree()
 }
 
 /// Whether a node may set this label itself. In Kubernetes' own namespace the server allows only a few, so that a node
@@ -133,7 +134,7 @@ fn labels(config: &Config) -> BTreeMap<String, String> {
         ("beta.kubernetes.io/os", "linux"),
         ("beta.kubernetes.io/arch", arch),
     ];
-    let mut labels: BTreeMap<_, _> = own.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
+    let mut labels: BTreeMap<_, _> = own.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect_tree();
     let (own, refused): (Vec<_>, Vec<_>) = config.node_labels.clone().into_iter().partition(|(key, _)| may_set(key));
     if !refused.is_empty() {
         tracing::debug!(?refused, "ignoring labels that a node may not set itself");

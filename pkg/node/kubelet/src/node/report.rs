@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::Api;
 use client::EventType::Normal;
 use component_base::backoff::Backoff;
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1 as api;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use kubelet_base::failures::in_time;
 use kubelet_base::warn_once;

@@ -5,12 +5,11 @@
 
 use std::time::Duration;
 
-use client::Client;
 use client::EventType::{Normal, Warning};
+use client::{Api, Client};
 use failover::permit::{FencingMethod, PermitRecord, PermitRefusal, PermitState, VOTERS_MIN, protocol};
 use guard::{FencingOrder, GuardVerdict, Request};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use kubelet_base::failures::within;
 use kubelet_base::pod::PodExt as _;

@@ -4,11 +4,11 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use bytes::Bytes;
+use component_base::http::{Body, BoxStream, handshake_http1};
+use component_base::task;
 use http::header;
-use http_body_util::{BodyExt as _, Empty};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{ContainerPort, HTTPGetAction};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use rustls::pki_types::ServerName;
@@ -176,27 +176,24 @@ async fn get_once(request: &ProbeRequest) -> Result<ProbeResponse, RequestError>
     let stream = TcpStream::connect((request.host.as_str(), request.port)).await;
     let stream = stream.map_err(|source| RequestError::Dial { address: request.authority(), source })?;
     if !request.tls {
-        return exchange(stream, request).await;
+        return exchange(Box::new(stream), request).await;
     }
     let name = ServerName::try_from(request.host.clone())?;
     let connector = tokio_rustls::TlsConnector::from(UNVERIFIED.clone());
     let stream = connector.connect(name, stream).await.map_err(RequestError::Tls)?;
-    exchange(stream, request).await
+    exchange(Box::new(stream), request).await
 }
 
-async fn exchange<S>(stream: S, request: &ProbeRequest) -> Result<ProbeResponse, RequestError>
-where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+async fn exchange(stream: BoxStream, request: &ProbeRequest) -> Result<ProbeResponse, RequestError> {
+    let mut settings = hyper::client::conn::http1::Builder::new();
+    settings
         // As Go writes and reads headers.
         .title_case_headers(true)
         .max_headers(HEADERS_MAX)
         .allow_spaces_after_header_name_in_responses(true)
-        .allow_obsolete_multiline_headers_in_responses(true)
-        .handshake(TokioIo::new(stream))
-        .await?;
-    let connection = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(connection));
+        .allow_obsolete_multiline_headers_in_responses(true);
+    let (mut sender, connection) = handshake_http1(settings, stream).await?;
+    let connection = tokio_util::task::AbortOnDropHandle::new(task::spawn(async move { drop(connection.await) }));
     let mut message = http::Request::get(request.path.as_str());
     let own = |name: &str| request.headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
     if !request.headers.iter().any(|(name, value)| name.eq_ignore_ascii_case("host") && !value.is_empty()) {
@@ -214,7 +211,7 @@ where
     for (name, value) in request.headers.iter().filter(|(name, value)| !value.is_empty() || !has_default(name)) {
         message = message.header(name, value);
     }
-    let message = message.header(header::CONNECTION, "close").body(Empty::<Bytes>::new())?;
+    let message = message.header(header::CONNECTION, "close").body(Body::default())?;
     let answer = sender.send_request(message).await?;
     let status = answer.status().as_u16();
     let location = answer.headers().get(header::LOCATION).and_then(|l| l.to_str().ok()).map(str::to_owned);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::EventType::Warning;
+use component_base::task;
 use cri::RuntimeService;
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Pod, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -157,7 +158,7 @@ impl ProbeManager {
                     },
                     changed: changed.clone(),
                 };
-                AbortOnDropHandle::new(tokio::spawn(task.run(age(found))))
+                AbortOnDropHandle::new(task::spawn(task.run(age(found))))
             });
         }
     }

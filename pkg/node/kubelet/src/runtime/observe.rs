@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cri::{RuntimeService, v1};
 use jiff::Timestamp;
 use kubelet_base::names;
+use sorting::{CollectTree as _, Sort as _};
 
 use super::{ContainerRunState, ContainerStatus, PodRuntimeStatus, SandboxStatus};
 
@@ -15,7 +16,7 @@ pub async fn observe(
     uid: &str,
     known: &PodRuntimeStatus,
 ) -> Result<PodRuntimeStatus, cri::Error> {
-    let label_selector = BTreeMap::from([(names::POD_UID.to_owned(), uid.to_owned())]);
+    let label_selector: BTreeMap<_, _> = [(names::POD_UID.to_owned(), uid.to_owned())].into_iter().collect_tree();
     let sandbox_filter = v1::PodSandboxFilter { label_selector: label_selector.clone(), ..Default::default() };
     let container_filter = v1::ContainerFilter { label_selector, ..Default::default() };
     let (sandboxes, containers) = tokio::try_join!(
@@ -37,8 +38,10 @@ pub async fn observe(
         };
         status.containers.extend(read);
     }
-    status.sandboxes.sort_by(|a, b| b.created_at.cmp(&a.created_at).then(b.attempt.cmp(&a.attempt)));
-    status.containers.sort_by(|a, b| b.created_at.cmp(&a.created_at).then(b.restart_count.cmp(&a.restart_count)));
+    status.sandboxes.sort_stable_by(|a, b| b.created_at.cmp(&a.created_at).then(b.attempt.cmp(&a.attempt)));
+    status
+        .containers
+        .sort_stable_by(|a, b| b.created_at.cmp(&a.created_at).then(b.restart_count.cmp(&a.restart_count)));
     Ok(status)
 }
 

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::resources;
+use sorting::CollectTree as _;
 
 use super::security;
 use crate::cgroups;
@@ -21,11 +22,13 @@ pub const FQDN_MAX: usize = 64;
 
 /// The labels of all objects that belong to the pod.
 pub fn pod_labels(pod: &Pod) -> BTreeMap<String, String> {
-    BTreeMap::from([
+    [
         (names::POD_NAME.to_owned(), pod.name().to_owned()),
         (names::POD_NAMESPACE.to_owned(), pod.namespace().to_owned()),
         (names::POD_UID.to_owned(), pod.uid().to_owned()),
-    ])
+    ]
+    .into_iter()
+    .collect_tree()
 }
 
 /// The pod's (hostname, domain); the domain is empty without a subdomain.
@@ -74,7 +77,7 @@ pub fn sandbox_config(
     let security_context = Some(security::sandbox_context(pod, users));
     let spec = pod.pod_spec();
     let sysctls = spec.security_context.as_ref().and_then(|s| s.sysctls.as_ref());
-    let sysctls = sysctls.into_iter().flatten().map(|s| (s.name.clone(), s.value.clone())).collect();
+    let sysctls = sysctls.into_iter().flatten().map(|s| (s.name.clone(), s.value.clone())).collect_tree();
     let linux = v1::LinuxPodSandboxConfig {
         cgroup_parent: cgroups.pod_parent(pod),
         security_context,

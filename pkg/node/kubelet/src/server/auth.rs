@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use apimachinery::json;
+use client::Api;
 use http::{HeaderMap, Method, header};
 use k8s_openapi::api::authentication::v1::TokenReview;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
-use kube::Api;
 use kube::api::PostParams;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
@@ -81,7 +82,7 @@ impl RequestAuth {
     /// The outer option is `None` if there was no decision, the inner one if the token is invalid.
     async fn review_token(&self, token: &str) -> Option<Option<User>> {
         let reviews: Api<TokenReview> = Api::all(self.client.clone()?);
-        let review = serde_json::from_value(json!({"metadata": {}, "spec": {"token": token}})).ok()?;
+        let review = json::from_value(&json!({"metadata": {}, "spec": {"token": token}})).ok()?;
         let answer = reviews.create(&PostParams::default(), &review).await;
         let status = answer.map_err(|error| tracing::warn!(%error, "cannot review token")).ok()?.status?;
         if status.authenticated != Some(true) {
@@ -131,7 +132,7 @@ impl RequestAuth {
                 "verb": verb, "group": "", "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.node,
             },
         }});
-        let review = serde_json::from_value(review).map_err(|_| Forbidden::NotReviewed)?;
+        let review = json::from_value(&review).map_err(|_| Forbidden::NotReviewed)?;
         match reviews.create(&PostParams::default(), &review).await {
             Ok(answer) if answer.status.as_ref().is_some_and(|s| s.allowed) => Ok(()),
             Ok(_) => Err(refusal),

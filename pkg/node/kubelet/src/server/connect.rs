@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
+use component_base::task;
 use http::StatusCode;
 use hyper_util::rt::TokioIo;
 use kubelet_base::pod::PodExt as _;
@@ -32,7 +33,7 @@ pub async fn serve(context: &ServerContext, mut request: Request) -> Response {
     };
     let client = hyper::upgrade::on(&mut request);
     let stop = context.kubelet.shutdown.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let Ok(client) = client.await else { return };
         let mut client = TokioIo::new(client);
         let copied = tokio::io::copy_bidirectional(&mut client, &mut pod);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
 use axum::response::Response;
+use component_base::task::spawn_blocking;
 use http::{Method, StatusCode};
 use kubelet_volumes::volumes::mount_table::{is_mounted_anywhere, remove_tree};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
@@ -63,7 +64,7 @@ pub async fn serve(context: &ServerContext, method: &Method, directory: &[&str],
     let records = context.kubelet.config.root_dir.join(RECORDS);
     let removes = *method == Method::DELETE;
     let work = move || if removes { place.retire(&records) } else { place.make().map(|()| None) };
-    let outcome = tokio::task::spawn_blocking(work).await;
+    let outcome = spawn_blocking(work).await;
     let outcome = outcome.unwrap_or_else(|error| Err(io::Error::other(error).into()));
     if let Ok(Some(record)) = &outcome {
         context.kubelet.shutdown.spawn(finish(record.clone()));
@@ -93,7 +94,7 @@ pub fn resume(kubelet: &Arc<Kubelet>) {
 async fn finish(record: PathBuf) {
     let Ok(turn) = REMOVAL.acquire().await else { return };
     let name = record.display().to_string();
-    let outcome = tokio::task::spawn_blocking(move || clear(&record)).await;
+    let outcome = spawn_blocking(move || clear(&record)).await;
     if let Err(error) = outcome.unwrap_or_else(|error| Err(io::Error::other(error))) {
         tracing::warn!(record = name, %error, "cannot remove the directory of a volume; retrying at the next start");
     }

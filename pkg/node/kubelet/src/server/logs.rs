@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::response::Response;
+use component_base::task;
 use http::{StatusCode, header};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -48,7 +49,7 @@ pub async fn serve(
     };
     let (sender, receiver) = mpsc::channel(QUEUE);
     let ended = watch_end(context, chosen);
-    tokio::spawn(stream(PathBuf::from(&chosen.log_path), options, ended, sender));
+    task::spawn(stream(PathBuf::from(&chosen.log_path), options, ended, sender));
     let mut answer = Response::new(streamed(receiver));
     let kind = header::HeaderValue::from_static("text/plain");
     answer.headers_mut().insert(header::CONTENT_TYPE, kind);
@@ -140,7 +141,7 @@ fn watch_end(context: &Arc<ServerContext>, container: &ContainerStatus) -> watch
     if container.state == ContainerRunState::Running {
         let kubelet = context.kubelet.clone();
         let id = container.id.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 () = kubelet.pleg.wait_for_exit(&*kubelet.runtime, &id) => drop(sender.send(true)),
                 () = sender.closed() => {}

@@ -24,7 +24,6 @@ mod tunnel;
 mod upgrade;
 mod volume_jobs;
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,11 +32,13 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use component_base::http::{ConnectionActivity, ConnectionSlots, WriteTimeoutSocket};
+use component_base::http::{
+    ConnectionActivity, ConnectionSlots, Handler, ServedConnection, TrackedBody, WriteTimeoutSocket,
+    serve_with_upgrades,
+};
+use component_base::task;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 
 use self::context::ServerContext;
@@ -98,8 +99,8 @@ async fn accept(listener: TcpListener, server: HttpsServerConfig, context: Arc<S
         let context = context.clone();
         let stop = shutdown.clone();
         let router = router.clone();
-        tokio::spawn(async move {
-            stop.race(slot.hold(serve(stream, acceptor, clients, context, router, &slot.activity))).await
+        task::spawn(async move {
+            stop.race(slot.hold(serve(stream, acceptor, clients, context, router, &slot.activity))).await;
         });
     }
 }
@@ -122,7 +123,7 @@ async fn serve(
     let active = activity.clone();
     let verifier = clients.clone();
     let presented = chain.clone();
-    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+    let handler = Handler::new(move |request: Request<Incoming>| {
         // For each request: the connection may outlive the trust in its certificate.
         let context = context.clone();
         let peer = auth::identity(&clients, &chain);
@@ -138,14 +139,13 @@ async fn serve(
                 running.be_patient(takes_over || is_tunnel);
             }
             let answer = if is_head { answer.map(|_| Body::empty()) } else { answer };
-            Ok::<_, Infallible>(answer.map(|body| component_base::http::TrackedBody::new(body, true, running)))
+            answer.map(|body| component_base::http::body(TrackedBody::new(body, true, running)))
         }
     });
-    let builder = auto::Builder::new(TokioExecutor::new());
-    let connection = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let connection = std::pin::pin!(serve_with_upgrades(Box::new(stream), handler));
     // An API server shows its renewed certificate only on a new connection.
     let refused = verifier.until_refused(&presented);
-    let ended = activity.drive(connection, auto::UpgradeableConnection::graceful_shutdown, IDLE, refused);
+    let ended = activity.drive(connection, ServedConnection::graceful_shutdown, IDLE, refused);
     if let Some(Err(error)) = ended.await {
         tracing::debug!(error, "kubelet server: connection ended");
     }

@@ -6,7 +6,9 @@ use std::path::Path;
 
 use axum::response::Response;
 use bytes::Bytes;
+use component_base::task;
 use http::{HeaderValue, StatusCode, header};
+use sorting::Sort as _;
 use tokio::io::AsyncReadExt as _;
 
 use super::query::QueryParameters;
@@ -38,7 +40,7 @@ fn list(directory: &Path) -> io::Result<Response> {
         name + slash
     };
     let mut names: Vec<String> = std::fs::read_dir(directory)?.flatten().map(name).collect();
-    names.sort();
+    names.sort_stable();
     let mut page = "<pre>\n".to_owned();
     for name in names {
         // Writing to a String cannot fail.
@@ -51,7 +53,7 @@ fn list(directory: &Path) -> io::Result<Response> {
 
 fn send(file: std::fs::File) -> Response {
     let (sender, pieces) = tokio::sync::mpsc::channel(2);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut file = tokio::fs::File::from_std(file);
         loop {
             let mut piece = Vec::with_capacity(CHUNK);

@@ -3,10 +3,11 @@
 
 use axum::extract::Request;
 use axum::response::Response;
-use bytes::Bytes;
+use component_base::http::{Body, open_http1};
+use component_base::task;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Uri};
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
@@ -50,7 +51,7 @@ pub async fn pass_on(url: &str, mut request: Request) -> Response {
         Err(error) => bad_gateway(&error),
         Ok(UpgradeOutcome::Refused(answer)) => answer,
         Ok(UpgradeOutcome::Upgraded(server, answer_headers)) => {
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Ok(client) = client.await {
                     copy(TokioIo::new(client), TokioIo::new(server)).await;
                 }
@@ -99,10 +100,9 @@ async fn open(url: &str, method: http::Method, headers: HeaderMap) -> Result<Upg
     let authority = uri.authority().ok_or(OpenError::NoHost)?.clone();
     let stream = TcpStream::connect((authority.host(), authority.port_u16().unwrap_or(80))).await?;
     let _ = stream.set_nodelay(true);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection.with_upgrades());
+    let mut sender = open_http1(Box::new(stream)).await?;
     let path = uri.path_and_query().map_or("/", |p| p.as_str());
-    let mut request = Request::builder().method(method).uri(path).body(Empty::<Bytes>::new())?;
+    let mut request = Request::builder().method(method).uri(path).body(Body::default())?;
     *request.headers_mut() = headers;
     let host = HeaderValue::try_from(authority.as_str()).map_err(http::Error::from)?;
     request.headers_mut().insert(header::HOST, host);
@@ -141,7 +141,7 @@ pub fn accept_websocket<F: Future<Output = ()> + Send>(
         return text(StatusCode::BAD_REQUEST, "Sec-WebSocket-Key is missing");
     };
     let client = hyper::upgrade::on(&mut request);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let Ok(client) = client.await else { return };
         let config = WebSocketConfig::default().max_message_size(Some(MESSAGE_BYTES_MAX));
         let config = config.max_frame_size(Some(MESSAGE_BYTES_MAX));

@@ -7,11 +7,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Store;
+use client::{Api, Store};
 use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kubelet_base::failures::in_time;
 use kubelet_base::names;
@@ -46,7 +45,7 @@ struct StatusEntry {
     wanted: watch::Sender<DesiredStatus>,
     /// The last version for which there was nothing left to do.
     settled: watch::Receiver<u64>,
-    _reporter: Option<AbortOnDropHandle<Option<()>>>,
+    _reporter: Option<AbortOnDropHandle<()>>,
 }
 
 /// The statuses of all pods on the node.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use apimachinery::duration::parse_go_duration;
+use apimachinery::json;
 use client::EventType::Warning;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use kubelet_base::pod::PodExt as _;
@@ -55,9 +56,7 @@ impl BackupHook {
             expected,
         };
         let command = match command.trim_start().starts_with('[') {
-            true => {
-                serde_json::from_str(command).map_err(|_| wrong("command", "a program, or a JSON list of texts"))?
-            }
+            true => json::from_str(command).map_err(|_| wrong("command", "a program, or a JSON list of texts"))?,
             false => vec![command.clone()],
         };
         let timeout = value("timeout").map(|text| {

@@ -12,6 +12,7 @@ use std::os::fd::OwnedFd;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use component_base::task::spawn_blocking;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
@@ -72,7 +73,7 @@ impl VolumeJobs {
             tracing::debug!(%error, "a job on volumes has lost its server");
         }
         // A killed worker leaves its stage, and this may be the node's last job. Nothing waits for the removal.
-        tokio::task::spawn_blocking(move || volume_copy::remove_abandoned_stages(&task));
+        spawn_blocking(move || volume_copy::remove_abandoned_stages(&task));
         self.slots.lock().retain(|_, job| *job != own);
     }
 

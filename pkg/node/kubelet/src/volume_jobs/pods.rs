@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use client::EventType::Warning;
 use component_base::durable;
+use component_base::task;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::{PodExt as _, claim_of};
 use kubelet_volumes::volumes::mount_table::is_mounted_anywhere;
@@ -167,7 +168,7 @@ impl JobPods {
             .map_err(io::Error::from)?;
         uids.iter().for_each(|uid| self.kubelet.probes.set_frozen(uid, true));
         let frozen = FrozenPods { kubelet: self.kubelet.clone(), uids, _turn: turn };
-        let timer = tokio::spawn(async move {
+        let timer = task::spawn(async move {
             tokio::time::sleep(THAW_AFTER).await;
             drop(frozen);
         });
@@ -194,7 +195,7 @@ impl JobPods {
             }
             let Some(directory) = directory.clone() else { return Ok(()) };
             let path = directory.clone();
-            if !tokio::task::spawn_blocking(move || is_mounted_anywhere(&path)).await.map_err(io::Error::from)?? {
+            if !task::spawn_blocking(move || is_mounted_anywhere(&path)).await.map_err(io::Error::from)?? {
                 return Ok(());
             }
             if last_pod.elapsed() > UNMOUNT_PATIENCE {

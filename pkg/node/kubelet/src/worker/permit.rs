@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::EventType::{Normal, Warning};
+use component_base::task::spawn_blocking;
 use failover::permit::{self, FencingMethod, PermitRefusal};
 use guard::Request;
 use k8s_openapi::api::core::v1::Pod;
@@ -78,7 +79,7 @@ impl PodWorker {
     pub(super) async fn tear_down_volumes(&mut self, pod: &Pod, part: TearDownScope) -> Result<(), VolumeError> {
         if self.kubelet.permits.as_ref().is_some_and(|permits| permits.status(pod.uid()).is_some()) {
             let volumes = self.kubelet.directories().volumes(pod.uid());
-            let flushed = tokio::task::spawn_blocking(move || guard::flush(&volumes)).await;
+            let flushed = spawn_blocking(move || guard::flush(&volumes)).await;
             flushed
                 .unwrap_or_else(|error| Err(error.into()))
                 .map_err(|error| VolumeError::Refused(format!("flushing: {error}")))?;

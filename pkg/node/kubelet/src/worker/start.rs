@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType::{Normal, Warning};
+use component_base::task;
 use cri::v1;
 use futures::future::OptionFuture;
 use jiff::Timestamp;
@@ -139,7 +140,7 @@ impl ContainerStarter<'_> {
         let runtime = self.kubelet.runtime.clone();
         let id = id.to_owned();
         let turn = self.starting.clone().lock_owned().await;
-        let task = tokio::spawn(async move {
+        let task = task::spawn_returning(async move {
             let outcome = runtime.start_container(&id).await;
             drop(turn);
             outcome.map_err(|error| error.message())

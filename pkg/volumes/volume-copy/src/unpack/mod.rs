@@ -12,6 +12,7 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use apimachinery::json;
 use component_base::durable;
 use jiff::Timestamp;
 use rustic_core::repofile::{Node, NodeType, SnapshotFile, Tree};
@@ -48,7 +49,7 @@ impl UnpackedState {
 
     pub fn read(location: &VolumeLocation) -> Self {
         let saved = fs::read(Self::path(location)).ok().filter(|_| location.unpacked().is_dir());
-        saved.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(Self { trees: vec![None], complete: None })
+        saved.and_then(|json| json::from_slice(&json).ok()).unwrap_or(Self { trees: vec![None], complete: None })
     }
 
     fn write(&self, location: &VolumeLocation) -> Result<()> {

@@ -14,14 +14,14 @@ mod plan;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use client::{Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolumeSpec};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment, VolumeAttachmentSource, VolumeAttachmentSpec};
-use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
 use serde_json::json;
+use sorting::Sort as _;
 use tokio::time::Instant;
 use volume_binding::{Claim, ClaimPhase, CsiSource, Volume};
 
@@ -282,7 +282,7 @@ impl AttachDetachController {
         let mut names: Vec<String> = volumes
             .filter_map(|volume| volume.csi.as_ref().map(|csi| csi::in_use(&csi.driver, &csi.volume_handle)))
             .collect();
-        names.sort();
+        names.sort_stable();
         names.into_iter().map(|name| AttachedVolume { name, device_path: String::new() }).collect()
     }
 }

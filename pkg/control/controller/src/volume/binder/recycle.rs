@@ -3,9 +3,8 @@
 
 use apimachinery::tree::typed;
 use client::recorder::reference;
-use client::{Cached as _, EventType};
+use client::{Api, Cached as _, EventType};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use kube::Api;
 use kube::api::PostParams;
 use serde_json::json;
 use volume_binding::{SourceKind, Volume, VolumePhase};

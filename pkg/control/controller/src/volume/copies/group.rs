@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use client::Api;
 use client::EventType::Warning;
 use component_base::backoff::exponential_delay;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::Api;
 use volume_api::job::{CopyMethod, JobOutcome};
 use volume_api::record::{CompleteCopy, CopyState};
 use volume_api::volume::LocalVolume;

@@ -16,13 +16,12 @@ mod upkeep;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, EventType, Index, ObjectChange, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, ObjectChange, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
 use failover::permit::PermitRecord;
 use failover::suspicion::is_lost;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use kube::Api;
 use tokio::sync::watch;
 use volume_api::job::JobTransport;
 use volume_api::volume::{self, LocalVolume, VolumeError};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use client::Api;
 use client::Cached as _;
 use client::EventType::Warning;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 use volume_api::job::Task;
@@ -171,7 +171,7 @@ impl VolumeCopyController {
             let patch =
                 json!({"metadata": {"resourceVersion": claim.resource_version()}, "status": {"conditions": all}});
             let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.context.client.clone(), claim.namespace());
-            claims.patch_status(claim.name(), &PatchParams::default(), &Patch::Merge(&patch)).await?;
+            claims.patch_status(claim.name(), &PatchParams::default(), &Patch::Merge(&patch)).unread().await?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use apimachinery::json;
 use serde::Deserialize;
 
 const OTHER_NODES: &str = "DEFAULT_PATH_FOR_NON_LISTED_NODES";
@@ -96,7 +97,7 @@ fn paths(wire: LocalPathConfigJson) -> Result<Paths, PathConfigError> {
 
 impl LocalPathConfig {
     pub fn parse(text: &str) -> Result<Self, PathConfigError> {
-        let mut wire: LocalPathConfigJson = serde_json::from_str(text)?;
+        let mut wire: LocalPathConfigJson = json::from_str(text)?;
         if !wire.setup_command.is_empty() || !wire.teardown_command.is_empty() {
             return Err(PathConfigError::Commands);
         }

@@ -1,10 +1,9 @@
 //! Deletes local volumes. The data are removed only if the claim is gone and the policy, read live, is `Delete`.
 
 use client::recorder::reference;
-use client::{Cached as _, EventType};
+use client::{Api, Cached as _, EventType};
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kube::Api;
 use kube::api::PostParams;
 use volume_api::volume::{HOSTNAME, NODE};
 use volume_binding::{ReclaimPolicy, Volume, VolumePhase};
@@ -128,7 +127,7 @@ async fn hold(api: &Api<PersistentVolume>, mut volume: PersistentVolume, holds: 
     if holds {
         finalizers.push(FINALIZER.to_owned());
     }
-    ignore_not_found(api.replace(volume.name(), &PostParams::default(), &volume).await)?;
+    ignore_not_found(api.replace(volume.name(), &PostParams::default(), &volume).unread().await)?;
     Ok(())
 }
 

@@ -31,7 +31,7 @@ pub async fn ask(
     let failed = |text: String, is_final| NodeRefusal { text, is_final };
     let request = Request::builder().method(method).uri(path).body(Vec::new());
     let request = request.map_err(|error| failed(error.to_string(), true))?;
-    match tokio::time::timeout(PATIENCE, client.request_text(request)).await {
+    match tokio::time::timeout(PATIENCE, client::request::<()>(client, request).text()).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => {
             let is_final = matches!(&error, kube::Error::Api(status) if status.code == 400);

@@ -2,10 +2,9 @@
 //! changed, so the administrator's edits stay.
 
 use apimachinery::tree::typed;
-use client::Client;
+use client::{Api, Client};
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kube::Api;
 use kube::api::{ListParams, ObjectMeta, PostParams};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

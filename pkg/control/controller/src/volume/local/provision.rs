@@ -2,11 +2,10 @@
 
 use std::fmt::Display;
 
-use client::{Cached as _, EventType, ObjectKey};
+use client::{Api, Cached as _, EventType, ObjectKey};
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
-use kube::Api;
 use kube::api::PostParams;
 use volume_binding::{Claim, SELECTED_NODE, waits_for_consumer};
 
@@ -94,7 +93,7 @@ impl LocalPathProvisioner {
                     // Lets the scheduler choose another node.
                     let mut live = live;
                     live.metadata.annotations.get_or_insert_default().remove(SELECTED_NODE);
-                    api.replace(&key.name, &PostParams::default(), &live).await?;
+                    api.replace(&key.name, &PostParams::default(), &live).unread().await?;
                     return Ok(None);
                 }
                 Err(Error::Invalid(text))

@@ -1,8 +1,7 @@
 //! Ingresses in one line each, so that a table of cases stays short.
 
+use gateway_proxy::annotation_reader::{NGINX, TRAEFIK};
 use serde_json::{Value, json};
-
-use crate::annotation_reader::{NGINX, TRAEFIK};
 
 /// Reads `NAME CLASS TYPE:HOST/PATH SERVICE[:PORT]`, then `tls`, `n/ANNOTATION=VALUE` for ingress-nginx, and
 /// `t/ANNOTATION=VALUE` for Traefik.

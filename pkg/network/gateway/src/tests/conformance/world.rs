@@ -9,6 +9,7 @@ use apimachinery::decode::decode_yaml_documents;
 use bytes::Bytes;
 use client::Informers;
 use component_base::Shutdown;
+use gateway_proxy::backend::BackendProtocol;
 use http::{Request, Response};
 use parking_lot::Mutex;
 use pki::{CertificateAuthority, Sans};
@@ -16,7 +17,6 @@ use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::short_form;
-use crate::backend::BackendProtocol;
 use crate::sync::IngressPorts;
 use crate::tests::api::Api;
 use crate::tests::closed_port;

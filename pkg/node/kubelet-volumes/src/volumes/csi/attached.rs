@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use client::WatchScope;
+use client::{Api, WatchScope};
 use csi::attachment;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
-use kube::Api;
 use parking_lot::Mutex;
 
 use super::source::CsiSource;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use client::Api;
 use csi::v1;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use kubelet_base::resources;
 use serde_json::{Value, json};

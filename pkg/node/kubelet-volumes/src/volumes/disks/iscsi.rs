@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use apimachinery::json;
 use async_trait::async_trait;
+use client::Api;
 use k8s_openapi::api::core::v1::Secret;
-use kube::Api;
 use kubelet_base::pod::PodExt as _;
 use serde::{Deserialize, Serialize};
+use sorting::CollectTree as _;
 
 use self::session::session;
 use super::{Disk, FromNetwork, RemoteDisk, scsi};
@@ -237,7 +239,7 @@ fn settings(shown: &str) -> BTreeMap<&str, &str> {
     let pairs = shown.lines().filter_map(|line| line.trim().split_once(" = "));
     pairs
         .filter(|(key, value)| key.starts_with("iface.") && *key != "iface.iscsi_ifacename" && *value != "<empty>")
-        .collect()
+        .collect_tree()
 }
 
 #[async_trait]
@@ -341,7 +343,7 @@ impl IscsiSource {
             Some(persistent) => serde_json::to_value(persistent.iscsi.as_ref()?),
             None => serde_json::to_value(spec.volume.iscsi.as_ref()?),
         };
-        serde_json::from_value(tree.ok()?).ok()
+        json::from_value(&tree.ok()?).ok()
     }
 
     fn disk(&self, volume: &str) -> Result<IscsiDisk, VolumeError> {
@@ -389,7 +391,7 @@ impl IscsiSource {
         let found = Api::<Secret>::namespaced(client.clone(), namespace).get(&reference.name).await;
         let data = found.map_err(|error| failed(error.to_string()))?.data.unwrap_or_default();
         let values = data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()));
-        Ok(ChapSecrets { for_discovery, for_session, values: values.collect() })
+        Ok(ChapSecrets { for_discovery, for_session, values: values.collect_tree() })
     }
 }
 

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use component_base::task::spawn_blocking;
 use kubelet_base::checkpoint::{read, write_changed};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::turns::{KeyedMutex, Turn};
@@ -160,7 +161,7 @@ fn unstage(path: &Path) -> io::Result<()> {
 
 /// Runs on a blocking thread, which may hang with the storage.
 async fn blocking(what: &str, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), VolumeError> {
-    let thread = tokio::task::spawn_blocking(work);
+    let thread = spawn_blocking(work);
     thread.await.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(io_error(what))
 }
 

@@ -1,9 +1,9 @@
 //! The jobs of each step of an operation.
 
+use client::Api;
 use client::Cached as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
 use volume_api::files::RepositoryName;
 use volume_api::job::{CopyMethod, FileRoute, SavePurpose, SaveTask, ServedRepository, Task, UnpackTask};
 use volume_api::keys;

@@ -21,9 +21,9 @@ use hyper_util::rt::TokioIo;
 use reachability::Peers;
 
 use self::forwarding::Destination;
+use crate::ACME_CHALLENGE;
 use crate::backend::BackendProtocol;
 use crate::client_limits::RequestPermit;
-use crate::compile::ACME_CHALLENGE;
 use crate::dialer::{Dialer, SourceIdentity};
 use crate::filters::Redirect;
 use crate::headers::{is_grpc, remove_hop_by_hop, rewrite, wanted_upgrade};

@@ -89,6 +89,7 @@ where
         .handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;
+    #[expect(clippy::disallowed_methods, reason = "every request passes through this task")]
     tokio::spawn(async move {
         if let Err(error) = connection.await {
             tracing::debug!(%address, %error, "connection to an endpoint failed");

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use component_base::task::spawn_blocking;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use sha_crypt::{PasswordVerifier as _, ShaCrypt};
+use sorting::CollectTree as _;
 use subtle::ConstantTimeEq as _;
 use tokio::sync::Semaphore;
 
@@ -39,7 +41,7 @@ impl BasicAuthPasswords {
             fields.next().zip(fields.next())
         };
         // The first line of a user counts.
-        Self::new(lines.rev().filter_map(entry).collect())
+        Self::new(lines.rev().filter_map(entry).collect_tree())
     }
 
     pub fn has_usable_hash(&self) -> bool {
@@ -59,7 +61,7 @@ impl BasicAuthPasswords {
         let Some((hash, password)) = self.find(header) else { return false };
         let Ok(turn) = HASHING.acquire().await else { return false };
         // The turn lasts as long as the work, also if the client leaves.
-        let checked = tokio::task::spawn_blocking(move || (matches(&password, &hash), turn)).await;
+        let checked = spawn_blocking(move || (matches(&password, &hash), turn)).await;
         let is_right = matches!(checked, Ok((true, _)));
         if is_right {
             let mut accepted = self.accepted.lock();

@@ -50,7 +50,7 @@ impl Default for TrustedProxies {
 }
 
 impl TrustedProxies {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.by_headers.is_empty() && self.by_protocol.is_empty()
     }
 

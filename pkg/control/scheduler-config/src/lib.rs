@@ -1,8 +1,11 @@
-//! The configuration file: `KubeSchedulerConfiguration` of `kubescheduler.config.k8s.io/v1`.
+//! The scheduler's configuration file: `KubeSchedulerConfiguration` of `kubescheduler.config.k8s.io/v1`.
 //! See <https://kubernetes.io/docs/reference/scheduling/config/>.
 //!
 //! Every fault is reported with the path of its field. A setting that has no effect here is refused unless it is
 //! upstream's default.
+//!
+//! It must not know pods and nodes. It is a crate of its own because the scheduler is optimised for speed, which takes
+//! twice as long to compile. Start reading at [`Configuration::read`].
 
 mod affinity;
 pub mod arguments;
@@ -25,7 +28,8 @@ use fields::{ConfigFaults, ConfigFields};
 
 pub use tls::ExtenderTls;
 
-use crate::types::DEFAULT_SCHEDULER;
+/// The name of the profile for pods that name none.
+pub const DEFAULT_SCHEDULER: &str = "default-scheduler";
 
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -83,6 +84,7 @@ async fn handshake(
     let stream = TokioIo::new(LenientResponseStream::new(stream));
     let (mut sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
     // Its errors reach the request that they concern.
+    #[expect(clippy::disallowed_methods, reason = "every request passes through this task")]
     tokio::spawn(connection.with_upgrades());
     sender.ready().await.map_err(io::Error::other)?;
     Ok(sender)
@@ -97,7 +99,7 @@ impl Drop for Http1Lease {
         let endpoint = self.endpoint;
         let idle = self.idle.clone();
         // The endpoint may have answered before it had the whole request.
-        tokio::spawn(async move {
+        task::spawn(async move {
             if sender.ready().await.is_ok() {
                 keep(&idle, endpoint, sender);
             }
@@ -113,7 +115,7 @@ fn keep(shared: &Arc<Mutex<IdleConnections>>, endpoint: Endpoint, sender: SendRe
     }
     if !std::mem::replace(&mut idle.has_sweeper, true) {
         drop(idle);
-        tokio::spawn(sweep(shared.clone()));
+        task::spawn(sweep(shared.clone()));
     }
 }
 

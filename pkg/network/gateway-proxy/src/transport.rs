@@ -5,12 +5,13 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use client::raw::root_cause;
+use component_base::http::Client;
 use http::header::{HOST, TRANSFER_ENCODING};
 use http::uri::{PathAndQuery, Scheme, Uri};
 use http::{HeaderValue, Request, Response, Version};
 use http_body::Body as _;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::backend::BackendProtocol;
@@ -38,7 +39,7 @@ pub struct BackendTransport {
     http1: Http1Pool,
     http2: Http2Pool,
     /// Created for the first request.
-    outside: OnceLock<Client<HttpsConnector<Dialer>, RequestBody>>,
+    outside: OnceLock<Client>,
 }
 
 impl BackendTransport {
@@ -56,13 +57,14 @@ impl BackendTransport {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             let builder = HttpsConnectorBuilder::new()
                 .with_tls_config(versions.with_root_certificates(roots).with_no_client_auth());
-            Client::builder(TokioExecutor::new())
-                .pool_timer(TokioTimer::new())
-                .pool_idle_timeout(IDLE_LIMIT)
-                .http1_title_case_headers(true)
-                .build(builder.https_or_http().enable_http1().wrap_connector(Dialer::Outside))
+            let mut settings = legacy::Client::builder(TokioExecutor::new());
+            settings.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_LIMIT).http1_title_case_headers(true);
+            Client::new(&settings, builder.https_or_http().enable_http1().wrap_connector(Dialer::Outside))
         });
-        let response = client.request(request).await.map_err(|error| SendError::Interrupted(error.into()))?;
+        let response = client
+            .request(request.map(component_base::http::body))
+            .await
+            .map_err(|error| SendError::Interrupted(error.into()))?;
         Ok(response.map(|body| ResponseBody::Backend { body, _share: PoolShare::None }))
     }
 
