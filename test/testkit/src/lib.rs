@@ -1,4 +1,4 @@
-//! Lists, filters, skips and reports for the suites that need a cluster: scenarios, conformance tests and chaos.
+//! [`Wait`], with which all tests wait. Lists, filters, skips and reports for the suites that need a cluster.
 //!
 //! A suite picks its tests with [`TestSelection`], runs each of them once, and gives the results to a [`TestReport`].
 //! libtest-mimic does not fit: it wants tests that own their data and can move between threads, and ours share a cluster.
@@ -7,8 +7,12 @@ mod lanes;
 mod notes;
 mod report;
 mod selection;
+mod wait;
 
+/// For the checks of a [`Wait`], in crates that do not use anyhow.
+pub use anyhow::{bail, ensure};
 pub use lanes::{end_with_parent, run_child, run_in_lanes};
 pub use notes::{TestNotes, skip, summarize};
 pub use report::{TestReport, exit_code};
 pub use selection::TestSelection;
+pub use wait::{HANG_LIMIT, Wait};
