@@ -1,7 +1,5 @@
 //! The cost of the log archive: the same writes with and without it, in turns. The S3 server shares this machine.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use e2e::hosts::{self, Host, s3, wait_members};
 use e2e::kubectl::eventually;
@@ -33,7 +31,7 @@ pub fn all(report: &mut Report) -> anyhow::Result<()> {
         let driven =
             runtime.block_on(processes.drive(&[host.target()?], Method::POST, Until::Answers(WRITES), create))?;
         eprintln!("    archive {archives}: {:.0}/s", driven.rate);
-        eventually(Duration::from_secs(30), || host.coracle("status"))?;
+        eventually(|| host.coracle("status"))?;
         ensure!(!host.log_tail(1000).contains("log archive"), "the archive did not keep up: {}", host.log_tail(5));
         runs[usize::from(archives)].push(driven);
     }

@@ -151,7 +151,7 @@ fn failovers(
 
 /// Returns the index of the leader.
 fn leader(group: &[Host]) -> anyhow::Result<usize> {
-    eventually(READY, || {
+    eventually(|| {
         let status = group[0].coracle("status")?;
         let line = status.lines().find(|line| line.split_whitespace().nth(2) == Some("leader"));
         let name = line.and_then(|line| line.split_whitespace().next()).context("nobody leads")?;
@@ -186,7 +186,7 @@ fn agent(server: &Host, join: &str, report: &mut Report) -> anyhow::Result<()> {
     let mut agent = Host::start("agent", 11)?;
     agent.launch(&format!("agent {join}"))?;
     let k = server.kubectl()?;
-    eventually(READY, || k.run("wait --for=condition=Ready node/agent --timeout=5s"))?;
+    k.until_ok("wait --for=condition=Ready node/agent --timeout=5s")?;
     std::thread::sleep(SETTLED);
     let containerd: u32 = agent.run("cat /run/coracle/containerd/containerd.pid")?.trim().parse()?;
     let note = format!("(and its containerd {:.1} MB)", rss_mb(containerd)?);

@@ -24,7 +24,7 @@ pub fn all(report: &mut Report) -> anyhow::Result<()> {
             let begun = Instant::now();
             let node = &host.name;
             k.run(&format!(r#"run {node} --image={image} --overrides='{{"spec": {{"nodeName": "{node}"}}}}'"#))?;
-            k.until(Duration::from_secs(600), &format!("get pod {node} -o jsonpath={{.status.phase}}"), |phase| {
+            k.within(Duration::from_secs(600), &format!("get pod {node} -o jsonpath={{.status.phase}}"), |phase| {
                 phase == "Running"
             })?;
             Ok(begun.elapsed().as_secs_f64())

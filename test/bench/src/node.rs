@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use cri::{RuntimeService as _, v1};
 use e2e::cluster::Cluster;
+use e2e::host;
 use e2e::host::binary;
-use e2e::{host, kubectl::eventually};
+use testkit::Wait;
 
 use crate::report::Report;
 
@@ -15,7 +16,6 @@ const SERVER: &str = "coracle";
 const IDLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(10);
 const PODS_ONE_BY_ONE: usize = 10;
-const LIMIT: Duration = Duration::from_secs(60);
 
 pub fn all(report: &mut Report) -> anyhow::Result<()> {
     host::prepare()?;
@@ -247,14 +247,7 @@ fn ticks(pid: u32, field: usize) -> anyhow::Result<f64> {
     Ok(times.iter().map(|time| time.parse::<f64>()).sum::<Result<_, _>>()?)
 }
 
-/// Like `eventually`, but polls more often for a precise measurement.
-fn eventually_fast(mut attempt: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + LIMIT;
-    while let Err(error) = attempt() {
-        if Instant::now() > deadline {
-            return eventually(Duration::ZERO, || Err(anyhow::anyhow!("{error:#}")));
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    Ok(())
+/// Polls often, for a precise measurement.
+fn eventually_fast(attempt: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    Wait::every(Duration::from_millis(5)).until_blocking(attempt)
 }

@@ -24,7 +24,6 @@ const OFF: Duration = Duration::from_secs(65);
 /// `RestartSec` of the systemd units.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 const AFTERWARDS: Duration = Duration::from_secs(10);
-const LIMIT: Duration = Duration::from_secs(60);
 const AGENT: usize = SERVERS;
 
 #[derive(clap::Args)]
@@ -203,11 +202,11 @@ fn upgrade(hosts: &mut [Host]) -> anyhow::Result<()> {
         hosts[number].terminate()?;
         hosts[number].program = host::binary();
         hosts[number].relaunch()?;
-        eventually(LIMIT, || hosts[number.min(SERVERS - 1)].coracle("status"))?;
+        eventually(|| hosts[number.min(SERVERS - 1)].coracle("status"))?;
         for server in &hosts[..SERVERS] {
             let k = server.kubectl()?;
             let node = &hosts[number].name;
-            eventually(LIMIT, || k.run(&format!("get --raw /api/v1/nodes/{node}/proxy/healthz")))?;
+            k.until_ok(&format!("get --raw /api/v1/nodes/{node}/proxy/healthz"))?;
             k.run(&format!("create configmap {}-after-{node}", server.name))?;
         }
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::hosts::{Host, application};
 use e2e::refusals;
-use tokio::time::sleep;
+use testkit::Wait;
 
 use self::schedule::{GRACE, TOLERATION};
 use crate::machines::Machines;
@@ -57,15 +57,13 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
 /// Returns the time until a check found no problem.
 async fn wait_until_whole(hosts: &mut [Host], limit: Duration) -> anyhow::Result<Duration> {
     let begun = Instant::now();
-    let mut last = Vec::new();
-    loop {
-        hosts.iter_mut().try_for_each(Host::check_alive)?;
-        let problems = health::problems(hosts).await;
-        ensure!(begun.elapsed() <= limit, "not whole within {limit:?}:\n  {}", last.join("\n  "));
-        if problems.is_empty() {
-            return Ok(begun.elapsed());
+    let check = async || {
+        if let Err(ended) = hosts.iter_mut().try_for_each(Host::check_alive) {
+            return Ok(Err(ended));
         }
-        last = problems;
-        sleep(Duration::from_secs(1)).await;
-    }
+        let problems = health::problems(hosts).await;
+        ensure!(problems.is_empty(), "not whole:\n  {}", problems.join("\n  "));
+        Ok(Ok(begun.elapsed()))
+    };
+    Wait::every(Duration::from_secs(1)).within(limit).until(check).await?
 }

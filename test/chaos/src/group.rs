@@ -12,6 +12,7 @@ use e2e::http::Target;
 use hyper::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
+use testkit::Wait;
 use tokio::time::sleep;
 
 use crate::caller::Caller;
@@ -179,19 +180,17 @@ impl Group {
     }
 
     pub async fn wait_voters(&self, count: usize) -> anyhow::Result<()> {
-        let until = Instant::now() + START_LIMIT;
-        loop {
+        let check = async || {
             let members = self.members().await;
-            let ready = |member: &&Member| member.voter && (member.reachable || members.len() == 1);
-            if members.len() == count && members.iter().filter(ready).count() == count {
-                return Ok(());
+            if let Err(ended) = self.servers[..count].iter().try_for_each(|server| server.host.lock().check_alive()) {
+                return Ok(Err(ended));
             }
-            for server in &self.servers[..count] {
-                server.host.lock().check_alive()?;
-            }
-            ensure!(Instant::now() < until, "{count} servers do not vote within {START_LIMIT:?}");
-            sleep(Duration::from_millis(50)).await;
-        }
+            let ready =
+                members.iter().filter(|member| member.voter && (member.reachable || members.len() == 1)).count();
+            ensure!(members.len() == count && ready == count, "{ready} of {} members vote, not {count}", members.len());
+            Ok(Ok(()))
+        };
+        Wait::polling().until(check).await?
     }
 
     /// After all faults, restarts stopped servers and readmits removed ones until the first three form the cluster

@@ -10,6 +10,7 @@ use histories::watch::{self, Change, Watcher};
 use hyper::Method;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use testkit::Wait;
 use tokio::time::sleep;
 
 use crate::KillOptions;
@@ -21,7 +22,6 @@ use crate::writers::{Load, writer};
 
 const WRITERS: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(5);
-const PODS_LIMIT: Duration = Duration::from_secs(90);
 /// Limits for the first acknowledged write (99th percentile and maximum) and for the controllers.
 const FIRST_P99: Duration = Duration::from_secs(1);
 const FIRST_WORST: Duration = Duration::from_secs(2);
@@ -46,7 +46,7 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
     println!("seed {}", options.seed);
     let group = Arc::new(Group::start(0, 1).await?);
     let mut caller = group.caller(PATIENCE);
-    let untouched = probes::pods(&mut caller, PODS_LIMIT).await?;
+    let untouched = probes::pods(&mut caller).await?;
     let body = r#"{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"chaos"}}"#;
     caller.ask(Method::POST, "/api/v1/namespaces", body).await.context("a namespace")?;
     let path = "/api/v1/namespaces/chaos/secrets";
@@ -133,26 +133,17 @@ async fn kill(group: &Group, load: &Load, number: usize) -> anyhow::Result<Round
     let begun = Instant::now();
     group.servers[leader].host.lock().kill()?;
     let probing = tokio::spawn(probes::loops(group.caller(PATIENCE), format!("probe-{number}"), begun, LIMIT));
-    let until = begun + LIMIT;
-    let first = loop {
-        if let Some(first) = load.first() {
-            break first;
-        }
-        ensure!(Instant::now() < until, "no write is acknowledged within {LIMIT:?}");
-        sleep(Duration::from_millis(5)).await;
-    };
+    let first = Wait::polling().within(LIMIT).until(async || load.first().context("no write is acknowledged")).await?;
     let loops = probing.await?;
     let again = Instant::now();
     group.launch(leader)?;
-    let limit = again + BACK_LIMIT;
-    loop {
+    let is_back = async || {
         let members = group.members().await;
-        if members.len() == group.voters && members.iter().all(|member| member.voter && member.reachable) {
-            break;
-        }
-        ensure!(Instant::now() < limit, "{name} is not back within {BACK_LIMIT:?}");
-        sleep(Duration::from_millis(50)).await;
-    }
+        let all_vote = members.len() == group.voters && members.iter().all(|member| member.voter && member.reachable);
+        ensure!(all_vote, "{name} is not back");
+        Ok(())
+    };
+    Wait::every(Duration::from_millis(50)).within(BACK_LIMIT).until(is_back).await?;
     Ok(Round { first, loops, held, back: again.elapsed() })
 }
 

@@ -12,8 +12,8 @@ use anyhow::Context as _;
 use e2e::host;
 use e2e::hosts::application::{self, NAMES, SERVERS};
 use e2e::hosts::{Host, partition};
-use e2e::kubectl::eventually;
 use serde_json::Value;
+use testkit::Wait;
 
 const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 const SLOW_SYNC_MICROS: u64 = 400_000;
@@ -168,7 +168,7 @@ impl Machines {
         let leader = application::leader(self.answering_server().context("no server answers")?)?;
         self.hosts[leader].kill()?;
         let other = &self.hosts[(leader + 1) % SERVERS];
-        eventually(ELECTION_LIMIT, || {
+        Wait::polling().within(ELECTION_LIMIT).until_blocking(|| {
             Some(application::leader(other)?).filter(|new| *new != leader).context("no other server leads")
         })?;
         self.hosts[leader].relaunch()
@@ -179,7 +179,7 @@ impl Machines {
         let node = NAMES[machine];
         let line = format!(r"get node {node} -o 'jsonpath={{.metadata.annotations.coracle\.io/permits}}'");
         let mut record: Value =
-            serde_json::from_str(&k.until(ELECTION_LIMIT, &line, |text| text.contains("Revoked"))?)?;
+            serde_json::from_str(&k.within(ELECTION_LIMIT, &line, |text| text.contains("Revoked"))?)?;
         record["state"] = "Fenced".into();
         k.run(&format!("annotate --overwrite node {node} 'coracle.io/permits={record}'")).map(drop)
     }
@@ -201,8 +201,8 @@ impl Machines {
         self.hosts[0].coracle(&format!("snapshot restore {}", snapshot.display()))?;
         for (host, flag) in self.hosts.iter_mut().zip(["", " --resync", " --resync"]) {
             host.launch(&format!("{}{flag}", host.launched()))?;
-            let ready = "--request-timeout=10s get --raw /readyz";
-            host.kubectl()?.until(Duration::from_secs(60), ready, |answer| answer == "ok")?;
+            let ready = "get --raw /readyz";
+            host.kubectl()?.until(ready, |answer| answer == "ok")?;
         }
         Ok(())
     }

@@ -80,6 +80,7 @@ fn main() -> ExitCode {
     if hosts::inside::is_inside() {
         return hosts::inside::main();
     }
+    testkit::end_with_pool();
     let options = Options::parse();
     let is_parent = seeds::own_seed().is_none();
     testkit::exit_code(match &options {
@@ -112,14 +113,14 @@ fn run(options: &Options) -> anyhow::Result<()> {
         Options::Permits(options) => {
             runtime.block_on(seeds::run_one(async |machines, seed| permits::play(machines, seed, options).await))
         }
-        Options::Timings(options) => reported("timings", || runtime.block_on(timings::run(options))),
-        Options::Kills(options) => reported("kills", || runtime.block_on(kills::run(options))),
+        Options::Timings(options) => reported(|| runtime.block_on(timings::run(options))),
+        Options::Kills(options) => reported(|| runtime.block_on(kills::run(options))),
     }
 }
 
 /// Runs a test that has no parent process to report it.
-fn reported(name: &str, test: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let report = TestReport::default();
-    report.run(name, test);
+fn reported(test: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let report = TestReport::new(1);
+    report.run(seeds::label(None), test);
     report.finish()
 }

@@ -12,6 +12,7 @@ use e2e::hosts::{self, Host};
 use e2e::kubectl::eventually;
 use parking_lot::Mutex;
 use serde_json::Value;
+use testkit::Wait;
 
 use self::recorder::Records;
 use crate::machines::Machines;
@@ -19,7 +20,7 @@ use crate::seeds::Seeds;
 
 /// The pods of `protected.yaml`.
 const ROLES: usize = NAMES.len() + 1;
-const LIMIT: Duration = Duration::from_secs(120);
+const HEALING_LIMIT: Duration = Duration::from_secs(120);
 
 #[derive(clap::Args, Clone)]
 pub struct Options {
@@ -34,14 +35,14 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
     let records = recorder::start()?;
     hosts::start(&mut machines.hosts, SERVERS, "")?;
     let k = machines.hosts[0].kubectl()?;
-    k.until(LIMIT, "get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
+    k.until("get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
     k.apply(&include_str!("permits/protected.yaml").replace("RECORDER", &recorder::address()))?;
-    eventually(LIMIT, || all_write(&machines.hosts, &records)).context("before the first fault")?;
+    eventually(|| all_write(&machines.hosts, &records)).context("before the first fault")?;
     ensure!(machines.hosts.iter().all(|host| !pod_processes(host).is_empty()), "a machine has no protected pod");
 
     let schedule = if options.unsafe_wait { schedule::without_wait(seed) } else { schedule::of_seed(seed) };
     machines.follow(schedule.steps).await?;
-    let healed = eventually(LIMIT, || all_write(&machines.hosts, &records));
+    let healed = Wait::polling().within(HEALING_LIMIT).until_blocking(|| all_write(&machines.hosts, &records));
     records.lock().judge()?;
     healed.context("after the last repair")?;
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use hyper::Method;
 use serde_json::{Value, json};
+use testkit::Wait;
 use tokio::time::sleep;
 
 use crate::caller::{Answer, Caller};
@@ -75,7 +76,7 @@ pub async fn holders(caller: &mut Caller) -> [Option<String>; 2] {
 }
 
 /// Creates pods that must not be disturbed and waits until they run.
-pub async fn pods(caller: &mut Caller, limit: Duration) -> anyhow::Result<Vec<String>> {
+pub async fn pods(caller: &mut Caller) -> anyhow::Result<Vec<String>> {
     let labels = json!({ "app": "stay" });
     let container = json!([{ "name": "main", "image": "coracle.invalid/web:v1" }]);
     let template = json!({ "metadata": { "labels": labels }, "spec": { "containers": container } });
@@ -83,15 +84,13 @@ pub async fn pods(caller: &mut Caller, limit: Duration) -> anyhow::Result<Vec<St
     let deployment =
         json!({ "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "stay" }, "spec": spec });
     caller.ask(Method::POST, DEPLOYMENTS, &deployment.to_string()).await.context("a Deployment")?;
-    let until = Instant::now() + limit;
-    loop {
+    let check = async || {
         let running = containers(caller).await;
-        if running.len() == 3 && running.iter().all(|line| line.contains("containerd://") && line.contains("true")) {
-            return Ok(running);
-        }
-        anyhow::ensure!(Instant::now() < until, "pods do not run: {running:?}");
-        sleep(Duration::from_millis(200)).await;
-    }
+        let runs = |line: &String| line.contains("containerd://") && line.contains("true");
+        anyhow::ensure!(running.len() == 3 && running.iter().all(runs), "pods do not run: {running:?}");
+        Ok(running)
+    };
+    Wait::polling().until(check).await
 }
 
 /// Returns the names, containers, restarts and readiness of these pods.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use e2e::{host, hosts};
-use testkit::{TestNotes, TestReport};
+use testkit::{TestLabel, TestNotes, TestReport};
 
 use crate::machines::Machines;
 
@@ -31,12 +31,33 @@ pub fn own_seed() -> Option<u64> {
     std::env::var(SEED).ok()?.parse().ok()
 }
 
+/// The label of this run, or of one of its seeds.
+pub fn label(seed: Option<u64>) -> TestLabel {
+    let mut words = std::env::args().skip(1);
+    let test = words.next().unwrap_or_default();
+    let mut label = TestLabel { name: format!("chaos {test}"), repeat: format!("test/chaos/run {test}") };
+
+    while let Some(word) = words.next() {
+        let (option, has_value) = word.split_once('=').map_or((&*word, false), |(option, _)| (option, true));
+        if seed.is_none() || !["--seed", "--count", "--lanes"].contains(&option) {
+            label.repeat += &format!(" {word}");
+        } else if !has_value {
+            words.next();
+        }
+    }
+    if let Some(seed) = seed {
+        label.name += &format!(" with seed {seed}");
+        label.repeat += &format!(" --seed {seed}");
+    }
+    label
+}
+
 /// Plays each seed in a process of its own, whose servers run `binary`.
 pub fn run_all(options: &Seeds, binary: &Path) -> anyhow::Result<()> {
-    let report = TestReport::default();
+    let report = TestReport::new(options.count.try_into()?);
     testkit::run_in_lanes(options.seed..options.seed + options.count, options.lanes, |seed, _| {
         let started = Instant::now();
-        report.add(&format!("seed {seed}"), started, run_apart(seed, binary));
+        report.add(label(Some(seed)), started, run_apart(seed, binary));
     });
     report.finish()
 }

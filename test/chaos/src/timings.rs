@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use e2e::busy::BusyProcess;
 use hyper::Method;
+use testkit::Wait;
 use tokio::time::sleep;
 
 use crate::distance;
@@ -66,21 +67,14 @@ async fn restart_with_delays(group: &Group, options: &Options) -> anyhow::Result
 
 async fn wait_ready(group: &Group) -> anyhow::Result<Duration> {
     let begun = Instant::now();
-    loop {
-        let Err(error) = group.servers[0].host.lock().coracle("status") else { return Ok(begun.elapsed()) };
-        ensure!(begun.elapsed() < START_LIMIT, error);
-        sleep(Duration::from_millis(200)).await;
-    }
+    Wait::polling().within(START_LIMIT).until(async || group.servers[0].host.lock().coracle("status")).await?;
+    Ok(begun.elapsed())
 }
 
 async fn until_success(group: &Group, method: Method, path: &str, body: &str) -> anyhow::Result<()> {
     let mut caller = group.caller(PATIENCE);
-    let begun = Instant::now();
-    while caller.ask(method.clone(), path, body).await.is_none() {
-        ensure!(begun.elapsed() < START_LIMIT, "{method} {path} keeps failing");
-        sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
+    let ask = async || caller.ask(method.clone(), path, body).await.with_context(|| format!("{method} {path} fails"));
+    Wait::every(Duration::from_millis(20)).within(START_LIMIT).until(ask).await.map(drop)
 }
 
 /// A new namespace gets its ServiceAccount.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::Cluster;
 use crate::kinds::{CONFIG_MAP, Kind, POD, SECRET, SERVICE};
 use crate::must::must_refuse;
+use crate::visitor::is_ready;
 use crate::wait::eventually;
 
 /// The names of its Service and pod, and of the Secret with its certificate.
@@ -60,6 +61,7 @@ impl<'a> Extension<'a> {
         ]);
         let service = json!({"metadata": {"name": NAME}, "spec": {"selector": labels, "ports": ports}});
         cluster.of(SERVICE).create(&service).await?;
+        cluster.of(POD).until(NAME, "the extension MUST be ready", is_ready).await?;
         let extension = Self { cluster, ca_bundle: STANDARD.encode(authority.cert_pem()) };
         eventually(async || extension.seen().await.map(drop)).await?;
         Ok(extension)

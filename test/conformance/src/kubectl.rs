@@ -1,9 +1,8 @@
-//! Runs kubectl, and waits for conditions.
+//! Runs kubectl.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
@@ -66,23 +65,6 @@ impl Kubectl {
     pub fn start(&self, line: &str) -> anyhow::Result<Child> {
         self.command(line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("kubectl")
     }
-
-    /// Tries until the cluster accepts the write. An attempt that timed out may have taken effect.
-    pub fn create_config_map(&self, limit: Duration, name: &str) -> anyhow::Result<()> {
-        eventually(limit, || match self.run(&format!("--request-timeout=5s create configmap {name}")) {
-            Err(error) if error.to_string().contains("already exists") => Ok(()),
-            outcome => outcome.map(drop),
-        })
-    }
-
-    /// Repeats a query until its output satisfies `good`.
-    pub fn until(&self, limit: Duration, line: &str, good: impl Fn(&str) -> bool) -> anyhow::Result<String> {
-        eventually(limit, || {
-            let output = self.run(line)?;
-            ensure!(good(&output), "kubectl {line} still answers {:?}", output.trim());
-            Ok(output)
-        })
-    }
 }
 
 fn checked(line: &str, output: &Output) -> anyhow::Result<()> {
@@ -94,7 +76,7 @@ fn checked(line: &str, output: &Output) -> anyhow::Result<()> {
 }
 
 /// Splits a line at spaces; single quotes keep words together.
-fn words(line: &str) -> Vec<String> {
+pub fn words(line: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = String::new();
     let mut quoted = false;
@@ -113,17 +95,4 @@ fn words(line: &str) -> Vec<String> {
         words.push(word);
     }
     words
-}
-
-/// Retries until the attempt succeeds or `limit` is over, then fails with the last error.
-pub fn eventually<T>(limit: Duration, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match attempt() {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() >= deadline => return Err(error.context(format!("not within {limit:?}"))),
-            // Interval between attempts.
-            Err(_) => std::thread::sleep(Duration::from_millis(100)),
-        }
-    }
 }

@@ -4,8 +4,7 @@ use anyhow::{Context as _, bail};
 use futures::stream::LocalBoxStream;
 use futures::{AsyncBufReadExt as _, StreamExt as _};
 use kube::Client;
-
-use crate::wait::LIMIT;
+use testkit::HANG_LIMIT;
 
 pub struct Log {
     lines: LocalBoxStream<'static, std::io::Result<String>>,
@@ -23,7 +22,7 @@ impl Log {
 
     /// Reads until the log ends with these lines. Fails if the container ends without them.
     pub async fn until(&mut self, expected: &[&str]) -> anyhow::Result<()> {
-        let ended = tokio::time::timeout(LIMIT, async {
+        let ended = tokio::time::timeout(HANG_LIMIT, async {
             while self.seen.len() < expected.len() || self.seen[self.seen.len() - expected.len()..] != *expected {
                 match self.lines.next().await {
                     Some(line) => self.seen.push(line?),
@@ -40,12 +39,12 @@ impl Log {
 
     /// Returns the whole output of the container once it has ended.
     pub async fn all(mut self) -> anyhow::Result<String> {
-        let all = tokio::time::timeout(LIMIT, async {
+        let all = tokio::time::timeout(HANG_LIMIT, async {
             while let Some(line) = self.lines.next().await {
                 self.seen.push(line?);
             }
             anyhow::Ok(self.seen.join("\n"))
         });
-        all.await.with_context(|| format!("the container MUST end within {LIMIT:?}"))?
+        all.await.with_context(|| format!("the container MUST end within {HANG_LIMIT:?}"))?
     }
 }

@@ -7,10 +7,11 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Propag
 use kube::core::Request;
 use kube::core::params::GetParams;
 use serde_json::{Value, json};
+use testkit::{HANG_LIMIT, Wait};
 
 use crate::kinds::Kind;
 use crate::must::{is_refusal, must};
-use crate::wait::{LIMIT, eventually};
+use crate::wait::{changes, eventually};
 use crate::watch::Watch;
 
 /// The objects of a kind in one namespace, in all namespaces or in the cluster, or a subresource of them.
@@ -40,7 +41,7 @@ impl Resource {
     }
 
     async fn send(&self, verb: &str, name: &str, request: http::Request<Vec<u8>>) -> anyhow::Result<Value> {
-        let outcome = tokio::time::timeout(LIMIT, self.client.request(request)).await;
+        let outcome = tokio::time::timeout(HANG_LIMIT, self.client.request(request)).await;
         let sub = self.subresource.map(|s| format!("/{s}")).unwrap_or_default();
         let what = || format!("{verb} {}/{name}{sub}", self.path);
         outcome.with_context(|| format!("no answer to {}", what()))?.with_context(what)
@@ -188,35 +189,54 @@ impl Resource {
         self.watch(labels, version).await
     }
 
+    /// A wait that checks again when an object changes that matches a label selector.
+    pub fn wait(&self, labels: &str) -> anyhow::Result<Wait<'static>> {
+        self.wait_by(WatchParams::default().labels(labels))
+    }
+
+    /// A wait that checks again when this object changes.
+    pub fn wait_for_object(&self, name: &str) -> anyhow::Result<Wait<'static>> {
+        self.wait_by(WatchParams::default().fields(&format!("metadata.name={name}")))
+    }
+
+    fn wait_by(&self, parameters: WatchParams) -> anyhow::Result<Wait<'static>> {
+        let url = Request::new(&self.path).watch(&parameters.disable_bookmarks(), "")?.uri().to_string();
+        let client = self.client.clone();
+        Ok(Wait::on(changes(move || std::future::ready(Ok(client.clone())), url)))
+    }
+
     /// Waits until an object meets a condition.
     pub async fn until(&self, name: &str, what: &str, good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-        eventually(async || {
-            let object = self.get(name).await?;
-            must(good(&object), what, &object)?;
-            Ok(object)
-        })
-        .await
+        self.wait_for_object(name)?
+            .until(async || {
+                let object = self.get(name).await?;
+                must(good(&object), what, &object)?;
+                Ok(object)
+            })
+            .await
     }
 
     /// Waits until this many objects match a selector, and returns them.
     pub async fn until_count(&self, labels: &str, count: usize) -> anyhow::Result<Vec<Value>> {
-        eventually(async || {
-            let items = self.items(labels).await?;
-            let names: Vec<&Value> = items.iter().map(|item| &item["metadata"]["name"]).collect();
-            let what = format!("{count} {} MUST be found by {labels:?}", self.kind.plural);
-            must(items.len() == count, &what, &json!(names))?;
-            Ok(items)
-        })
-        .await
+        self.wait(labels)?
+            .until(async || {
+                let items = self.items(labels).await?;
+                let names: Vec<&Value> = items.iter().map(|item| &item["metadata"]["name"]).collect();
+                let what = format!("{count} {} MUST be found by {labels:?}", self.kind.plural);
+                must(items.len() == count, &what, &json!(names))?;
+                Ok(items)
+            })
+            .await
     }
 
     /// Waits until an object no longer exists.
     pub async fn until_gone(&self, name: &str) -> anyhow::Result<()> {
-        eventually(async || match self.get(name).await {
-            Err(error) if is_refusal(&error, 404) => Ok(()),
-            Err(error) => Err(error),
-            Ok(object) => must(false, "a deleted object MUST NOT be found", &object),
-        })
-        .await
+        self.wait_for_object(name)?
+            .until(async || match self.get(name).await {
+                Err(error) if is_refusal(&error, 404) => Ok(()),
+                Err(error) => Err(error),
+                Ok(object) => must(false, "a deleted object MUST NOT be found", &object),
+            })
+            .await
     }
 }

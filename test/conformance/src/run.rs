@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use futures::{FutureExt as _, StreamExt as _};
 use kube::Client;
-use testkit::{TestNotes, TestReport, TestSelection};
+use testkit::{TestLabel, TestNotes, TestReport, TestSelection};
 
 use crate::kubectl::Kubectl;
 use crate::{Cluster, Test, beyond, tests};
@@ -23,13 +23,18 @@ const ALONE: &[&str] = &[
 ];
 
 /// Returns the tests to run for the arguments of [`TestSelection`].
-pub fn choose(arguments: &[String]) -> anyhow::Result<Option<Vec<Test>>> {
+pub fn choose(arguments: &[impl AsRef<str>]) -> anyhow::Result<Option<Vec<Test>>> {
     TestSelection::parse(arguments)?.choose(tests::all().chain(beyond::all()), |test| test.name)
 }
 
 /// Runs the tests, and fails if one of them does.
-pub async fn run(client: &Client, kubectl: &Kubectl, tests: Vec<Test>) -> anyhow::Result<()> {
-    let report = TestReport::default();
+pub async fn run(
+    client: &Client,
+    kubectl: &Kubectl,
+    tests: Vec<Test>,
+    label: impl Fn(&str) -> TestLabel,
+) -> anyhow::Result<()> {
+    let report = TestReport::new(tests.len());
     let reported = async |test: Test| {
         let started = Instant::now();
         let one = AssertUnwindSafe(one(client, kubectl, test)).catch_unwind();
@@ -38,7 +43,7 @@ pub async fn run(client: &Client, kubectl: &Kubectl, tests: Vec<Test>) -> anyhow
             Ok(Err(_)) => Err(anyhow::anyhow!("panicked")),
             Err(_) => Err(anyhow::anyhow!("not done within {LIMIT:?}")),
         };
-        report.add(test.name, started, outcome);
+        report.add(label(test.name), started, outcome);
     };
     let (alone, together): (Vec<Test>, Vec<Test>) = tests.into_iter().partition(|test| ALONE.contains(&test.name));
     futures::stream::iter(together).for_each_concurrent(AT_ONCE, &reported).await;

@@ -89,7 +89,11 @@ impl<'a> Visitor<'a> {
     pub async fn meets_all(&self, url: &str, pods: &BTreeSet<String>) -> anyhow::Result<()> {
         let mut met = BTreeSet::new();
         eventually(async || {
-            met.insert(self.get(url).await?);
+            for _ in 0..CONSECUTIVE {
+                if met != *pods {
+                    met.insert(self.get(url).await?);
+                }
+            }
             ensure!(met == *pods, "{url} MUST lead to each of {pods:?}; only {met:?} responded");
             Ok(())
         })

@@ -7,8 +7,7 @@ use futures::StreamExt as _;
 use futures::stream::LocalBoxStream;
 use kube::api::WatchEvent;
 use serde_json::Value;
-
-use crate::wait::LIMIT;
+use testkit::HANG_LIMIT;
 
 pub type Events = LocalBoxStream<'static, kube::Result<WatchEvent<Value>>>;
 
@@ -42,8 +41,8 @@ impl Watch {
 
     /// Returns the next event.
     pub async fn next(&mut self) -> anyhow::Result<Event> {
-        let next = tokio::time::timeout(LIMIT, self.events.next()).await;
-        let next = next.with_context(|| format!("no event within {LIMIT:?} after {:?}", self.seen))?;
+        let next = tokio::time::timeout(HANG_LIMIT, self.events.next()).await;
+        let next = next.with_context(|| format!("no event within {HANG_LIMIT:?} after {:?}", self.seen))?;
         let event = match next.with_context(|| format!("the watch ended after {:?}", self.seen))?? {
             WatchEvent::Added(object) => Event { kind: "ADDED", object },
             WatchEvent::Modified(object) => Event { kind: "MODIFIED", object },

@@ -7,11 +7,10 @@ use http::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use kube::Client;
 use kube::client::Body;
+use testkit::HANG_LIMIT;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::client::generate_key;
 use tokio_tungstenite::tungstenite::protocol::{Message, Role};
-
-use crate::wait::LIMIT;
 
 /// Requests a path with one of Kubernetes' subprotocols, and returns the messages until the server closes.
 pub async fn messages(client: &Client, path: &str, protocol: &str) -> anyhow::Result<Vec<Vec<u8>>> {
@@ -36,5 +35,5 @@ pub async fn messages(client: &Client, path: &str, protocol: &str) -> anyhow::Re
         }
         anyhow::Ok(messages)
     };
-    tokio::time::timeout(LIMIT, all).await.with_context(|| format!("{path} MUST end"))?
+    tokio::time::timeout(HANG_LIMIT, all).await.with_context(|| format!("{path} MUST end"))?
 }

@@ -11,5 +11,9 @@ async fn main() -> anyhow::Result<()> {
     let filters: Vec<String> = arguments.collect();
     let Some(tests) = conformance::run::choose(&filters)? else { return Ok(()) };
     let client = e2e::conformance_client(&kubeconfig).await?;
-    conformance::run::run(&client, &conformance::kubectl::Kubectl::new(&kubeconfig), tests).await
+    let label = |name: &str| testkit::TestLabel {
+        name: name.to_owned(),
+        repeat: format!("conformance {} {name}", kubeconfig.display()),
+    };
+    conformance::run::run(&client, &conformance::kubectl::Kubectl::new(&kubeconfig), tests, label).await
 }

@@ -3,14 +3,14 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use testkit::Wait;
 
 use crate::families::Families;
 use crate::host::binary;
 use crate::hosts::trio::Trio;
-use crate::kubectl::{Kubectl, eventually};
+use crate::kubectl::Kubectl;
 use crate::{balancer, host, hosts};
 
 /// The file that the server writes.
@@ -95,26 +95,18 @@ impl Cluster {
 
     pub fn wait_ready(&mut self) -> anyhow::Result<()> {
         let Self { kubectl, server, .. } = self;
-        eventually(Duration::from_secs(60), || {
-            if let Some(status) = server.as_mut().and_then(|s| s.try_wait().ok().flatten()) {
-                // Waiting longer is useless. The caller reports this with the log.
-                anyhow::bail!("the server ended with {status}: {}", log_tail(20));
-            }
-            let status = "get nodes -o 'jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}'";
-            ensure!(kubectl.run(status)? == "True", "the node is not Ready");
-            // After a restart, the status is older than the node's server.
-            let node = kubectl.run("get nodes -o 'jsonpath={.items[0].metadata.name}'")?;
-            kubectl.run(&format!("get --raw /api/v1/nodes/{node}/proxy/healthz"))?;
-            kubectl.run("get serviceaccount default")?;
-            Ok(())
-        })
+        hosts::wait_ready_nodes(kubectl, 1, || match server.as_mut().and_then(|it| it.try_wait().ok().flatten()) {
+            Some(status) => anyhow::bail!("the server ended with {status}: {}", log_tail(20)),
+            None => Ok(()),
+        })?;
+
+        // After a restart, the status is older than the node's server.
+        let node = kubectl.until_ok("get nodes -o jsonpath={.items[0].metadata.name}")?;
+        kubectl.until_ok(&format!("get --raw /api/v1/nodes/{node}/proxy/healthz")).map(drop)
     }
 
     pub fn wait_api(&self) -> anyhow::Result<()> {
-        eventually(Duration::from_secs(30), || {
-            ensure!(self.kubectl.run("get --raw /readyz")? == "ok", "not ready");
-            Ok(())
-        })
+        self.kubectl.until("get --raw /readyz", |answer| answer == "ok").map(drop)
     }
 
     pub fn pid(&self) -> u32 {
@@ -134,7 +126,7 @@ impl Cluster {
     pub fn terminate(&mut self) -> anyhow::Result<()> {
         if let Some(mut server) = self.server.take() {
             host::shell(&format!("kill -TERM {}", server.id()))?;
-            eventually(Duration::from_secs(30), || {
+            Wait::polling().within(hosts::STOP_LIMIT).until_blocking(|| {
                 ensure!(server.try_wait()?.is_some(), "the server still runs");
                 Ok(())
             })?;

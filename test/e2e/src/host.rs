@@ -149,6 +149,15 @@ pub fn binary() -> PathBuf {
     std::env::var_os("CORACLE_BINARY").map_or_else(built_binary, PathBuf::from)
 }
 
+/// Why tests of a program that [`is_static`] have no wrong clocks and slow disks.
+pub const STATIC_PROGRAM: &str = "the preloaded library cannot reach a static program";
+
+/// Whether the program under test takes no shared library, as a release.
+pub fn is_static() -> bool {
+    let libraries = Command::new("ldd").arg(binary()).output();
+    binary().exists() && libraries.is_ok_and(|output| !String::from_utf8_lossy(&output.stdout).contains("=>"))
+}
+
 /// The program of this checkout. Cargo puts it beside this one.
 pub fn built_binary() -> PathBuf {
     std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default()

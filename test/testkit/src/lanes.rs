@@ -7,6 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, ensure};
 
 use crate::notes::TestNotes;
+use crate::pool::JOB;
+use crate::results::RESULTS_FILE;
 
 /// Calls `run` with each test and the number of a free lane.
 pub fn run_in_lanes<T>(tests: impl Iterator<Item = T> + Send, lanes: NonZero<usize>, run: impl Fn(T, usize) + Sync) {
@@ -22,6 +24,8 @@ pub fn run_in_lanes<T>(tests: impl Iterator<Item = T> + Send, lanes: NonZero<usi
 
 /// Runs a test's process, which should call [`end_with_parent`]. An error contains its output.
 pub fn run_child(command: &mut Command) -> anyhow::Result<TestNotes> {
+    // Only this process reports.
+    command.env_remove(JOB).env_remove(RESULTS_FILE);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("starting the test")?;
     // The wait would close it, and so end the child.
     let _stdin = child.stdin.take();

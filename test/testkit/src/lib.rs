@@ -1,11 +1,14 @@
 //! [`Wait`], with which all tests wait. Lists, filters, skips and reports for the suites that need a cluster.
 //!
 //! A suite picks its tests with [`TestSelection`], runs each of them once, and gives the results to a [`TestReport`].
+//! A [`PoolJob`] runs a whole suite beside others.
 //! libtest-mimic does not fit: it wants tests that own their data and can move between threads, and ours share a cluster.
 
 mod lanes;
 mod notes;
+mod pool;
 mod report;
+mod results;
 mod selection;
 mod wait;
 
@@ -13,6 +16,8 @@ mod wait;
 pub use anyhow::{bail, ensure};
 pub use lanes::{end_with_parent, run_child, run_in_lanes};
 pub use notes::{TestNotes, skip, summarize};
+pub use pool::{PoolJob, end_with_pool};
 pub use report::{TestReport, exit_code};
+pub use results::TestLabel;
 pub use selection::TestSelection;
 pub use wait::{HANG_LIMIT, Wait};

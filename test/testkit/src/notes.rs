@@ -18,6 +18,11 @@ pub struct TestNotes {
 }
 
 impl TestNotes {
+    /// The notes of a test that has not run at all.
+    pub fn skip(reason: &str) -> Self {
+        Self { skipped: vec![reason.to_owned()], summary: None }
+    }
+
     pub(crate) fn from_output(output: &str) -> Self {
         let after = |prefix| output.lines().filter_map(move |line| Some(line.split_once(prefix)?.1.to_owned()));
         Self { skipped: after(SKIPPED).collect(), summary: after(SUMMARY).next_back() }

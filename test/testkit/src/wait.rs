@@ -6,6 +6,7 @@ use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use futures::FutureExt as _;
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
 use tokio::sync::watch;
 
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 /// It stays below five minutes, after which a periodic sync would hide a lost event.
 pub const HANG_LIMIT: Duration = Duration::from_secs(240);
 
-const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// So many changes that have piled up cause one check.
 const MAX_BATCH: usize = 1024;
@@ -25,8 +26,16 @@ const MAX_BATCH: usize = 1024;
 #[must_use]
 pub struct Wait<'a> {
     changes: BoxStream<'a, ()>,
-    polls: bool,
+    pauses: Pauses,
     limit: Duration,
+}
+
+/// When to check without a change.
+#[derive(Clone, Copy)]
+enum Pauses {
+    Never,
+    Growing,
+    Fixed(Duration),
 }
 
 impl<'a> Wait<'a> {
@@ -37,7 +46,7 @@ impl<'a> Wait<'a> {
     }
 
     fn on_boxed(changes: BoxStream<'a, ()>) -> Self {
-        Self { changes: changes.ready_chunks(MAX_BATCH).map(drop).boxed(), polls: false, limit: HANG_LIMIT }
+        Self { changes: changes.ready_chunks(MAX_BATCH).map(drop).boxed(), pauses: Pauses::Never, limit: HANG_LIMIT }
     }
 
     /// Checks again when the channel gets a value.
@@ -54,7 +63,12 @@ impl<'a> Wait<'a> {
 
     /// Checks after pauses too, for a condition of which only a part can be watched.
     pub fn and_polling(self) -> Self {
-        Self { polls: true, ..self }
+        Self { pauses: Pauses::Growing, ..self }
+    }
+
+    /// Checks again after each such pause. To measure a time, or to meet a moment that nothing announces.
+    pub fn every(pause: Duration) -> Self {
+        Self { pauses: Pauses::Fixed(pause), ..Self::polling() }
     }
 
     /// Replaces [`HANG_LIMIT`], where the time is the claim of the test, or where the product's own timers are longer.
@@ -106,8 +120,11 @@ impl<'a> Wait<'a> {
     /// How long to wait for a change. Long waits and costly checks get longer pauses.
     fn patience(&self, waited: Duration, last_check: Duration) -> Duration {
         let left = self.limit.saturating_sub(waited);
-        let pause = (waited / 8).max(last_check * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-        if self.polls { pause.min(left) } else { left }
+        match self.pauses {
+            Pauses::Never => left,
+            Pauses::Growing => (waited / 4).max(last_check * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE).min(left),
+            Pauses::Fixed(pause) => pause.min(left),
+        }
     }
 
     async fn next_change(&mut self, patience: Duration) {
@@ -121,7 +138,9 @@ impl<'a> Wait<'a> {
         let end = Instant::now() + patience;
 
         loop {
-            match self.changes.poll_next_unpin(&mut Context::from_waker(&waker)) {
+            // Within a task, tokio's channels would stop answering once that task has used up its budget.
+            let next = tokio::task::unconstrained(self.changes.next()).poll_unpin(&mut Context::from_waker(&waker));
+            match next {
                 Poll::Ready(Some(())) => return,
                 Poll::Ready(None) => return self.fall_back_to_pauses(),
                 Poll::Pending if Instant::now() >= end => return,
@@ -132,7 +151,7 @@ impl<'a> Wait<'a> {
 
     fn fall_back_to_pauses(&mut self) {
         self.changes = stream::pending().boxed();
-        self.polls = true;
+        self.pauses = Pauses::Growing;
     }
 
     fn expired(&self, last: Option<anyhow::Error>) -> anyhow::Error {

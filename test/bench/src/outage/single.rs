@@ -8,8 +8,9 @@ use e2e::hosts::application::{LOAD_BALANCER_IP, VIP, pod_processes};
 use e2e::hosts::{Host, traffic};
 use e2e::kubectl::eventually;
 use serde_json::{Value, json};
+use testkit::Wait;
 
-use super::{AFTERWARDS, LIMIT};
+use super::AFTERWARDS;
 
 /// Longer than Kubernetes' grace period and default toleration together.
 const PATIENCE: Duration = Duration::from_secs(400);
@@ -40,12 +41,12 @@ pub fn install(workload: Workload, hosts: &[Host], machine: usize) -> anyhow::Re
     let others = format!("-l kubernetes.io/hostname!={}", hosts[machine].name);
     k.run(&format!("cordon {others}"))?;
     k.apply(&single.to_string())?;
-    eventually(LIMIT, answers)?;
+    eventually(answers)?;
     k.run(&format!("uncordon {others}"))?;
     let is_placed = pod_processes(&hosts[machine]).iter().any(|process| process.pod.starts_with("single-"));
     ensure!(is_placed, "the pod runs on another machine");
     if matches!(workload, Workload::StatefulSet { has_permit: true }) {
-        k.until(LIMIT, "get events --field-selector reason=PermitGranted -o name", |events| !events.is_empty())?;
+        k.until("get events --field-selector reason=PermitGranted -o name", |events| !events.is_empty())?;
     }
     Ok(())
 }
@@ -56,7 +57,7 @@ fn answers() -> anyhow::Result<()> {
 
 /// Waits until the application has answered for a while. The clients' requests show if it never does.
 pub fn wait_for_return() {
-    if eventually(PATIENCE, answers).is_ok() {
+    if Wait::polling().within(PATIENCE).until_blocking(answers).is_ok() {
         sleep(AFTERWARDS);
     }
 }

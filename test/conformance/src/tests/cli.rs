@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::Cluster;
+use crate::container::log;
 use crate::kinds::{DEPLOYMENT, ENDPOINTS, Kind, POD, REPLICATION_CONTROLLER, SERVICE};
 use crate::must::must;
 use crate::samples::{BUSYBOX, WEB, WEB_2, controller, idle, pod_spec, template};
@@ -40,15 +41,17 @@ async fn web_pods(cluster: &Cluster, name: &str, replicas: u32) -> anyhow::Resul
 }
 
 async fn running(cluster: &Cluster, count: usize) -> anyhow::Result<Vec<String>> {
-    eventually(async || {
-        let template = "{range .items[?(@.status.phase==\"Running\")]}{.metadata.name} {end}";
-        let line = format!("get pods -l {} -o 'jsonpath={template}'", cluster.selector());
-        let output = cluster.kubectl(&line).await?;
-        let names: Vec<String> = output.split_whitespace().map(str::to_owned).collect();
-        ensure!(names.len() == count, "{count} pods MUST run: {names:?}");
-        Ok(names)
-    })
-    .await
+    let (pods, selector) = (cluster.of(POD), cluster.selector());
+    pods.wait(&selector)?
+        .until(async || {
+            let all = pods.items(&selector).await?;
+            let running = all.iter().filter(|pod| pod["status"]["phase"] == "Running");
+            let names: Vec<String> =
+                running.filter_map(|pod| pod["metadata"]["name"].as_str().map(str::to_owned)).collect();
+            ensure!(names.len() == count, "{count} pods MUST run: {names:?}");
+            Ok(names)
+        })
+        .await
 }
 
 async fn api_versions(cluster: &Cluster) -> anyhow::Result<()> {
@@ -263,7 +266,8 @@ async fn update_demo(cluster: &Cluster) -> anyhow::Result<()> {
     let pods = web_pods(cluster, "update-demo", 2).await?;
     for pod in &pods {
         let line = format!("get --raw /api/v1/namespaces/{}/pods/{pod}:8080/proxy/hostname", cluster.unique);
-        let answer = cluster.kubectl(&line).await?;
+        // A running container may not listen yet.
+        let answer = eventually(async || cluster.kubectl(&line).await).await?;
         ensure!(answer.trim() == pod, "the pod MUST serve: {answer:?} instead of {pod:?}");
     }
     cluster.kubectl("delete --grace-period=0 --force rc/update-demo").await?;
@@ -287,7 +291,8 @@ async fn logs(cluster: &Cluster) -> anyhow::Result<()> {
     cluster
         .feed("create -f -", &manifest(POD, json!({"metadata": {"name": "one"}, "spec": pod_spec(container)})))
         .await?;
-    eventually(async || contains(&cluster.kubectl("logs one").await?, &["early 10", "late"], "logs")).await?;
+    eventually(async || contains(&log(cluster, "one").await?, &["late"], "the log")).await?;
+    contains(&cluster.kubectl("logs one").await?, &["early 10", "late"], "logs")?;
 
     // On a busy machine, a second can pass without a line.
     let recent = eventually(async || {
@@ -302,7 +307,7 @@ async fn logs(cluster: &Cluster) -> anyhow::Result<()> {
     ensure!(recent.lines().count() < day.lines().count(), "a second MUST show less than a day");
     // The log must not change between the search for its end and the reading.
     cluster.kubectl("exec one -- touch /tmp/stop").await?;
-    eventually(async || contains(&cluster.kubectl("logs one").await?, &["last"], "logs")).await?;
+    eventually(async || contains(&log(cluster, "one").await?, &["last"], "the log")).await?;
     let one = cluster.kubectl("logs one --tail=1").await?;
     ensure!(one == "last\n", "--tail=1 MUST show the last line: {one:?}");
     let byte = cluster.kubectl("logs one --limit-bytes=1").await?;

@@ -219,13 +219,16 @@ async fn image_volume(cluster: &Cluster) -> anyhow::Result<()> {
     let mut numbers = version.split('.').map_while(|part| part.parse::<u32>().ok());
     if runtime.starts_with("containerd") && (numbers.next(), numbers.next()) < (Some(2), Some(1)) {
         cluster.skip("the mount, which needs containerd 2.1");
-        return eventually(async || {
-            let events = cluster.of(CORE_EVENT).items("").await?;
-            let explains =
-                |event: &Value| event["message"].as_str().is_some_and(|text| text.contains("containerd 2.1"));
-            must(events.iter().any(explains), "an Event MUST name the missing feature", &json!(events.len()))
-        })
-        .await;
+        return cluster
+            .of(CORE_EVENT)
+            .wait("")?
+            .until(async || {
+                let events = cluster.of(CORE_EVENT).items("").await?;
+                let explains =
+                    |event: &Value| event["message"].as_str().is_some_and(|text| text.contains("containerd 2.1"));
+                must(events.iter().any(explains), "an Event MUST name the missing feature", &json!(events.len()))
+            })
+            .await;
     }
     cluster.of(POD).until("one", "the image MUST be mounted", is_ready).await.map(drop)
 }

@@ -10,7 +10,6 @@ use crate::Cluster;
 use crate::kinds::{CORE_EVENT, CRON_JOB, JOB};
 use crate::must::must;
 use crate::samples::{idle, pod_spec};
-use crate::wait::eventually;
 
 tests!(cron: allowed, forbidden, replaced, suspended);
 
@@ -38,32 +37,41 @@ async fn active(cluster: &Cluster) -> anyhow::Result<Vec<Value>> {
 
 /// Waits for the first active Job and returns its name.
 async fn first(cluster: &Cluster) -> anyhow::Result<Value> {
-    eventually(async || {
-        let active = active(cluster).await?;
-        must(active.len() == 1, "the missed run MUST start a Job", &json!(active))?;
-        Ok(active[0].clone())
-    })
-    .await
+    cluster
+        .of(CRON_JOB)
+        .wait("")?
+        .until(async || {
+            let active = active(cluster).await?;
+            must(active.len() == 1, "the missed run MUST start a Job", &json!(active))?;
+            Ok(active[0].clone())
+        })
+        .await
 }
 
 async fn allowed(cluster: &Cluster) -> anyhow::Result<()> {
     begin(cluster, "Allow", false).await?;
-    eventually(async || {
-        let active = active(cluster).await?;
-        must(active.len() > 1, "Jobs MUST run at the same time", &json!(active))
-    })
-    .await
+    cluster
+        .of(CRON_JOB)
+        .wait("")?
+        .until(async || {
+            let active = active(cluster).await?;
+            must(active.len() > 1, "Jobs MUST run at the same time", &json!(active))
+        })
+        .await
 }
 
 async fn forbidden(cluster: &Cluster) -> anyhow::Result<()> {
     begin(cluster, "Forbid", false).await?;
     let first = first(cluster).await?;
-    eventually(async || {
-        let events = cluster.of(CORE_EVENT).items("").await?;
-        let skipped = events.iter().any(|event| event["reason"] == "JobAlreadyActive");
-        must(skipped, "the next run MUST be skipped", &json!(events.len()))
-    })
-    .await?;
+    cluster
+        .of(CORE_EVENT)
+        .wait("")?
+        .until(async || {
+            let events = cluster.of(CORE_EVENT).items("").await?;
+            let skipped = events.iter().any(|event| event["reason"] == "JobAlreadyActive");
+            must(skipped, "the next run MUST be skipped", &json!(events.len()))
+        })
+        .await?;
     let active = active(cluster).await?;
     must(active == [first], "only the first Job MUST run", &json!(active))
 }
@@ -71,11 +79,14 @@ async fn forbidden(cluster: &Cluster) -> anyhow::Result<()> {
 async fn replaced(cluster: &Cluster) -> anyhow::Result<()> {
     begin(cluster, "Replace", false).await?;
     let first = first(cluster).await?;
-    eventually(async || {
-        let active = active(cluster).await?;
-        must(active.len() == 1 && active[0] != first, "a newer Job MUST replace the first", &json!(active))
-    })
-    .await?;
+    cluster
+        .of(CRON_JOB)
+        .wait("")?
+        .until(async || {
+            let active = active(cluster).await?;
+            must(active.len() == 1 && active[0] != first, "a newer Job MUST replace the first", &json!(active))
+        })
+        .await?;
     cluster.of(JOB).until_gone(first.as_str().unwrap_or_default()).await
 }
 

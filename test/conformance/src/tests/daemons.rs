@@ -7,7 +7,6 @@ use crate::Cluster;
 use crate::kinds::{DAEMON_SET, NODE, POD};
 use crate::must::must;
 use crate::samples::{WEB, workload};
-use crate::wait::eventually;
 
 tests!(daemons: simple, chosen_nodes, failed_pods, rolled, rolled_back);
 
@@ -22,17 +21,20 @@ async fn everywhere(cluster: &Cluster, object: &Value) -> anyhow::Result<Vec<Val
 
 /// Waits until another pod has taken the place of `pod`.
 async fn until_replaced(cluster: &Cluster, pod: &Value) -> anyhow::Result<()> {
-    eventually(async || {
-        let pods = cluster.of(POD).items(&cluster.selector()).await?;
-        let same_node = |p: &&Value| p["spec"]["nodeName"] == pod["spec"]["nodeName"];
-        let new = pods.iter().find(|p| same_node(p) && p["metadata"]["uid"] != pod["metadata"]["uid"]);
-        must(
-            new.is_some_and(|p| p["status"]["phase"] == "Running"),
-            "a new pod MUST run on the node",
-            &json!(pods.len()),
-        )
-    })
-    .await
+    cluster
+        .of(POD)
+        .wait(&cluster.selector())?
+        .until(async || {
+            let pods = cluster.of(POD).items(&cluster.selector()).await?;
+            let same_node = |p: &&Value| p["spec"]["nodeName"] == pod["spec"]["nodeName"];
+            let new = pods.iter().find(|p| same_node(p) && p["metadata"]["uid"] != pod["metadata"]["uid"]);
+            must(
+                new.is_some_and(|p| p["status"]["phase"] == "Running"),
+                "a new pod MUST run on the node",
+                &json!(pods.len()),
+            )
+        })
+        .await
 }
 
 async fn simple(cluster: &Cluster) -> anyhow::Result<()> {

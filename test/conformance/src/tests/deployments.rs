@@ -9,7 +9,6 @@ use crate::Cluster;
 use crate::kinds::{DEPLOYMENT, POD, REPLICA_SET};
 use crate::must::must;
 use crate::samples::{idle, template, workload};
-use crate::wait::eventually;
 
 tests!(deployments: recreated, rolled, old_sets_removed, scaled_in_proportion, rolled_over);
 
@@ -99,13 +98,16 @@ async fn old_sets_removed(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// Waits until the two ReplicaSets of a Deployment have these sizes, the larger one first.
 async fn until_sizes(cluster: &Cluster, expected: [u64; 2]) -> anyhow::Result<()> {
-    eventually(async || {
-        let sets = cluster.of(REPLICA_SET).until_count(&cluster.selector(), 2).await?;
-        let mut sizes: Vec<u64> = sets.iter().filter_map(|set| set["spec"]["replicas"].as_u64()).collect();
-        sizes.sort_unstable_by(|a, b| b.cmp(a));
-        must(sizes == expected, &format!("the old and the new set MUST have {expected:?} replicas"), &json!(sizes))
-    })
-    .await
+    cluster
+        .of(REPLICA_SET)
+        .wait(&cluster.selector())?
+        .until(async || {
+            let sets = cluster.of(REPLICA_SET).items(&cluster.selector()).await?;
+            let mut sizes: Vec<u64> = sets.iter().filter_map(|set| set["spec"]["replicas"].as_u64()).collect();
+            sizes.sort_unstable_by(|a, b| b.cmp(a));
+            must(sizes == expected, &format!("the old and the new set MUST have {expected:?} replicas"), &json!(sizes))
+        })
+        .await
 }
 
 async fn scaled_in_proportion(cluster: &Cluster) -> anyhow::Result<()> {

@@ -13,7 +13,6 @@ use crate::must::must;
 use crate::resource::Resource;
 use crate::samples::{pod, pod_spec};
 use crate::visitor::{Visitor, is_ready, server_of, service, web_container};
-use crate::wait::eventually;
 
 tests!(endpoints:
     slices_of_pods, endpoints_of_pods, slices_without_pods, endpoints_without_pods, several_ports, several_addresses,
@@ -60,23 +59,29 @@ async fn until(cluster: &Cluster, service: &str, expected: &BTreeSet<AddressAndP
 }
 
 async fn until_slices(cluster: &Cluster, service: &str, expected: &BTreeSet<AddressAndPort>) -> anyhow::Result<()> {
-    eventually(async || {
-        let slices = cluster.of(ENDPOINT_SLICE).items(&selector_of(service)).await?;
-        ensure!(!slices.is_empty(), "a Service with a selector MUST have an EndpointSlice");
-        let found = in_slices(&slices);
-        ensure!(found == *expected, "the EndpointSlices of {service} MUST have {expected:?}, not {found:?}");
-        Ok(())
-    })
-    .await
+    cluster
+        .of(ENDPOINT_SLICE)
+        .wait(&selector_of(service))?
+        .until(async || {
+            let slices = cluster.of(ENDPOINT_SLICE).items(&selector_of(service)).await?;
+            ensure!(!slices.is_empty(), "a Service with a selector MUST have an EndpointSlice");
+            let found = in_slices(&slices);
+            ensure!(found == *expected, "the EndpointSlices of {service} MUST have {expected:?}, not {found:?}");
+            Ok(())
+        })
+        .await
 }
 
 async fn until_endpoints(cluster: &Cluster, service: &str, expected: &BTreeSet<AddressAndPort>) -> anyhow::Result<()> {
-    eventually(async || {
-        let found = in_endpoints(&cluster.of(ENDPOINTS).get(service).await?);
-        ensure!(found == *expected, "the Endpoints {service} MUST have {expected:?}, not {found:?}");
-        Ok(())
-    })
-    .await
+    cluster
+        .of(ENDPOINTS)
+        .wait_for_object(service)?
+        .until(async || {
+            let found = in_endpoints(&cluster.of(ENDPOINTS).get(service).await?);
+            ensure!(found == *expected, "the Endpoints {service} MUST have {expected:?}, not {found:?}");
+            Ok(())
+        })
+        .await
 }
 
 /// Two idle pods that a Service selects, and their places at port 3000.

@@ -8,7 +8,6 @@ use crate::Cluster;
 use crate::kinds::{CONFIG_MAP, NAMESPACE, POD, SERVICE};
 use crate::must::{is_refusal, must, must_cover, must_refuse};
 use crate::samples::pod;
-use crate::wait::eventually;
 
 tests!(namespaces:
     apply_a_finalizer, apply_an_update, apply_changes_to_status, patch,
@@ -126,11 +125,6 @@ async fn delete_pods_first(cluster: &Cluster) -> anyhow::Result<()> {
 
     let removed = pods.patch("held", &json!({"metadata": {"finalizers": null}})).await;
     removed.or_else(|error| if is_refusal(&error, 404) { Ok(Value::Null) } else { Err(error) })?;
-    eventually(async || match maps.get("kept").await {
-        Err(error) if is_refusal(&error, 404) => Ok(()),
-        Err(error) => Err(error),
-        Ok(map) => must(false, "the rest MUST follow the pods", &map),
-    })
-    .await?;
+    maps.until_gone("kept").await.context("the rest MUST follow the pods")?;
     cluster.of(NAMESPACE).until_gone(&name).await
 }

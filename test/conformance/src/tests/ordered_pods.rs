@@ -153,8 +153,7 @@ async fn canary(cluster: &Cluster) -> anyhow::Result<()> {
         let uid = cluster.of(POD).get(name).await?["metadata"]["uid"].clone();
         cluster.of(POD).delete(name).await?;
         let is_new = |pod: &Value| pod["metadata"]["uid"] != uid && is_ready(pod);
-        crate::wait::eventually(async || cluster.of(POD).until(name, "a deleted pod MUST come back", is_new).await)
-            .await?;
+        cluster.of(POD).until(name, "a deleted pod MUST come back", is_new).await?;
     }
     are([&old, &old, &new]).await?;
     phase(1).await?;

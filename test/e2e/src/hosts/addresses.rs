@@ -19,14 +19,13 @@ use crate::host::shell;
 use crate::http::Target;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// The servers' virtual address, and the first and the last one for Services.
 const ADDRESSES: [&str; 3] = ["172.30.8.200", "172.30.8.210", "172.30.8.211"];
 const ADDRESSES_V6: [&str; 3] = ["fd08::200", "fd08::210", "fd08::211"];
 /// A client gives up an attempt after this time and tries again.
 const PATIENCE: Duration = Duration::from_millis(250);
-/// The longest time without a success. It is generous, because all hosts share one machine and the build is not
-/// optimized; an idle machine needs less than two seconds.
+/// The longest time without a success. It is generous, because all hosts share one machine; an idle
+/// machine needs less than two seconds.
 const GAP_MAX: Duration = Duration::from_secs(15);
 /// Successes after which a client has certainly moved on.
 const ENOUGH: u64 = 20;
@@ -65,16 +64,16 @@ fn move_in(families: Families, [vip, service, last]: [&'static str; 3]) -> anyho
         step("a Service has an address of its own", || {
             k.apply(WEB)?;
             let line = "get service web -o 'jsonpath={.status.loadBalancer.ingress[*].ip}'";
-            k.until(LIMIT, line, |text| text == service)?;
-            eventually(LIMIT, || shell(&format!("curl -gsSf -m 1 {service_url}"))).map(drop)
+            k.until(line, |text| text == service)?;
+            eventually(|| shell(&format!("curl -gsSf -m 1 {service_url}"))).map(drop)
         })?;
         step("an empty pool is reported", || no_address_is_free(&k))?;
         k.run("create configmap counter")?;
         let target = Target::from_kubeconfig("server", &servers[0].kubeconfig())?.at(&vip_url);
         step("an Ingress has the virtual address", || {
             k.run("create ingress web --rule='web.example/*=web:80'")?;
-            k.until(LIMIT, "get ingress web -o 'jsonpath={.status.loadBalancer.ingress[*].ip}'", |text| text == vip)?;
-            eventually(LIMIT, || servers.iter().try_for_each(|server| traffic::ask(&server.address, 80).map(drop)))
+            k.until("get ingress web -o 'jsonpath={.status.loadBalancer.ingress[*].ip}'", |text| text == vip)?;
+            eventually(|| servers.iter().try_for_each(|server| traffic::ask(&server.address, 80).map(drop)))
         })?;
         step("a restart costs no request", || restart_is_unnoticed(servers, vip, service))?;
         let failures: [(&str, Failure); 2] =
@@ -92,7 +91,7 @@ fn no_address_is_free(k: &Kubectl) -> anyhow::Result<()> {
         k.run(&format!("expose pod web --name={name} --type=LoadBalancer --port=80 --target-port=8080"))?;
     }
     let line = "get events --field-selector=involvedObject.kind=Service -o 'jsonpath={.items[*].message}'";
-    k.until(LIMIT, line, |text| text.contains("no load balancer address is free")).map(drop)
+    k.until(line, |text| text.contains("no load balancer address is free")).map(drop)
 }
 
 /// The server that holds the address fails, and the clients of both addresses go on.
@@ -124,7 +123,7 @@ fn moves_on(
 fn find_holder(servers: &[Host], vip: &str) -> anyhow::Result<usize> {
     let holds =
         |server: &Host| server.run("ip addr show dev eth0").is_ok_and(|text| text.contains(&format!(" {vip}/")));
-    eventually(LIMIT, || {
+    eventually(|| {
         let holders: Vec<usize> = (0..servers.len()).filter(|index| holds(&servers[*index])).collect();
         ensure!(holders.len() == 1, "{holders:?} have the address");
         Ok(holders[0])
@@ -149,11 +148,11 @@ fn restart_is_unnoticed(servers: &mut [Host], vip: &str, service: &str) -> anyho
         });
         let restarted = server.terminate().and_then(|()| {
             ask_all()?;
-            open.set_read_timeout(Some(LIMIT))?;
+            open.set_read_timeout(Some(testkit::HANG_LIMIT))?;
             open.write_all(b"GET /hostname HTTP/1.0\r\n\r\n")?;
             open.read_exact(&mut [0]).context("the connection from before the stop")?;
             restart(server, "")?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 ensure!(!server.run("nft list tables")?.contains("coracle_gateway"), "the detour stays");
                 Ok(())
             })?;
@@ -170,7 +169,7 @@ fn last_server_serves(servers: &mut [Host], vip: &str, service: &str) -> anyhow:
     let (last, lost) = servers.split_last_mut().context("no server")?;
     let serves = |when: &str| {
         let begun = Instant::now();
-        eventually(LIMIT, || traffic::ask(vip, 80).and_then(|_| traffic::ask(service, 80)))?;
+        eventually(|| traffic::ask(vip, 80).and_then(|_| traffic::ask(service, 80)))?;
         println!("  served {:.2} s after {when}", begun.elapsed().as_secs_f64());
         anyhow::Ok(())
     };
@@ -182,7 +181,7 @@ fn last_server_serves(servers: &mut [Host], vip: &str, service: &str) -> anyhow:
     };
     lost.iter_mut().try_for_each(Host::unplug)?;
     serves("the loss")?;
-    eventually(LIMIT, || refuses("&watch=true&timeoutSeconds=60"))?;
+    eventually(|| refuses("&watch=true&timeoutSeconds=60"))?;
     k.run("get --raw '/api/v1/namespaces?resourceVersion=0'")?;
     ensure!(k.run("get --raw /readyz").is_err(), "ready without a quorum");
 
@@ -208,7 +207,7 @@ fn restart(server: &mut Host, more: &str) -> anyhow::Result<()> {
 
 fn ready(server: &Host) -> anyhow::Result<()> {
     let own = server.kubectl()?;
-    eventually(LIMIT, || own.run("get --raw /readyz")).map(drop)
+    own.until_ok("get --raw /readyz").map(drop)
 }
 
 /// Writes through the virtual address, each time with a new connection like kubectl.
@@ -263,7 +262,7 @@ impl Client {
     /// Waits until the requests succeed again, and returns the longest time without a success.
     fn finish(self, begun: Instant) -> anyhow::Result<Duration> {
         let before = self.successes.load(Ordering::Relaxed);
-        let outcome = eventually(LIMIT, || {
+        let outcome = eventually(|| {
             let after = self.successes.load(Ordering::Relaxed) - before;
             ensure!(after >= ENOUGH, "{after} successes after {:?}", begun.elapsed());
             Ok(())

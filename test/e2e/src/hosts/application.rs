@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -29,11 +28,10 @@ pub fn start(hosts: &mut [Host], server_flags: &str) -> anyhow::Result<()> {
     let flags = format!(" --vip={VIP} --load-balancer-addresses={LOAD_BALANCER_IP}/32{server_flags}");
     together::start(hosts, SERVERS, &flags)?;
     let k = hosts[0].kubectl()?;
-    let limit = Duration::from_secs(90);
-    k.until(limit, "get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
+    k.until("get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
     k.apply(include_str!("application.yaml"))?;
     k.run("rollout status deployment/web statefulset/db --timeout=90s")?;
-    eventually(limit, || traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80))).map(drop)
+    eventually(|| traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80))).map(drop)
 }
 
 /// Returns the position of the store's leader, as this server knows it.

@@ -13,11 +13,10 @@ use super::together::{hosts, start, step};
 use crate::host::binary;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(120);
 const VICTIM: &str = "agent-1";
 /// Evictions come after 80 s, well after spares and permits.
 const FLAGS: &str = " --node-monitor-grace-period=30s --default-unreachable-toleration-seconds=50";
-/// How far the time of a return may be from its prediction. All hosts share one machine, and the build is not optimized.
+/// How far the time of a return may be from its prediction. All hosts share one machine.
 const EARLY: u64 = 15;
 const LATE: u64 = 25;
 const WEB: &str = "coracle.invalid/web:v1";
@@ -64,7 +63,7 @@ pub fn predicted() -> anyhow::Result<()> {
         step("the remedy for a StatefulSet works", || {
             let remedy = before["stateful"]["remedy"].as_str().unwrap_or_default();
             k.run(remedy.split('`').nth(1).and_then(|line| line.strip_prefix("kubectl ")).context("no command")?)?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 ensure!(ready_elsewhere(&k)?.contains(&"stateful".to_owned()), "it has not moved");
                 Ok(())
             })
@@ -138,12 +137,12 @@ fn deploy(k: &Kubectl, victim: &Host) -> anyhow::Result<()> {
     k.run("cordon server-1 server-2 server-3")?;
     k.apply(&json!({"apiVersion": "v1", "kind": "List", "items": manifests()}).to_string())?;
     let ready = "get pods -A -o 'jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}'";
-    k.until(LIMIT, ready, |text| text.matches("True").count() == EXPECTED.len())?;
-    k.until(LIMIT, "get events --field-selector=reason=PermitGranted -o name", |events| !events.is_empty())?;
+    k.until(ready, |text| text.matches("True").count() == EXPECTED.len())?;
+    k.until("get events --field-selector=reason=PermitGranted -o name", |events| !events.is_empty())?;
     // A node lists a new image only after half a minute.
-    k.until(LIMIT, "get nodes -o jsonpath={.items[*].status.images}", |images| images.matches(WEB).count() == 4)?;
+    k.until("get nodes -o jsonpath={.items[*].status.images}", |images| images.matches(WEB).count() == 4)?;
     k.run("uncordon server-1 server-2 server-3")?;
-    k.until(LIMIT, ready, |text| text.matches("True").count() == EXPECTED.len() + 1).map(drop)
+    k.until(ready, |text| text.matches("True").count() == EXPECTED.len() + 1).map(drop)
 }
 
 /// Runs the command, and returns its exit code and its output.

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -15,7 +14,6 @@ use super::together::{hosts, start, step};
 use crate::host;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// Short enough for a test.
 const SCHEDULE: &str = "snapshot-schedule-cron: '@every 2s'\nsnapshot-retention: 2\n";
 
@@ -42,7 +40,7 @@ pub fn restored() -> anyhow::Result<()> {
         step("a damaged snapshot is refused", || damaged(&hosts[0], &file))?;
         for time in ["once", "twice"] {
             step(&format!("restored {time} on the same host"), || same_host(&mut hosts[0], &k, &file))?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 ensure!(containers(&k, "server-1")? == pods, "containers were touched");
                 Ok(())
             })?;
@@ -59,8 +57,8 @@ fn scheduled(host: &Host) -> anyhow::Result<()> {
         let names = all.as_array().context("a list")?.iter().filter_map(|row| row["name"].as_str());
         Ok(names.filter(|name| name.starts_with("snapshot-server-1-")).map(str::to_owned).collect())
     };
-    let first = eventually(LIMIT, || of_schedule()?.first().cloned().context("none yet"))?;
-    eventually(LIMIT, || {
+    let first = eventually(|| of_schedule()?.first().cloned().context("none yet"))?;
+    eventually(|| {
         let names = of_schedule()?;
         ensure!(names.len() == 2 && !names.contains(&first), "there are {names:?}");
         Ok(())
@@ -73,7 +71,7 @@ fn failing(host: &Host, k: &Kubectl) -> anyhow::Result<()> {
     host.run("touch /var/lib/coracle/snapshots")?;
     refused(host, "snapshot save", &["/var/lib/coracle/snapshots"])?;
     let events = "get events --field-selector reason=SnapshotFailed,involvedObject.kind=Node -o name";
-    k.until(LIMIT, events, |names| !names.trim().is_empty())?;
+    k.until(events, |names| !names.trim().is_empty())?;
     let metrics = k.run("get --raw /metrics")?;
     ensure!(!metrics.contains("coracle_snapshot_saves_total{outcome=\"failed\"} 0"), "no failure is counted");
     host.run("rm /var/lib/coracle/snapshots")?;
@@ -161,7 +159,7 @@ fn other_host(hosts: &mut [Host], file: &str) -> anyhow::Result<()> {
     hosts[1].launch("server")?;
     let k = hosts[1].kubectl()?;
     let line = "get node spare -o 'jsonpath={.status.conditions[?(@.type==\"Ready\")].status}'";
-    k.until(LIMIT, line, |ready| ready == "True")?;
+    k.until(line, |ready| ready == "True")?;
     k.run("get configmap before")?;
     ensure!(hosts[1].token()? == token, "it has another token");
     // A client that trusted the old server trusts this one at its new address.
@@ -170,13 +168,13 @@ fn other_host(hosts: &mut [Host], file: &str) -> anyhow::Result<()> {
     fs::write(&path, old.replace("127.0.0.1", &hosts[1].address))?;
     Kubectl::new(&path).run("get configmap before")?;
     let endpoints = "get endpointslice kubernetes -o 'jsonpath={.endpoints[*].addresses[*]}'";
-    k.until(LIMIT, endpoints, |addresses| addresses == hosts[1].address)?;
+    k.until(endpoints, |addresses| addresses == hosts[1].address)?;
     // Pods move off the missing node once it is deleted.
     k.run("delete node server-1")?;
     k.run("delete pod -l app=web --force --grace-period=0")?;
     k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
     let nodes = "get pods -l app=web -o 'jsonpath={.items[*].spec.nodeName}'";
-    k.until(LIMIT, nodes, |nodes| nodes == "spare spare").map(drop)
+    k.until(nodes, |nodes| nodes == "spare spare").map(drop)
 }
 
 /// Two of three servers are lost. The third is reset, and the others join it again.
@@ -203,7 +201,7 @@ pub fn reset() -> anyhow::Result<()> {
         step("it goes on alone", || {
             let again = hosts[2].launched().to_owned();
             hosts[2].launch(&again)?;
-            k.create_config_map(LIMIT, "alone")?;
+            k.create_config_map(testkit::HANG_LIMIT, "alone")?;
             k.run("get configmap acknowledged")?;
             wait_members(&hosts[2], 1)
         })?;
@@ -235,7 +233,7 @@ pub fn reset_apart() -> anyhow::Result<()> {
         let k = step("three servers", || grow(hosts))?;
         k.run("create configmap before")?;
         // Two of three servers acknowledge a write. Reading it from the third proves that it has the write, too.
-        eventually(LIMIT, || hosts[2].coracle("kubectl get configmap before"))?;
+        eventually(|| hosts[2].coracle("kubectl get configmap before"))?;
         step("beside others nobody is reset", || {
             hosts[2].kill()?;
             refused(
@@ -249,13 +247,13 @@ pub fn reset_apart() -> anyhow::Result<()> {
             hosts[2].coracle("server --cluster-reset")?;
             let again = hosts[2].launched().to_owned();
             hosts[2].launch(&again)?;
-            eventually(LIMIT, || hosts[2].coracle("kubectl create configmap here"))?;
+            eventually(|| hosts[2].coracle("kubectl create configmap here"))?;
             k.run("create configmap there").map(drop)
         })?;
         step("the others end when they meet it", || {
             host::shell("ip link set host3 up")?;
             for host in hosts.iter_mut().take(2) {
-                eventually(LIMIT, || {
+                eventually(|| {
                     ensure!(host.check_alive().is_err(), "{} goes on", host.name);
                     Ok(())
                 })?;

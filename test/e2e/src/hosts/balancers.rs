@@ -1,7 +1,5 @@
 //! Services of type LoadBalancer on three nodes. The test itself is the client outside the cluster.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::scenarios::explained;
@@ -10,7 +8,6 @@ use super::{GATEWAY, Host};
 use crate::host::shell;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 pub const WEB: &str = "
 apiVersion: v1
 kind: Pod
@@ -75,13 +72,13 @@ fn expose(k: &Kubectl, name: &str, port: u16) -> anyhow::Result<()> {
 fn has_addresses(k: &Kubectl, service: &str, hosts: &[Host]) -> anyhow::Result<()> {
     let expected: Vec<&str> = hosts.iter().map(|host| host.address.as_str()).collect();
     let line = format!("get service {service} -o 'jsonpath={{.status.loadBalancer.ingress[*].ip}}'");
-    k.until(LIMIT, &line, |text| text.split_whitespace().eq(expected.iter().copied())).map(drop)
+    k.until(&line, |text| text.split_whitespace().eq(expected.iter().copied())).map(drop)
 }
 
 /// Waits for an Event about the Service, which then has no address.
 fn complaint(k: &Kubectl, service: &str, expected: &str) -> anyhow::Result<()> {
     let line = format!("get events --field-selector=involvedObject.name={service} -o 'jsonpath={{.items[*].message}}'");
-    k.until(LIMIT, &line, |text| text.contains(expected))?;
+    k.until(&line, |text| text.contains(expected))?;
     has_addresses(k, service, &[])
 }
 
@@ -96,11 +93,11 @@ fn every_node(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
             ensure!(answer.lines().any(|line| line == "web"), "{url} answers {answer:?}");
             Ok(())
         };
-        eventually(LIMIT, || reached(shell(&curl)?))?;
+        eventually(|| reached(shell(&curl)?))?;
         for from in hosts {
-            eventually(LIMIT, || reached(from.run(&curl)?))?;
+            eventually(|| reached(from.run(&curl)?))?;
         }
-        eventually(LIMIT, || reached(k.run(&format!("exec web -- /web get {url}"))?))?;
+        eventually(|| reached(k.run(&format!("exec web -- /web get {url}"))?))?;
     }
     Ok(())
 }
@@ -113,7 +110,7 @@ fn local_traffic(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
 }
 
 fn sees_the_client(address: &str) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let seen = client_address(&shell(&format!("curl -sS -m 5 http://{address}/client"))?);
         ensure!(seen == GATEWAY, "the pod sees {seen:?}, not {GATEWAY}");
         Ok(())

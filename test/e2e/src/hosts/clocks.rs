@@ -1,7 +1,6 @@
 //! The clocks of running machines leap. A preloaded library fakes them, so the kernel reports nothing.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -13,7 +12,6 @@ use super::together::{hosts, start, step};
 use crate::host::binary;
 use crate::kubectl::eventually;
 
-const LIMIT: Duration = Duration::from_secs(90);
 const DAY: i64 = 24 * 3600;
 
 pub fn leap() -> anyhow::Result<()> {
@@ -27,13 +25,13 @@ pub fn leap() -> anyhow::Result<()> {
         kubectl(&hosts[0], pod)?;
         kubectl(&hosts[0], "create cronjob yearly --image=coracle.invalid/web:v1 --schedule=@yearly")?;
         kubectl(&hosts[0], r#"patch cronjob yearly -p {"spec":{"jobTemplate":{"spec":{"suspend":true}}}}"#)?;
-        eventually(LIMIT, || all_work(hosts))?;
+        eventually(|| all_work(hosts))?;
         let before = pod_processes(&hosts[2]);
         // Past the end of all certificates, before the start of the new ones, and past the time to renew them.
         for days in [400, 0, 320] {
             step(&format!("all clocks show day {days}"), || {
                 clocks.iter().try_for_each(|clock| clock.set_clock(days * DAY))?;
-                eventually(LIMIT, || all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], days)))
+                eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], days)))
             })?;
         }
         step("the agent's clock is corrected before the servers'", || {
@@ -41,9 +39,9 @@ pub fn leap() -> anyhow::Result<()> {
             let jumps =
                 || fs::read_to_string(hosts[2].log_path()).map(|log| log.matches("system clock was changed").count());
             let earlier = jumps()?;
-            eventually(LIMIT, || Some(jumps()?).filter(|now| *now > earlier).context("the agent notices nothing"))?;
+            eventually(|| Some(jumps()?).filter(|now| *now > earlier).context("the agent notices nothing"))?;
             clocks[0].set_clock(900 * DAY)?;
-            eventually(LIMIT, || all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 900)))
+            eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 900)))
         })?;
         ensure!(kubectl(&hosts[0], "get jobs -o name")?.contains("yearly"), "the CronJob has not come due");
         ensure!(pod_processes(&hosts[2]) == before, "the pod has restarted");

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use testkit::{HANG_LIMIT, Wait};
 
 use super::application::{self, LOAD_BALANCER_IP, VIP};
 use super::installing::pack_program;
@@ -21,7 +22,8 @@ use crate::host::binary;
 use crate::host::{EVICTION, shell, work_dir};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(180);
+/// The pause between looks at a run, whose steps are short.
+const GLANCE: Duration = Duration::from_millis(5);
 /// Variable with the program of an earlier release. Without it, the upgrade starts from another build of this one.
 const PREVIOUS: &str = "CORACLE_PREVIOUS_BINARY";
 /// Where runs keep the sockets of their connections. The path must be short.
@@ -47,7 +49,7 @@ pub fn applied() -> anyhow::Result<()> {
         step("a run that is killed at each machine goes on", || {
             write(&file(&new, hosts).replace("settings:\n", "settings:\n  max-pods: 77\n"))?;
             interrupted(hosts)?;
-            k.until(LIMIT, "get nodes -o jsonpath={..allocatable.pods}", |pods| pods == "77 77 77 77 77").map(drop)
+            k.until("get nodes -o jsonpath={..allocatable.pods}", |pods| pods == "77 77 77 77 77").map(drop)
         })?;
         step("a machine that left the file goes after a confirmation", || {
             write(&file(&new, &hosts[..4]).replace("settings:\n", "settings:\n  max-pods: 77\n"))?;
@@ -176,7 +178,7 @@ fn unchanged(hosts: &[Host]) -> anyhow::Result<()> {
 }
 
 fn upgrade(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
-    eventually(LIMIT, || traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80)))?;
+    eventually(|| traffic::ask(LOAD_BALANCER_IP, 80).and_then(|_| traffic::ask(VIP, 80)))?;
     let pods = || hosts.iter().flat_map(application::pod_processes).collect::<Vec<_>>();
     let before = pods();
     let is_done = AtomicBool::new(false);
@@ -198,7 +200,7 @@ fn upgrade(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
             scope.spawn(|| load(&|| k.run("annotate namespace default --overwrite coracle.io/test=load"))),
         ];
         let said = start("apply").and_then(|first| {
-            eventually(LIMIT, || pending(hosts).next().context("nothing changes"))?;
+            Wait::every(GLANCE).until_blocking(|| pending(hosts).next().context("nothing changes"))?;
             refused("apply", &["another run works on this cluster"])?;
             finish(first)
         });
@@ -234,17 +236,15 @@ fn failed_start(hosts: &[Host], good: &str) -> anyhow::Result<()> {
 /// Kills each run, with its connections, when it begins with a further machine.
 fn interrupted(hosts: &[Host]) -> anyhow::Result<()> {
     let mut reached = Vec::new();
-    let deadline = Instant::now() + LIMIT * 2;
+    let deadline = Instant::now() + HANG_LIMIT * 2;
     loop {
         let mut run = start("apply")?;
-        let next = loop {
-            ensure!(Instant::now() < deadline, "it does not end");
+        ensure!(Instant::now() < deadline, "it does not end");
+        let next = Wait::every(GLANCE).until_blocking(|| {
             let next = pending(hosts).find(|host| !reached.contains(&&host.name));
-            if next.is_some() || run.try_wait()?.is_some() {
-                break next;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        };
+            ensure!(next.is_some() || run.try_wait()?.is_some(), "it reaches no further machine");
+            Ok(next)
+        })?;
         match next {
             Some(host) => {
                 shell(&format!("kill -KILL -- -{}", run.id()))?;

@@ -1,5 +1,6 @@
 //! Control groups that a host sees as the root: one in each hierarchy of version 1, or one in version 2.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -46,7 +47,10 @@ impl Hierarchy {
             let hierarchy = || Self { path: path.to_owned(), kind: kind.to_owned(), options: options.to_owned() };
             path.starts_with(ROOT).then(hierarchy)
         });
-        Ok(hierarchies.collect())
+        // A later mount covers an earlier one at the same path.
+        let by_path: BTreeMap<PathBuf, Self> =
+            hierarchies.map(|hierarchy| (hierarchy.path.clone(), hierarchy)).collect();
+        Ok(by_path.into_values().collect())
     }
 
     /// Returns whether this is version 2 with controllers, rather than the empty hierarchy beside version 1.
@@ -89,11 +93,18 @@ impl Groups {
 
     /// Returns a command that starts in these groups. `words` begin the command line.
     pub fn within(&self, words: &[&str]) -> Command {
-        let enter: String =
-            self.homes.iter().map(|home| format!("echo $$ > {}/cgroup.procs; ", home.display())).collect();
-        let mut command = Command::new("sh");
-        command.args(["-c", &format!("{enter}exec \"$@\""), "sh"]).args(words);
-        command
+        command_in(&self.homes, words)
+    }
+
+    /// The same for the process that makes the top groups the root of a namespace, and then moves to its home.
+    pub fn within_tops(&self, words: &[&str]) -> Command {
+        command_in(&self.tops, words)
+    }
+
+    /// Moves this process, for the same purpose.
+    pub fn enter_tops(&self) -> anyhow::Result<()> {
+        let enter = |top: &PathBuf| fs::write(top.join("cgroup.procs"), "0").with_context(|| top.display().to_string());
+        self.tops.iter().try_for_each(enter)
     }
 
     /// Returns the processes in the groups and below.
@@ -126,6 +137,13 @@ impl Groups {
     pub fn remove(&self) {
         self.tops.iter().for_each(|top| remove(top));
     }
+}
+
+fn command_in(groups: &[PathBuf], words: &[&str]) -> Command {
+    let enter: String = groups.iter().map(|group| format!("echo $$ > {}/cgroup.procs; ", group.display())).collect();
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!("{enter}exec \"$@\""), "sh"]).args(words);
+    command
 }
 
 fn collect(group: &Path, pids: &mut Vec<u32>) {

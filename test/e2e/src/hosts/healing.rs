@@ -1,7 +1,5 @@
 //! A machine that was away agrees with the others again, without a restart.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::Host;
@@ -9,7 +7,6 @@ use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const FLAGS: &str = " --node-monitor-grace-period=15s --default-not-ready-toleration-seconds=200 --default-unreachable-toleration-seconds=100";
 
 /// The machines have no default route.
@@ -54,14 +51,14 @@ fn deleted_meanwhile(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
     agent.relaunch()?;
     let is_web = |pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "web\n");
     step("the saved pod runs", || {
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(agent.processes().iter().any(is_web), "the pod does not run");
             Ok(())
         })
     })?;
     agent.plug_in()?;
     step("nothing is left of it", || {
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(!agent.processes().iter().any(is_web), "the pod still runs");
             let groups = agent.run(&format!("find /sys/fs/cgroup -name pod{uid}"))?;
             ensure!(groups.is_empty(), "control groups are left: {groups}");
@@ -82,10 +79,10 @@ pub fn a_server_thaws() -> anyhow::Result<()> {
         let wait =
             |state: &str| k.run(&format!("wait --for=condition=Ready={state} node/{} --timeout=60s", frozen.name));
         frozen.signal("STOP")?;
-        step("its node is lost", || eventually(LIMIT, || wait("Unknown")).map(drop))?;
+        step("its node is lost", || eventually(|| wait("Unknown")).map(drop))?;
         frozen.signal("CONT")?;
         step("its node is back", || wait("True").map(drop))?;
-        eventually(LIMIT, || k.run(&format!("-n kube-system get lease apiserver-{}", frozen.name)))?;
+        k.until_ok(&format!("-n kube-system get lease apiserver-{}", frozen.name))?;
         let log = frozen.log_tail(usize::MAX);
         let is_verdict =
             |line: &&str| line.contains("has not renewed its lease") || line.contains("has sent no heartbeat");

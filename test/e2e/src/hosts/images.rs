@@ -1,7 +1,5 @@
 //! Images from real registries, and from other nodes while the registries are down.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 use serde_json::json;
 
@@ -12,8 +10,6 @@ use super::together::{hosts, start, step};
 use crate::host::binary;
 use crate::host::shell;
 use crate::kubectl::{Kubectl, eventually};
-
-const LIMIT: Duration = Duration::from_secs(90);
 
 struct Registries {
     mirror: Registry,
@@ -64,7 +60,7 @@ pub fn stay_available() -> anyhow::Result<()> {
             k.run("uncordon server-1")?;
             k.run("drain agent-1 --force --timeout=60s")?;
             let ready = "get pods --field-selector=spec.nodeName=server-1 -o 'jsonpath={.items[*].status.containerStatuses[0].ready}'";
-            k.until(LIMIT, ready, |text| text.matches("true").count() == deployments.len())?;
+            k.until(ready, |text| text.matches("true").count() == deployments.len())?;
             fails(&k, "late-stranger", "server-1", &private, "no other node offers")
         })?;
         step("only nodes may ask", || {
@@ -132,7 +128,7 @@ pub(super) fn run_on(k: &Kubectl, name: &str, node: &str, image: &str) -> anyhow
 pub(super) fn fails(k: &Kubectl, name: &str, node: &str, image: &str, cause: &str) -> anyhow::Result<()> {
     run_on(k, name, node, image)?;
     let events = format!("get events --field-selector=involvedObject.name={name} -o 'jsonpath={{.items[*].message}}'");
-    k.until(LIMIT, &events, |text| text.contains(cause))?;
+    k.until(&events, |text| text.contains(cause))?;
     k.run(&format!("delete pod {name} --grace-period=1")).map(drop)
 }
 
@@ -143,7 +139,7 @@ fn imports(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     ensure!(output.stdout == b"registry.example/piped:1\n", "the import says {output:?}");
     let dropped = Image::build("registry.example/dropped:1", 1024)?.archive()?;
     std::fs::copy(dropped, hosts[0].dir.join("data/agent/images/dropped.tar.gz"))?;
-    eventually(LIMIT, || {
+    eventually(|| {
         let listed = hosts[0].coracle("image ls")?;
         ensure!(listed.contains("example/dropped:1") && listed.contains("example/piped:1"), "{listed}");
         Ok(())
@@ -155,7 +151,7 @@ fn imports(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
 
 fn removals(host: &Host) -> anyhow::Result<()> {
     host.coracle("ctr images tag registry.example/piped:1 registry.example/piped:2")?;
-    eventually(LIMIT, || host.coracle("image rm registry.example/piped:2"))?;
+    eventually(|| host.coracle("image rm registry.example/piped:2"))?;
     host.coracle("image rm registry.example/piped:1")?;
     let listed = host.coracle("image ls")?;
     ensure!(!listed.contains("example/piped"), "{listed}");

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use rustix::thread::UnshareFlags;
 
-use super::groups::{Hierarchy, LEAF};
+use super::groups::{Groups, Hierarchy, LEAF};
 use crate::host::shell;
 
 /// Environment variables that turn this program into a host's first process: the host's directory and name.
@@ -43,6 +44,17 @@ fn prepare() -> anyhow::Result<()> {
     }
     shell("ip link set lo up")?;
     Ok(())
+}
+
+/// Gives this process and its children control groups of their own as the root, like a host. Kubelets that shared them would
+/// remove the groups of each other's pods. Concurrent runs spare the groups while the result lives.
+pub fn enter_own_groups() -> anyhow::Result<impl Sized> {
+    let groups = Groups::make("single")?;
+    groups.enter_tops()?;
+    #[allow(deprecated, reason = "only the flag for the table of files makes this call unsafe")]
+    rustix::thread::unshare(UnshareFlags::NEWCGROUP).context("a namespace of control groups")?;
+    mount_groups()?;
+    Ok(groups)
 }
 
 /// Mounts a `/sys` for this network namespace, with the host's own control groups as the root.

@@ -5,7 +5,6 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -15,8 +14,6 @@ use super::together::step;
 use crate::host::binary;
 use crate::host::repository;
 use crate::kubectl::eventually;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Checks the release archive on a host: the refusals and files of install.sh, and the leftovers of killall and
 /// uninstall.
@@ -50,10 +47,10 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
         step("the same node comes back", || {
             wait_nodes(&k, hosts, 1)?;
             let line = "get pod everything -o 'jsonpath={.metadata.uid} {.status.containerStatuses[0].ready}'";
-            k.until(LIMIT, line, |text| text == format!("{uid} true"))?;
+            k.until(line, |text| text == format!("{uid} true"))?;
             // The status in the store may be outdated.
             let ask = format!("curl -sSf -m 3 http://{}:8081/hostname", hosts[0].address);
-            eventually(LIMIT, || hosts[0].run(&ask)).map(drop)
+            eventually(|| hosts[0].run(&ask)).map(drop)
         })?;
         let host = &mut hosts[0];
         let uninstall = programs.join("coracle-uninstall");
@@ -239,7 +236,7 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     let mut by_hand = host.command(&binary());
     by_hand.args(["server", "--disable-agent", "--data-dir=/run/by-hand", "--write-kubeconfig=/run/by-hand.yaml"]);
     let mut by_hand = by_hand.stderr(std::process::Stdio::null()).stdout(std::process::Stdio::null()).spawn()?;
-    let refused = eventually(LIMIT, || refuses(&[], "runs coracle, but not as the service coracle"));
+    let refused = eventually(|| refuses(&[], "runs coracle, but not as the service coracle"));
     by_hand.kill()?;
     by_hand.wait()?;
     refused?;

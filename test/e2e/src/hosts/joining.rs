@@ -13,7 +13,6 @@ use super::together::step;
 use crate::host::binary;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// An address without a route.
 const NOWHERE: &str = "https://203.0.113.1:6443";
 
@@ -70,7 +69,7 @@ fn bad_joins(hosts: &[Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     // The cluster's own last writes give its Services their endpoints, in any order.
     for service in ["kube-dns", "kube-scheduler", "kube-controller-manager"] {
         let slices = format!("get endpointslices -n kube-system -l kubernetes.io/service-name={service}");
-        k.until(LIMIT, &format!("{slices} -o jsonpath={{..addresses}}"), |addresses| !addresses.trim().is_empty())?;
+        k.until(&format!("{slices} -o jsonpath={{..addresses}}"), |addresses| !addresses.trim().is_empty())?;
     }
     let before = state(&hosts[0], k)?;
     let cases: &[(String, &[&str])] = &[
@@ -117,7 +116,7 @@ fn state(server: &Host, k: &Kubectl) -> anyhow::Result<BTreeSet<String>> {
     let columns = "custom-columns=K:.kind,S:.metadata.namespace,N:.metadata.name,R:.metadata.resourceVersion";
     let kinds = "secrets,configmaps,serviceaccounts,endpointslices,certificatesigningrequests,clusterrolebindings";
     let objects = k.run(&format!("get {kinds} -A --no-headers -o {columns}"))?;
-    let status = eventually(LIMIT, || server.coracle("status"))?;
+    let status = eventually(|| server.coracle("status"))?;
     let members: String = status.lines().flat_map(|line| line.split_whitespace().take(3)).collect();
     let nodes = k.run("get nodes -o name")?;
     Ok(nodes.lines().chain(objects.lines()).map(str::to_owned).chain([members]).collect())
@@ -204,11 +203,14 @@ fn rotation(hosts: &mut [Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     ensure!(hosts[0].token()? == new, "the refused start changed the token file");
     // Agents follow new settings with a deleted token, and with none.
     hosts[0].launch("server --flannel-backend=host-gw")?;
-    k.until(LIMIT, "get --raw /readyz", |text| text == "ok")?;
+    k.until("get --raw /readyz", |text| text == "ok")?;
     hosts[1..].iter_mut().try_for_each(Host::terminate)?;
     hosts[1].relaunch()?;
     hosts[2].launch(&format!("agent -s {url}"))?;
-    k.until(LIMIT, "get nodes -o yaml", |text| text.matches("backend-type: host-gw").count() == 3).map(drop)
+    k.until("get nodes -o jsonpath={.items[*].metadata.annotations}", |text| {
+        text.matches(r#"backend-type":"host-gw""#).count() == 3
+    })
+    .map(drop)
 }
 
 /// Servers leave and return, and the others notice.
@@ -217,11 +219,11 @@ pub fn servers_leave_and_come_back() -> anyhow::Result<()> {
     explained(hosts.collect::<anyhow::Result<_>>()?, |hosts| {
         let k = step("a single server grows", || grow(hosts))?;
         let slices = "get endpointslice kubernetes -o 'jsonpath={.endpoints[*].addresses[0]}'";
-        k.until(LIMIT, slices, |text| text.split(' ').count() == 3)?;
+        k.until(slices, |text| text.split(' ').count() == 3)?;
         step("a removed server comes back", || {
             hosts[0].coracle("server remove server-3")?;
             wait_members(&hosts[0], 2)?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 ensure!(hosts[2].check_alive().is_err(), "the removed server goes on");
                 Ok(())
             })?;
@@ -234,7 +236,7 @@ pub fn servers_leave_and_come_back() -> anyhow::Result<()> {
         step("who is missing is named", || {
             hosts[1].power_off()?;
             hosts[2].power_off()?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 let output = hosts[0].command(&binary()).args(["status"]).output()?;
                 let why = String::from_utf8_lossy(&output.stderr).into_owned();
                 ensure!(!output.status.success(), "status finds nothing wrong");
@@ -263,12 +265,12 @@ pub fn servers_without_nodes() -> anyhow::Result<()> {
         wait_nodes(&k, hosts, 2)?;
         step("kubectl delete node removes a server", || {
             k.run("delete node server-2")?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 let members = hosts[0].coracle("status")?;
                 ensure!(!members.contains("server-2") && members.contains("leader"), "{members}");
                 Ok(())
             })?;
-            eventually(LIMIT, || {
+            eventually(|| {
                 ensure!(hosts[1].check_alive().is_err(), "the removed server goes on");
                 Ok(())
             })?;
@@ -285,7 +287,7 @@ pub fn network_is_adopted() -> anyhow::Result<()> {
         let k = hosts[0].kubectl()?;
         let join = format!("agent -s https://{}:6443 -t {}", hosts[0].address, hosts[0].token()?);
         hosts[1].launch(&join)?;
-        eventually(LIMIT, || k.run("get node agent-1"))?;
+        k.until_ok("get node agent-1 -o name")?;
         let config = std::fs::read_to_string(hosts[1].dir.join("data/agent/containerd/config.toml"))?;
         ensure!(config.contains("/opt/cni/bin") && config.contains("/etc/cni/net.d"), "{config}");
         Ok(())
@@ -301,7 +303,7 @@ fn proxied(k: &Kubectl) -> anyhow::Result<()> {
         format!("namespaces/default/pods/{pod}:8080/proxy/hostname"),
         "namespaces/default/services/web/proxy/hostname".to_owned(),
     ] {
-        let answer = eventually(LIMIT, || k.run(&format!("get --raw /api/v1/{path}")))?;
+        let answer = k.until_ok(&format!("get --raw /api/v1/{path}"))?;
         ensure!(answer.trim() == pod, "{path} answers {answer:?}");
     }
     let bytes = k.run(&format!("get --raw /api/v1/namespaces/default/pods/{pod}:8080/proxy/bytes/300000"))?;
@@ -331,7 +333,7 @@ pub fn grow(hosts: &mut [Host]) -> anyhow::Result<Kubectl> {
 
 /// Waits until this many servers vote and are ready.
 pub fn wait_members(host: &Host, count: usize) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let status = host.coracle("status")?;
         let ready = status.lines().filter(|line| line.ends_with("ready") && !line.contains("learner")).count();
         ensure!(ready == count, "{ready} servers are ready: {status}");

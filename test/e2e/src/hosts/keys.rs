@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 
@@ -12,7 +11,6 @@ use super::together::step;
 use super::{Host, traffic};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(90);
 const SECRETS: usize = 200;
 
 pub fn replaced() -> anyhow::Result<()> {
@@ -45,7 +43,7 @@ pub fn replaced() -> anyhow::Result<()> {
                 host.relaunch()?;
             }
             wait_nodes(&hosts[0].kubectl()?, hosts, 5)?;
-            eventually(LIMIT, || streams_work(hosts))
+            eventually(|| streams_work(hosts))
         })?;
         ensure!(pods(hosts) == before, "pods have restarted: {before:?} became {:?}", pods(hosts));
         Ok(())
@@ -81,12 +79,12 @@ fn interrupted(hosts: &mut [Host]) -> anyhow::Result<()> {
         let version = k.run("get secret s0 -o jsonpath={.metadata.resourceVersion}")?;
         // The kill may make it fail.
         scope.spawn(|| command.coracle("secrets-encrypt rotate-keys"));
-        k.until(LIMIT, "get secret s0 -o jsonpath={.metadata.resourceVersion}", |now| now != version)?;
+        k.until("get secret s0 -o jsonpath={.metadata.resourceVersion}", |now| now != version)?;
         victim.signal("KILL")
     })?;
     hosts[1].kill()?;
     hosts[1].relaunch()?;
-    eventually(LIMIT, || hosts[1].coracle("secrets-encrypt rotate-keys"))?;
+    eventually(|| hosts[1].coracle("secrets-encrypt rotate-keys"))?;
     let status = hosts[2].coracle("secrets-encrypt status")?;
     ensure!(status.contains("All Secrets are encrypted"), "{status}");
     for server in &hosts[..SERVERS] {
@@ -111,8 +109,8 @@ fn under_load(hosts: &[Host], work: impl FnOnce() -> anyhow::Result<()>) -> anyh
             server.address
         ))
     };
-    hosts[..SERVERS].iter().try_for_each(|server| eventually(LIMIT, || write(server).map(drop)))?;
-    eventually(LIMIT, || traffic::ask(VIP, 80))?;
+    hosts[..SERVERS].iter().try_for_each(|server| eventually(|| write(server).map(drop)))?;
+    eventually(|| traffic::ask(VIP, 80))?;
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {

@@ -5,10 +5,10 @@ use std::num::NonZero;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use testkit::{TestNotes, TestReport, TestSelection};
+use testkit::{TestLabel, TestNotes, TestReport, TestSelection};
 
 use super::scenarios::Scenario;
-use super::suites::{BUSY, CORE, FLEET, LONG};
+use super::suites::{BUSY, CORE, FLEET, LONG, PRELOADED};
 use super::year::SEED;
 use crate::host;
 
@@ -44,15 +44,20 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     let runs = chosen.into_iter().flat_map(|(name, _)| seeds.iter().map(move |seed| (name, *seed)));
     let (busy, others): (Vec<Run>, Vec<Run>) = runs.partition(|(name, _)| *name == BUSY);
 
-    let report = TestReport::default();
+    let report = TestReport::new(busy.len() + others.len());
     let reported = |(name, seed): Run, lane| {
-        let title = seed.map_or_else(|| name.to_owned(), |seed| format!("{name} with seed {seed}"));
         let started = Instant::now();
-        report.add(&title, started, run_apart((name, seed), lane));
+        report.add(label((name, seed)), started, run_apart((name, seed), lane));
     };
     testkit::run_in_lanes(others.into_iter(), lanes, reported);
     testkit::run_in_lanes(busy.into_iter(), NonZero::<usize>::MIN, reported);
     report.finish()
+}
+
+fn label((name, seed): Run) -> TestLabel {
+    let (title, option) =
+        seed.map(|seed| (format!(" with seed {seed}"), format!("--seeds {seed} "))).unwrap_or_default();
+    TestLabel { name: format!("{name}{title}"), repeat: format!("test/cluster/run {option}{name}") }
 }
 
 fn parse_seeds(text: &str) -> Option<Vec<Option<u64>>> {
@@ -63,6 +68,10 @@ fn parse_seeds(text: &str) -> Option<Vec<Option<u64>>> {
 
 /// Runs a scenario in its own process.
 fn run_apart((name, seed): Run, lane: usize) -> anyhow::Result<TestNotes> {
+    if PRELOADED.contains(&name) && host::is_static() {
+        return Ok(TestNotes::skip(host::STATIC_PROGRAM));
+    }
+
     let work_dir = std::env::var(host::WORK_DIR).unwrap_or_else(|_| "hosts".to_owned());
     let mut command = host::child_command(&format!("{work_dir}-{lane}"))?;
     testkit::run_child(command.env(ONLY, name).envs(seed.map(|seed| (SEED, seed.to_string()))))

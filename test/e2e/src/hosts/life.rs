@@ -1,7 +1,6 @@
 //! Restarts of the service and reboots of the host.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::ensure;
 
@@ -10,8 +9,6 @@ use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
 use crate::host::repository;
 use crate::kubectl::{Kubectl, eventually};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns the running containers with their start times, so that a replaced container is noticed.
 fn containers(k: &Kubectl) -> anyhow::Result<String> {
@@ -68,8 +65,8 @@ pub fn restarts() -> anyhow::Result<()> {
 /// Waits until the node has sent a new heartbeat.
 fn heartbeat(k: &Kubectl, node: &str) -> anyhow::Result<()> {
     let line = format!("-n kube-node-lease get lease {node} -o 'jsonpath={{.spec.renewTime}}'");
-    let before = eventually(LIMIT, || k.run(&line))?;
-    k.until(LIMIT, &line, |now| now != before).map(drop)
+    let before = k.until_ok(&line)?;
+    k.until(&line, |now| now != before).map(drop)
 }
 
 const ACCOUNTED: &str = "
@@ -116,7 +113,7 @@ pub fn an_agent_starts_alone() -> anyhow::Result<()> {
         k.run("wait --for=condition=Ready pod/accounted --timeout=60s")?;
         let ask = "curl -sSf -m 3 http://127.0.0.1:8081/env";
         let ask = ask.replace("127.0.0.1", &hosts[1].address);
-        eventually(LIMIT, || hosts[1].run(&ask))?;
+        eventually(|| hosts[1].run(&ask))?;
         // The agent is still writing the pod's status to its disk.
         hosts[0].power_off()?;
         hosts[1].power_off()?;
@@ -124,7 +121,7 @@ pub fn an_agent_starts_alone() -> anyhow::Result<()> {
         ensure!(hosts[1].run(&ask).is_err(), "it answers although nothing runs");
         let launched = hosts[1].launched().to_owned();
         hosts[1].launch(&launched)?;
-        let env = step("the pod starts without servers", || eventually(LIMIT, || hosts[1].run(&ask)))?;
+        let env = step("the pod starts without servers", || eventually(|| hosts[1].run(&ask)))?;
         ensure!(env.contains("WORD=open-sesame"), "{env}");
         let mode = hosts[1].run("stat -c %a /var/lib/coracle/agent/kubelet/checkpoints")?;
         ensure!(mode.trim() == "700", "checkpoints have the mode {mode}");
@@ -134,7 +131,7 @@ pub fn an_agent_starts_alone() -> anyhow::Result<()> {
         step("the server hears of it", || {
             wait_nodes(&k, hosts, 2)?;
             let line = "get pod accounted -o 'jsonpath={.status.phase} {.status.containerStatuses[0].ready}'";
-            k.until(LIMIT, line, |text| text == "Running true").map(drop)
+            k.until(line, |text| text == "Running true").map(drop)
         })
     })
 }
@@ -199,7 +196,7 @@ pub fn the_machine_goes_down() -> anyhow::Result<()> {
         let launched = hosts[1].launched().to_owned();
         hosts[1].launch(&launched)?;
         step("the node comes back with its pods", || {
-            k.until(LIMIT, line, |message| !message.contains("shutting down"))?;
+            k.until(line, |message| !message.contains("shutting down"))?;
             wait_nodes(&k, hosts, 2)?;
             k.run("wait --for=condition=Ready pod/plain pod/critical --timeout=60s").map(drop)
         })?;
@@ -213,8 +210,8 @@ pub fn the_machine_goes_down() -> anyhow::Result<()> {
         let launched = hosts[0].launched().to_owned();
         hosts[0].launch(&launched)?;
         step("the server comes back with its pods", || {
-            eventually(LIMIT, || k.run("get --raw /readyz"))?;
-            k.until(LIMIT, "get pods -o 'jsonpath={.items[*].status.containerStatuses[0].restartCount}'", |counts| {
+            k.until_ok("get --raw /readyz")?;
+            k.until("get pods -o 'jsonpath={.items[*].status.containerStatuses[0].restartCount}'", |counts| {
                 counts == "1 1"
             })?;
             k.run("wait --for=condition=Ready pod/plain pod/critical --timeout=60s")?;

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -13,7 +12,6 @@ use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, step};
 use crate::kubectl::eventually;
 
-const LIMIT: Duration = Duration::from_secs(90);
 const REPLACED: &str = "certificate authorities were replaced";
 const NEW_TOKEN: &str = "needs a new token";
 
@@ -47,7 +45,7 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
         })?;
         step("a new server token reaches the other server", || {
             let token = hosts[1].coracle("token rotate")?;
-            eventually(LIMIT, || Some(hosts[0].token()?).filter(|own| *own == token).context("it has the old one"))
+            eventually(|| Some(hosts[0].token()?).filter(|own| *own == token).context("it has the old one"))
         })?;
         step("a restore brings the old CAs back", || {
             hosts[..3].iter_mut().try_for_each(Host::terminate)?;
@@ -91,7 +89,7 @@ fn refuses_to_start(host: &mut Host, agent: &str) -> anyhow::Result<()> {
     systemd.set_nonblocking(true)?;
     host.environment = vec![("NOTIFY_SOCKET", path.clone())];
     host.launch(agent)?;
-    eventually(LIMIT, || host.check_alive().err().context("it runs"))?;
+    eventually(|| host.check_alive().err().context("it runs"))?;
     host.kill()?;
     host.environment.clear();
     fs::remove_file(path)?;
@@ -103,7 +101,7 @@ fn refuses_to_start(host: &mut Host, agent: &str) -> anyhow::Result<()> {
 }
 
 fn asks_for_a_token(host: &Host, reason: &str) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let log = fs::read_to_string(host.log_path())?;
         ensure!(
             log.lines().any(|line| line.contains(reason) && line.contains(NEW_TOKEN)),
@@ -115,12 +113,12 @@ fn asks_for_a_token(host: &Host, reason: &str) -> anyhow::Result<()> {
 
 /// The stopped agent is started with a new token, and the running one finds it in its file.
 fn give_tokens(hosts: &mut [Host], agent: &str) -> anyhow::Result<()> {
-    let token = eventually(LIMIT, || hosts[0].coracle("token create"))?;
+    let token = eventually(|| hosts[0].coracle("token create"))?;
     hosts[2].launch(&format!("{agent} -t {token}"))?;
     hosts[3].write("etc/token", &token)?;
     let k = hosts[0].kubectl()?;
     for host in &hosts[2..] {
-        eventually(LIMIT, || k.run(&format!("get --raw /api/v1/nodes/{}/proxy/pods", host.name)))?;
+        k.until_ok(&format!("get --raw /api/v1/nodes/{}/proxy/pods", host.name))?;
     }
     k.run("wait --for=condition=Ready nodes --all --timeout=90s")?;
     hosts[0].coracle(&format!("token delete {token}")).map(drop)

@@ -9,9 +9,8 @@ use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// Time for the remaining servers to accept writes and run their controllers again. It is generous, because all hosts
-/// and the load share one machine and the build is not optimized.
+/// and the load share one machine.
 const WRITES_LIMIT: Duration = Duration::from_secs(15);
 const LOOPS_LIMIT: Duration = Duration::from_secs(20);
 
@@ -37,7 +36,7 @@ pub fn a_server() -> anyhow::Result<()> {
         let again = hosts[0].launched().to_owned();
         hosts[0].launch(&again)?;
         step("the server is back", || {
-            eventually(LIMIT, || first.run("get configmap after"))?;
+            first.until_ok("get configmap after -o name")?;
             let count = hosts.len();
             wait_nodes(&first, hosts, count)
         })
@@ -73,7 +72,7 @@ pub fn every_server() -> anyhow::Result<()> {
         k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
         let pod = k.run("get pods -l app=web -o 'jsonpath={.items[0].status.podIP}'")?;
         let own_name = format!("http://{pod}:8080/get?http://web.default.svc.cluster.local/hostname");
-        let name = eventually(LIMIT, || hosts[1].run(&format!("curl -sSf -m 3 {own_name}")))?;
+        let name = eventually(|| hosts[1].run(&format!("curl -sSf -m 3 {own_name}")))?;
 
         hosts[0].power_off()?;
         let again = hosts[1].run(&format!("curl -sSf -m 3 {own_name}"))?;
@@ -81,18 +80,14 @@ pub fn every_server() -> anyhow::Result<()> {
         // The response may be lost when the process ends.
         let _ = hosts[1].run(&format!("curl -sS -m 3 http://{pod}:8080/exit/3"));
         step("its container is started again", || {
-            eventually(LIMIT, || hosts[1].run(&format!("curl -sSf -m 3 {own_name}"))).map(drop)
+            eventually(|| hosts[1].run(&format!("curl -sSf -m 3 {own_name}"))).map(drop)
         })?;
 
         let launched = hosts[0].launched().to_owned();
         hosts[0].launch(&launched)?;
         step("the server hears of it", || {
             let line = "get pods -l app=web -o 'jsonpath={.items[*].status.containerStatuses[*].restartCount}'";
-            eventually(LIMIT, || {
-                let restarts = k.run(line)?;
-                ensure!(restarts == "1", "restarts are {restarts:?}");
-                Ok(())
-            })?;
+            k.until(line, |restarts| restarts == "1")?;
             wait_nodes(&k, hosts, 2)
         })
     })
@@ -106,18 +101,18 @@ fn writes_go_on(k: &Kubectl) -> anyhow::Result<()> {
 fn loops_go_on(k: &Kubectl) -> anyhow::Result<()> {
     k.run("create deployment new --image=coracle.invalid/web:v1 --replicas=3")?;
     let line = "get pods -l app=new -o 'jsonpath={.items[*].spec.nodeName}'";
-    k.until(LOOPS_LIMIT, line, |nodes| nodes.split_whitespace().count() == 3).map(drop)
+    k.within(LOOPS_LIMIT, line, |nodes| nodes.split_whitespace().count() == 3).map(drop)
 }
 
 /// The agent's pods respond, and its heartbeats arrive through the remaining servers.
 fn agent_goes_on(k: &Kubectl, agent: &Host) -> anyhow::Result<()> {
     let address = k.run("get service web -o 'jsonpath={.spec.clusterIP}'")?;
     // Endpoints on the dead host remain until the cluster notices. The others respond.
-    eventually(LIMIT, || agent.run(&format!("curl -sS -m 1 http://{address}/hostname")))?;
+    eventually(|| agent.run(&format!("curl -sS -m 1 http://{address}/hostname")))?;
     let line = format!("-n kube-node-lease get lease {} -o 'jsonpath={{.spec.renewTime}}'", agent.name);
     let before = k.run(&line)?;
     let begun = Instant::now();
-    k.until(LIMIT, &line, |now| now != before).context("the agent's heartbeat")?;
+    k.until(&line, |now| now != before).context("the agent's heartbeat")?;
     println!("  the agent's heartbeat: {:.1} s", begun.elapsed().as_secs_f64());
     let pod = k.run(&format!(
         "get pods -A --field-selector spec.nodeName={} -o 'jsonpath={{.items[0].metadata.name}}'",

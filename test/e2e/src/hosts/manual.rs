@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 
@@ -15,7 +14,6 @@ use super::together::step;
 use crate::host::{self, repository};
 use crate::kubectl::eventually;
 
-const LIMIT: Duration = Duration::from_secs(90);
 /// The reader's working directory, which contains the release archive.
 pub(super) const HOME: &str = "/run/reader";
 /// Blocks that other commands test: they build this program and start this test.
@@ -202,7 +200,7 @@ pub fn followed() -> anyhow::Result<()> {
             let token = format!("token: {}", hosts[0].token()?);
             let words = [("SERVER", hosts[0].address.as_str()), ("token: TOKEN", &token)];
             manual.follow(&hosts[1], ("docs/cluster.md", "Let a server join again", 0), &words)?;
-            let status = eventually(LIMIT, || hosts[0].coracle("status"))?;
+            let status = eventually(|| hosts[0].coracle("status"))?;
             ensure!(status.contains("server-2"), "the servers are {status}");
             ensure!(hosts[1].coracle("settings --get resync")? == "false", "the setting stays");
             hosts[1].run("systemctl stop coracle").map(drop)
@@ -245,10 +243,9 @@ fn more_machines(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     let token = manual.follow(server, ("docs/cluster.md", "Add a server", 0), &[])?;
     let words = [("SERVER", address.as_str()), ("=TOKEN", &format!("={token}"))];
     manual.follow(&hosts[1], ("docs/cluster.md", "Add a server", 1), &words)?;
-    let status = eventually(LIMIT, || manual.follow(server, ("docs/cluster.md", "Add a server", 2), &[]))?;
+    let status = eventually(|| manual.follow(server, ("docs/cluster.md", "Add a server", 2), &[]))?;
     ensure!(status.contains("server-2"), "the servers are {status}");
-    let verdict =
-        eventually(LIMIT, || manual.follow(server, ("docs/upgrade.md", "When a server may be stopped", 0), &[]))?;
+    let verdict = eventually(|| manual.follow(server, ("docs/upgrade.md", "When a server may be stopped", 0), &[]))?;
     let verdict: serde_json::Value = serde_json::from_str(&verdict)?;
     ensure!(verdict["mayStopOne"] == false, "two servers need each other, but the status is {verdict}");
     let token = manual.follow(server, ("docs/cluster.md", "Add an agent", 0), &[])?;
@@ -263,7 +260,7 @@ fn pending(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     let server = &hosts[0];
     let k = hosts[0].kubectl()?;
     k.apply(STUCK)?;
-    let told = eventually(LIMIT, || {
+    let told = eventually(|| {
         let told = manual.follow(server, (PAGE, "A pod does not run", 0), &[("POD", "stuck")])?;
         ensure!(told.contains("FailedScheduling"), "no reason yet: {told}");
         Ok(told)
@@ -284,7 +281,7 @@ fn declare_off(manual: &Manual, hosts: &[Host]) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     k.apply(&super::stateful::WORKLOAD.replace("KIND", "StatefulSet").replace("APP", "db"))?;
     manual.follow(&hosts[0], (PAGE, "Permits", 0), &[])?;
-    eventually(LIMIT, || {
+    eventually(|| {
         let events = manual.follow(&hosts[0], (PAGE, "Permits", 1), &[])?;
         ensure!(events.contains("permits need 3 voting servers"), "the Events are {events}");
         Ok(())
@@ -308,7 +305,7 @@ fn backup(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     k.run("create configmap later")?;
     hosts[1].run("systemctl stop coracle")?;
     manual.follow(server, (PAGE, "Restore", 0), &[("FILE", name)])?;
-    let restored = eventually(LIMIT, || k.run("get deployments,configmaps -o name"))?;
+    let restored = k.until_ok("get deployments,configmaps -o name")?;
     ensure!(restored.contains("deployment.apps/web") && !restored.contains("later"), "restored: {restored}");
     Ok(())
 }

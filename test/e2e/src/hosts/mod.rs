@@ -47,7 +47,7 @@ mod sshd;
 mod stateful;
 mod store;
 mod store_faults;
-mod suites;
+pub mod suites;
 mod together;
 mod topologies;
 pub mod traffic;
@@ -61,12 +61,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 
 pub use self::joining::wait_members;
-pub use self::scenarios::{Scenario, explain, explained, wait_nodes};
+pub use self::scenarios::{Scenario, explain, explained, wait_nodes, wait_ready_nodes};
 pub use self::together::{hosts, start};
 use crate::families::{Families, at};
 use crate::host;
@@ -74,13 +74,14 @@ use crate::host::binary;
 use crate::http::Target;
 use crate::kubectl::{Kubectl, eventually};
 use groups::Groups;
+use testkit::Wait;
 
 /// The switch. It is also the hosts' default gateway, a machine outside the cluster.
 const SWITCH: &str = "hosts0";
 pub const GATEWAY: &str = "172.30.8.1";
 const GATEWAY_V6: &str = "fd08::1";
 /// Time for a process to end by itself.
-const STOP_LIMIT: Duration = Duration::from_secs(30);
+pub const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// A host. Dropping it ends everything on it.
 pub struct Host {
@@ -314,7 +315,7 @@ impl Host {
     pub fn terminate(&mut self) -> anyhow::Result<()> {
         let Some(mut child) = self.coracle.take() else { return Ok(()) };
         host::shell(&format!("kill -TERM {}", child.id()))?;
-        let ended = eventually(STOP_LIMIT, || {
+        let ended = Wait::polling().within(STOP_LIMIT).until_blocking(|| {
             ensure!(child.try_wait()?.is_some(), "coracle on {} still runs", self.name);
             Ok(())
         });
@@ -328,14 +329,12 @@ impl Host {
     /// Ends all processes on the host at once. Its kernel keeps addresses, rules and mounts; see also `switch_off`.
     pub fn power_off(&mut self) -> anyhow::Result<()> {
         let holder = self.holder.id();
-        let deadline = Instant::now() + STOP_LIMIT;
         self.kill()?;
-        while self.groups.kill_all_but(holder) > 0 {
-            ensure!(Instant::now() < deadline, "processes of {} do not end", self.name);
-            // Killed processes disappear a moment later.
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(())
+        // Killed processes disappear a moment later.
+        eventually(|| {
+            ensure!(self.groups.kill_all_but(holder) == 0, "processes of {} do not end", self.name);
+            Ok(())
+        })
     }
 
     /// Returns the administrator's kubectl, connected to this server.
@@ -350,9 +349,7 @@ impl Host {
 
     /// Writes the administrator's kubeconfig for an address of this server, and returns its path.
     pub fn kubeconfig_at(&self, address: &str) -> anyhow::Result<PathBuf> {
-        let text = eventually(STOP_LIMIT, || {
-            fs::read_to_string(self.kubeconfig()).with_context(|| format!("{} has no kubeconfig", self.name))
-        })?;
+        let text = self.read_when_written(&self.kubeconfig())?;
         // kubectl takes a colon for the end of a path.
         let path = self.dir.join(format!("kubeconfig-{}.yaml", address.replace(':', "-")));
         fs::write(&path, text.replace("127.0.0.1", at(address, 0).trim_end_matches(":0")))?;
@@ -379,11 +376,21 @@ impl Host {
 
     /// Returns the token for joining this server.
     pub fn token(&self) -> anyhow::Result<String> {
-        eventually(STOP_LIMIT, || {
-            let text = fs::read_to_string(self.dir.join("data/server/token")).context("no token yet")?;
-            ensure!(!text.trim().is_empty(), "the token is empty");
-            Ok(text.trim().to_owned())
-        })
+        Ok(self.read_when_written(&self.dir.join("data/server/token"))?.trim().to_owned())
+    }
+
+    /// Waits for a file that coracle writes at its start, unless the started process ends without it.
+    fn read_when_written(&self, path: &Path) -> anyhow::Result<String> {
+        eventually(|| {
+            let status = fs::read_to_string(format!("/proc/{}/status", self.pid()));
+            let has_ended = status.is_ok_and(|status| status.contains("(zombie)"));
+
+            match fs::read_to_string(path) {
+                Ok(text) if !text.trim().is_empty() => Ok(Ok(text)),
+                _ if has_ended => Ok(Err(anyhow!("coracle on {} has ended: {}", self.name, self.log_tail(10)))),
+                _ => bail!("{} is not written", path.display()),
+            }
+        })?
     }
 
     pub fn log_path(&self) -> PathBuf {

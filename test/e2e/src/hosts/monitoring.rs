@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
@@ -16,7 +15,6 @@ use super::together::{hosts, start, step};
 use crate::host::{repository, work_dir};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(120);
 /// Variable with the directory `manifests` of kube-prometheus.
 const MANIFESTS: &str = "KUBE_PROMETHEUS";
 /// The permissions that Prometheus has there.
@@ -81,8 +79,7 @@ pub fn alerts() -> anyhow::Result<()> {
         hosts[2].relaunch()?;
         drop(bucket);
         step("a failed backup raises its alert", || raised(&["CoracleBackupFailing"]))?;
-        k.until(LIMIT, "get events --field-selector reason=SnapshotUploadFailed -o name", |names| !names.is_empty())
-            .map(drop)
+        k.until("get events --field-selector reason=SnapshotUploadFailed -o name", |names| !names.is_empty()).map(drop)
     })
 }
 
@@ -183,12 +180,12 @@ fn query(text: &str) -> anyhow::Result<Vec<Value>> {
 }
 
 fn has_value(text: String) -> anyhow::Result<()> {
-    eventually(LIMIT, || query(&text)?.pop().with_context(|| format!("{text} has no value"))).map(drop)
+    eventually(|| query(&text)?.pop().with_context(|| format!("{text} has no value"))).map(drop)
 }
 
 /// Waits until exactly these alerts are pending or firing.
 fn raised(expected: &[&str]) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let alerts = query("ALERTS")?;
         let names: BTreeSet<&str> = alerts.iter().filter_map(|alert| alert["alertname"].as_str()).collect();
         ensure!(names.iter().eq(expected), "the alerts are {names:?}");

@@ -1,7 +1,5 @@
 //! A single server on a laptop that changes its network, and meets a second server.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::joining::wait_members;
@@ -9,7 +7,6 @@ use super::{GATEWAY, Host, explained, wait_nodes};
 use crate::host::binary;
 use crate::kubectl::eventually;
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const OFFLINE: &str = "203.0.113.254";
 const NEW: &str = "172.30.8.77";
 
@@ -58,7 +55,7 @@ pub fn followed() -> anyhow::Result<()> {
 /// Logs, exec, DNS, Services and the pods' way to the API.
 fn works_at(laptop: &Host, address: &str) -> anyhow::Result<()> {
     let kubectl = |line: &str| laptop.coracle(&format!("kubectl {line}"));
-    eventually(PATIENCE, || {
+    eventually(|| {
         for line in [
             "get node laptop -o jsonpath={.status.addresses[0].address}",
             "get pod web -o jsonpath={.status.hostIP}",

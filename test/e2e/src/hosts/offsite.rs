@@ -1,7 +1,7 @@
 //! Backups in a real S3 server: a restore after the loss of all servers, a restore to a moment, and an export.
 
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
@@ -14,7 +14,6 @@ use super::{Host, traffic};
 use crate::host::{shell, work_dir};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(90);
 const SHOP: &str = "
 apiVersion: v1
 kind: Namespace
@@ -59,7 +58,7 @@ pub fn restored() -> anyhow::Result<()> {
         start(hosts, 3, "")?;
         let k = hosts[0].kubectl()?;
         k.apply(SHOP)?;
-        eventually(LIMIT, || traffic::ask(&hosts[3].address, 30080))?;
+        eventually(|| traffic::ask(&hosts[3].address, 30080))?;
         let saved = step("a snapshot is uploaded", || uploaded(&hosts[0]))?;
         step("a bucket that hangs holds up no write, and is reported", || hanging(&bucket, &hosts[0], &k))?;
         step("another leader continues the archive", || change_leader(hosts))?;
@@ -71,18 +70,15 @@ pub fn restored() -> anyhow::Result<()> {
         k.run("delete namespace shop")?;
         let from_archive = |to: &str| format!("--to={to} --recovery-key={key}");
         step("a deleted namespace returns", || {
-            let yaml =
-                eventually(LIMIT, || hosts[0].coracle(&format!("snapshot export -n shop {}", from_archive(&moment))))?;
+            let yaml = eventually(|| hosts[0].coracle(&format!("snapshot export -n shop {}", from_archive(&moment))))?;
             k.feed("apply --server-side -f -", &yaml)?;
             ensure!(contents(&shop(&k)?) == contents(&state), "it differs: {yaml}");
-            eventually(LIMIT, || traffic::ask(&hosts[3].address, 30080))
+            eventually(|| traffic::ask(&hosts[3].address, 30080))
         })?;
         let pod = traffic::ask(&hosts[3].address, 30080)?;
         k.run("create configmap last")?;
         let latest = format!("snapshot export -n default {}", from_archive("latest"));
-        eventually(LIMIT, || {
-            hosts[0].coracle(&latest)?.contains("name: last").then_some(()).context("it is not archived")
-        })?;
+        eventually(|| hosts[0].coracle(&latest)?.contains("name: last").then_some(()).context("it is not archived"))?;
         for server in &mut hosts[..3] {
             ensure!(!fs::read_to_string(server.log_path())?.contains(SECRET_KEY), "the log has the secret key");
             wipe(server)?;
@@ -129,7 +125,7 @@ fn uploaded(server: &Host) -> anyhow::Result<String> {
     let location =
         said.lines().last().and_then(|line| line.strip_suffix(" uploaded and read back")).context(said.clone())?;
     let wanted = [location, "s3://backups/one/snapshot-server-3-", "s3://backups/one/log-base-"];
-    eventually(LIMIT, || {
+    eventually(|| {
         let listed = server.coracle("snapshot ls")?;
         ensure!(wanted.iter().all(|name| listed.contains(name)), "{listed}");
         Ok(())
@@ -141,7 +137,7 @@ fn uploaded(server: &Host) -> anyhow::Result<String> {
 fn hanging(bucket: &Outside, server: &Host, k: &Kubectl) -> anyhow::Result<()> {
     bucket.signal("STOP")?;
     k.run("--request-timeout=5s create configmap meanwhile")?;
-    k.until(LIMIT, "get events --field-selector reason=LogArchiveFailed -o name", |names| !names.trim().is_empty())?;
+    k.until("get events --field-selector reason=LogArchiveFailed -o name", |names| !names.trim().is_empty())?;
     refused(server, "status", &["the log archive fails"])?;
     bucket.signal("CONT")?;
     wait_members(server, 3)
@@ -167,13 +163,13 @@ fn stopped(server: &mut Host, latest: &str) -> anyhow::Result<()> {
         Ok(())
     };
     k.run("create configmap after-the-restore")?;
-    eventually(LIMIT, || is_archived(server, "after-the-restore"))?;
+    eventually(|| is_archived(server, "after-the-restore"))?;
     k.run("create configmap before-the-stop")?;
     server.terminate()?;
     is_archived(server, "before-the-stop")?;
     server.relaunch()?;
-    k.create_config_map(LIMIT, "after-the-stop")?;
-    eventually(LIMIT, || is_archived(server, "after-the-stop"))?;
+    k.create_config_map(testkit::HANG_LIMIT, "after-the-stop")?;
+    eventually(|| is_archived(server, "after-the-stop"))?;
     ensure!(k.run("get --raw /metrics")?.contains("coracle_log_archive_gaps_total 0"), "the archive has a gap");
     Ok(())
 }
@@ -222,6 +218,6 @@ fn restore(server: &mut Host, source: &str) -> anyhow::Result<Kubectl> {
     server.coracle(&format!("snapshot restore {source}"))?;
     server.launch("server")?;
     let k = server.kubectl()?;
-    k.until(LIMIT, "get --raw /api/v1/nodes/agent-1/proxy/healthz", |answer| answer == "ok")?;
+    k.until("get --raw /api/v1/nodes/agent-1/proxy/healthz", |answer| answer == "ok")?;
     Ok(k)
 }

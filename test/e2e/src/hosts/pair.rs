@@ -56,7 +56,8 @@ pub fn conformance(words: &[String]) -> anyhow::Result<()> {
         let outcome = tokio::runtime::Runtime::new()?.block_on(async {
             let client =
                 if has_three { unpooled_client(&kubeconfig).await } else { conformance_client(&kubeconfig).await };
-            conformance::run::run(&client?, &Kubectl::new(&kubeconfig), tests).await
+            let label = |test: &str| trio::label(CONFORMANCE, has_three, test);
+            conformance::run::run(&client?, &Kubectl::new(&kubeconfig), tests, label).await
         });
         if let Err(refused) = refusals::check_hosts(CONFORMANCE) {
             return outcome.context(format!("{refused:#}")).and(Err(refused));

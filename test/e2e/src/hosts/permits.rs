@@ -12,7 +12,6 @@ use super::stateful::{WORKLOAD, until_running};
 use super::together::{hosts, start, step};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(90);
 const RECORD: &str = r"get node agent-1 -o 'jsonpath={.metadata.annotations.coracle\.io/permits}'";
 /// Longer than a permit and the timer in the kernel together.
 const BEYOND_A_PERMIT: Duration = Duration::from_secs(21);
@@ -20,15 +19,15 @@ const BEYOND_A_PERMIT: Duration = Duration::from_secs(21);
 fn until_event(k: &Kubectl, pod: &str, reason: &str, words: &str) -> anyhow::Result<()> {
     let line =
         format!("get events --field-selector=involvedObject.name={pod},reason={reason} -o jsonpath={{..message}}");
-    k.until(LIMIT, &line, |messages| messages.contains(words)).map(drop)
+    k.until(&line, |messages| messages.contains(words)).map(drop)
 }
 
 fn until_covered(k: &Kubectl) -> anyhow::Result<()> {
-    k.until(LIMIT, RECORD, |record| record.contains("Granted") && record.contains("Network")).map(drop)
+    k.until(RECORD, |record| record.contains("Granted") && record.contains("Network")).map(drop)
 }
 
 fn until_no_guard(host: &Host) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(host.guard().is_none(), "a guard runs");
         Ok(())
     })
@@ -73,9 +72,9 @@ fn replace_unseen(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
     agent.terminate()?;
     k.run("delete pod db-0 --force")?;
     let successor = r"get pod db-0 -o 'jsonpath={.spec.nodeName},{.metadata.annotations.coracle\.io/failover}'";
-    k.until(LIMIT, successor, |found| found == "agent-1,permit")?;
+    k.until(successor, |found| found == "agent-1,permit")?;
     agent.relaunch()?;
-    let running = eventually(LIMIT, || {
+    let running = eventually(|| {
         let running = pod_processes(agent);
         ensure!(running.iter().any(|process| !before.contains(process)), "the successor has not started");
         Ok(running)
@@ -117,7 +116,7 @@ pub fn follow_the_administrator() -> anyhow::Result<()> {
             until_running(&hosts[3], &[])?;
             hosts[1..3].iter_mut().try_for_each(Host::relaunch)?;
             until_running(&hosts[3], &["db"])?;
-            k.until(LIMIT, "get pod db-0 -o jsonpath={..restartCount},{..ready}", |status| status == "1,true")?;
+            k.until("get pod db-0 -o jsonpath={..restartCount},{..ready}", |status| status == "1,true")?;
             ensure!(k.run("get pod db-0 -o jsonpath={.metadata.uid}")? == uid, "the pod was replaced");
             Ok(())
         })?;
@@ -125,7 +124,7 @@ pub fn follow_the_administrator() -> anyhow::Result<()> {
         step("without the annotation, nothing is left", || {
             undisturbed(hosts, |hosts| {
                 k.run("annotate namespace default coracle.io/failover-")?;
-                k.until(LIMIT, "get nodes,pods -o jsonpath={..annotations}", |all| {
+                k.until("get nodes,pods -o jsonpath={..annotations}", |all| {
                     !all.contains("permits") && !all.contains("failover")
                 })?;
                 hosts.iter().try_for_each(until_no_guard)

@@ -9,8 +9,6 @@ use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 /// After this time, the gateway has closed an unused connection to a pod.
 const GATEWAY_IDLE: Duration = Duration::from_millis(4500);
 
@@ -137,7 +135,7 @@ fn recipe(k: &Kubectl, policy: &str, allowed: &[&str]) -> anyhow::Result<()> {
     let clients =
         PODS.iter().filter(|(_, name, ..)| *name != "web").map(|(namespace, name, ..)| format!("{namespace}/{name}"));
     let clients: Vec<String> = clients.collect();
-    eventually(LIMIT, || {
+    eventually(|| {
         // All at once, because those that do not reach it wait for their timeout.
         let reached: Vec<bool> = std::thread::scope(|scope| {
             let attempts: Vec<_> = clients.iter().map(|pod| scope.spawn(|| reaches(k, pod, &web))).collect();
@@ -194,7 +192,7 @@ fn gateway(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
             // Changes apply to new connections.
             let line =
                 format!("curl -s -o /dev/null -w %{{http_code}} -H Host:{pod} http://{}/hostname", hosts[0].address);
-            eventually(LIMIT, || {
+            eventually(|| {
                 let code = hosts[2].run(&line)?;
                 if code == "200" && expected != code {
                     std::thread::sleep(GATEWAY_IDLE);
@@ -215,12 +213,12 @@ fn only_dns(k: &Kubectl) -> anyhow::Result<()> {
     let address = format!("http://{}:8080/hostname", address(k, "prod/web")?);
     let resolves = |k: &Kubectl| succeeds(k, client, "timeout 2 nslookup web.prod.svc.cluster.local");
     k.run("-n prod delete networkpolicy --all")?;
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(resolves(k) && reaches(k, client, name), "{name} is not reached without a policy");
         Ok(())
     })?;
     set_policy(k, "closed", "{podSelector: {matchLabels: {app: other}}, policyTypes: [Egress]}")?;
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(!resolves(k) && !reaches(k, client, &address), "a closed egress is open");
         Ok(())
     })?;
@@ -231,7 +229,7 @@ fn only_dns(k: &Kubectl) -> anyhow::Result<()> {
          egress: [{{to: [{dns}], ports: [{{port: 53, protocol: UDP}}]}}]}}"
     );
     set_policy(k, "dns", &spec)?;
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(resolves(k), "the DNS server is not reached");
         ensure!(!reaches(k, client, &address), "more than DNS is open");
         Ok(())
@@ -271,7 +269,7 @@ fn restarted(hosts: &mut [Host], k: &Kubectl) -> anyhow::Result<()> {
         Ok(log.lines().filter(|line| *line == "closed").count())
     };
     let enough = |k: &Kubectl, least: usize| {
-        eventually(LIMIT, || {
+        eventually(|| {
             let count = attempts(k)?;
             ensure!(count >= least, "only {count} attempts");
             Ok(count)

@@ -13,7 +13,7 @@ use crate::host;
 /// Starts a host's first process, and waits until it has set up the namespaces.
 pub(super) fn open_namespaces(name: &str, dir: &Path, groups: &Groups) -> anyhow::Result<Child> {
     let mut holder = groups
-        .within(&["unshare", "--net", "--mount", "--uts", "--cgroup", "--propagation=private", "--"])
+        .within_tops(&["unshare", "--net", "--mount", "--uts", "--cgroup", "--propagation=private", "--"])
         .arg(std::env::current_exe()?)
         .env(inside::DIR, dir)
         .env(inside::NAME, name)

@@ -5,7 +5,6 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
@@ -22,7 +21,6 @@ use crate::kubectl::{Kubectl, eventually};
 const OTHER_CONTAINERD: &str = "CORACLE_OTHER_CONTAINERD";
 const CTR: &str = "ctr --address /run/coracle/containerd/containerd.sock --namespace k8s.io";
 const NODE: &str = "server-1";
-const LIMIT: Duration = Duration::from_secs(90);
 /// More than the node and containerd would download at once.
 const STALLED_IMAGES: usize = 6;
 const STALLING_PORT: u16 = 5010;
@@ -104,7 +102,7 @@ fn runs(k: &Kubectl, name: &str, image: &str) -> anyhow::Result<()> {
 
 fn stalled_pulls(k: &Kubectl, registries: &Registries) -> anyhow::Result<()> {
     let downloads_become = |wanted| {
-        eventually(LIMIT, || {
+        eventually(|| {
             let count = registries.stalled_downloads.load(Ordering::Relaxed);
             ensure!(count == wanted, "{count} downloads are stalled instead of {wanted}");
             Ok(())
@@ -117,7 +115,7 @@ fn stalled_pulls(k: &Kubectl, registries: &Registries) -> anyhow::Result<()> {
     downloads_become(STALLED_IMAGES)?;
     runs(k, "mirrored", "registry.example/app:1")?;
     let events = format!("get events --field-selector=involvedObject.name=stalled-{STALLED_IMAGES}");
-    k.until(LIMIT, &events, |text| text.contains("downloaded 1.0 of"))?;
+    k.until(&events, |text| text.contains("downloaded 1.0 of"))?;
     k.run("delete pods --all --grace-period=1")?;
     downloads_become(0)
 }
@@ -139,7 +137,7 @@ fn own_images(k: &Kubectl, host: &Host) -> anyhow::Result<()> {
 
 fn imports(k: &Kubectl, host: &Host) -> anyhow::Result<()> {
     host.write("data/agent/images/list.txt", "registry.example/listed:1\n")?;
-    let by_digest = eventually(LIMIT, || {
+    let by_digest = eventually(|| {
         let names = host.run(&format!("{CTR} images ls --quiet"))?;
         let by_digest = names.lines().find(|name| name.starts_with("coracle.invalid/web@"));
         ensure!(names.contains("registry.example/listed:1") && by_digest.is_some(), "the node has {names}");
@@ -148,7 +146,7 @@ fn imports(k: &Kubectl, host: &Host) -> anyhow::Result<()> {
     runs(k, "pinned", &by_digest)?;
     // Its pull would stall for minutes.
     run_on(k, "late", NODE, "stalling.example/app:0")?;
-    k.until(LIMIT, "get events --field-selector=involvedObject.name=late", |text| text.contains("Pulling"))?;
+    k.until("get events --field-selector=involvedObject.name=late", |text| text.contains("Pulling"))?;
     let archive = Image::build("stalling.example/app:0", 1024)?.archive()?;
     shell(&format!("gunzip --force {}", archive.display()))?;
     host.run(&format!("{CTR} images import --no-unpack {}", archive.with_extension("").display()))?;

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -51,7 +50,7 @@ impl Registry {
             .stderr(File::create(directory.join("log"))?)
             .spawn()?;
         let registry = Self { address, process };
-        eventually(Duration::from_secs(30), || Ok(std::net::TcpStream::connect(&registry.address).map(drop)?))?;
+        eventually(|| Ok(std::net::TcpStream::connect(&registry.address).map(drop)?))?;
         Ok(registry)
     }
 

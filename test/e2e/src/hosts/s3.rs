@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::process::{Child, Command};
-use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::json;
@@ -48,7 +47,7 @@ pub fn start() -> anyhow::Result<(Outside, String)> {
     command.current_dir(&directory).args(["server", "-dir=.", "-s3", "-s3.config=users.json", "-volume.max=100"]);
     command.args(["-master.volumeSizeLimitMB=256", "-volume.minFreeSpace=100MiB", &format!("-ip={GATEWAY}")]);
     let server = Outside::start("s3", &mut command)?;
-    eventually(Duration::from_secs(90), || {
+    eventually(|| {
         shell(&format!("curl -sSf -m 5 -F file=@{}/users.json {BUCKET}/first", directory.display()))?;
         Ok(std::net::TcpStream::connect((GATEWAY, 8333)).map(drop)?)
     })?;

@@ -1,29 +1,47 @@
 //! What the scenarios with several hosts share. Each starts with fresh hosts.
 
-use std::time::Duration;
-
 use anyhow::ensure;
+use serde_json::Value;
+use testkit::HANG_LIMIT;
 
 use super::Host;
-use crate::kubectl::{Kubectl, eventually};
+use crate::kubectl::{Kubectl, items};
 
 pub type Scenario = fn() -> anyhow::Result<()>;
 
-const READY: Duration = Duration::from_secs(90);
-
-/// Waits until this many nodes are Ready.
+/// Waits until this many nodes are Ready and take pods. Fails as soon as one of the hosts' processes has ended.
 pub fn wait_nodes(k: &Kubectl, hosts: &mut [Host], count: usize) -> anyhow::Result<()> {
-    let line = "get nodes -o 'jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}'";
-    let outcome = eventually(READY, || {
-        let statuses = k.run(line)?;
-        ensure!(statuses.split(' ').filter(|s| *s == "True").count() == count, "nodes are {statuses:?}");
-        k.run("get serviceaccount default")?;
-        Ok(())
-    });
-    for host in hosts {
-        host.check_alive()?;
-    }
-    outcome
+    wait_ready_nodes(k, count, || hosts.iter_mut().try_for_each(Host::check_alive))
+}
+
+/// The same with any check of the processes.
+pub fn wait_ready_nodes(
+    k: &Kubectl,
+    count: usize,
+    mut check_alive: impl FnMut() -> anyhow::Result<()> + Send,
+) -> anyhow::Result<()> {
+    k.observe(HANG_LIMIT, "get nodes -o json", |nodes| match check_alive() {
+        Ok(()) => are_ready(&serde_json::from_str(&nodes?)?, count).map(Ok),
+        // Waiting longer is useless.
+        ended => Ok(ended),
+    })??;
+
+    k.until_ok("get serviceaccount default -o name")?;
+    check_alive()
+}
+
+fn are_ready(nodes: &Value, count: usize) -> anyhow::Result<()> {
+    let has = |list: &Value, wanted: &dyn Fn(&Value) -> bool| list.as_array().is_some_and(|all| all.iter().any(wanted));
+    let is_ready =
+        |node: &&Value| has(&node["status"]["conditions"], &|it| it["type"] == "Ready" && it["status"] == "True");
+    let ready: Vec<&Value> = items(nodes).iter().filter(is_ready).collect();
+    let names: Vec<&Value> = ready.iter().map(|node| &node["metadata"]["name"]).collect();
+    ensure!(ready.len() == count, "the Ready nodes are {names:?}");
+
+    // A controller removes it a moment after the node is Ready.
+    let is_tainted = |node: &&Value| has(&node["spec"]["taints"], &|it| it["key"] == "node.kubernetes.io/not-ready");
+    ensure!(!ready.iter().any(is_tainted), "one of {names:?} is still tainted as not ready");
+    Ok(())
 }
 
 /// Runs a scenario, and prints the state of its hosts if it fails.
@@ -37,7 +55,9 @@ pub fn explained(mut hosts: Vec<Host>, scenario: impl FnOnce(&mut [Host]) -> any
 
 /// Prints objects and the ends of the logs.
 pub fn explain(hosts: &[Host]) {
-    if let Ok(k) = hosts[0].kubectl() {
+    if hosts[0].kubeconfig().exists()
+        && let Ok(k) = hosts[0].kubectl()
+    {
         for line in ["get nodes,pods -A -o wide", "get events -A --sort-by=.metadata.creationTimestamp"] {
             let output = k.run(&format!("--request-timeout=10s {line}"));
             println!("--- kubectl {line}\n{}", output.unwrap_or_else(|error| format!("{error:#}")));

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
+use testkit::Wait;
 
 use super::application::{CLUSTER_IP, pod_processes};
 use super::scenarios::explained;
@@ -76,7 +77,7 @@ fn pod(host: &Host) -> anyhow::Result<PathBuf> {
 /// Waits until the host's pod resolves the Service, and so many pods answer a series of requests without a failure.
 fn serves(host: &Host, pods: usize) -> anyhow::Result<()> {
     let ask = |_| traffic::resolves("web", CLUSTER_IP).and_then(|()| traffic::ask(CLUSTER_IP, 80));
-    eventually(LIMIT, || {
+    Wait::polling().within(LIMIT).until_blocking(|| {
         let names: BTreeSet<String> = traffic::from(&pod(host)?, || (0..40).map(ask).collect())?;
         ensure!(names.len() == pods, "{names:?} answer");
         Ok(())
@@ -85,7 +86,7 @@ fn serves(host: &Host, pods: usize) -> anyhow::Result<()> {
 
 fn dns_endpoints(k: &Kubectl, count: usize) -> anyhow::Result<()> {
     let line = "-n kube-system get endpointslices -l kubernetes.io/service-name=kube-dns -o jsonpath={..nodeName}";
-    k.until(LIMIT, line, |nodes| nodes.split_whitespace().count() == count).map(drop)
+    k.within(LIMIT, line, |nodes| nodes.split_whitespace().count() == count).map(drop)
 }
 
 /// The endpoint of kube-dns answers a node's address, and no unknown one.
@@ -112,17 +113,17 @@ fn without_dns(k: &Kubectl, server: &mut Host, agent: &mut Host) -> anyhow::Resu
     };
     k.run("-n kube-system delete service kube-dns")?;
     disable(agent, "dns")?;
-    k.until(LIMIT, "get node agent-1 -o jsonpath={.status.conditions[*].type}", |types| !types.contains("DNS"))?;
+    k.until("get node agent-1 -o jsonpath={.status.conditions[*].type}", |types| !types.contains("DNS"))?;
     dns_endpoints(k, 2)?;
     serves(agent, 3)?;
     ensure!(!agent.run("nft list tables")?.contains("coracle_dns"), "the rules of DNS stay");
     disable(server, "dns,proxy")?;
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(!server.run("nft list tables")?.contains("coracle_proxy"), "the rules of Services stay");
         server.run("grep -qx 0 /proc/sys/net/ipv4/conf/all/route_localnet").context("route_localnet stays on")?;
         Ok(())
     })?;
-    k.until(LIMIT, "-n kube-system get services,endpointslices -o name", |names| !names.contains("kube-dns")).map(drop)
+    k.until("-n kube-system get services,endpointslices -o name", |names| !names.contains("kube-dns")).map(drop)
 }
 
 /// A pod asks without a pause while Coracle restarts. At first another program has the port of its DNS server.
@@ -144,7 +145,7 @@ fn restart(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
         let taken = traffic::from(&on_host, || Ok(UdpSocket::bind("0.0.0.0:10053")?))?;
         agent.relaunch()?;
         condition("True")?;
-        k.until(LIMIT, "get events --field-selector reason=DNSUnavailable", |events| events.contains(":10053"))?;
+        k.until("get events --field-selector reason=DNSUnavailable", |events| events.contains(":10053"))?;
         dns_endpoints(k, 2)?;
         drop(taken);
         condition("False")?;

@@ -1,7 +1,5 @@
 //! A node with running pods gets a configuration file as people have it for k3s.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
@@ -12,7 +10,6 @@ use super::together::{hosts, start, step};
 use crate::host::shell;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(90);
 /// The memory that the reservation leaves to all pods. The hosts' eviction threshold is 100 MiB of it.
 const MIB_FOR_PODS: u64 = 400;
 
@@ -84,7 +81,7 @@ pub fn take_effect() -> anyhow::Result<()> {
         step("an Ingress reaches an ExternalName Service", || {
             k.run(r#"patch service old --type=merge -p '{"spec": {"ports": [{"port": 80, "targetPort": 8080}]}}'"#)?;
             k.apply(ALIAS)?;
-            eventually(LIMIT, || shell(&format!("curl -sS --fail -m 5 http://{}/hostname", hosts[0].address))).map(drop)
+            eventually(|| shell(&format!("curl -sS --fail -m 5 http://{}/hostname", hosts[0].address))).map(drop)
         })?;
         step("containers get their runtime and rules", || containers(&k, &hosts[0]))?;
         step("a container gets a CPU for itself", || processors(&k))?;
@@ -107,9 +104,9 @@ fn reconfigure(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[0].relaunch()?;
     let allocatable = format!("{}Mi 192.0.2.50", MIB_FOR_PODS - 100);
     let line = "get node server-1 -o 'jsonpath={.status.allocatable.memory} {.status.addresses[1].address}'";
-    k.until(LIMIT, line, |text| text == allocatable)?;
+    k.until(line, |text| text == allocatable)?;
     wait_nodes(k, hosts, 2)?;
-    eventually(LIMIT, || k.run("exec old -- true"))?;
+    k.until_ok("exec old -- true")?;
     ensure!(pod_processes(&hosts[0]) == before, "the pod has restarted");
     let log = hosts[0].log_tail(1000);
     ensure!(log.matches("metrics-server has no meaning").count() == 1, "the log does not name the setting once");
@@ -119,17 +116,16 @@ fn reconfigure(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
 }
 
 fn events(k: &Kubectl, expected: &str) -> anyhow::Result<()> {
-    k.until(LIMIT, "-n kube-system get events -o 'jsonpath={.items[*].message}'", |text| text.contains(expected))
-        .map(drop)
+    k.until("-n kube-system get events -o 'jsonpath={.items[*].message}'", |text| text.contains(expected)).map(drop)
 }
 
 fn manifests(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
-    eventually(LIMIT, || k.run("get colour blue"))?;
-    k.until(LIMIT, "get helmchart grafana -o 'jsonpath={.status.conditions[*].message}'", |text| {
+    k.until_ok("get colour blue")?;
+    k.until("get helmchart grafana -o 'jsonpath={.status.conditions[*].message}'", |text| {
         text.contains("needs spec.chart")
     })?;
     server.write("data/server/manifests/a.yaml", &MANIFESTS[0].1.replace("blue}", "blue, labels: {shade: dark}}"))?;
-    k.until(LIMIT, "get colour blue -o jsonpath={.metadata.labels.shade}", |text| text == "dark")?;
+    k.until("get colour blue -o jsonpath={.metadata.labels.shade}", |text| text == "dark")?;
     server.write("data/server/manifests/b/names.yaml", NAMES)
 }
 
@@ -141,12 +137,12 @@ fn sleeper(k: &Kubectl, name: &str, mut spec: Value, mut container: Value) -> an
     }
     (spec["containers"], spec["terminationGracePeriodSeconds"]) = (json!([container]), 0.into());
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
-    eventually(LIMIT, || k.apply(&pod.to_string())).map(drop)
+    eventually(|| k.apply(&pod.to_string())).map(drop)
 }
 
 /// Waits until a command in a pod prints `expected`.
 fn prints(k: &Kubectl, pod: &str, command: &str, expected: &str) -> anyhow::Result<()> {
-    k.until(LIMIT, &format!("exec {pod} -- {command}"), |text| text.contains(expected)).map(drop)
+    k.until(&format!("exec {pod} -- {command}"), |text| text.contains(expected)).map(drop)
 }
 
 fn names(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
@@ -194,14 +190,14 @@ fn processors(k: &Kubectl) -> anyhow::Result<()> {
     };
     let all = allowed("old")?;
     sleeper(k, "alone", json!({}), json!({"resources": {"limits": {"cpu": "1", "memory": "20Mi"}}}))?;
-    eventually(LIMIT, || {
+    eventually(|| {
         let own = allowed("alone")?;
         let shared = allowed("old")?;
         ensure!(own.count_ones() == 1 && shared == all & !own, "{own:x} for one pod, {shared:x} for the others");
         Ok(())
     })?;
     k.run("delete pod alone")?;
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(allowed("old")? == all, "the CPU has not returned");
         Ok(())
     })
@@ -218,7 +214,7 @@ fn memory(k: &Kubectl) -> anyhow::Result<()> {
             "get pod {name} -o 'jsonpath={{.status.reason}} {{.status.containerStatuses[0].state.terminated.reason}}'"
         );
         let mut failures = 0;
-        eventually(LIMIT, || {
+        eventually(|| {
             let found = k.run(&format!("--request-timeout=5s {line}")).inspect_err(|_| failures += 1)?;
             // An eviction may come first in either case.
             ensure!(found.contains(reason) || found.contains("Evicted"), "{name}: {found}");
@@ -227,7 +223,7 @@ fn memory(k: &Kubectl) -> anyhow::Result<()> {
         ensure!(failures == 0, "the API failed {failures} requests");
     }
     let phase = "get pod large -o jsonpath={.status.phase}";
-    k.until(LIMIT, phase, |phase| phase == "Failed")?;
+    k.until(phase, |phase| phase == "Failed")?;
     let evicted = k.run("get events --field-selector reason=Evicted -o jsonpath={..involvedObject.name}")?;
     ensure!(evicted.split(' ').all(|pod| ["greedy", "large"].contains(&pod)), "evicted: {evicted}");
     k.run("exec old -- true").map(drop)
@@ -240,14 +236,12 @@ fn cloud(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
         .write("etc/config.yaml", "disable: [traefik]\nkubelet-arg: [cloud-provider=external, provider-id=test://1]")?;
     agent.relaunch()?;
     let line = "get node agent-1 -o 'jsonpath={.spec.providerID} {.spec.taints[*].key}'";
-    k.until(LIMIT, line, |text| {
-        text.starts_with("test://1") && text.contains("cloudprovider.kubernetes.io/uninitialized")
-    })?;
+    k.until(line, |text| text.starts_with("test://1") && text.contains("cloudprovider.kubernetes.io/uninitialized"))?;
     let addresses =
         json!([{"type": "InternalIP", "address": agent.address}, {"type": "ExternalIP", "address": "192.0.2.60"}]);
     let patch = json!({"status": {"addresses": addresses, "nodeInfo": {"osImage": "wrong"}}});
     k.run(&format!("patch node agent-1 --subresource=status --type=merge -p '{patch}'"))?;
-    k.until(LIMIT, "get node agent-1 -o jsonpath={.status.nodeInfo.osImage}", |text| text != "wrong")?;
+    k.until("get node agent-1 -o jsonpath={.status.nodeInfo.osImage}", |text| text != "wrong")?;
     let kept = k.run("get node agent-1 -o jsonpath={.status.addresses[*].address}")?;
     ensure!(kept.ends_with("192.0.2.60"), "the node has replaced the cloud's addresses: {kept}");
     ensure!(agent.log_tail(100).contains("does not enforce network policies"), "the agent does not follow its server");

@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use testkit::{HANG_LIMIT, Wait};
 
 use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
@@ -11,7 +12,6 @@ use super::{Host, traffic};
 use crate::busy::BusyProcess;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// Generous for a busy machine, but over before a node is NotReady, which would also give it spares.
 const SUSPICION_LIMIT: Duration = Duration::from_secs(30);
 /// A false alarm would have come by then.
@@ -41,7 +41,7 @@ spec:
 
 /// Starts a Deployment with one pod on this node, and returns the pod's name.
 fn deploy(k: &Kubectl, app: &str, node: &str) -> anyhow::Result<String> {
-    k.until(LIMIT, "get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
+    k.until("get nodes -o jsonpath={.items[*].spec.taints}", |taints| taints.trim().is_empty())?;
     k.apply(&WEB.replace("APP", app).replace("FIRST", node))?;
     k.run(&format!("wait --for=condition=Available deployment/{app} --timeout=60s"))?;
     k.run(&format!(
@@ -51,18 +51,18 @@ fn deploy(k: &Kubectl, app: &str, node: &str) -> anyhow::Result<String> {
 
 /// Waits until the Service answers a client on this host, and returns the name of the pod that did.
 fn answer(client: &Host, limit: Duration) -> anyhow::Result<String> {
-    eventually(limit, || traffic::from(&client.proc_dir(), || traffic::ask(SERVICE_IP, 80)))
+    Wait::polling().within(limit).until_blocking(|| traffic::from(&client.proc_dir(), || traffic::ask(SERVICE_IP, 80)))
 }
 
 fn serve(k: &Kubectl, node: &str, client: &Host) -> anyhow::Result<String> {
     deploy(k, "web", node)?;
     k.run(&format!("expose deployment web --port=80 --target-port=8080 --cluster-ip={SERVICE_IP}"))?;
-    answer(client, LIMIT)
+    answer(client, HANG_LIMIT)
 }
 
 /// Waits until no other pod of `web` exists, not even one that is being deleted.
 fn until_alone(k: &Kubectl, pod: &str) -> anyhow::Result<()> {
-    k.until(LIMIT, "get pods -l app=web -o jsonpath={.items[*].metadata.name}", |names| names == pod).map(drop)
+    k.until("get pods -l app=web -o jsonpath={.items[*].metadata.name}", |names| names == pod).map(drop)
 }
 
 /// Cuts the power of the original's host. Returns the name of the spare.
@@ -73,7 +73,7 @@ fn cut_power(k: &Kubectl, victim: &mut Host, client: &Host, original: &str) -> a
         answer(client, SUSPICION_LIMIT)
     })?;
     // A later connection from the same port would follow such an entry to the dead pod.
-    eventually(SUSPICION_LIMIT, || {
+    Wait::polling().within(SUSPICION_LIMIT).until_blocking(|| {
         let waiting = client.run(&format!("conntrack -L -p tcp --state SYN_SENT --reply-src {address}"))?;
         ensure!(waiting.trim().is_empty(), "connections still go to the original: {waiting}");
         Ok(())
@@ -81,7 +81,7 @@ fn cut_power(k: &Kubectl, victim: &mut Host, client: &Host, original: &str) -> a
     let stands_in_for =
         k.run(&format!(r"get pod {spare} -o 'jsonpath={{.metadata.annotations.coracle\.io/spare-for}}'"))?;
     ensure!(stands_in_for == original, "{spare} is no spare for {original}");
-    k.until(LIMIT, &format!("get pod {original} -o jsonpath={{.metadata.deletionTimestamp}}"), |at| !at.is_empty())?;
+    k.until(&format!("get pod {original} -o jsonpath={{.metadata.deletionTimestamp}}"), |at| !at.is_empty())?;
     Ok(spare)
 }
 
@@ -96,7 +96,7 @@ pub fn follow_an_agent() -> anyhow::Result<()> {
         // The spare cannot start, so the node is sure to return first.
         k.run("cordon server-1")?;
         agent.unplug()?;
-        step("a spare is made", || k.until(SUSPICION_LIMIT, "get pods -o name", |pods| pods.lines().count() == 2))?;
+        step("a spare is made", || k.within(SUSPICION_LIMIT, "get pods -o name", |pods| pods.lines().count() == 2))?;
         agent.plug_in()?;
         step("the spare is removed", || until_alone(&k, &original))?;
         let taints = k.run("get node agent-1 -o jsonpath={.spec.taints[*].effect}")?;
@@ -122,7 +122,7 @@ pub fn follow_a_leader() -> anyhow::Result<()> {
         first.boot()?;
         first.relaunch()?;
         step("the machine is back, and the spare stays", || until_alone(&k, &spare))?;
-        step("its taint ends", || k.until(2 * LIMIT, "get node server-1 -o jsonpath={.spec.taints}", str::is_empty))?;
+        step("its taint ends", || k.until("get node server-1 -o jsonpath={.spec.taints}", str::is_empty))?;
         until_alone(&k, &spare)
     })
 }
@@ -139,7 +139,7 @@ fn without_alarm(hosts: &mut [Host], fault: impl FnOnce(&mut [Host]) -> anyhow::
         host.check_alive()?;
         ensure!(!host.log_tail(usize::MAX).contains("node is suspected"), "{} has suspected a node", host.name);
     }
-    let (now, events) = eventually(LIMIT, || Ok((k.run("get pods -o name")?, k.run("get events")?)))?;
+    let (now, events) = eventually(|| Ok((k.run("get pods -o name")?, k.run("get events")?)))?;
     ensure!(now == pods && !events.contains("SpareCreated"), "the pods {pods} became {now}");
     Ok(())
 }
@@ -180,7 +180,7 @@ fn restart(
     sleep(pause);
     hosts[number].relaunch()?;
     let k = hosts[number.min(2)].kubectl()?;
-    eventually(LIMIT, || k.run(&format!("get --raw /api/v1/nodes/{}/proxy/healthz", hosts[number].name)))?;
+    k.until_ok(&format!("get --raw /api/v1/nodes/{}/proxy/healthz", hosts[number].name))?;
     let count = hosts.len();
     wait_nodes(&k, hosts, count)
 }
@@ -188,7 +188,7 @@ fn restart(
 fn refutes(k: &Kubectl, agent: &Host) -> anyhow::Result<()> {
     agent.run("sysctl -w net.ipv4.icmp_echo_ignore_all=1")?;
     let taints = format!("get node {} -o jsonpath={{.spec.taints[*].value}}", agent.name);
-    k.until(SUSPICION_LIMIT, &taints, |values| values == "returned").map(drop)
+    k.within(SUSPICION_LIMIT, &taints, |values| values == "returned").map(drop)
 }
 
 pub fn none_on_a_busy_machine() -> anyhow::Result<()> {

@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -49,7 +48,7 @@ pub fn start(hosts: &[Host]) -> anyhow::Result<Vec<Outside>> {
         let server = Outside::start(&format!("sshd-{}", host.name), command.arg(&host_key))?;
         let login =
             format!("ssh -F {}/ssh_config -oBatchMode=yes admin@{} sudo -n true", work_dir().display(), host.address);
-        eventually(Duration::from_secs(30), || shell(&login)).context("logging in")?;
+        eventually(|| shell(&login)).context("logging in")?;
         Ok(server)
     };
     hosts.iter().map(start_one).collect()

@@ -1,7 +1,5 @@
 //! A StatefulSet's pod does not run twice, also if its old machine boots and reaches no server.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::Host;
@@ -10,7 +8,6 @@ use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use crate::kubectl::eventually;
 
-const LIMIT: Duration = Duration::from_secs(90);
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute";
 pub(super) const WORKLOAD: &str = "
 apiVersion: apps/v1
@@ -28,7 +25,7 @@ spec:
 
 /// Waits until the pods of exactly these workloads have processes on the host.
 pub(super) fn until_running(host: &Host, expected: &[&str]) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let processes = pod_processes(host);
         let mut running: Vec<&str> = processes.iter().filter_map(|process| process.pod.split('-').next()).collect();
         running.sort_unstable();
@@ -38,7 +35,7 @@ pub(super) fn until_running(host: &Host, expected: &[&str]) -> anyhow::Result<()
 }
 
 fn until_logged(host: &Host, words: &[&str]) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let log = host.log_tail(usize::MAX);
         ensure!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "no log line has {words:?}");
         Ok(())

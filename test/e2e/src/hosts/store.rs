@@ -1,7 +1,6 @@
 //! The store of real servers: status, limits, and verification of a stopped server.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
@@ -12,7 +11,6 @@ use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// Small enough to be filled by a test.
 const QUOTA: &str = "store-quota: 12Mi\n";
 /// Marks an object in a file.
@@ -47,7 +45,7 @@ pub fn compared() -> anyhow::Result<()> {
         step("all have the same state, whoever is asked", || same(hosts, &k))?;
         hosts[2].kill()?;
         step("who does not answer is named", || {
-            eventually(LIMIT, || {
+            eventually(|| {
                 let members = &status(&hosts[0])?["members"];
                 ensure!(members[2]["reachable"] == false && members[1]["reachable"] == true, "{members}");
                 Ok(())
@@ -108,12 +106,9 @@ fn filled(host: &Host, k: &Kubectl) -> anyhow::Result<usize> {
     let metrics = k.run("get --raw=/metrics")?;
     ensure!(metrics.lines().any(|line| line == "coracle_store_full 1"), "no alarm among the metrics");
     // The cluster still works: the node sends heartbeats, and objects can be labelled.
-    let renewed = || k.run("get lease -n kube-node-lease server-1 -o jsonpath={.spec.renewTime}");
-    let before = renewed()?;
-    eventually(LIMIT, || {
-        ensure!(renewed()? != before, "the node's Lease is not renewed");
-        Ok(())
-    })?;
+    let renewed = "get lease -n kube-node-lease server-1 -o jsonpath={.spec.renewTime}";
+    let before = k.run(renewed)?;
+    k.until(renewed, |now| now != before).context("the node's Lease is not renewed")?;
     k.run("label configmap large-0 seen=yes")?;
     Ok(written)
 }
@@ -123,7 +118,7 @@ fn emptied(host: &Host, k: &Kubectl, written: usize) -> anyhow::Result<()> {
         k.run(&format!("delete configmap large-{number}"))?;
     }
     k.run(&format!("create configmap small --from-literal=a={MARK}"))?;
-    eventually(LIMIT, || {
+    eventually(|| {
         let member = &status(host)?["members"][0];
         ensure!(member["full"] == false, "{member}");
         Ok(())

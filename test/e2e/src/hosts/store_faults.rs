@@ -1,7 +1,6 @@
 //! Faults of one server's store that the cluster must survive, and that `coracle status` must show.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -12,7 +11,6 @@ use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use crate::kubectl::eventually;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const SERVER: &str = "/var/lib/coracle/server";
 
 pub fn heal() -> anyhow::Result<()> {
@@ -33,7 +31,7 @@ fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
 }
 
 fn all_ready(host: &Host) -> anyhow::Result<()> {
-    let status: Value = serde_json::from_str(&eventually(LIMIT, || host.coracle("status -o json"))?)?;
+    let status: Value = serde_json::from_str(&eventually(|| host.coracle("status -o json"))?)?;
     ensure!(status["mayStopOne"] == true && status["servers"][2]["version"].is_string(), "{status}");
     Ok(())
 }
@@ -41,10 +39,10 @@ fn all_ready(host: &Host) -> anyhow::Result<()> {
 fn unlabelled(hosts: &[Host]) -> anyhow::Result<()> {
     const LABEL: &str = "node-role.kubernetes.io/control-plane";
     let k = hosts[0].kubectl()?;
-    let labelled = || k.run(&format!("get nodes -l {LABEL}"))?.find("server-2").context("server-2 has no label");
-    eventually(LIMIT, labelled)?;
+    let labelled = || k.until(&format!("get nodes -l {LABEL} -o name"), |nodes| nodes.contains("server-2"));
+    labelled()?;
     k.run(&format!("label node server-2 {LABEL}-"))?;
-    eventually(LIMIT, labelled)?;
+    labelled()?;
     all_ready(&hosts[0])
 }
 
@@ -73,7 +71,7 @@ fn full_disk(hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[0].kill()?;
     let before = fs::read_to_string(hosts[0].log_path())?;
     hosts[0].relaunch()?;
-    eventually(LIMIT, || {
+    eventually(|| {
         let log = fs::read_to_string(hosts[0].log_path())?;
         log.strip_prefix(&before).unwrap_or(&log).find(" space").context("the log does not name the full disk")
     })?;

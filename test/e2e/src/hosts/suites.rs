@@ -5,7 +5,7 @@ use super::{
     addresses, backup, balancers, healing, installing, joining, life, losses, manual, policies, store, together, work,
 };
 
-/// Every `hack/test` runs these: the main paths of a cluster, and all scenarios that guard data or permissions.
+/// `e2e suite`, and so CI, runs these: the main paths of a cluster, and all scenarios that guard data or permissions.
 ///
 /// In each list the longest scenarios come first, so that all lanes finish at about the same time.
 pub const CORE: &[(&str, Scenario)] = &[
@@ -78,6 +78,10 @@ pub const LONG: &[(&str, Scenario)] = &[
 
 /// This one would starve the others, so it runs after them.
 pub const BUSY: &str = "a_busy_machine_makes_no_spares";
+
+/// These need the preloaded library, for wrong clocks.
+pub const PRELOADED: [&str; 2] =
+    ["bad_joins_are_refused_and_tokens_live_and_end", "certificates_follow_a_leaping_clock"];
 
 /// These need other servers, and run only if they are named: see `test/cluster/fleet`.
 pub const FLEET: &[(&str, Scenario)] = &[

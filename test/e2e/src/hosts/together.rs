@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 
@@ -12,7 +12,6 @@ use super::scenarios::{explained, wait_nodes};
 use crate::families::{Families, at};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const WEB: &str = "
 apiVersion: apps/v1
 kind: Deployment
@@ -142,7 +141,7 @@ fn spread(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<Vec<Pod>> {
     k.apply(WEB)?;
     k.run("wait --for=condition=Available deployment/web --timeout=90s")?;
     let line = "get pods -l app=web -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.nodeName} {.status.podIP}{\"\\n\"}{end}'";
-    let text = k.until(LIMIT, line, |text| text.lines().count() == 6)?;
+    let text = k.until(line, |text| text.lines().count() == 6)?;
     let pods: Vec<Pod> = text
         .lines()
         .filter_map(|line| {
@@ -178,7 +177,7 @@ fn pods_reach_each_other(hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
         let from = one_a_node.get(host.name.as_str()).context("a pod on each node")?;
         for to in pods {
             let ask = format!("http://{}/get?http://{}/client", at(&from.address, 8080), at(&to.address, 8080));
-            let seen = eventually(LIMIT, || asker(host, &ask))?;
+            let seen = eventually(|| asker(host, &ask))?;
             ensure!(seen == from.address, "{} on {} sees {} as {seen:?}", to.name, to.node, from.address);
             let bytes = get(
                 host,
@@ -199,7 +198,7 @@ fn services_are_reached(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow::Re
     for host in hosts {
         for address in &addresses {
             let url = format!("http://{address}/hostname");
-            let mut seen = BTreeSet::from([eventually(LIMIT, || get(host, &url))?]);
+            let mut seen = BTreeSet::from([eventually(|| get(host, &url))?]);
             // Each connection goes to a random pod. A hundred attempts miss one of six pods about once in ten million
             // runs.
             for _ in 0..100 {
@@ -223,7 +222,7 @@ fn both_families_are_reached(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> 
     let places: Vec<String> = node_ports.chain(ips.iter().map(|ip| at(ip, 80))).collect();
     for host in hosts {
         for place in &places {
-            let name = eventually(LIMIT, || get(host, &format!("http://{place}/hostname")))?;
+            let name = eventually(|| get(host, &format!("http://{place}/hostname")))?;
             ensure!(name.starts_with("web-"), "{} at {place} gets {name:?}", host.name);
         }
     }
@@ -237,7 +236,7 @@ fn local_traffic_stays(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     let node = format!(r#"{{"spec":{{"nodeName":"{}","terminationGracePeriodSeconds":0}}}}"#, here.name);
     k.run(&format!("run only --image=coracle.invalid/web:v1 --labels=app=only --overrides='{node}'"))?;
     k.run("wait --for=condition=Ready pod/only --timeout=60s")?;
-    let seen = eventually(LIMIT, || asker(there, &format!("http://{}/client", at(&here.address, 30_081))))?;
+    let seen = eventually(|| asker(there, &format!("http://{}/client", at(&here.address, 30_081))))?;
     ensure!(seen == there.address, "the pod sees {seen:?}, not {}", there.address);
     let refused = here.run(&format!("curl -g -sS -m 1 http://{}/client", at(&there.address, 30_081)));
     ensure!(refused.is_err(), "a node without the pod answered: {refused:?}");
@@ -254,7 +253,7 @@ fn traffic_prefers_its_node(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow
     };
     prefer("\"PreferSameNode\"")?;
     for host in hosts {
-        eventually(LIMIT, || {
+        eventually(|| {
             // Each connection would go to a random pod otherwise.
             for _ in 0..20 {
                 let name = get(host, &url)?;
@@ -270,10 +269,10 @@ fn traffic_prefers_its_node(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow
 fn names_resolve(k: &Kubectl, pods: &[Pod]) -> anyhow::Result<()> {
     for pod in pods {
         let line = format!("exec {} -- /web get http://web.default.svc.cluster.local/hostname", pod.name);
-        k.until(LIMIT, &line, |text| text.contains("web-"))?;
+        k.until(&line, |text| text.contains("web-"))?;
         let line = format!("exec {} -- /web get http://local.default/", pod.name);
         // Without endpoints the connection is refused, but the name must still resolve.
-        eventually(LIMIT, || {
+        eventually(|| {
             let refused = k.refused(&line)?;
             ensure!(refused.contains("refused"), "{} asked for a Service without endpoints: {refused}", pod.name);
             Ok(())
@@ -294,7 +293,7 @@ fn streams_work(k: &Kubectl, pods: &[Pod]) -> anyhow::Result<()> {
     }
     let mut forward = k.command(&format!("port-forward pod/{} 18080:8080", pods[0].name));
     let mut forward = forward.stdout(Stdio::null()).spawn()?;
-    let answer = eventually(LIMIT, || crate::host::shell("curl -sS -m 3 http://127.0.0.1:18080/hostname"));
+    let answer = eventually(|| crate::host::shell("curl -sS -m 3 http://127.0.0.1:18080/hostname"));
     forward.kill()?;
     forward.wait()?;
     ensure!(answer?.trim() == pods[0].name, "port-forward leads elsewhere");
@@ -315,7 +314,7 @@ fn restart_changes_nothing(hosts: &mut [Host], pods: &[Pod]) -> anyhow::Result<(
     get(&hosts[number], &format!("http://{}/hostname", at(&far.address, 8080)))
         .context("without the node's process")?;
     hosts[number].launch(&launched)?;
-    eventually(LIMIT, || get(&hosts[number], "-k https://127.0.0.1:10250/healthz -o /dev/null -w %{http_code}"))?;
+    eventually(|| get(&hosts[number], "-k https://127.0.0.1:10250/healthz -o /dev/null -w %{http_code}"))?;
     ensure!(state(&hosts[number])? == before, "the restart changed: {before} → {}", state(&hosts[number])?);
     Ok(())
 }
@@ -331,7 +330,7 @@ fn a_node_leaves(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     gone.power_off()?;
     k.run(&format!("delete node {}", gone.name))?;
     for host in rest {
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(!leads_there(host)?, "{} still leads to {range}", host.name);
             let forwarding = host.command(Path::new("bridge")).args(["fdb", "show"]).output()?;
             ensure!(!String::from_utf8_lossy(&forwarding.stdout).contains(&gone.address), "{} remembers it", host.name);

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -15,8 +14,6 @@ use super::together::{hosts, step};
 use super::{GATEWAY, Host};
 use crate::host::{repository, work_dir};
 use crate::kubectl::{Kubectl, eventually};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Starts a server without a node on each host, with the flags for its number.
 fn start(hosts: &mut [Host], flags: impl Fn(usize) -> String) -> anyhow::Result<()> {
@@ -35,8 +32,8 @@ fn start(hosts: &mut [Host], flags: impl Fn(usize) -> String) -> anyhow::Result<
 
 /// Waits until a write works, and the controllers answer it.
 fn works(k: &Kubectl, name: &str) -> anyhow::Result<()> {
-    eventually(LIMIT, || k.apply(&format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: {name}}}}}")))?;
-    eventually(LIMIT, || k.run(&format!("-n {name} get serviceaccount default"))).map(drop)
+    eventually(|| k.apply(&format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: {name}}}}}")))?;
+    k.until_ok(&format!("-n {name} get serviceaccount default -o name")).map(drop)
 }
 
 /// The servers that answer new connections.
@@ -50,7 +47,7 @@ fn answering(k: &Kubectl) -> anyhow::Result<BTreeSet<String>> {
 }
 
 fn answer(k: &Kubectl, count: usize) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
+    eventually(|| {
         let servers = answering(k)?;
         ensure!(servers.len() == count, "{} servers answer", servers.len());
         Ok(())
@@ -80,8 +77,7 @@ pub fn store_only() -> anyhow::Result<()> {
         ensure!(hosts[2].kubectl()?.run("get --raw /readyz").is_err(), "the store-only server offers the API");
         let expected = [0, 1, 3].map(|number| hosts[number].address.clone()).join(" ");
         for service in ["kubernetes", "kube-scheduler -n kube-system"] {
-            without_vote
-                .until(LIMIT, &format!("get endpoints {service} -o jsonpath={{..ip}}"), |ips| ips == expected)?;
+            without_vote.until(&format!("get endpoints {service} -o jsonpath={{..ip}}"), |ips| ips == expected)?;
         }
         hosts[0].coracle("secrets-encrypt rotate-keys")?;
         step("a server without a vote serves", || works(&without_vote, "through-the-last"))?;
@@ -92,16 +88,12 @@ pub fn store_only() -> anyhow::Result<()> {
             let k = hosts[usize::from(lost == 0)].kubectl()?;
             step("any one can be lost", || works(&k, &format!("without-{lost}")))?;
             hosts[lost].relaunch()?;
-            eventually(LIMIT, || {
-                hosts[lost].run(&format!("{} kubectl get --raw /readyz", hosts[lost].program.display()))
-            })?;
+            eventually(|| hosts[lost].run(&format!("{} kubectl get --raw /readyz", hosts[lost].program.display())))?;
         }
         hosts[3].relaunch()?;
         wait_members(&hosts[0], 4)?;
         hosts[0].coracle("server remove server-4")?;
-        step("a removed server ends", || {
-            eventually(LIMIT, || hosts[3].check_alive().err().context("it goes on")).map(drop)
-        })
+        step("a removed server ends", || eventually(|| hosts[3].check_alive().err().context("it goes on")).map(drop))
     })
 }
 

@@ -1,5 +1,7 @@
 //! Turns the single server of a test cluster into three behind a balancer.
 
+use testkit::TestLabel;
+
 use super::{Host, wait_members};
 use crate::balancer::Balancer;
 use crate::families::{Families, at};
@@ -38,4 +40,12 @@ pub fn chosen(words: &[String]) -> (bool, &[String]) {
         [first, rest @ ..] if first == OPTION => (true, rest),
         _ => (false, words),
     }
+}
+
+/// The label of a test that `hack/test --e2e <suite>` runs, with or without [`OPTION`].
+pub fn label(suite: &str, has_three: bool, test: &str) -> TestLabel {
+    let (place, option) = if has_three { (" on three servers", OPTION) } else { ("", "") };
+    let words: Vec<String> =
+        [suite, option, test].into_iter().filter(|word| !word.is_empty()).map(str::to_owned).collect();
+    TestLabel { name: format!("{test}{place}"), repeat: crate::repeat_command(&words) }
 }

@@ -2,8 +2,6 @@
 //!
 //! The page's `sh` blocks run unchanged, except for the placeholders in capitals and the name of the image.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
@@ -15,7 +13,6 @@ use super::{GATEWAY, Host, installing};
 use crate::host::work_dir;
 use crate::kubectl::eventually;
 
-const LIMIT: Duration = Duration::from_secs(120);
 /// The hosts reach no registry.
 const IMAGE: (&str, &str) = ("busybox:1.37", "coracle.invalid/busybox:test");
 const FIRST_NOTE: &str = "Buy milk";
@@ -58,7 +55,7 @@ impl Reader {
 
     /// Waits until the block's request gets these notes. The gateway learns of a new pod a moment after kubectl.
     fn until_served(&self, server: &Host, (heading, number): (&str, usize), notes: &str) -> anyhow::Result<()> {
-        eventually(LIMIT, || {
+        eventually(|| {
             let served = self.follow(server, heading, number, &[])?;
             ensure!(served == notes, "the application serves {served:?}");
             Ok(())
@@ -89,7 +86,7 @@ impl Reader {
         for host in hosts {
             self.until_served(host, (STEP, 3), FIRST_NOTE)?;
         }
-        let row = eventually(LIMIT, || {
+        let row = eventually(|| {
             let row = volume(server)?;
             let copied: Timestamp = row["standby"]["time"].as_str().context("no copy yet")?.parse()?;
             ensure!(copied > written, "the copy is older than the note");
@@ -125,13 +122,13 @@ impl Reader {
         hosts[home].boot()?;
         mount_own_directories(&hosts[home])?;
         hosts[home].run("systemctl start coracle")?;
-        eventually(LIMIT, || {
+        eventually(|| {
             let events = self.follow(&hosts[other], STEP, 0, &[])?;
             ensure!(events.contains("/_set-aside/"), "the Events are {events:?}");
             Ok(())
         })?;
         self.follow(&hosts[other], STEP, 1, &[])?;
-        eventually(LIMIT, || self.follow(&hosts[other], STEP, 2, &[]))?;
+        eventually(|| self.follow(&hosts[other], STEP, 2, &[]))?;
         self.until_served(&hosts[home], ("3. Lose a machine", 4), BOTH_NOTES)
     }
 

@@ -1,16 +1,11 @@
 //! Placement of pods: labels and taints from flags, cordon, drain with budgets, evicting taints, and silent nodes.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::Host;
 use super::scenarios::{explained, wait_nodes};
 use super::together::step;
-use crate::kubectl::{Kubectl, eventually};
-
-/// The cluster notices a silent node after 50 s and then evicts its pods.
-const LIMIT: Duration = Duration::from_secs(120);
+use crate::kubectl::Kubectl;
 
 const WEB: &str = "
 apiVersion: apps/v1
@@ -66,19 +61,20 @@ fn labels_and_taints(k: &Kubectl) -> anyhow::Result<()> {
 
 /// Returns the nodes of the web pods that are running and not terminating.
 fn nodes(k: &Kubectl) -> anyhow::Result<Vec<String>> {
-    let line = "get pods -l app=web -o 'jsonpath={range .items[*]}{.spec.nodeName} {.metadata.deletionTimestamp} {.status.containerStatuses[0].ready}{\"\\n\"}{end}'";
-    let text = k.run(line)?;
-    let running = text.lines().filter_map(|line| line.strip_suffix("  true"));
-    Ok(running.map(str::to_owned).collect())
+    Ok(nodes_in(&k.run(PODS)?).into_iter().map(str::to_owned).collect())
+}
+
+const PODS: &str = "get pods -l app=web -o 'jsonpath={range .items[*]}{.spec.nodeName} {.metadata.deletionTimestamp} {.status.containerStatuses[0].ready}{\"\\n\"}{end}'";
+
+/// The same from the output of [`PODS`], in order.
+fn nodes_in(pods: &str) -> Vec<&str> {
+    let mut nodes: Vec<&str> = pods.lines().filter_map(|line| line.strip_suffix("  true")).collect();
+    nodes.sort_unstable();
+    nodes
 }
 
 fn wait_nodes_of_pods(k: &Kubectl, wanted: &[&str]) -> anyhow::Result<()> {
-    eventually(LIMIT, || {
-        let mut nodes = nodes(k)?;
-        nodes.sort();
-        ensure!(nodes == wanted, "pods are on {nodes:?}, not {wanted:?}");
-        Ok(())
-    })
+    k.until(PODS, |pods| nodes_in(pods) == wanted).map(drop)
 }
 
 fn held_off(k: &Kubectl) -> anyhow::Result<()> {
@@ -87,7 +83,7 @@ fn held_off(k: &Kubectl) -> anyhow::Result<()> {
     k.run("cordon agent-1")?;
     k.run("scale deployment web --replicas=3")?;
     let line = "get pods -l app=web --field-selector status.phase=Pending -o 'jsonpath={.items[*].status.conditions[*].message}'";
-    k.until(LIMIT, line, |why| why.contains("unschedulable") && why.contains("untolerated taint"))?;
+    k.until(line, |why| why.contains("unschedulable") && why.contains("untolerated taint"))?;
     k.run("uncordon agent-1")?;
     wait_nodes_of_pods(k, &["agent-1", "agent-1", "agent-1"])?;
     k.run("scale deployment web --replicas=2")?;
@@ -113,10 +109,6 @@ fn evicted(k: &Kubectl) -> anyhow::Result<()> {
 
 fn silent(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[1].power_off()?;
-    k.until(LIMIT, "get node agent-1 -o 'jsonpath={.spec.taints[*].key}'", |keys| keys.contains("unreachable"))?;
-    eventually(LIMIT, || {
-        let moved = nodes(k)?.iter().filter(|node| *node == "agent-2").count();
-        ensure!(moved == 2, "{moved} pods have moved");
-        Ok(())
-    })
+    k.until("get node agent-1 -o 'jsonpath={.spec.taints[*].key}'", |keys| keys.contains("unreachable"))?;
+    k.until(PODS, |pods| nodes_in(pods).iter().filter(|node| **node == "agent-2").count() == 2).map(drop)
 }

@@ -1,14 +1,10 @@
 //! Server-side apply with kubectl: field owners, conflicts, and objects from client-side apply.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 
 use super::{IDLE, SETTINGS, in_namespace};
 use crate::cluster::Cluster;
 use crate::kubectl::Kubectl;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 const APPLY: &str = "-n applied apply --server-side -f -";
 const AS_OTHER: &str = "-n applied apply --server-side --field-manager=other -f -";
@@ -29,7 +25,7 @@ fn applies(k: &Kubectl) -> anyhow::Result<()> {
     for text in ["configmap/settings serverside-applied", "deployment.apps/idle serverside-applied"] {
         ensure!(said.contains(text), "{said}");
     }
-    k.until(LIMIT, "-n applied get deployment idle -o 'jsonpath={.status.readyReplicas}'", |text| text == "1")?;
+    k.until("-n applied get deployment idle -o 'jsonpath={.status.readyReplicas}'", |text| text == "1")?;
     // Applying the same manifest again changes nothing, although the controller has written the status since.
     let versions =
         "-n applied get configmap/settings deployment/idle -o 'jsonpath={.items[*].metadata.resourceVersion}'";

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::ensure;
 
@@ -10,8 +9,6 @@ use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host;
 use crate::kubectl::Kubectl;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns an empty directory on the node for the volumes of a scenario.
 pub(super) fn fresh_directory(name: &str) -> anyhow::Result<PathBuf> {
@@ -104,7 +101,7 @@ pub fn keep_data(cluster: &mut Cluster) -> anyhow::Result<()> {
             let expected: String = (1..=round).map(|round| format!("{round}\n")).collect();
             for name in ["host", "local"] {
                 let read = format!("-n kept exec {name} -- cat /data/rounds");
-                k.until(LIMIT, &read, |text| text.trim() == expected.trim())?;
+                k.until(&read, |text| text.trim() == expected.trim())?;
             }
             Ok(())
         };
@@ -118,7 +115,7 @@ pub fn keep_data(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.launch(&[])?;
         cluster.wait_ready()?;
         let read = "-n kept exec local -- cat /data/rounds";
-        k.until(LIMIT, read, |text| text.trim() == "1\n2")?;
+        k.until(read, |text| text.trim() == "1\n2")?;
         ensure!(k.run(identity)? == before, "the restart of the server restarted containers");
         delete()?;
         ensure!(mounted_below(&local)? == 0, "the volume is still mounted");
@@ -184,7 +181,7 @@ pub fn wrong_volumes_are_told(cluster: &mut Cluster) -> anyhow::Result<()> {
             let events = format!(
                 "-n wrong-volumes get events --field-selector reason=FailedMount,involvedObject.name={name} -o 'jsonpath={{.items[*].message}}'"
             );
-            k.until(LIMIT, &events, |text| text.contains(message.as_str()))?;
+            k.until(&events, |text| text.contains(message.as_str()))?;
         }
         // The pods wait for this directory.
         fs::create_dir(&missing)?;

@@ -1,15 +1,12 @@
 //! Everyday kubectl commands and their output.
 
 use std::io::{BufRead as _, BufReader};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
 use super::{IDLE, SETTINGS, in_namespace};
 use crate::cluster::Cluster;
 use crate::kubectl::Kubectl;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 const APPLY: &str = "-n cli apply -f -";
 
@@ -51,7 +48,7 @@ pub fn reads_and_edits(cluster: &mut Cluster) -> anyhow::Result<()> {
         ensure!(wide.contains("1/1") && wide.contains("Running") && wide.contains("node-1"), "{wide}");
         watches(k)?;
         k.run("-n cli delete deployment idle")?;
-        k.until(LIMIT, "-n cli get pods -o name", str::is_empty)?;
+        k.until("-n cli get pods -o name", str::is_empty)?;
         Ok(())
     })
 }

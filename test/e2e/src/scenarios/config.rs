@@ -1,13 +1,9 @@
 //! Configuration inside containers, and enforced limits.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
-
-const LIMIT: Duration = Duration::from_secs(120);
 
 pub fn all_sources(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "config", |cluster| {
@@ -52,7 +48,7 @@ pub fn all_sources(cluster: &mut Cluster) -> anyhow::Result<()> {
 
         // A change reaches the mounted file without a restart.
         k.run("-n config patch configmap settings -p '{\"data\":{\"colour\":\"green\"}}'")?;
-        k.until(LIMIT, "-n config exec reader -- cat /etc/settings/colour", |text| text == "green")?;
+        k.until("-n config exec reader -- cat /etc/settings/colour", |text| text == "green")?;
         // The pod's token works for the API server, with the permissions of its ServiceAccount: discovery only.
         let call = "wget -q -O - --no-check-certificate --header 'Authorization: Bearer '$(cat /var/run/secrets/kubernetes.io/serviceaccount/token) https://kubernetes.default/version";
         let command = k.command("-n config exec reader -- sh -c").arg(call).output()?;
@@ -101,14 +97,14 @@ pub fn quota_and_limits(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "quota", |cluster| {
         let k = &cluster.kubectl;
         k.run("-n quota create quota small --hard=pods=1,configmaps=3")?;
-        k.until(LIMIT, "-n quota get quota small -o 'jsonpath={.status.hard.pods}'", |text| text == "1")?;
+        k.until("-n quota get quota small -o 'jsonpath={.status.hard.pods}'", |text| text == "1")?;
         k.run("-n quota run one --image=coracle.invalid/busybox:test -- sleep 3600")?;
         let refused = k.refused("-n quota run two --image=coracle.invalid/busybox:test -- sleep 3600")?;
         let expected =
             "pods \"two\" is forbidden: exceeded quota: small, requested: pods=1, used: pods=1, limited: pods=1";
         ensure!(refused.contains(expected), "{refused}");
         k.run("-n quota delete pod one --grace-period=0 --force")?;
-        k.until(LIMIT, "-n quota get quota small -o 'jsonpath={.status.used.pods}'", |text| text == "0")?;
+        k.until("-n quota get quota small -o 'jsonpath={.status.used.pods}'", |text| text == "0")?;
         k.apply(
             "
 apiVersion: v1

@@ -1,29 +1,30 @@
 //! Repeated `kill -9` under load: no acknowledged write is lost, revisions only grow, containers keep running.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ListParams, ObjectMeta, PostParams};
+use testkit::Wait;
+use tokio::sync::{oneshot, watch};
 
 use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::kube_clients::kube_client;
-use crate::kubectl::eventually;
 
 /// Variable with another number of kills than [`ROUNDS`].
-const KILLS: &str = "CORACLE_KILLS";
+pub const KILLS: &str = "CORACLE_KILLS";
 const ROUNDS: usize = 20;
-/// The least number of acknowledged creates for each planned kill.
+/// The least and the greatest number of acknowledged creates before a kill.
 const CREATES_MIN: usize = 20;
-const CREATES: usize = 1000;
-const AT_ONCE: usize = CREATES;
+const CREATES_MAX: usize = 1000;
+/// So many are under way at each kill.
+const AT_ONCE: usize = 1000;
 
 /// Name and resourceVersion of every acknowledged create.
-type Acknowledged = Arc<Mutex<BTreeMap<String, u64>>>;
+type Acknowledged = watch::Sender<BTreeMap<String, u64>>;
 
 pub fn repeated_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "crash", |cluster| {
@@ -36,17 +37,18 @@ pub fn repeated_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
         let acknowledged = Acknowledged::default();
         let mut newest = 0;
         let rounds = std::env::var(KILLS).map_or(Ok(ROUNDS), |kills| kills.parse()).context(KILLS)?;
-        let count = || acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len();
-        // A slow machine needs more rounds to prove as much. Each adds at least one create.
-        for round in (0..).take_while(|round| *round < rounds || count() <= rounds * CREATES_MIN) {
-            // Varies between early and late in the load, to hit different moments.
-            let moment = Duration::from_millis(20 + (round as u64 * 397) % 1500);
-            let earlier = count();
-            let load = runtime.spawn(create_many(cluster.kubeconfig.clone(), round, acknowledged.clone()));
-            // On a busy machine, the first answer may come later than any of the moments.
-            eventually(Duration::from_secs(30), || (count() > earlier).then_some(()).context("no create succeeds"))?;
-            std::thread::sleep(moment);
+        let count = || acknowledged.borrow().len();
+        for round in 0..rounds {
+            // A number of creates marks the moment, so that it falls into the load of a fast server and of a slow one.
+            let moment = count() + CREATES_MIN + (round * 397) % (CREATES_MAX - CREATES_MIN);
+            let (killed, has_ended) = oneshot::channel::<()>();
+            let load = runtime.spawn(create_many(cluster.kubeconfig.clone(), round, acknowledged.clone(), has_ended));
+            Wait::on_channel(&acknowledged.subscribe()).until_blocking(|| {
+                ensure!(count() >= moment, "{} of {moment} creates have succeeded", count());
+                Ok(())
+            })?;
             cluster.kill()?;
+            drop(killed);
             runtime.block_on(load)?.context("the load could not start")?;
             cluster.launch(&[])?;
             cluster.wait_api()?;
@@ -56,14 +58,20 @@ pub fn repeated_kills(cluster: &mut Cluster) -> anyhow::Result<()> {
         }
         cluster.wait_ready()?;
         println!("     {} acknowledged creates, all there; newest revision {newest}", count());
-        k.until(Duration::from_secs(30), identity, |now| now == before)?;
+        k.until(identity, |now| now == before)?;
         Ok(())
     })
 }
 
-async fn create_many(kubeconfig: std::path::PathBuf, round: usize, acknowledged: Acknowledged) -> anyhow::Result<()> {
+/// Creates objects until the server has ended.
+async fn create_many(
+    kubeconfig: std::path::PathBuf,
+    round: usize,
+    acknowledged: Acknowledged,
+    has_ended: oneshot::Receiver<()>,
+) -> anyhow::Result<()> {
     let api: Api<ConfigMap> = Api::namespaced(kube_client(&kubeconfig).await?, "crash");
-    let creates = (0..CREATES).map(|i| {
+    let creates = (0..).map(|i: u32| {
         let api = api.clone();
         let acknowledged = acknowledged.clone();
         async move {
@@ -76,13 +84,18 @@ async fn create_many(kubeconfig: std::path::PathBuf, round: usize, acknowledged:
             // Calls fail after the kill, as expected.
             if let Ok(created) = api.create(&PostParams::default(), &map).await {
                 let version = created.metadata.resource_version.and_then(|v| v.parse().ok()).unwrap_or_default();
-                acknowledged.lock().unwrap_or_else(PoisonError::into_inner).insert(name, version);
+                acknowledged.send_modify(|all| _ = all.insert(name, version));
             }
         }
     });
-    let load = futures::stream::iter(creates).buffer_unordered(AT_ONCE).collect::<Vec<()>>();
-    // Calls that hang on the killed server were not acknowledged, so do not wait for them.
-    let _ = tokio::time::timeout(Duration::from_secs(10), load).await;
+    let has_ended = has_ended.shared();
+    let load = futures::stream::iter(creates).take_until(has_ended.clone()).buffer_unordered(AT_ONCE).count();
+    // Answers may still be on their way. Calls that hang on the killed server were not acknowledged.
+    let patience = has_ended.then(|_| tokio::time::sleep(Duration::from_secs(10)));
+    tokio::select! {
+        _ = load => {}
+        () = patience => {}
+    }
     Ok(())
 }
 
@@ -97,7 +110,7 @@ async fn check(kubeconfig: std::path::PathBuf, acknowledged: &Acknowledged, newe
         .into_iter()
         .filter_map(|m| Some((m.metadata.name?, m.metadata.resource_version?.parse().ok()?)))
         .collect();
-    let acknowledged = acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+    let acknowledged = acknowledged.borrow();
     let lost: Vec<_> = acknowledged.iter().filter(|(n, v)| !found.contains(&((*n).clone(), **v))).take(5).collect();
     ensure!(lost.is_empty(), "acknowledged but lost: {lost:?}");
     Ok(revision)

@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -12,8 +11,6 @@ use crate::cluster::Cluster;
 use crate::host;
 use crate::host::built_binary;
 use crate::kubectl::Kubectl;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 fn pod(name: &str, count: usize) -> String {
     format!(
@@ -54,7 +51,7 @@ impl Drop for Plugin {
 
 fn until_amount(k: &Kubectl, expected: &str) -> anyhow::Result<()> {
     let line = "get node node-1 -o 'jsonpath={.status.allocatable.example\\.com/sample}'";
-    k.until(LIMIT, line, |text| text == expected).map(drop)
+    k.until(line, |text| text == expected).map(drop)
 }
 
 fn devices(k: &Kubectl, pod: &str) -> anyhow::Result<String> {
@@ -77,7 +74,7 @@ pub fn of_a_plugin(cluster: &mut Cluster) -> anyhow::Result<()> {
         ensure!(first != devices(&k, "two")?, "two pods have the same device: {first}");
         k.apply(&pod("three", 1))?;
         let reason = "-n devices get pod three -o 'jsonpath={.status.conditions[*].message}'";
-        k.until(LIMIT, reason, |text| text.contains("Insufficient example.com/sample"))?;
+        k.until(reason, |text| text.contains("Insufficient example.com/sample"))?;
 
         cluster.kill()?;
         cluster.launch(&[])?;
@@ -105,10 +102,10 @@ pub fn of_an_administrator(cluster: &mut Cluster) -> anyhow::Result<()> {
         };
         k.apply(&pod("one", 1).replace("devices", "dongles").replace("sample", "dongle"))?;
         let verdict = "-n dongles get pod one -o 'jsonpath={.status.conditions[0].reason} {.status.conditions[0].observedGeneration}'";
-        k.until(LIMIT, verdict, |text| text == "Unschedulable 1")?;
+        k.until(verdict, |text| text == "Unschedulable 1")?;
         advertise("4")?;
         k.run("-n dongles wait --for=condition=Ready pod/one --timeout=60s")?;
         advertise("null")?;
-        k.until(LIMIT, "get node node-1 -o jsonpath={.status.allocatable}", |text| !text.contains("dongle")).map(drop)
+        k.until("get node node-1 -o jsonpath={.status.allocatable}", |text| !text.contains("dongle")).map(drop)
     })
 }

@@ -6,7 +6,6 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -15,7 +14,6 @@ use crate::cluster::Cluster;
 use crate::host;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const NAME: &str = "folders.csi.example";
 /// Charts of CSI drivers expect the kubelet here.
 const KUBELET: &str = "/var/lib/kubelet";
@@ -63,7 +61,7 @@ impl Driver {
 
     /// Waits until the driver has received a call of this kind.
     fn heard(&self, call: &str) -> anyhow::Result<()> {
-        eventually(LIMIT, || {
+        eventually(|| {
             let calls = self.calls();
             ensure!(calls.lines().any(|line| line.starts_with(call)), "{call:?} never came:\n{calls}");
             Ok(())
@@ -184,7 +182,7 @@ fn grow(k: &Kubectl, claim: &str, size: &str) -> anyhow::Result<()> {
 /// Waits until the size, conditions and progress of a claim's expansion are as expected.
 fn growth(k: &Kubectl, claim: &str, expected: &str) -> anyhow::Result<()> {
     let fields = "{.status.capacity.storage} {.status.conditions[*].type} {.status.allocatedResourceStatuses.storage}";
-    k.until(LIMIT, &format!("-n drivers get pvc {claim} -o 'jsonpath={fields}'"), |text| text == expected).map(drop)
+    k.until(&format!("-n drivers get pvc {claim} -o 'jsonpath={fields}'"), |text| text == expected).map(drop)
 }
 
 pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -219,13 +217,13 @@ fn mounted(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     let volume = k.run("-n drivers get pvc data -o 'jsonpath={.spec.volumeName}'")?;
     let events =
         "-n drivers get events --field-selector reason=SuccessfulAttachVolume -o 'jsonpath={.items[*].message}'";
-    k.until(LIMIT, events, |text| text.contains(&format!("AttachVolume.Attach succeeded for volume \"{volume}\"")))?;
+    k.until(events, |text| text.contains(&format!("AttachVolume.Attach succeeded for volume \"{volume}\"")))?;
     let node = "get node node-1 -o 'jsonpath={.status.volumesInUse[*]} {.status.volumesAttached[*].name}'";
     let told = k.run(node)?;
     ensure!(told == format!("kubernetes.io/csi/{NAME}^data kubernetes.io/csi/{NAME}^data"), "the node has {told}");
     // This disappears for a moment when the driver restarts.
     let csi_node = "get csinode node-1 -o 'jsonpath={.spec.drivers[0].name} {.spec.drivers[0].nodeID} {.spec.drivers[0].allocatable.count}'";
-    k.until(LIMIT, csi_node, |text| text == format!("{NAME} this-machine 16")).map(drop)
+    k.until(csi_node, |text| text == format!("{NAME} this-machine 16")).map(drop)
 }
 
 /// Expands a volume in use, on the controller and on the node.
@@ -239,7 +237,7 @@ fn expanded(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     growth(k, "data", "2Mi  ")?;
     driver.ended_in(&calls)?;
     let stats = "get --raw /api/v1/nodes/node-1/proxy/stats/summary";
-    k.until(LIMIT, stats, |text| text.replace(' ', "").contains("\"capacityBytes\":2097152")).map(drop)
+    k.until(stats, |text| text.replace(' ', "").contains("\"capacityBytes\":2097152")).map(drop)
 }
 
 /// An ephemeral volume, a raw block volume, and a volume whose driver does not exist.
@@ -260,7 +258,7 @@ fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
         let volume = "persistentVolumeClaim: {claimName: device}";
         k.apply(&(claim("device", "Block") + &pod("device", volume, place, script)))?;
         ready(k, "pod/device")?;
-        k.until(LIMIT, "-n drivers logs device", |text| text.contains("bare"))?;
+        k.until("-n drivers logs device", |text| text.contains("bare"))?;
         driver.end_in(&["NodeUnstageVolume"])?;
         k.run("-n drivers delete pod device --timeout=60s")?;
         driver.ended_in(&["NodeUnstageVolume"])?;
@@ -277,7 +275,7 @@ fn others(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     ensure!(!calls.contains("NodeStageVolume csi-"), "an inline volume was staged:\n{calls}");
     let missing = "driver name none.csi.example not found in the list of registered CSI drivers";
     let events = "-n drivers get events --field-selector reason=FailedMount,involvedObject.name=lost -o 'jsonpath={.items[*].message}'";
-    k.until(LIMIT, events, |text| text.contains(missing))?;
+    k.until(events, |text| text.contains(missing))?;
     k.run("delete csidriver none.csi.example").map(drop)
 }
 
@@ -317,11 +315,12 @@ fn gone(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     driver.end_in(&calls)?;
     // Both at once: no volume may be deleted before its node has released it.
     k.run("-n drivers delete pvc,pods --all --timeout=120s")?;
-    k.until(LIMIT, "get volumeattachments,pv -o name", |text| !text.contains("csi-") && !text.contains("/pvc-"))?;
+    k.until("get volumeattachments -o name", |text| !text.contains("csi-"))?;
+    k.until("get pv -o name", |text| !text.contains("/pvc-"))?;
     driver.ended_in(&calls)?;
     k.run(&format!("delete csidriver/{NAME} storageclass/folders"))?;
     let node = "get node node-1 -o 'jsonpath={.status.volumesInUse}{.status.volumesAttached}'";
-    k.until(LIMIT, node, |text| text.is_empty())?;
+    k.until(node, |text| text.is_empty())?;
     let volumes: Vec<_> =
         fs::read_dir(driver.state.join("volumes"))?.flatten().map(|entry| entry.file_name()).collect();
     ensure!(volumes.is_empty(), "the driver still has {volumes:?}");

@@ -1,7 +1,5 @@
 //! The Gateway API, from its installation to its removal.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::in_namespace;
@@ -10,7 +8,6 @@ use crate::families::at;
 use crate::host::{self, node_ip};
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 /// The port of the Gateway's listener.
 const PORT: u16 = 8000;
 /// Kind, its plural, and whether it has a namespace.
@@ -45,7 +42,7 @@ pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
         outcome?;
         // The class belongs to the definition: a new installation gets a new one.
         define(k)?;
-        k.until(LIMIT, "get gatewayclass coracle -o name", |_| true)?;
+        k.until_ok("get gatewayclass coracle -o name")?;
         k.run(&format!("delete customresourcedefinitions {names}")).map(drop)
     })
 }
@@ -77,7 +74,7 @@ spec:
     };
     k.apply(&KINDS.map(definition).join("---"))?;
     let accepted = "get gatewayclass coracle -o 'jsonpath={.status.conditions[?(@.type==\"Accepted\")].status}'";
-    k.until(LIMIT, accepted, |text| text == "True").map(drop)
+    k.until(accepted, |text| text == "True").map(drop)
 }
 
 fn use_gateway(k: &Kubectl) -> anyhow::Result<()> {
@@ -89,15 +86,15 @@ fn use_gateway(k: &Kubectl) -> anyhow::Result<()> {
     k.feed("-n gateway apply -f -", ROUTES)?;
     let status = |of: &str, kind: &str| format!("-n gateway get {of} -o 'jsonpath={{{kind}}}'");
     let programmed = status("gateway entry", ".status.conditions[?(@.type==\"Programmed\")].status");
-    k.until(LIMIT, &programmed, |text| text == "True")?;
+    k.until(&programmed, |text| text == "True")?;
     let resolved = status("httproute web", ".status.parents[0].conditions[?(@.type==\"ResolvedRefs\")].status");
-    k.until(LIMIT, &resolved, |text| text == "True")?;
+    k.until(&resolved, |text| text == "True")?;
     let addresses = k.run(&status("gateway entry", ".status.addresses[*].value"))?;
     ensure!(addresses.split(' ').any(|address| address == node_ip()), "the Gateway's addresses are {addresses:?}");
 
     let url = format!("http://{}/hostname", at(node_ip(), PORT));
     let ask = |host: &str| host::shell(&format!("curl -g -s -m 3 -H Host:{host} {url}"));
-    eventually(LIMIT, || {
+    eventually(|| {
         let answers = (0..40).map(|_| ask("web.example")).collect::<Result<Vec<_>, _>>()?;
         let blue = answers.iter().filter(|answer| answer.starts_with("blue-")).count();
         let green = answers.iter().filter(|answer| answer.starts_with("green-")).count();
@@ -110,7 +107,7 @@ fn use_gateway(k: &Kubectl) -> anyhow::Result<()> {
     ensure!(other.contains("no route"), "another host gets {other:?}");
 
     k.run("-n gateway delete gateway entry")?;
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(ask("web.example").is_err(), "the port is still open");
         Ok(())
     })

@@ -77,10 +77,10 @@ pub fn life(cluster: &mut Cluster) -> anyhow::Result<()> {
         reads(&helm)?;
 
         helm.run("upgrade one web --values ours.yaml --set image.tag=v2 --wait --timeout 90s")?;
-        k.until(std::time::Duration::from_secs(30), images, |text| text == on("v2"))?;
+        k.until(images, |text| text == on("v2"))?;
         must_be(&helm, &["superseded", "deployed"])?;
         helm.run("rollback one 1 --wait --timeout 90s")?;
-        k.until(std::time::Duration::from_secs(30), images, |text| text == on("v1"))?;
+        k.until(images, |text| text == on("v1"))?;
         must_be(&helm, &["superseded", "superseded", "deployed"])?;
         let tested = helm.run("test one --timeout 60s")?;
         ensure!(tested.contains("Succeeded"), "{tested}");

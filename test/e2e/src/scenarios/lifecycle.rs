@@ -1,13 +1,9 @@
 //! Containers during the life of a pod.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
-
-const LIMIT: Duration = Duration::from_secs(90);
 
 pub fn probes(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "probes", |cluster| {
@@ -36,19 +32,19 @@ spec:
         k.run("-n probes wait --for=condition=Ready pod/web --timeout=60s")?;
         let ready = "-n probes get endpoints web -o 'jsonpath={.subsets[*].addresses[*].ip}'";
         let ip = k.run("-n probes get pod web -o 'jsonpath={.status.podIP}'")?;
-        k.until(LIMIT, ready, |text| text == ip)?;
+        k.until(ready, |text| text == ip)?;
 
         k.run("-n probes exec web -c web -- /web get http://127.0.0.1:8080/set/ready/false")?;
-        k.until(LIMIT, ready, str::is_empty)?;
+        k.until(ready, str::is_empty)?;
         k.run("-n probes wait --for=condition=Ready=false pod/web --timeout=30s")?;
         k.run("-n probes exec web -c web -- /web get http://127.0.0.1:8080/set/ready/true")?;
-        k.until(LIMIT, ready, |text| text == ip)?;
+        k.until(ready, |text| text == ip)?;
 
         let restarts =
             "-n probes get pod web -o 'jsonpath={.status.containerStatuses[?(@.name==\"web\")].restartCount}'";
         ensure!(k.run(restarts)? == "0", "restarted too early");
         k.run("-n probes exec web -c web -- /web get http://127.0.0.1:8080/set/live/false")?;
-        k.until(LIMIT, restarts, |text| text == "1")?;
+        k.until(restarts, |text| text == "1")?;
         k.run("-n probes wait --for=condition=Ready pod/web --timeout=60s")?;
         let events = k.run("-n probes get events")?;
         ensure!(events.contains("Liveness probe failed: HTTP probe failed with statuscode: 503"), "{events}");
@@ -91,7 +87,7 @@ spec:
     volumeMounts: [{name: log, mountPath: /log}]
 ",
         )?;
-        k.until(LIMIT, "-n order get pod ordered -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
+        k.until("-n order get pod ordered -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
         let log = k.run("-n order logs ordered -c main")?;
         ensure!(log == "first\nsidecar\nsecond\nmain\n", "the order was {log:?}");
         // A sidecar without a probe counts as started when it runs.
@@ -154,11 +150,11 @@ spec:
 ",
         )?;
         let reason = "-n restarts get pod crash -o 'jsonpath={.status.containerStatuses[0].state.waiting.reason}'";
-        k.until(LIMIT, reason, |text| text == "CrashLoopBackOff")?;
+        k.until(reason, |text| text == "CrashLoopBackOff")?;
         let last = "{.status.containerStatuses[0].lastState.terminated.exitCode} {.status.containerStatuses[0].lastState.terminated.message}";
         let last = k.run(&format!("-n restarts get pod crash -o 'jsonpath={last}'"))?;
         ensure!(last.trim() == "3 going down", "last state {last:?}");
-        k.until(LIMIT, "-n restarts get pod onfailure -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
+        k.until("-n restarts get pod onfailure -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
         k.run("-n restarts wait --for=condition=Ready pod/hooks --timeout=60s")?;
         ensure!(std::path::Path::new("/run/e2e-hooks/started").exists(), "postStart did not run");
         k.run("-n restarts delete pod hooks --timeout=60s")?;
@@ -202,7 +198,7 @@ spec:
         let status = k.run("-n jobs get job good -o 'jsonpath={.status.succeeded} {.status.completedIndexes}'")?;
         ensure!(status == "3 0-2", "the status is {status:?}");
         k.run("-n jobs delete job good")?;
-        k.until(LIMIT, "-n jobs get pods -l job-name=good -o name", str::is_empty)?;
+        k.until("-n jobs get pods -l job-name=good -o name", str::is_empty)?;
         Ok(())
     })
 }

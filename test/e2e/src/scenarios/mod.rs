@@ -24,8 +24,7 @@ mod volumes;
 mod web;
 mod wrong;
 
-use std::time::Duration;
-
+pub use self::crash::KILLS;
 use crate::cluster::Cluster;
 
 pub type Scenario = fn(&mut Cluster) -> anyhow::Result<()>;
@@ -125,7 +124,7 @@ fn in_namespace(
     cluster.kubectl.run(&format!("create namespace {namespace}"))?;
     // Pods need this account, which a controller creates.
     let account = format!("-n {namespace} get serviceaccount default -o name");
-    cluster.kubectl.until(Duration::from_secs(30), &account, |_| true)?;
+    cluster.kubectl.until_ok(&account)?;
     let outcome = scenario(cluster);
     let removed = cluster.kubectl.run(&format!("delete namespace {namespace} --wait=false"));
     outcome.and(removed.map(drop))

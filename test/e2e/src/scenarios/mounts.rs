@@ -1,14 +1,11 @@
 //! Volumes in the shapes that charts use, and the end of their claims.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::kubectl::Kubectl;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const POD: &str = "
 apiVersion: v1
 kind: Pod
@@ -51,13 +48,13 @@ pub fn of_charts(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.apply(POD)?;
         k.run("-n mounts wait --for=condition=Ready pod/chart --timeout=60s")?;
         k.run(r#"-n mounts patch configmap settings -p '{"data":{"colour":"red"}}'"#)?;
-        k.until(LIMIT, "-n mounts get pod chart -o 'jsonpath={.status.phase}'", |phase| phase == "Succeeded")?;
+        k.until("-n mounts get pod chart -o 'jsonpath={.status.phase}'", |phase| phase == "Succeeded")?;
         let volume = k.run("-n mounts get pvc first -o 'jsonpath={.spec.volumeName}'")?;
         k.run(&format!(r#"patch pv {volume} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#))?;
         // The claim stays as long as the finished pod.
         k.refused("-n mounts delete pvc first --timeout=1s")?;
         k.run("-n mounts delete pod chart")?;
-        k.until(LIMIT, "-n mounts get pvc -o name", str::is_empty)?;
+        k.until("-n mounts get pvc -o name", str::is_empty)?;
         taken_over(k, &volume)
     })
 }
@@ -67,10 +64,10 @@ fn taken_over(k: &Kubectl, volume: &str) -> anyhow::Result<()> {
     let directory = k.run(&format!("get pv {volume} -o 'jsonpath={{.spec.hostPath.path}}{{.spec.local.path}}'"))?;
     k.run(&format!(r#"patch pv {volume} -p '{{"spec":{{"claimRef":null}}}}'"#))?;
     k.apply(&claim("second", volume))?;
-    k.until(LIMIT, "-n mounts get pvc second -o 'jsonpath={.status.phase}'", |phase| phase == "Bound")?;
+    k.until("-n mounts get pvc second -o 'jsonpath={.status.phase}'", |phase| phase == "Bound")?;
     k.run(&format!(r#"patch pv {volume} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Delete"}}}}'"#))?;
     k.run("-n mounts delete pvc second")?;
-    k.until(LIMIT, &format!("get pv {volume} --ignore-not-found -o name"), str::is_empty)?;
+    k.until(&format!("get pv {volume} --ignore-not-found -o name"), str::is_empty)?;
     ensure!(!std::path::Path::new(&directory).exists(), "{directory} is left behind");
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -11,8 +10,6 @@ use crate::cluster::Cluster;
 use crate::families::at;
 use crate::host::{self, node_ip, outside_ip};
 use crate::kubectl::{Kubectl, eventually};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 const CLIENT: &str = "
 apiVersion: v1
@@ -25,8 +22,8 @@ spec:
 ";
 
 /// Runs a command in the client pod until its output is as expected.
-fn in_pod(k: &Kubectl, command: &str, good: impl Fn(&str) -> bool) -> anyhow::Result<String> {
-    k.until(LIMIT, &format!("-n default exec client -- {command}"), good)
+fn in_pod(k: &Kubectl, command: &str, good: impl Fn(&str) -> bool + Sync) -> anyhow::Result<String> {
+    k.until(&format!("-n default exec client -- {command}"), good)
 }
 
 pub fn names(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -44,7 +41,7 @@ pub fn names(cluster: &mut Cluster) -> anyhow::Result<()> {
     }
     let backends = pods(&k, "app=web")?;
     let mut seen = BTreeSet::new();
-    eventually(LIMIT, || {
+    eventually(|| {
         let answer = k.run("exec client -- /web get http://web/hostname")?;
         seen.insert(answer.trim().lines().last().unwrap_or_default().to_owned());
         ensure!(seen == backends, "only {seen:?} of {backends:?} answered");
@@ -89,7 +86,7 @@ fn host_reaches(k: &Kubectl, cluster_ip: &str) -> anyhow::Result<()> {
     ensure!(answer.starts_with("web-"), "the node does not reach the ClusterIP: {answer}");
     k.run("scale deployment web --replicas=0")?;
     // Without endpoints, a connection is refused at once and does not hang.
-    let refused = eventually(LIMIT, || {
+    let refused = eventually(|| {
         let line = format!("curl -g -s -m 3 -o /dev/null http://{address}/");
         let status = Command::new("curl").args(line.split(' ').skip(1)).status()?;
         ensure!(status.code() == Some(7), "curl ended with {status}");
@@ -108,14 +105,14 @@ pub fn affinity_and_headless(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n affinity wait --for=condition=Available deployment/web --timeout=60s")?;
         let port = k.run("-n affinity get service web -o 'jsonpath={.spec.ports[0].nodePort}'")?.parse()?;
         let ask = || host::shell(&format!("curl -g -s -m 3 http://{}/hostname", at(node_ip(), port)));
-        let first = eventually(LIMIT, ask)?;
+        let first = eventually(ask)?;
         for _ in 0..20 {
             ensure!(ask()? == first, "affinity did not hold");
         }
         let addresses = k.run("-n affinity get pods -l app=web -o 'jsonpath={.items[*].status.podIP}'")?;
         k.run("-n affinity run client --image=coracle.invalid/busybox:test --command -- sleep 3600")?;
         k.run("-n affinity wait --for=condition=Ready pod/client --timeout=60s")?;
-        k.until(LIMIT, "-n affinity exec client -- nslookup direct.affinity.svc.cluster.local", |text| {
+        k.until("-n affinity exec client -- nslookup direct.affinity.svc.cluster.local", |text| {
             addresses.split(' ').all(|address| text.contains(address))
         })?;
         Ok(())

@@ -8,8 +8,6 @@ use anyhow::ensure;
 use super::in_namespace;
 use crate::cluster::Cluster;
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 pub fn users(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "users", |cluster| {
         let k = &cluster.kubectl;
@@ -37,13 +35,13 @@ spec:
     volumeMounts: [{name: scratch, mountPath: /scratch}]
 ",
         )?;
-        k.until(LIMIT, "-n users get pod group -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
+        k.until("-n users get pod group -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
         let id = k.run("-n users logs group")?;
         ensure!(id.contains("uid=0") && id.contains("gid=2000"), "it ran as {id}");
 
         let able = "get node node-1 -o 'jsonpath={.status.runtimeHandlers[*].features.userNamespaces}'";
         if k.run(able)?.contains("true") {
-            k.until(LIMIT, "-n users get pod own -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
+            k.until("-n users get pod own -o 'jsonpath={.status.phase}'", |text| text == "Succeeded")?;
             let told = k.run("-n users logs own")?;
             let first = told.split_whitespace().nth(1).and_then(|id| id.parse::<u32>().ok());
             ensure!(first.is_some_and(|id| id >= 65536), "its root is the node's: {told}");
@@ -52,7 +50,7 @@ spec:
         }
         testkit::skip("user namespaces, which this runtime lacks");
         let refusal = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
-        k.until(LIMIT, "-n users get events --field-selector reason=FailedCreatePodSandBox", |e| e.contains(refusal))?;
+        k.until("-n users get events --field-selector reason=FailedCreatePodSandBox", |e| e.contains(refusal))?;
         let state = k.run("-n users get pod own -o 'jsonpath={.status.phase} {.status.podIP}'")?;
         ensure!(state.trim() == "Pending", "it is {state}");
         let log = k.refused("-n users logs own")?;
@@ -107,7 +105,7 @@ spec:
         ] {
             let status =
                 format!("-n disk get pod {pod} -o 'jsonpath={{.status.phase}} {{.status.reason}} {{.status.message}}'");
-            k.until(LIMIT, &status, |text| text.trim() == format!("Failed Evicted {message}"))?;
+            k.until(&status, |text| text.trim() == format!("Failed Evicted {message}"))?;
         }
         let phase = k.run("-n disk get pod modest -o 'jsonpath={.status.phase}'")?;
         ensure!(phase == "Running", "the modest one is {phase}");
@@ -126,7 +124,7 @@ pub fn metrics(cluster: &mut Cluster) -> anyhow::Result<()> {
                 && line.contains(",image=\"coracle.invalid/busybox:test\",")
         };
         let all = "get --raw /api/v1/nodes/node-1/proxy/metrics/cadvisor";
-        let all = k.until(LIMIT, all, |text| text.lines().any(|line| wanted(&line)))?;
+        let all = k.until(all, |text| text.lines().any(|line| wanted(&line)))?;
         let id = all.lines().find(wanted).and_then(|line| line.split("id=\"").nth(1)?.split('"').next());
         let id = id.unwrap_or_default().trim_start_matches('/');
         let group = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"].map(|root| Path::new(root).join(id));
@@ -158,9 +156,9 @@ spec:
         cluster.wait_ready()?;
         let k = &cluster.kubectl;
         // The node counts as ready before its kubelet listens again.
-        k.until(LIMIT, "-n exits exec ending -- touch /tmp/end", |_| true)?;
+        k.until_ok("-n exits exec ending -- touch /tmp/end")?;
         let restarts = "-n exits get pod ending -o 'jsonpath={.status.containerStatuses[0].restartCount}'";
-        k.until(Duration::from_secs(20), restarts, |text| text == "1")?;
+        k.within(Duration::from_secs(20), restarts, |text| text == "1")?;
         Ok(())
     })
 }

@@ -23,8 +23,6 @@ use crate::host;
 use crate::kube_clients::kube_client;
 use crate::kubectl::Kubectl;
 
-const LIMIT: Duration = Duration::from_secs(60);
-
 const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -94,22 +92,22 @@ spec: {{text: hello}}
         let line = format!(
             "-n operators get website {name} -o 'jsonpath={{.status.ready}} {{.status.observedGeneration}} {{.spec.size}}'"
         );
-        k.until(LIMIT, &line, |said| said == format!("true {generation} 1"))
+        k.until(&line, |said| said == format!("true {generation} 1"))
     };
-    k.until(LIMIT, &text, |said| said == "hello")?;
+    k.until(&text, |said| said == "hello")?;
     observed("1")?;
     let shown = k.run(&format!("-n operators get site {name}"))?;
     ensure!(shown.contains("READY") && shown.contains("true"), "the printed columns are missing: {shown}");
     k.run(&format!("-n operators patch website {name} --type=merge -p '{{\"spec\":{{\"text\":\"bye\"}}}}'"))?;
-    k.until(LIMIT, &text, |said| said == "bye")?;
+    k.until(&text, |said| said == "bye")?;
     observed("2")?;
 
     k.run(&format!("-n operators delete website {name} --timeout=60s"))?;
     let cleaned = format!("-n operators get configmap {name}-cleaned -o name");
-    k.until(LIMIT, &cleaned, |said| !said.is_empty())?;
+    k.until(&cleaned, |said| !said.is_empty())?;
     // Its dependents are deleted with it.
     let left = format!("-n operators get configmap {name} --ignore-not-found -o name");
-    k.until(LIMIT, &left, str::is_empty).map(drop)
+    k.until(&left, str::is_empty).map(drop)
 }
 
 /// The reason for a failed reconciliation.

@@ -20,7 +20,7 @@ pub fn loops(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n processes rollout status deployment/web --timeout=60s")?;
         k.run("-n processes expose deployment web --port=80 --target-port=8080")?;
         let slices = "-n processes get endpointslices -l kubernetes.io/service-name=web -o 'jsonpath={.items[*].endpoints[*].addresses[0]}'";
-        k.until(std::time::Duration::from_secs(30), slices, |text| text.split(' ').count() == 2)?;
+        k.until(slices, |text| text.split(' ').count() == 2)?;
         Ok(())
     });
     for child in [&mut scheduler, &mut controllers] {

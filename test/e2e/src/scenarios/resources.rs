@@ -1,7 +1,6 @@
 //! Dynamic resources: devices of a driver, before and after a restart of the agent.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::ensure;
 
@@ -11,7 +10,6 @@ use crate::cluster::Cluster;
 use crate::host;
 use crate::kubectl::{Kubectl, eventually};
 
-const LIMIT: Duration = Duration::from_secs(60);
 const DRIVER: &str = "devices.dra.example";
 
 /// A pod with a claim from `source`. Its container ends when it is told to, and starts again.
@@ -51,7 +49,7 @@ fn device(k: &Kubectl, pod: &str) -> anyhow::Result<String> {
 
 fn until_status(k: &Kubectl, pod: &str, field: &str, expected: &str) -> anyhow::Result<()> {
     let line = format!("-n resources get pod {pod} -o 'jsonpath={{.status.containerStatuses[0].{field}}}'");
-    k.until(LIMIT, &line, |text| text == expected).map(drop)
+    k.until(&line, |text| text == expected).map(drop)
 }
 
 pub fn of_claims(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -71,7 +69,7 @@ metadata: {{name: sample}}
 spec: {{selectors: [{{cel: {{expression: device.driver == '{DRIVER}'}}}}]}}
 "
         ))?;
-        k.until(LIMIT, "get resourceslices -o 'jsonpath={.items[*].spec.driver}'", |text| text == DRIVER)?;
+        k.until("get resourceslices -o 'jsonpath={.items[*].spec.driver}'", |text| text == DRIVER)?;
         let first = start(&k, "one")?;
         ensure!(first != start(&k, "two")?, "two pods have the same device: {first}");
         until_status(&k, "one", "allocatedResourcesStatus[0].resources[0].health", "Healthy")?;
@@ -97,10 +95,10 @@ spec: {{spec: {{devices: {{requests: [{{name: main, exactly: {{deviceClassName: 
             pod("three", "resourceClaimTemplateName: sample")
         ))?;
         let why = "-n resources get pod three -o 'jsonpath={.status.conditions[?(@.type==\"PodScheduled\")].message}'";
-        k.until(LIMIT, why, |text| text.contains("cannot allocate all claims"))?;
+        k.until(why, |text| text.contains("cannot allocate all claims"))?;
         k.run("-n resources delete pod two --now")?;
         let calls = || fs::read_to_string(state.join("calls")).unwrap_or_default();
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(calls().lines().any(|call| call == "unprepare two"), "the device was not given back: {}", calls());
             Ok(())
         })?;

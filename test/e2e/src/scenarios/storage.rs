@@ -1,7 +1,5 @@
 //! A chart like those of databases: its data outlives pods and servers and is deleted with the claim.
 
-use std::time::Duration;
-
 use anyhow::ensure;
 
 use super::helm::Helm;
@@ -9,7 +7,6 @@ use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host;
 
-const LIMIT: Duration = Duration::from_secs(60);
 const STARTS: &str = "-n database exec db-database-0 -- cat /var/lib/database/data/starts";
 const READY: &str = "-n database get pod db-database-0 -o 'jsonpath={.metadata.deletionTimestamp}{.status.conditions[?(@.type==\"Ready\")].status}'";
 
@@ -39,7 +36,7 @@ pub fn database(cluster: &mut Cluster) -> anyhow::Result<()> {
         let volume = cluster.kubectl.run("-n database get pvc data-db-database-0 -o 'jsonpath={.spec.volumeName}'")?;
         cluster.kubectl.run("-n database delete pvc data-db-database-0")?;
         let left = format!("get pv {volume} --ignore-not-found -o name");
-        cluster.kubectl.until(LIMIT, &left, |text| text.is_empty())?;
+        cluster.kubectl.until(&left, |text| text.is_empty())?;
         ensure!(!std::path::Path::new(&directory).exists(), "{directory} is left behind");
         Ok(())
     })
@@ -47,7 +44,7 @@ pub fn database(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Waits for the pod and checks how many starts its data has recorded.
 fn must_have_started(cluster: &Cluster, times: usize) -> anyhow::Result<()> {
-    cluster.kubectl.until(LIMIT, READY, |text| text == "True")?;
+    cluster.kubectl.until(READY, |text| text == "True")?;
     let starts = cluster.kubectl.run(STARTS)?;
     ensure!(starts.lines().count() == times, "after {times} starts the data say {starts:?}");
     Ok(())

@@ -1,7 +1,6 @@
 //! Streams: logs, exec, cp, attach, port-forward.
 
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -51,7 +50,7 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
 }
 
 fn logs(k: &Kubectl) -> anyhow::Result<()> {
-    k.until(Duration::from_secs(10), "-n streams logs counter", |text| text.starts_with("line 0\nline 1\n"))?;
+    k.until("-n streams logs counter", |text| text.starts_with("line 0\nline 1\n"))?;
     ensure!(k.run("-n streams logs counter --tail=2")?.lines().count() == 2, "logs --tail");
     ensure!(k.run("-n streams logs counter --timestamps --limit-bytes=64")?.len() <= 64, "logs --limit-bytes");
     let mut child = k.start("-n streams logs -f counter --since=1s")?;
@@ -101,7 +100,7 @@ fn copy(k: &Kubectl) -> anyhow::Result<()> {
 
 fn port_forward(k: &Kubectl) -> anyhow::Result<()> {
     let mut child = k.start("-n streams port-forward pod/web 18080:8080")?;
-    let outcome = eventually(Duration::from_secs(15), || host::shell("curl -s -m 3 http://127.0.0.1:18080/hostname"));
+    let outcome = eventually(|| host::shell("curl -s -m 3 http://127.0.0.1:18080/hostname"));
     // A second connection through the same session.
     let again = host::shell("curl -s -m 3 http://127.0.0.1:18080/hostname");
     child.kill()?;

@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
@@ -16,8 +15,6 @@ use super::in_namespace;
 use crate::cluster::Cluster;
 use crate::host::{self, shell};
 use crate::kubectl::{Kubectl, eventually};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 /// A file attached as a disk of the machine. Dropping this detaches it.
 struct Disk {
@@ -55,7 +52,7 @@ fn warned(k: &Kubectl, namespace: &str, pod: &str, text: &str) -> anyhow::Result
     let events = format!(
         "-n {namespace} get events --field-selector type=Warning,involvedObject.name={pod} -o 'jsonpath={{.items[*].message}}'"
     );
-    k.until(LIMIT, &events, |told| told.contains(text)).map(drop)
+    k.until(&events, |told| told.contains(text)).map(drop)
 }
 
 pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
@@ -70,14 +67,14 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.apply(&pod("disks", "first", volume, "echo kept > /data/file"))?;
         k.run("-n disks wait --for=condition=Ready pod/first --timeout=60s")?;
         k.apply(&pod("disks", "second", volume, "true"))?;
-        k.until(LIMIT, "-n disks exec second -- cat /data/file", |text| text.trim() == "kept")?;
+        k.until("-n disks exec second -- cat /data/file", |text| text.trim() == "kept")?;
         let mounts = k.run("-n disks exec second -- grep /data /proc/mounts")?;
         ensure!(mounts.contains(&format!(" /data {fs_type} rw")), "the disk is mounted as {mounts:?}");
 
         if grows {
             disk.grow(640 << 20)?;
             k.run(r#"patch pv disks-data -p '{"spec":{"capacity":{"storage":"2Mi"}}}'"#)?;
-            k.until(LIMIT, "-n disks get pvc data -o 'jsonpath={.status.capacity.storage}'", |size| size == "2Mi")?;
+            k.until("-n disks get pvc data -o 'jsonpath={.status.capacity.storage}'", |size| size == "2Mi")?;
             let room = k.run("-n disks exec first -- df -m /data")?;
             let megabytes = room.split_whitespace().filter_map(|word| word.parse::<u32>().ok()).next();
             ensure!(megabytes.is_some_and(|size| size > 500), "the file system has not grown: {room}");
@@ -89,15 +86,15 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.launch(&[])?;
         cluster.wait_ready()?;
         k.run("-n disks delete pod first --timeout=60s")?;
-        k.until(LIMIT, "-n disks exec second -- cat /data/file", |text| text.trim() == "kept")?;
+        k.until("-n disks exec second -- cat /data/file", |text| text.trim() == "kept")?;
         k.run("-n disks delete pod second --timeout=60s")?;
         // Without a grace period, the pod disappears before its volumes are unmounted.
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(!disk.is_mounted()?, "the disk is still mounted");
             Ok(())
         })?;
         k.apply(&pod("disks", "third", volume, "true"))?;
-        k.until(LIMIT, "-n disks exec third -- cat /data/file", |text| text.trim() == "kept")?;
+        k.until("-n disks exec third -- cat /data/file", |text| text.trim() == "kept")?;
 
         k.apply(&claim("disks", "wrong", &local("/dev/null")))?;
         k.apply(&pod("disks", "wrong", "persistentVolumeClaim: {claimName: wrong}", "true"))?;
@@ -111,7 +108,7 @@ pub fn disks(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n disks delete pods --all --timeout=60s")?;
         let types = host::work_dir().join("data/agent/kubelet/plugins/kubernetes.io");
         for name in ["local-volume", "iscsi"] {
-            eventually(LIMIT, || {
+            eventually(|| {
                 let left = fs::read_dir(types.join(name).join("pods"))?.count();
                 ensure!(left == 0, "{left} pods still have disks of the type {name}");
                 Ok(())
@@ -166,7 +163,7 @@ pub fn images(cluster: &mut Cluster) -> anyhow::Result<()> {
             let why = format!(
                 "CreateContainerConfigError: volumes of the type image need containerd 2.1 or later, and this node has {version}"
             );
-            k.until(LIMIT, waiting, |text| text == why)?;
+            k.until(waiting, |text| text == why)?;
             return warned(k, "images", "whole", &why.replace("CreateContainerConfigError", "Error"));
         }
         k.run("-n images wait --for=condition=Ready pod/whole --timeout=60s")?;
@@ -233,13 +230,11 @@ pub fn certificates(cluster: &mut Cluster) -> anyhow::Result<()> {
 
 /// Signs the only request, as a signer would.
 fn sign(k: &Kubectl, directory: &Path) -> anyhow::Result<()> {
-    let get =
-        |field: &str| k.run(&format!("-n certificates get podcertificaterequests -o 'jsonpath={{.items[0].{field}}}'"));
-    let request = eventually(LIMIT, || {
-        let request = get("spec.stubPKCS10Request")?;
-        ensure!(!request.is_empty(), "there is no request");
-        Ok(request)
-    })?;
+    let get = |field: &str| {
+        let line = format!("-n certificates get podcertificaterequests -o 'jsonpath={{.items[0].{field}}}'");
+        k.until(&line, |text| !text.is_empty())
+    };
+    let request = get("spec.stubPKCS10Request")?;
     let authority = pki::CertificateAuthority::generate("pods")?;
     fs::write(directory.join("request"), base64::engine::general_purpose::STANDARD.decode(request)?)?;
     fs::write(directory.join("ca.pem"), authority.cert_pem())?;

@@ -1,7 +1,6 @@
 //! The life of a Deployment behind a NodePort.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -10,8 +9,6 @@ use crate::cluster::Cluster;
 use crate::families::at;
 use crate::host::{self, node_ip};
 use crate::kubectl::eventually;
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "web", |cluster| {
@@ -29,15 +26,15 @@ pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
         let victim = pods.first().context("there is a pod")?;
         k.run(&format!("-n web delete pod {victim}"))?;
         let available = "-n web get deployment web -o 'jsonpath={.status.availableReplicas}'";
-        k.until(LIMIT, available, |text| text == "3")?;
+        k.until(available, |text| text == "3")?;
         let healed = names(&k.run("-n web get pods -o name")?);
         ensure!(!healed.contains(victim), "{victim} is still there");
         reaches_all(port, &healed)?;
 
         k.run("-n web scale deployment web --replicas=5")?;
-        k.until(LIMIT, available, |text| text == "5")?;
+        k.until(available, |text| text == "5")?;
         k.run("-n web scale deployment web --replicas=2")?;
-        k.until(LIMIT, "-n web get pods -o name", |text| text.lines().count() == 2)?;
+        k.until("-n web get pods -o name", |text| text.lines().count() == 2)?;
 
         roll(cluster)
     })
@@ -48,13 +45,13 @@ fn roll(cluster: &Cluster) -> anyhow::Result<()> {
     k.run("-n web set image deployment/web web=coracle.invalid/web:v2")?;
     k.run("-n web rollout status deployment/web --timeout=60s")?;
     let images = "-n web get pods -o 'jsonpath={.items[*].spec.containers[0].image}'";
-    k.until(LIMIT, images, |text| text == "coracle.invalid/web:v2 coracle.invalid/web:v2")?;
+    k.until(images, |text| text == "coracle.invalid/web:v2 coracle.invalid/web:v2")?;
     let history = k.run("-n web rollout history deployment/web")?;
     ensure!(history.lines().filter(|l| l.starts_with(['1', '2'])).count() == 2, "two revisions, not {history}");
 
     k.run("-n web rollout undo deployment/web")?;
     k.run("-n web rollout status deployment/web --timeout=60s")?;
-    k.until(LIMIT, images, |text| text == "coracle.invalid/web:v1 coracle.invalid/web:v1")?;
+    k.until(images, |text| text == "coracle.invalid/web:v1 coracle.invalid/web:v1")?;
     k.run("-n web rollout restart deployment/web")?;
     k.run("-n web rollout status deployment/web --timeout=60s")?;
     Ok(())
@@ -63,7 +60,7 @@ fn roll(cluster: &Cluster) -> anyhow::Result<()> {
 /// Calls the NodePort until every pod has responded with its host name.
 fn reaches_all(port: u16, pods: &BTreeSet<String>) -> anyhow::Result<()> {
     let mut seen = BTreeSet::new();
-    eventually(LIMIT, || {
+    eventually(|| {
         for _ in 0..20 {
             let answer = host::shell(&format!("curl -g -s -m 3 http://{}/hostname", at(node_ip(), port)))?;
             seen.insert(answer.trim().to_owned());

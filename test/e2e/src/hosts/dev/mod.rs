@@ -3,7 +3,6 @@
 pub mod scenario;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
@@ -12,7 +11,6 @@ use crate::host::{binary, repository};
 use crate::kubectl::eventually;
 
 const KUBECONFIG: &str = "/etc/coracle/kubeconfig";
-const PATIENCE: Duration = Duration::from_secs(90);
 /// Podman keeps everything in the host's own directories. It cannot raise limits where root lacks CAP_SYS_RESOURCE.
 const PODMAN_SETTINGS: &str = "[containers]\ndefault_ulimits = []\n\
     [engine]\ncgroup_manager = 'cgroupfs'\nevents_logger = 'none'\nruntime = 'runc'\n\
@@ -54,7 +52,7 @@ impl Laptop {
 
     /// Repeats a command until it succeeds and prints `text`.
     pub fn until(&self, line: &str, text: &str) -> anyhow::Result<()> {
-        eventually(PATIENCE, || {
+        eventually(|| {
             let output = self.sh(line)?;
             ensure!(output.contains(text), "{line}: {output:?} lacks {text:?}");
             Ok(())

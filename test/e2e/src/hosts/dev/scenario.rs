@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 
-use super::{Laptop, PATIENCE};
+use super::Laptop;
 use crate::host::repository;
 use crate::hosts::GATEWAY;
 use crate::kubectl::eventually;
@@ -52,7 +52,7 @@ fn run(laptop: &Laptop) -> anyhow::Result<()> {
         only_in(&before, &after),
         only_in(&after, &before)
     );
-    eventually(PATIENCE, || {
+    eventually(|| {
         ensure!(laptop.host.processes() == processes, "processes are left: {}", laptop.sh("ps ax")?);
         Ok(())
     })

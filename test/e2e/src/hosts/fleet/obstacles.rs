@@ -6,8 +6,9 @@ use std::process::Child;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use testkit::Wait;
 
-use super::{LIMIT, archives, cluster, file_with, finish, is_empty, pending, refused, start, write};
+use super::{GLANCE, archives, cluster, file_with, finish, is_empty, pending, refused, start, write};
 use crate::host::{shell, work_dir};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{self, step};
@@ -137,7 +138,7 @@ fn unreachable(hosts: &[Host]) -> anyhow::Result<()> {
 /// Starts a run, and waits until it changes this host.
 fn start_at(host: &Host) -> anyhow::Result<Child> {
     let run = start("apply")?;
-    eventually(LIMIT, || pending(std::slice::from_ref(host)).next().context("nothing changes"))?;
+    Wait::every(GLANCE).until_blocking(|| pending(std::slice::from_ref(host)).next().context("nothing changes"))?;
     Ok(run)
 }
 
@@ -171,13 +172,13 @@ fn stale_lock(hosts: &[Host]) -> anyhow::Result<()> {
     const RULE: &str = "INPUT -p tcp --dport 22 -j DROP";
     let is_free = || hosts[0].run(&format!("flock -n {LOCK} true"));
     let mut run = start("apply")?;
-    eventually(LIMIT, || is_free().err().context("the lock is not taken"))?;
+    Wait::every(GLANCE).until_blocking(|| is_free().err().context("the lock is not taken"))?;
     hosts[0].run(&format!("iptables -I {RULE}"))?;
     shell(&format!("kill {}", run.id()))?;
     run.wait()?;
-    eventually(LIMIT, no_socket_is_left)?;
+    eventually(no_socket_is_left)?;
     ensure!(is_free().is_err(), "the server has noticed the end of the run");
-    eventually(Duration::from_secs(70), is_free)?;
+    Wait::polling().within(Duration::from_secs(70)).until_blocking(is_free)?;
     hosts[0].run(&format!("iptables -D {RULE}"))?;
     cluster("apply").map(drop)
 }

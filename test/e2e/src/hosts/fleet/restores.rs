@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::{LIMIT, archives, cluster, file_with, refused, write};
+use super::{archives, cluster, file_with, refused, write};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{self, step};
 use crate::hosts::{Host, sshd};
@@ -54,7 +54,7 @@ pub fn rejoined() -> anyhow::Result<()> {
         })?;
         step("a server that was removed returns", || {
             stop(&servers[1..2])?;
-            eventually(LIMIT, || servers[0].run(&format!("{CORACLE} server remove {}", servers[1].name)))?;
+            eventually(|| servers[0].run(&format!("{CORACLE} server remove {}", servers[1].name)))?;
             ensure!(cluster("apply --yes")?.matches("moved its data").count() == 1);
             has_data(servers, "second")
         })

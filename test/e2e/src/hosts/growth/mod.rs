@@ -3,8 +3,6 @@
 
 mod cases;
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use http_body_util::BodyExt as _;
 use schema::fill::{FillShape, ObjectGenerator};
@@ -18,7 +16,6 @@ pub const WEB_IP: &str = "10.43.0.80";
 const MEMORY: u64 = 512 << 20;
 pub const BODY_MAX: usize = 3 << 20;
 const PATH_MAX: usize = 60_000;
-const LIMIT: Duration = Duration::from_secs(90);
 /// The number of the kinds' fields that the scenario grows.
 const SAMPLE: usize = 25;
 
@@ -43,8 +40,8 @@ pub fn start(host: &mut Host) -> anyhow::Result<()> {
     let k = host.kubectl()?;
     hosts::wait_nodes(&k, std::slice::from_mut(host), 1)?;
     k.apply(include_str!("objects.yaml"))?;
-    eventually(LIMIT, || k.apply("{apiVersion: toys.example/v1, kind: Toy, metadata: {name: one}, spec: {free: {}}}"))?;
-    eventually(LIMIT, || traffic::ask(&host.address, 80)).map(drop)
+    eventually(|| k.apply("{apiVersion: toys.example/v1, kind: Toy, metadata: {name: one}, spec: {free: {}}}"))?;
+    eventually(|| traffic::ask(&host.address, 80)).map(drop)
 }
 
 /// The server starts again with all that it has stored, and can delete it.
@@ -53,8 +50,8 @@ pub fn restart(host: &mut Host) -> anyhow::Result<()> {
     host.kill()?;
     host.relaunch()?;
     let k = host.kubectl()?;
-    eventually(LIMIT, || k.run("get --raw /readyz"))?;
-    eventually(LIMIT, || traffic::ask(&host.address, 80))?;
+    k.until_ok("get --raw /readyz")?;
+    eventually(|| traffic::ask(&host.address, 80))?;
     k.run("delete toys,validatingadmissionpolicies --all --wait=false")?;
     host.check_alive()
 }

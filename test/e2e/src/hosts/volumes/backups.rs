@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use rustix::fs::XattrFlags;
 
 use super::ledger::Ledger;
-use super::{LIMIT, WRITER, claims, directory, last_number, refused, row, text, time, until_event};
+use super::{WRITER, claims, directory, last_number, refused, row, text, time, until_event};
 use crate::host::{binary, shell, work_dir};
 use crate::hosts::manual::{HOME, Manual, VOLUMES};
 use crate::hosts::scenarios::{explained, wait_nodes};
@@ -105,12 +105,12 @@ impl Reader {
         };
         hook("post", r#"["touch", "/data/after"]"#)?;
         hook("pre", "false")?;
-        eventually(LIMIT, || refused(server, "volume backup -n shop data", &["hook", "exited with 1"]))?;
+        eventually(|| refused(server, "volume backup -n shop data", &["hook", "exited with 1"]))?;
         refused(server, "status", &["claim shop/data: its backup fails"])?;
         let data = directory(hosts, "data")?;
         fs::remove_file(data.join("after")).context("the second hook has not run after the failure")?;
         hook("pre", r#"["sh", "-c", "rm -f /data/after; touch /data/before"]"#)?;
-        eventually(LIMIT, || self.follow(server, "Back up", 0, &[]))?;
+        eventually(|| self.follow(server, "Back up", 0, &[]))?;
         server.coracle("status")?;
         k.run("-n shop wait --for=condition=BackedUp pvc/data pvc/log")?;
         let [data_copy, log_copy] = [self.with_restic(server, "data")?, self.with_restic(server, "log")?];
@@ -172,7 +172,7 @@ impl Reader {
         self.check_files(&hosts[1].path(text(&row(server, "data")?["oldDirectories"][0]["path"])), true)?;
         ensure!(until_event(&k, "VolumeOverRequest")?.contains("uses 2Mi, more than the 1Mi"), "another size");
         let used = r#"kubelet_volume_stats_inodes_used{namespace="shop",persistentvolumeclaim="log"} 1"#;
-        k.until(LIMIT, "get --raw /api/v1/nodes/server-1/proxy/metrics", |all| all.lines().any(|line| line == used))?;
+        k.until("get --raw /api/v1/nodes/server-1/proxy/metrics", |all| all.lines().any(|line| line == used))?;
         fs::write(directory(hosts, "data")?.join("mistake"), "")?;
         let said = self.follow(server, "Restore a claim", 1, &[])?;
         self.ledger.until_alive()?;
@@ -190,7 +190,7 @@ impl Reader {
         let snapshot = said.split(' ').next().unwrap_or_default();
         let k = server.kubectl()?;
         k.run("delete namespace shop")?;
-        k.until(LIMIT, "get pv -o name", |names| names.trim().is_empty())?;
+        k.until("get pv -o name", |names| names.trim().is_empty())?;
         self.follow(server, "Restore a namespace", 0, &[("SNAPSHOT", snapshot)])?;
         k.apply(&claims(&["data"], "local-path").replace("storageClassName: local-path, ", ""))?;
         self.ledger.until_alive()?;
@@ -228,7 +228,7 @@ impl Reader {
         self.follow(&new[0], "Restore the cluster", 0, &[])?;
         new[0].launch("server")?;
         let k = new[0].kubectl()?;
-        k.until(LIMIT, "get node new-1 -o name", |name| !name.is_empty())?;
+        k.until("get node new-1 -o name", |name| !name.is_empty())?;
         self.follow(&new[0], "Restore the cluster", 1, &[("OLD-NODES", "server-1 agent-1")])?;
         wait_nodes(&k, new, 1)?;
         self.ledger.until_alive()?;

@@ -2,11 +2,13 @@
 //!
 //! `CORACLE_BACKUPS` sets their number, and `CORACLE_PGBENCH_SCALE` the size of the database in units of 15 MB.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
 use super::ledger::Ledger;
-use super::{LIMIT, claims, row, time};
+use super::{claims, row, time};
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{hosts, start, step};
@@ -72,6 +74,9 @@ const JUDGE: &str = r#"
     echo "sqlite $integrity$(sqlite3 /sqlite/db "$gapless")"
 "#;
 
+/// The judges replay the logs and read every page.
+const JUDGE_LIMIT: Duration = Duration::from_secs(360);
+
 fn pod(script: &str, suffix: &str) -> String {
     POD.replace("SUFFIX", suffix).replace("SCRIPT", &serde_json::Value::from(format!("{START}{script}")).to_string())
 }
@@ -111,7 +116,7 @@ impl Databases {
         }
         let pod = pod(JUDGE, "-restored");
         k.apply(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: judge, namespace: shop}}\nspec:\n      restartPolicy: Never{pod}"))?;
-        k.until(LIMIT * 3, "-n shop get pod judge -o jsonpath={.status.phase}", |phase| phase == "Succeeded")?;
+        k.within(JUDGE_LIMIT, "-n shop get pod judge -o jsonpath={.status.phase}", |phase| phase == "Succeeded")?;
         let said = k.run("-n shop logs judge")?;
         k.run("-n shop delete pod/judge pvc/tables-restored pvc/wal-restored pvc/sqlite-restored")?;
         let time: Timestamp = time(&backup["time"])?;

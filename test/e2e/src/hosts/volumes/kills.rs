@@ -6,13 +6,14 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
+use testkit::Wait;
 
 use super::ledger::Ledger;
-use super::{LIMIT, STORAGE, WRITER, claims, directory, last_number, refused, row, standby_class, text, time};
+use super::{STORAGE, WRITER, claims, directory, last_number, refused, row, standby_class, text, time};
 use crate::host::shell;
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
@@ -83,7 +84,7 @@ fn kill_worker(host: &Host, signal: &str) {
 impl Lab<'_> {
     /// The indices of the host with the volumes, and of the other agent.
     fn source_and_target(&self) -> anyhow::Result<(usize, usize)> {
-        let node = eventually(LIMIT, || row(&self.hosts[0], "data"))?["node"].clone();
+        let node = eventually(|| row(&self.hosts[0], "data"))?["node"].clone();
         Ok(if node == "agent-1" { (1, 2) } else { (2, 1) })
     }
 
@@ -173,12 +174,11 @@ impl Lab<'_> {
     fn backup_with_kill(&mut self, source: usize, moment: &str, victim: &str) -> anyhow::Result<()> {
         let is_frozen = self.freezer(source)?;
         let mut backup = self.in_background("volume backup -n shop data")?;
-        let deadline = Instant::now() + LIMIT;
         for is_awaited in [true, false].into_iter().take(if moment == "frozen" { 1 } else { 2 }) {
-            while is_frozen() != is_awaited {
-                ensure!(Instant::now() < deadline, "the pod is never frozen");
-                std::thread::sleep(Duration::from_millis(1));
-            }
+            Wait::every(Duration::from_millis(1)).until_blocking(|| {
+                ensure!(is_frozen() == is_awaited, "the pod is never frozen");
+                Ok(())
+            })?;
         }
         match victim {
             "worker" => kill_worker(&self.hosts[source], "KILL"),
@@ -197,7 +197,7 @@ impl Lab<'_> {
             .into_iter()
             .try_for_each(|index| if self.hosts[index].pid() == 0 { self.hosts[index].relaunch() } else { Ok(()) })?;
         backup.wait()?;
-        eventually(LIMIT, || self.hosts[0].coracle("volume backup -n shop data")).map(drop)
+        eventually(|| self.hosts[0].coracle("volume backup -n shop data")).map(drop)
     }
 
     /// Starts a command, and returns when the operation has done the work of a step.
@@ -212,7 +212,7 @@ impl Lab<'_> {
         let before = refusals()?;
         self.k.apply(&GATE.replace("STEP", name))?;
         let mut command = self.in_background(line)?;
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(refusals()? > before, "it has not reached {name}: {:?}", command.try_wait());
             Ok(())
         })?;
@@ -220,7 +220,7 @@ impl Lab<'_> {
     }
 
     fn release(&self) -> anyhow::Result<()> {
-        eventually(LIMIT, || self.k.run("delete validatingadmissionpolicybinding gate --ignore-not-found")).map(drop)
+        self.k.until_ok("delete validatingadmissionpolicybinding gate --ignore-not-found").map(drop)
     }
 
     fn finish(command: Child) -> anyhow::Result<()> {
@@ -271,7 +271,7 @@ impl Lab<'_> {
         let (source, target) = self.source_and_target()?;
         self.ledger.until_alive()?;
         let running = Timestamp::now();
-        eventually(LIMIT, || {
+        eventually(|| {
             let copy = &row(&self.hosts[0], "data")?["standby"];
             ensure!(copy["node"] == self.hosts[target].name && time(&copy["time"])? > running, "the copy is {copy}");
             Ok(())
@@ -279,7 +279,7 @@ impl Lab<'_> {
         self.hosts[source].switch_off()?;
         let last = self.ledger.before(Timestamp::now());
         let taints = format!("get node {} -o jsonpath={{.spec.taints}}", self.hosts[source].name);
-        self.k.until(LIMIT, &taints, |taints| taints.contains("unreachable"))?;
+        self.k.until(&taints, |taints| taints.contains("unreachable"))?;
         let copied = self.ledger.before(time(&row(&self.hosts[0], "data")?["standby"]["time"])?);
         refused(&self.hosts[0], "volume promote -n shop data", &["may still run", "--machine-is-off"])?;
         let promoted = Timestamp::now();
@@ -292,7 +292,7 @@ impl Lab<'_> {
         self.hosts[source].boot()?;
         self.hosts[source].relaunch()?;
         let numbers = fs::read_to_string(directory(self.hosts, "data")?.join("numbers"))?;
-        ensure!(eventually(LIMIT, || self.check_original(source, &numbers))? >= last, "the old directory lacks writes");
+        ensure!(eventually(|| self.check_original(source, &numbers))? >= last, "the old directory lacks writes");
         Ok(())
     }
 }

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
-use super::LIMIT;
 use crate::hosts::GATEWAY;
 use crate::kubectl::eventually;
 
@@ -54,7 +53,7 @@ impl Ledger {
     /// Waits until the application writes again.
     pub fn until_alive(&self) -> anyhow::Result<()> {
         let count = self.writes().len();
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(self.writes().len() > count + 3, "the application does not write");
             Ok(())
         })

@@ -7,7 +7,6 @@ mod ledger;
 pub mod standby;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
@@ -16,7 +15,6 @@ use serde_json::Value;
 use super::Host;
 use crate::kubectl::Kubectl;
 
-const LIMIT: Duration = Duration::from_secs(120);
 const STORAGE: &str = "/var/lib/coracle/storage";
 /// Its pod appends numbers to a file in each of two claims, and then acknowledges them to a [`ledger::Ledger`].
 const WRITER: &str = "
@@ -107,7 +105,5 @@ fn last_number(directory: &std::path::Path) -> anyhow::Result<u64> {
 }
 
 fn until_event(k: &Kubectl, reason: &str) -> anyhow::Result<String> {
-    k.until(LIMIT, &format!("get events -A --field-selector=reason={reason} -o jsonpath={{..message}}"), |it| {
-        !it.is_empty()
-    })
+    k.until(&format!("get events -A --field-selector=reason={reason} -o jsonpath={{..message}}"), |it| !it.is_empty())
 }

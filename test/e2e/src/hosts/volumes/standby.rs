@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
 use super::databases::Databases;
-use super::{LIMIT, STORAGE, row, standby_class, text, until_event};
+use super::{STORAGE, row, standby_class, text, until_event};
 use crate::hosts::Host;
 use crate::hosts::joining::refused;
 use crate::hosts::scenarios::explained;
@@ -30,7 +30,7 @@ pub fn takes_over() -> anyhow::Result<()> {
         step("the machine returns", || returns(&k, hosts))?;
         step("deleted claims leave no copy", || {
             k.run("delete namespace shop")?;
-            k.until(LIMIT, "get pv -o name", |names| names.trim().is_empty())?;
+            k.until("get pv -o name", |names| names.trim().is_empty())?;
             let copies =
                 |host: &Host| std::fs::read_dir(host.path(&format!("{STORAGE}/_copies"))).into_iter().flatten();
             let left: Vec<_> = hosts.iter().flat_map(copies).collect();
@@ -42,7 +42,7 @@ pub fn takes_over() -> anyhow::Result<()> {
 
 fn predicted(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
     let ready = Timestamp::now();
-    eventually(LIMIT, || {
+    eventually(|| {
         ensure!(super::time(&row(server, "tables")?["standby"]["time"])? > ready, "the copy is from before the start");
         Ok(())
     })?;
@@ -65,7 +65,7 @@ fn predicted(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
 fn power_cut(k: &Kubectl, hosts: &mut [Host], databases: &Databases) -> anyhow::Result<()> {
     let cut = Instant::now();
     hosts[3].switch_off()?;
-    let message = k.until(LIMIT, WRITES_LOST, |message| !message.is_empty())?;
+    let message = k.until(WRITES_LOST, |message| !message.is_empty())?;
     let promoted = Timestamp::now();
     databases.postgres.until_alive()?;
     println!("    PostgreSQL commits again after {:.1?}, with a delay of {DELAY:?}: {message}", cut.elapsed());
@@ -93,7 +93,7 @@ fn power_cut(k: &Kubectl, hosts: &mut [Host], databases: &Databases) -> anyhow::
 fn returns(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     hosts[3].boot()?;
     hosts[3].relaunch()?;
-    let old = eventually(LIMIT, || {
+    let old = eventually(|| {
         let old = row(&hosts[0], "tables")?["oldDirectories"][0].clone();
         ensure!(old["isSetAside"] == true && old["removeAt"].is_null(), "{old}");
         Ok(hosts[3].path(text(&old["path"])))
@@ -103,8 +103,8 @@ fn returns(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     for claim in ["tables", "wal", "sqlite"] {
         hosts[0].coracle(&format!("volume acknowledge -n shop {claim}"))?;
     }
-    k.until(LIMIT, WRITES_LOST, str::is_empty)?;
-    eventually(LIMIT, || hosts[0].coracle("status"))?;
+    k.until(WRITES_LOST, str::is_empty)?;
+    eventually(|| hosts[0].coracle("status"))?;
     ensure!(old.join("db/PG_VERSION").exists(), "the old directory is gone");
     Ok(())
 }

@@ -1,15 +1,15 @@
 //! The judge: a drill on the spare machine, and a server that starts on its result.
 
 use std::fs;
-use std::time::Instant;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail};
 use serde_json::Value;
 
 use super::ledger::NAMESPACE;
 use super::machines::wait_until_ready;
-use super::{LIMIT, SPARE, Year};
+use super::{SPARE, Year};
 use crate::host::{binary, built_binary};
+use crate::kubectl::eventually;
 
 const KEPT: &str = "/var/lib/coracle/drilled";
 
@@ -39,15 +39,17 @@ impl Year<'_> {
         // The cluster may run a release without that command.
         let program = if spare.coracle("snapshot drill --help").is_ok() { binary() } else { built_binary() };
         let drill = format!("{} snapshot drill --recovery-key={} --keep={KEPT} -o json", program.display(), self.key);
-        let deadline = Instant::now() + LIMIT;
-        loop {
+        let run = || -> anyhow::Result<(u64, Value)> {
             spare.run(&format!("rm -rf {KEPT}"))?;
             let result: Value = serde_json::from_str(&spare.run(&drill)?)?;
-            if result["revision"].as_u64().context("the drill names no revision")? >= self.ledger.revision {
-                return Ok(result);
-            }
-            ensure!(Instant::now() < deadline, "revision {} is not archived: {result}", self.ledger.revision);
-        }
+            Ok((result["revision"].as_u64().context("the drill names no revision")?, result))
+        };
+        let wanted = self.ledger.revision;
+        eventually(|| match run() {
+            Ok((revision, result)) if revision < wanted => bail!("revision {wanted} is not archived: {result}"),
+            // No drill may fail.
+            outcome => Ok(outcome.map(|(_, result)| result)),
+        })?
     }
 
     pub(super) fn export_latest(&self) -> anyhow::Result<String> {

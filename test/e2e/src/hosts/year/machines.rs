@@ -4,7 +4,7 @@ use std::fs;
 
 use hyper::Method;
 
-use super::{AGENT, LIMIT, SERVERS, Year};
+use super::{AGENT, SERVERS, Year};
 use crate::hosts::Host;
 use crate::kubectl::eventually;
 
@@ -38,13 +38,13 @@ impl Year<'_> {
         println!("    {name}");
         let k = self.hosts[server].kubectl()?;
         // The others may have to elect a leader first.
-        eventually(LIMIT, || k.run(&format!("--request-timeout=10s delete node {name} --ignore-not-found"))).map(drop)
+        k.until_ok(&format!("--request-timeout=10s delete node {name} --ignore-not-found")).map(drop)
     }
 
     fn wait_for_node(&mut self, node: usize, server: usize) -> anyhow::Result<()> {
         let k = self.hosts[server].kubectl()?;
         let ready = format!("wait --for=condition=Ready node/{} --timeout=10s", self.hosts[node].name);
-        let outcome = eventually(LIMIT, || k.run(&ready));
+        let outcome = k.until_ok(&ready);
         self.hosts[node].check_alive()?;
         outcome.map(drop)
     }
@@ -63,7 +63,7 @@ pub(super) fn remove_images(host: &Host) -> anyhow::Result<()> {
 /// Asks without starting a program for each attempt, which would slow the server down.
 pub(super) fn wait_until_ready(server: &mut Host) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let outcome = eventually(LIMIT, || {
+    let outcome = eventually(|| {
         // A start may replace the kubeconfig.
         let target = server.target()?;
         runtime.block_on(async { target.connect().await?.call(Method::GET, "/readyz", "").await })

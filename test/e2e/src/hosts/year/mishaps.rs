@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use rand::Rng as _;
 
 use super::machines::wait_until_ready;
-use super::{DIRECTORY, LIMIT, SPARE, Year};
+use super::{DIRECTORY, SPARE, Year};
 use crate::hosts::offsite::wipe;
 use crate::kubectl::eventually;
 
@@ -25,7 +25,7 @@ impl Year<'_> {
         }
         self.bucket.state().is_down = false;
         let is_uploaded = |key: &String| key.contains(&name) && key.ends_with(".json");
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(self.bucket.state().objects.keys().any(is_uploaded), "the snapshot {name} is not uploaded");
             Ok(())
         })
@@ -75,14 +75,14 @@ impl Year<'_> {
         self.write()?;
         self.wait_until_reported().context("production does not report the second line")?;
         // Until that write is archived, the bucket looks as after a real restore, with the copy as the only line.
-        let refusal = eventually(LIMIT, || self.export_latest().err().context("the export chose a line in silence"))?;
+        let refusal = eventually(|| self.export_latest().err().context("the export chose a line in silence"))?;
         let refusal = refusal.to_string();
         ensure!(refusal.contains(&production) && refusal.contains("--line"), "{refusal}");
         self.coracle(&format!("snapshot choose {production}")).map(drop)
     }
 
     fn wait_until_reported(&mut self) -> anyhow::Result<()> {
-        eventually(LIMIT, || {
+        eventually(|| {
             let status = self.coracle("status");
             ensure!(status.is_err(), "the status is green: {status:?}");
             Ok(())

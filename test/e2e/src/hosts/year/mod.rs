@@ -22,7 +22,6 @@ use super::joining::wait_members;
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use super::{GATEWAY, Host, s3};
-use crate::kubectl::eventually;
 
 /// Variable with the seed of a scenario that makes random choices.
 pub const SEED: &str = "CORACLE_SEED";
@@ -33,7 +32,6 @@ const SPARE: usize = 4;
 /// A new segment of the log takes a write for each page.
 const SLOW_WRITE: Duration = Duration::from_millis(1);
 const DIRECTORY: &str = "production";
-const LIMIT: Duration = Duration::from_secs(90);
 
 struct Year<'a> {
     hosts: &'a mut [Host],
@@ -111,7 +109,7 @@ impl Year<'_> {
         let k = self.hosts[server].kubectl()?;
         self.ledger.compare(&k)?;
         let agent = format!("get --raw /api/v1/nodes/{}/proxy/healthz", self.hosts[AGENT].name);
-        eventually(LIMIT, || k.run(&agent))?;
+        k.until_ok(&agent)?;
         self.drill()?;
         self.hosts[..SPARE].iter_mut().try_for_each(Host::check_alive)
     }

@@ -6,7 +6,7 @@ use rand::Rng as _;
 
 use super::ledger::Ledger;
 use super::machines::wait_until_ready;
-use super::{AGENT, LIMIT, SERVERS, Year};
+use super::{AGENT, SERVERS, Year};
 use crate::hosts::offsite::{next_second, wipe};
 use crate::kubectl::eventually;
 
@@ -60,7 +60,7 @@ impl Year<'_> {
         wait_until_ready(restored)?;
         // The agent finds it before the others return.
         let heartbeat = format!("kubectl -n kube-node-lease get lease {agent} -o jsonpath={{.spec.renewTime}}");
-        eventually(LIMIT, || {
+        eventually(|| {
             let renewed: Timestamp = restored.coracle(&heartbeat)?.parse()?;
             ensure!(renewed > stopped, "the agent has sent no heartbeat to the restored server");
             Ok(())

@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::ensure;
 
-use super::{DIRECTORY, Driver, LIMIT, NAME, claim, pod, ready};
+use super::{DIRECTORY, Driver, NAME, claim, pod, ready};
 use crate::kubectl::{Kubectl, eventually};
 
 /// A volume that was never staged is not unstaged. One that cannot be unstaged does not keep its pod.
@@ -12,7 +12,7 @@ pub fn stage_and_unstage(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     let failing = driver.state.join("failing");
     let count = |call: &str| driver.calls().lines().filter(|line| line.starts_with(call)).count();
     let until_more = |call: &str, before: usize| {
-        eventually(LIMIT, || {
+        eventually(|| {
             ensure!(count(call) > before, "no further {call}");
             Ok(())
         })
@@ -33,13 +33,12 @@ pub fn stage_and_unstage(k: &Kubectl, driver: &Driver) -> anyhow::Result<()> {
     k.run("-n drivers delete pod refused --timeout=60s")?;
     fs::remove_file(failing.join("NodeUnstageVolume"))?;
     let volume = k.run("-n drivers get pvc refused -o 'jsonpath={.spec.volumeName}'")?;
-    k.until(LIMIT, "get volumeattachments", |text| !text.contains(&volume)).map(drop)
+    k.until("get volumeattachments -o jsonpath={..persistentVolumeName}", |text| !text.contains(&volume)).map(drop)
 }
 
 /// The node asks the driver again how many volumes it can take, and corrects its CSINode.
 pub fn limit(k: &Kubectl) -> anyhow::Result<()> {
     k.run(r#"patch csinode node-1 --type=json -p '[{"op":"replace","path":"/spec/drivers/0/allocatable/count","value":15}]'"#)?;
     k.run(&format!(r#"patch csidriver {NAME} -p '{{"spec":{{"nodeAllocatableUpdatePeriodSeconds":10}}}}'"#))?;
-    k.until(LIMIT, "get csinode node-1 -o 'jsonpath={.spec.drivers[0].allocatable.count}'", |count| count == "16")
-        .map(drop)
+    k.until("get csinode node-1 -o 'jsonpath={.spec.drivers[0].allocatable.count}'", |count| count == "16").map(drop)
 }
