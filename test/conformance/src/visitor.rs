@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::Cluster;
 use crate::kinds::{DEPLOYMENT, NODE, POD, SERVICE};
+use crate::must::is_refusal;
 use crate::samples::{WEB, pod_spec, push};
 use crate::wait::eventually;
 
@@ -116,7 +117,9 @@ impl<'a> Visitor<'a> {
     /// Waits until a connection fails.
     pub async fn is_refused(&self, ask: impl AsyncFn(&Self) -> anyhow::Result<String>) -> anyhow::Result<()> {
         eventually(async || match ask(self).await {
-            Err(_) => Ok(()),
+            // The visitor answers with this code. Other errors are those of the way to it.
+            Err(error) if is_refusal(&error, 502) => Ok(()),
+            Err(error) => Err(error),
             Ok(reply) => anyhow::bail!("the connection MUST fail, but {reply:?} came back"),
         })
         .await

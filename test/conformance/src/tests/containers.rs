@@ -126,7 +126,12 @@ async fn succeeds(cluster: &Cluster, script: &str, context: Value) -> anyhow::Re
 }
 
 async fn read_only_root(cluster: &Cluster) -> anyhow::Result<()> {
-    succeeds(cluster, "! touch /file && [ ! -e /file ]", json!({"readOnlyRootFilesystem": true})).await
+    succeeds(
+        cluster,
+        "touch /file 2>&1 | grep 'Read-only file system' && [ ! -e /file ]",
+        json!({"readOnlyRootFilesystem": true}),
+    )
+    .await
 }
 
 async fn writable_root(cluster: &Cluster) -> anyhow::Result<()> {
@@ -134,7 +139,12 @@ async fn writable_root(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 async fn unprivileged(cluster: &Cluster) -> anyhow::Result<()> {
-    succeeds(cluster, "! ip link add dummy1 type dummy", json!({"privileged": false})).await
+    succeeds(
+        cluster,
+        "ip link add dummy1 type dummy 2>&1 | grep 'Operation not permitted'",
+        json!({"privileged": false}),
+    )
+    .await
 }
 
 async fn user_of_the_container(cluster: &Cluster) -> anyhow::Result<()> {

@@ -112,6 +112,7 @@ async fn aggregated_interface(cluster: &Cluster) -> anyhow::Result<()> {
     for name in GROUPS {
         let group = groups.items.iter().find(|g| g.metadata.as_ref().and_then(|m| m.name.as_deref()) == Some(name));
         let group = group.with_context(|| format!("built-in group {name} MUST be present"))?;
+        ensure!(!group.versions.is_empty(), "{name} MUST have a version");
         ensure!(group.versions.iter().all(|v| !v.resources.is_empty()), "{name} MUST have resources");
     }
     let core = cluster.client.list_core_api_versions_aggregated().await?;

@@ -172,8 +172,8 @@ async fn host_ports(cluster: &Cluster) -> anyhow::Result<()> {
     }
     let visitor = Visitor::start_on_node(cluster, 18_084).await?;
     for (name, host, protocol) in [("one", localhost, "http"), ("two", ip, "http"), ("three", ip, "udp")] {
-        // The kernel does not lead packets from ::1 to a pod.
         if host == "::1" {
+            cluster.skip("the host port at ::1, from which the kernel leads no packet to a pod");
             continue;
         }
         eventually(async || {

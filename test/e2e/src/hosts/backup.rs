@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::Host;
+use super::application::pod_processes;
 use super::joining::{grow, refused, wait_members};
 use super::losses::{ALONE, containers};
 use super::scenarios::{explained, wait_nodes};
@@ -36,6 +37,8 @@ pub fn restored() -> anyhow::Result<()> {
             refused(&hosts[0], &format!("snapshot restore {file}"), &["in use by process"])
         })?;
         let pods = containers(&k, "server-1")?;
+        let processes = pod_processes(&hosts[0]);
+        ensure!(processes.len() == 2, "the pods have the processes {processes:?}");
         hosts[0].terminate()?;
         step("a damaged snapshot is refused", || damaged(&hosts[0], &file))?;
         for time in ["once", "twice"] {
@@ -44,6 +47,8 @@ pub fn restored() -> anyhow::Result<()> {
                 ensure!(containers(&k, "server-1")? == pods, "containers were touched");
                 Ok(())
             })?;
+            // The status alone would be that of the snapshot.
+            ensure!(pod_processes(&hosts[0]) == processes, "the pods have other processes");
         }
         hosts[0].power_off()?;
         step("restored on another host", || other_host(hosts, &file))
@@ -73,7 +78,9 @@ fn failing(host: &Host, k: &Kubectl) -> anyhow::Result<()> {
     let events = "get events --field-selector reason=SnapshotFailed,involvedObject.kind=Node -o name";
     k.until(events, |names| !names.trim().is_empty())?;
     let metrics = k.run("get --raw /metrics")?;
-    ensure!(!metrics.contains("coracle_snapshot_saves_total{outcome=\"failed\"} 0"), "no failure is counted");
+    let failures =
+        metrics.lines().find_map(|line| line.strip_prefix("coracle_snapshot_saves_total{outcome=\"failed\"} "));
+    ensure!(failures.is_some_and(|count| count != "0"), "the metrics count {failures:?} failures");
     host.run("rm /var/lib/coracle/snapshots")?;
     host.run("mv /var/lib/coracle/kept /var/lib/coracle/snapshots").map(drop)
 }
@@ -142,11 +149,13 @@ fn same_host(host: &mut Host, k: &Kubectl, file: &str) -> anyhow::Result<()> {
     host.launch(&again)?;
     wait_nodes(k, std::slice::from_mut(host), 1)?;
     k.run("get configmap before")?;
-    ensure!(k.run("get configmap after").is_err(), "what came after the snapshot is still there");
+    k.lacks("configmap after").context("what came after the snapshot")?;
     let old = k.run("get --raw '/api/v1/configmaps?watch=1&resourceVersion=100000&timeoutSeconds=5'")?;
     ensure!(old.contains("\"code\":410"), "a watch of before goes on: {old}");
     k.run("create configmap after")?;
-    // Pods' credentials still work, and the controllers run.
+    // The controllers run.
+    k.run("create namespace restored")?;
+    k.until_ok("-n restored get serviceaccount default -o name")?;
     k.run("wait --for=condition=Available deployment/web --timeout=60s").map(drop)
 }
 
@@ -269,8 +278,7 @@ pub fn reset_apart() -> anyhow::Result<()> {
                 wait_members(&hosts[2], number + 2)?;
             }
             k.run("get configmap before here")?;
-            ensure!(k.run("get configmap there").is_err(), "two histories are one");
-            Ok(())
+            k.lacks("configmap there").context("two histories are one")
         })
     })
 }

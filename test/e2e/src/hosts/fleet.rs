@@ -57,8 +57,8 @@ pub fn applied() -> anyhow::Result<()> {
                 cluster("apply")?.contains("agent-2 is not in the file, but stays")
                     && k.run("get node agent-2").is_ok()
             );
-            ensure!(cluster("apply --yes")?.contains("agent-2 is removed") && k.run("get node agent-2").is_err());
-            Ok(())
+            ensure!(cluster("apply --yes")?.contains("agent-2 is removed"));
+            k.lacks("node agent-2")
         })?;
         step("a reset removes everything", || {
             write(&file(&new, hosts))?;
@@ -166,14 +166,22 @@ fn traces(hosts: &[Host]) -> anyhow::Result<String> {
     hosts.iter().map(of).collect()
 }
 
+/// Whether a file below the directory matches the pattern. A search that fails is an error.
+fn has_text(host: &Host, pattern: &str, directory: &str) -> anyhow::Result<bool> {
+    let output = host.command("grep".as_ref()).args(["-rqE", pattern, directory]).output()?;
+    ensure!(matches!(output.status.code(), Some(0 | 1)), "grep: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(output.status.success())
+}
+
 fn unchanged(hosts: &[Host]) -> anyhow::Result<()> {
     let before = traces(hosts)?;
     let said = cluster("plan")? + &cluster("apply")?;
     ensure!(
         said.matches("up to date").count() == 2 * hosts.len() && !said.contains("labels") && traces(hosts)? == before
     );
-    let tokens = hosts.iter().filter(|host| host.run("grep -rq K10 /etc/coracle/config.yaml.d").is_ok());
-    ensure!(tokens.count() == 0, "a machine keeps a token");
+    for host in hosts {
+        ensure!(!has_text(host, "K10", "/etc/coracle/config.yaml.d")?, "{} keeps a token", host.name);
+    }
     Ok(())
 }
 

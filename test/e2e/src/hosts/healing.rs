@@ -1,6 +1,6 @@
 //! A machine that was away agrees with the others again, without a restart.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 
 use super::Host;
 use super::scenarios::explained;
@@ -73,7 +73,8 @@ pub fn a_server_thaws() -> anyhow::Result<()> {
         step("nodes are Ready", || start(hosts, 3, " --node-monitor-grace-period=20s"))?;
         let holder = "-n kube-system get lease kube-controller-manager -o 'jsonpath={.spec.holderIdentity}'";
         let holder = hosts[0].kubectl()?.run(holder)?;
-        let at = hosts.iter().position(|host| holder.starts_with(&host.name)).unwrap_or(0);
+        let at = hosts.iter().position(|host| holder.starts_with(&host.name));
+        let at = at.with_context(|| format!("the controllers run on {holder:?}"))?;
         let frozen = &hosts[at];
         let k = hosts[(at + 1) % 3].kubectl()?;
         let wait =

@@ -5,6 +5,7 @@ use std::fs;
 use anyhow::ensure;
 
 use super::Host;
+use super::scenarios::replace_web_pods;
 use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
 use crate::host::repository;
@@ -28,7 +29,7 @@ pub fn restarts() -> anyhow::Result<()> {
         step("nodes are Ready", || start(hosts, 1, ""))?;
         let k = hosts[0].kubectl()?;
         k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=6")?;
-        k.run("wait --for=condition=Available deployment/web --timeout=90s")?;
+        k.run("rollout status deployment/web --timeout=90s")?;
         let before = containers(&k)?;
         ensure!(before.lines().count() == 6, "{before}");
         let runtimes = hosts.iter().map(runtime).collect::<anyhow::Result<Vec<_>>>()?;
@@ -56,9 +57,7 @@ pub fn restarts() -> anyhow::Result<()> {
         let now = hosts.iter().map(runtime).collect::<anyhow::Result<Vec<_>>>()?;
         ensure!(now == runtimes, "containerd was {runtimes:?} and is {now:?}");
         // The pods are still managed, not just left running.
-        k.run("delete pod -l app=web --wait=false")?;
-        k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
-        Ok(())
+        replace_web_pods(&k)
     })
 }
 
@@ -114,6 +113,8 @@ pub fn an_agent_starts_alone() -> anyhow::Result<()> {
         let ask = "curl -sSf -m 3 http://127.0.0.1:8081/env";
         let ask = ask.replace("127.0.0.1", &hosts[1].address);
         eventually(|| hosts[1].run(&ask))?;
+        let container = "get pod accounted -o jsonpath={.status.containerStatuses[0].containerID}";
+        let first_container = k.run(container)?;
         // The agent is still writing the pod's status to its disk.
         hosts[0].power_off()?;
         hosts[1].power_off()?;
@@ -130,6 +131,7 @@ pub fn an_agent_starts_alone() -> anyhow::Result<()> {
         hosts[0].launch(&launched)?;
         step("the server hears of it", || {
             wait_nodes(&k, hosts, 2)?;
+            k.until(container, |id| !id.is_empty() && id != first_container)?;
             let line = "get pod accounted -o 'jsonpath={.status.phase} {.status.containerStatuses[0].ready}'";
             k.until(line, |text| text == "Running true").map(drop)
         })

@@ -22,9 +22,10 @@ pub fn a_server() -> anyhow::Result<()> {
         let k = hosts[1].kubectl()?;
         k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=4")?;
         k.run("expose deployment web --port=80 --target-port=8080")?;
-        k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
+        k.run("rollout status deployment/web --timeout=60s")?;
         first.run("create configmap before")?;
         let restarts = containers(&k, "agent-1")?;
+        ensure!(restarts.contains("containerd://"), "no container runs on the agent");
 
         hosts[0].power_off()?;
         step("writes go on", || writes_go_on(&k))?;

@@ -94,8 +94,8 @@ pub fn restored() -> anyhow::Result<()> {
         step("a restore to a moment has the state of then", || {
             hosts[0].terminate()?;
             let k = restore(&mut hosts[0], &from_archive(&moment))?;
-            ensure!(shop(&k)? == state && k.run("get configmap last").is_err(), "{}\ninstead of\n{state}", shop(&k)?);
-            Ok(())
+            ensure!(shop(&k)? == state, "{}\ninstead of\n{state}", shop(&k)?);
+            k.lacks("configmap last")
         })
     })
 }

@@ -20,7 +20,8 @@ const PODS: &[(&str, &str, &str, &str)] = &[
     ("dev", "client", "app: client", "server-1"),
 ];
 
-/// A recipe: its policies, and the pods that reach `prod/web` with them.
+/// A recipe: its policies, and the pods that reach `prod/web` with them. Neighbours differ in these pods, or the
+/// rules of one would pass for the next.
 const RECIPES: &[(&str, &str, &[&str])] = &[
     ("no policy", "", &["prod/client", "prod/other", "dev/client"]),
     ("deny all traffic to an application", "{podSelector: {matchLabels: {app: web}}, ingress: []}", &[]),
@@ -52,6 +53,11 @@ const RECIPES: &[(&str, &str, &[&str])] = &[
     ),
     ("allow another port", "{podSelector: {}, ingress: [{ports: [{port: 5000}]}]}", &[]),
     (
+        "allow addresses, except some",
+        "{podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.42.0.0/16, except: [OTHER/32]}}]}]}",
+        &["prod/client", "dev/client"],
+    ),
+    (
         "allow a named port from monitoring",
         "{podSelector: {}, ingress: [{ports: [{port: http}], from: [{podSelector: {matchLabels: {role: monitoring}}}]}]}",
         &["prod/client"],
@@ -59,11 +65,6 @@ const RECIPES: &[(&str, &str, &[&str])] = &[
     (
         "deny traffic from some pods",
         "{podSelector: {matchLabels: {app: other}}, policyTypes: [Egress], egress: []}",
-        &["prod/client", "dev/client"],
-    ),
-    (
-        "allow addresses, except some",
-        "{podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.42.0.0/16, except: [OTHER/32]}}]}]}",
         &["prod/client", "dev/client"],
     ),
 ];
@@ -103,14 +104,17 @@ fn create_pods(k: &Kubectl) -> anyhow::Result<()> {
     k.run("-n prod expose pod web --port=80 --target-port=8080").map(drop)
 }
 
-/// Whether a command in a pod succeeds.
-fn succeeds(k: &Kubectl, pod: &str, command: &str) -> bool {
+/// Whether a command in a pod succeeds. It is an error if the command does not run.
+fn succeeds(k: &Kubectl, pod: &str, command: &str) -> anyhow::Result<bool> {
     let (namespace, name) = pod.split_once('/').unwrap_or(("default", pod));
-    k.run(&format!("-n {namespace} exec {name} -- {command}")).is_ok()
+    match k.run(&format!("-n {namespace} exec {name} -- {command}")) {
+        Err(error) if error.to_string().contains("command terminated with exit code") => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
 }
 
 /// Whether a pod reaches a URL. The static wget of Debian crashes with a timeout of its own.
-fn reaches(k: &Kubectl, pod: &str, url: &str) -> bool {
+fn reaches(k: &Kubectl, pod: &str, url: &str) -> anyhow::Result<bool> {
     succeeds(k, pod, &format!("timeout 1 wget -q -O - {url}"))
 }
 
@@ -139,8 +143,11 @@ fn recipe(k: &Kubectl, policy: &str, allowed: &[&str]) -> anyhow::Result<()> {
         // All at once, because those that do not reach it wait for their timeout.
         let reached: Vec<bool> = std::thread::scope(|scope| {
             let attempts: Vec<_> = clients.iter().map(|pod| scope.spawn(|| reaches(k, pod, &web))).collect();
-            attempts.into_iter().map(|attempt| attempt.join().unwrap_or(false)).collect()
-        });
+            attempts
+                .into_iter()
+                .map(|attempt| attempt.join().ok().context("an attempt panicked")?)
+                .collect::<anyhow::Result<_>>()
+        })?;
         let reaching: Vec<&str> =
             clients.iter().zip(reached).filter(|(_, reached)| *reached).map(|(pod, _)| pod.as_str()).collect();
         ensure!(reaching == *allowed, "{reaching:?} reach it, not {allowed:?}");
@@ -214,12 +221,12 @@ fn only_dns(k: &Kubectl) -> anyhow::Result<()> {
     let resolves = |k: &Kubectl| succeeds(k, client, "timeout 2 nslookup web.prod.svc.cluster.local");
     k.run("-n prod delete networkpolicy --all")?;
     eventually(|| {
-        ensure!(resolves(k) && reaches(k, client, name), "{name} is not reached without a policy");
+        ensure!(resolves(k)? && reaches(k, client, name)?, "{name} is not reached without a policy");
         Ok(())
     })?;
     set_policy(k, "closed", "{podSelector: {matchLabels: {app: other}}, policyTypes: [Egress]}")?;
     eventually(|| {
-        ensure!(!resolves(k) && !reaches(k, client, &address), "a closed egress is open");
+        ensure!(!resolves(k)? && !reaches(k, client, &address)?, "a closed egress is open");
         Ok(())
     })?;
     let dns = "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}, \
@@ -230,8 +237,8 @@ fn only_dns(k: &Kubectl) -> anyhow::Result<()> {
     );
     set_policy(k, "dns", &spec)?;
     eventually(|| {
-        ensure!(resolves(k), "the DNS server is not reached");
-        ensure!(!reaches(k, client, &address), "more than DNS is open");
+        ensure!(resolves(k)?, "the DNS server is not reached");
+        ensure!(!reaches(k, client, &address)?, "more than DNS is open");
         Ok(())
     })
 }

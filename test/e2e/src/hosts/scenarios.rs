@@ -44,6 +44,18 @@ fn are_ready(nodes: &Value, count: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Deletes the pods of the Deployment `web`, and waits until as many new ones are ready, and the old ones are gone.
+pub fn replace_web_pods(k: &Kubectl) -> anyhow::Result<()> {
+    let line =
+        "get pods -l app=web -o 'jsonpath={.items[*].metadata.name};{.items[*].status.containerStatuses[0].ready}'";
+    let before = k.run(line)?;
+    let old: Vec<&str> = before.split(';').next().unwrap_or_default().split_whitespace().collect();
+    ensure!(!old.is_empty(), "there is no pod to replace");
+
+    k.run("delete pod -l app=web --wait=false")?;
+    k.until(line, |now| !old.iter().any(|pod| now.contains(pod)) && now.matches("true").count() == old.len()).map(drop)
+}
+
 /// Runs a scenario, and prints the state of its hosts if it fails.
 pub fn explained(mut hosts: Vec<Host>, scenario: impl FnOnce(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let outcome = scenario(&mut hosts);
@@ -94,8 +106,6 @@ pub fn apart() -> anyhow::Result<()> {
         // Killing one host does not affect the other.
         hosts[0].power_off()?;
         let k = hosts[1].kubectl()?;
-        k.run("delete pod -l app=web --wait=false")?;
-        k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
-        Ok(())
+        replace_web_pods(&k)
     })
 }

@@ -1,7 +1,6 @@
 //! Clusters of several hosts: distribution of pods, pod network, Services, DNS and streams between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 
@@ -139,7 +138,7 @@ pub fn start(hosts: &mut [Host], servers: usize, extra: &str) -> anyhow::Result<
 /// Starts six pods, with at least one on every node.
 fn spread(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<Vec<Pod>> {
     k.apply(WEB)?;
-    k.run("wait --for=condition=Available deployment/web --timeout=90s")?;
+    k.run("rollout status deployment/web --timeout=90s")?;
     let line = "get pods -l app=web -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.nodeName} {.status.podIP}{\"\\n\"}{end}'";
     let text = k.until(line, |text| text.lines().count() == 6)?;
     let pods: Vec<Pod> = text
@@ -332,8 +331,7 @@ fn a_node_leaves(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     for host in rest {
         eventually(|| {
             ensure!(!leads_there(host)?, "{} still leads to {range}", host.name);
-            let forwarding = host.command(Path::new("bridge")).args(["fdb", "show"]).output()?;
-            ensure!(!String::from_utf8_lossy(&forwarding.stdout).contains(&gone.address), "{} remembers it", host.name);
+            ensure!(!host.run("bridge fdb show")?.contains(&gone.address), "{} remembers it", host.name);
             Ok(())
         })?;
     }

@@ -163,12 +163,8 @@ pub fn roles(cluster: &mut Cluster) -> anyhow::Result<()> {
         let expected = "User \"system:serviceaccount:roles:reader\" cannot list resource \"secrets\" in API group \"\" in the namespace \"roles\"";
         ensure!(denied.contains(expected), "{denied}");
         let anonymous = crate::host::shell("curl -sk https://127.0.0.1:6443/api/v1/namespaces")?;
-        ensure!(
-            anonymous.contains("\"code\":403")
-                || anonymous.contains("\"code\":401")
-                || anonymous.contains("\"code\": 40"),
-            "{anonymous}"
-        );
+        let code = &serde_json::from_str::<serde_json::Value>(&anonymous)?["code"];
+        ensure!(code == 401 || code == 403, "{anonymous}");
         Ok(())
     })
 }

@@ -4,6 +4,7 @@ use anyhow::ensure;
 
 use super::in_namespace;
 use crate::cluster::Cluster;
+use crate::kubectl::{Kubectl, eventually};
 
 pub fn all_sources(cluster: &mut Cluster) -> anyhow::Result<()> {
     in_namespace(cluster, "config", |cluster| {
@@ -49,16 +50,35 @@ pub fn all_sources(cluster: &mut Cluster) -> anyhow::Result<()> {
         // A change reaches the mounted file without a restart.
         k.run("-n config patch configmap settings -p '{\"data\":{\"colour\":\"green\"}}'")?;
         k.until("-n config exec reader -- cat /etc/settings/colour", |text| text == "green")?;
-        // The pod's token works for the API server, with the permissions of its ServiceAccount: discovery only.
-        let call = "wget -q -O - --no-check-certificate --header 'Authorization: Bearer '$(cat /var/run/secrets/kubernetes.io/serviceaccount/token) https://kubernetes.default/version";
-        let command = k.command("-n config exec reader -- sh -c").arg(call).output()?;
-        let said = String::from_utf8_lossy(&command.stdout).into_owned() + &String::from_utf8_lossy(&command.stderr);
-        ensure!(
-            said.contains("v1.37") || said.contains("not an http") || said.contains("TLS"),
-            "version through the service: {said}"
-        );
-        Ok(())
+        token_works(k)
     })
+}
+
+/// The pod's token works for the API server, with the permissions of its ServiceAccount: discovery only.
+fn token_works(k: &Kubectl) -> anyhow::Result<()> {
+    const OWN: &str = "$(cat /var/run/secrets/kubernetes.io/serviceaccount/token)";
+    let get = |token: &str, path: &str| {
+        let header = format!("Authorization: Bearer {token}");
+        format!(
+            "-n config exec reader -- sh -c '/extension get --header \"{header}\" https://kubernetes.default{path}'"
+        )
+    };
+
+    // The refusal also shows that the Service leads to the server.
+    eventually(|| {
+        let wrong = k.refused(&get("wrong", "/apis"))?;
+        ensure!(wrong.contains("401 Unauthorized"), "a wrong token gets: {wrong}");
+        Ok(())
+    })?;
+
+    // Anonymous users may not read this path.
+    let groups = k.run(&get(OWN, "/apis"))?;
+    ensure!(groups.contains("APIGroupList"), "discovery gives: {groups}");
+
+    let secrets = k.refused(&get(OWN, "/api/v1/secrets"))?;
+    let is_forbidden = secrets.contains("403 Forbidden") && secrets.contains("system:serviceaccount:config:default");
+    ensure!(is_forbidden, "a list of Secrets gets: {secrets}");
+    Ok(())
 }
 
 const POD: &str = "
@@ -77,7 +97,7 @@ spec:
       - {downwardAPI: {items: [{path: labels, fieldRef: {fieldPath: metadata.labels}}]}}
   containers:
   - name: main
-    image: coracle.invalid/busybox:test
+    image: coracle.invalid/extension:test
     command: [sleep, '3600']
     resources: {requests: {cpu: 250m}, limits: {memory: 64Mi}}
     env:

@@ -52,7 +52,8 @@ pub fn of_charts(cluster: &mut Cluster) -> anyhow::Result<()> {
         let volume = k.run("-n mounts get pvc first -o 'jsonpath={.spec.volumeName}'")?;
         k.run(&format!(r#"patch pv {volume} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#))?;
         // The claim stays as long as the finished pod.
-        k.refused("-n mounts delete pvc first --timeout=1s")?;
+        let stays = k.refused("-n mounts delete pvc first --timeout=1s")?;
+        ensure!(stays.contains("timed out waiting"), "the deletion of the claim ends with: {stays}");
         k.run("-n mounts delete pod chart")?;
         k.until("-n mounts get pvc -o name", str::is_empty)?;
         taken_over(k, &volume)

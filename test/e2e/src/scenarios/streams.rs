@@ -52,7 +52,7 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
 fn logs(k: &Kubectl) -> anyhow::Result<()> {
     k.until("-n streams logs counter", |text| text.starts_with("line 0\nline 1\n"))?;
     ensure!(k.run("-n streams logs counter --tail=2")?.lines().count() == 2, "logs --tail");
-    ensure!(k.run("-n streams logs counter --timestamps --limit-bytes=64")?.len() <= 64, "logs --limit-bytes");
+    ensure!(k.run("-n streams logs counter --timestamps --limit-bytes=64")?.len() == 64, "logs --limit-bytes");
     let mut child = k.start("-n streams logs -f counter --since=1s")?;
     let lines = BufReader::new(child.stdout.take().context("no output")?).lines();
     let followed: Vec<String> = lines.take(12).map_while(Result::ok).collect();

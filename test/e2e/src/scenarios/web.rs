@@ -26,9 +26,9 @@ pub fn deployment(cluster: &mut Cluster) -> anyhow::Result<()> {
         let victim = pods.first().context("there is a pod")?;
         k.run(&format!("-n web delete pod {victim}"))?;
         let available = "-n web get deployment web -o 'jsonpath={.status.availableReplicas}'";
-        k.until(available, |text| text == "3")?;
-        let healed = names(&k.run("-n web get pods -o name")?);
+        let healed = names(&k.until("-n web get pods -o name", |text| text.lines().count() == 3)?);
         ensure!(!healed.contains(victim), "{victim} is still there");
+        k.until(available, |text| text == "3")?;
         reaches_all(port, &healed)?;
 
         k.run("-n web scale deployment web --replicas=5")?;

@@ -148,6 +148,8 @@ fn failover(laptop: &Laptop) -> anyhow::Result<()> {
     laptop.until("coracle dev list", "running without server-1")?;
     laptop.until("curl -fsS -m 3 localhost:40080/version", "v1")?;
     laptop.sh("coracle dev power on server-1 --cluster big")?;
+    // The node may not have been missed yet.
+    laptop.until("kubectl get --raw /api/v1/nodes/server-1/proxy/healthz", "ok")?;
     laptop.until("kubectl get node server-1", " Ready")?;
     laptop.until("curl -fsS -m 3 localhost:30080/version", "v2")
 }

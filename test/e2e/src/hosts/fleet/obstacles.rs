@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use testkit::Wait;
 
-use super::{GLANCE, archives, cluster, file_with, finish, is_empty, pending, refused, start, write};
+use super::{GLANCE, archives, cluster, file_with, finish, has_text, is_empty, pending, refused, start, write};
 use crate::host::{shell, work_dir};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{self, step};
@@ -118,7 +118,7 @@ fn locked_out(hosts: &[Host]) -> anyhow::Result<()> {
     ensure!(cluster("plan")?.matches("up to date").count() == 1, "the agent is not up to date");
     ensure!(cluster("apply")?.contains("restarting with a new token"));
     server.kubectl()?.run(&format!("get --raw /api/v1/nodes/{}/proxy/pods", agent.name))?;
-    ensure!(agent.run("grep -r K10 /etc/coracle").is_err(), "the agent keeps its token");
+    ensure!(!has_text(agent, "K10", "/etc/coracle")?, "the agent keeps its token");
     // It needs none for its next start.
     agent.run("timeout 60 /usr/local/sbin/systemctl restart coracle-agent")?;
     ensure!(cluster("apply")?.contains("The cluster is ready"));

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::{archives, cluster, file_with, refused, write};
+use super::{archives, cluster, file_with, has_text, refused, write};
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{self, step};
 use crate::hosts::{Host, sshd};
@@ -94,11 +94,7 @@ fn has_data(servers: &[Host], name: &str) -> anyhow::Result<()> {
     for server in servers {
         let found = server.kubectl()?.run("get configmaps -o name")?;
         ensure!(found.contains(name) && !found.contains("later"), "{} has {found}", server.name);
-        ensure!(
-            server.run("grep -rE resync|K10 /etc/coracle/config.yaml.d").is_err(),
-            "{} keeps a setting",
-            server.name
-        );
+        ensure!(!has_text(server, "resync|K10", "/etc/coracle/config.yaml.d")?, "{} keeps a setting", server.name);
     }
     ensure!(cluster("plan")?.matches("up to date").count() == servers.len() + 1);
     Ok(())
