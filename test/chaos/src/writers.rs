@@ -106,7 +106,8 @@ pub async fn writer(load: Arc<Load>, caller: Caller, number: usize, every: Durat
             }
         }
     }
-    objects.into_iter().map(|(name, value, _)| (name, value)).collect()
+    // A short run ends before each object has had its turn.
+    objects.into_iter().filter(|(_, value, _)| *value > 0).map(|(name, value, _)| (name, value)).collect()
 }
 
 struct Writer {
