@@ -1,14 +1,14 @@
 //! Backups in a bucket: the drill, `coracle status`, and faults of the bucket.
 
+use std::collections::HashSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use http::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::running::{CONFIG, READY_LIMIT, Server, coracle, get};
+use crate::running::{CONFIG, Server, coracle, get, until};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -69,14 +69,6 @@ impl Machine {
     }
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let started = Instant::now();
-    while !holds().await {
-        assert!(started.elapsed() < READY_LIMIT, "in vain: {what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
 /// Returns the revision of the write.
 async fn create(client: &client::Client, name: &str) -> u64 {
     let created =
@@ -100,7 +92,8 @@ async fn a_drill_changes_nothing_and_a_second_line_is_reported() {
     let report = production.drill("--keep=kept");
     assert!(report["problems"] == json!([]) && report["objects"].as_u64() > Some(10), "{report}");
     report["time"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
-    assert!(bucket.state().requests.iter().all(|(method, _)| method == Method::GET));
+    let methods: HashSet<Method> = bucket.state().requests.iter().map(|(method, _)| method.clone()).collect();
+    assert_eq!(methods, HashSet::from([Method::GET]));
 
     // Somebody starts the result with production's settings.
     let spare = Machine::with(&std::fs::read_to_string(production.path().join(CONFIG)).unwrap());

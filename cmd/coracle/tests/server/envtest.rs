@@ -2,13 +2,12 @@
 
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::Duration;
 
 use client::raw::{get, send};
 use pki::{CertificateAuthority, KeyPair, Kubeconfig, Sans, UserAuth};
 use serde_json::json;
 
-use crate::running::{READY_LIMIT, reserve_port};
+use crate::running::{reserve_port, until};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -53,13 +52,8 @@ async fn credentials(directory: &Path, port: u16) -> client::Client {
     client::from_kubeconfig(&directory.join("kubeconfig")).await.unwrap()
 }
 
-async fn until(condition: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(READY_LIMIT, wait).await.unwrap();
+async fn is_missing(client: &client::Client, path: &str) -> bool {
+    matches!(get(client, path).await, Err(kube::Error::Api(status)) if status.code == 404)
 }
 
 #[tokio::test]
@@ -71,13 +65,13 @@ async fn nothing_but_the_api_runs_until_a_variable_asks_for_garbage_collection()
     let [store, port] = reserved.each_ref().map(|socket| socket.local_addr().unwrap().port());
     let client = credentials(directory, port).await;
     let _etcd = start(directory, &format!("etcd --data-dir=data --listen-client-urls=http://127.0.0.1:{store}"), false);
-    until(async || std::net::TcpStream::connect(("127.0.0.1", store)).is_ok()).await;
+    until("the store listens", async || std::net::TcpStream::connect(("127.0.0.1", store)).is_ok()).await;
     let line = format!(
         "kube-apiserver --authorization-mode=RBAC --bind-address=127.0.0.1 --secure-port={port} --cert-dir=. \
          --etcd-servers=http://127.0.0.1:{store} --client-ca-file=ca.crt --service-account-signing-key-file=sa.key"
     );
     let server = start(directory, &line, false);
-    until(async || get(&client, "/healthz").await.is_ok()).await;
+    until("the server is healthy", async || get(&client, "/healthz").await.is_ok()).await;
 
     // A quota without a status limits nothing.
     let quota = json!({"metadata": {"name": "none"}, "spec": {"hard": {"configmaps": "0"}}});
@@ -88,12 +82,13 @@ async fn nothing_but_the_api_runs_until_a_variable_asks_for_garbage_collection()
     send(&client, "POST", "/api/v1/namespaces", &json!({"metadata": {"name": "ends"}})).await.unwrap();
     send(&client, "DELETE", "/api/v1/namespaces/ends", &json!({})).await.unwrap();
     assert!(get(&client, "/api/v1/namespaces/ends").await.unwrap().contains("Terminating"));
-    assert!(get(&client, "/api/v1/namespaces/default/serviceaccounts/default").await.is_err());
+    assert!(is_missing(&client, "/api/v1/namespaces/default/serviceaccounts/default").await);
 
     drop(server);
     let _server = start(directory, &line, true);
-    until(async || get(&client, "/api/v1/namespaces/default/resourcequotas/none").await.is_ok()).await;
+    until("the server is back", async || get(&client, "/api/v1/namespaces/default/resourcequotas/none").await.is_ok())
+        .await;
     for path in [&format!("{CONFIG_MAPS}/orphan"), "/api/v1/namespaces/ends"] {
-        until(async || matches!(get(&client, path).await, Err(kube::Error::Api(status)) if status.code == 404)).await;
+        until(&format!("{path} is gone"), async || is_missing(&client, path).await).await;
     }
 }

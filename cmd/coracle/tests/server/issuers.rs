@@ -4,13 +4,14 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use pki::{CertificateAuthority, KeyPair, Sans};
 use rustls::{ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
+use testkit::{Wait, ensure};
 
 use crate::running::{CONFIG, Server};
 
@@ -141,15 +142,12 @@ fn who(port: u16, token: &str) -> Result<String, String> {
 
 /// Waits for this answer.
 fn until(port: u16, token: &str, wanted: Result<&str, &str>) {
-    let started = Instant::now();
-    loop {
+    let check = || {
         let found = who(port, token);
-        if found.as_deref().map_err(String::as_str) == wanted {
-            return;
-        }
-        assert!(started.elapsed() < PATIENCE, "{found:?} instead of {wanted:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        ensure!(found.as_deref().map_err(String::as_str) == wanted, "{found:?} instead of {wanted:?}");
+        Ok(())
+    };
+    Wait::polling().within(PATIENCE).until_blocking(check).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,11 +181,12 @@ async fn issuers_that_redirect_in_circles_or_send_too_much_are_named() {
     Issuer::start().configure(&directory.path().join("authentication.yaml"), &["/away", "/large"], "");
     let mut server = Server::start(directory.path(), &directory.path().join("data"));
     server.client(directory.path()).await;
-    let started = Instant::now();
     for wanted in ["stopped after 10 redirects", "/large/.well-known/openid-configuration\\\": length limit"] {
-        while !std::fs::read_to_string(directory.path().join("log")).unwrap().contains(wanted) {
-            assert!(started.elapsed() < PATIENCE, "{}", std::fs::read_to_string(directory.path().join("log")).unwrap());
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        let is_logged = || {
+            let log = std::fs::read_to_string(directory.path().join("log"))?;
+            ensure!(log.contains(wanted), "{log}");
+            Ok(())
+        };
+        Wait::polling().within(PATIENCE).until_blocking(is_logged).unwrap();
     }
 }

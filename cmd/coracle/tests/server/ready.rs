@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rustls::{ClientConnection, StreamOwned};
+use testkit::HANG_LIMIT;
 
-use crate::running::{CONFIG, READY_LIMIT, Server};
+use crate::running::{CONFIG, Server};
 
 /// Asks without the kubeconfig, as scripts do.
 fn is_ready(port: u16) -> Option<bool> {
@@ -26,9 +27,10 @@ fn a_ready_server_has_written_its_kubeconfig() {
     let directory = tempfile::tempdir().unwrap();
     File::create(directory.path().join(CONFIG)).unwrap();
     let server = Server::start(directory.path(), &directory.path().join("data"));
+    // Without pauses, to meet the first moment of readiness.
     let started = Instant::now();
     while is_ready(server.port) != Some(true) {
-        assert!(started.elapsed() < READY_LIMIT, "it never became ready");
+        assert!(started.elapsed() < HANG_LIMIT, "it never became ready");
     }
     assert!(directory.path().join("kubeconfig").exists());
 }

@@ -4,12 +4,11 @@ use std::fs::File;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use http::Request;
+use testkit::{Wait, ensure};
 use tokio::net::TcpSocket;
 
-pub const READY_LIMIT: Duration = Duration::from_secs(60);
 /// An empty configuration file, so that the machine's own is ignored.
 pub const CONFIG: &str = "config.yaml";
 
@@ -76,21 +75,30 @@ impl Server {
 
     /// Waits until the server is ready, and returns a client.
     pub async fn client(&mut self, directory: &Path) -> client::Client {
-        let started = Instant::now();
-        loop {
-            if let Ok(client) = client::from_kubeconfig(&directory.join("kubeconfig")).await
-                && get(&client, "/readyz").await.is_ok()
-            {
-                return client;
-            }
+        let ready = async || {
             let ended = self.process.try_wait().unwrap();
-            let log = || std::fs::read_to_string(&self.log).unwrap_or_default();
-            assert!(ended.is_none() && started.elapsed() < READY_LIMIT, "{ended:?}\n{}", log());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+            assert!(ended.is_none(), "{ended:?}\n{}", self.log());
+            let client = client::from_kubeconfig(&directory.join("kubeconfig")).await?;
+            get(&client, "/readyz").await?;
+            Ok(client)
+        };
+        Wait::polling().until(ready).await.unwrap_or_else(|error| panic!("{error:#}\n{}", self.log()))
+    }
+
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 }
 
 pub async fn get(client: &client::Client, path: &str) -> kube::Result<String> {
     client.request_text(Request::get(path).body(Vec::new()).unwrap()).await
+}
+
+/// Waits for something that no watch shows.
+pub async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    let check = async || {
+        ensure!(holds().await, "in vain: {what}");
+        Ok(())
+    };
+    Wait::polling().until(check).await.unwrap();
 }

@@ -2,10 +2,11 @@
 //! not run as root.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use component_base::Shutdown;
 use kubelet::{Config, RuntimeChoice, containerd};
+use testkit::{Wait, bail};
 
 fn usable() -> bool {
     let on_path = |program: &str| {
@@ -47,14 +48,11 @@ fn busybox_archive(path: &Path) -> bool {
 }
 
 async fn until<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited too long for: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let check = async || {
+        let Some(found) = find() else { bail!("in vain: {what}") };
+        Ok(found)
+    };
+    Wait::polling().until(check).await.expect("it comes to be")
 }
 
 /// The logs of the pod's container, by attempt.

@@ -1,9 +1,9 @@
 //! Permissions: RBAC, impersonation, reviews, escalation.
 
+use api_fixture::{Api, MAPS, config_map, until};
 use apimachinery::UserInfo;
 use serde_json::{Value, json};
-
-use crate::support::{Api, MAPS, PATIENCE, config_map};
+use testkit::{Wait, ensure};
 
 const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
@@ -26,12 +26,7 @@ fn binding(name: &str, role: &str, user: &str) -> Value {
 
 /// Waits until the authorizer knows a new binding.
 async fn until_allowed(api: &Api, path: &str) {
-    let allowed = async {
-        while api.get(path).await.code == 403 {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, allowed).await.expect("allowed before the timeout");
+    until(api, path, |code, _| (code == 200).then_some(())).await;
 }
 
 #[tokio::test]
@@ -51,7 +46,7 @@ async fn roles_apply_and_users_only_grant_what_they_have() {
     assert_eq!(bob.post(MAPS, &config_map("a", "1")).await.code, 403);
     api.post(BINDINGS, &binding("bob-grants", "granter", "bob")).await.expect(201);
     until_allowed(&bob, ROLES).await;
-    bob.post(ROLES, &role("mine", &["get"])).await;
+    bob.post(ROLES, &role("mine", &["get"])).await.expect(201);
     let wide = bob.post(ROLES, &role("wide", &["get", "delete"])).await;
     // `*` includes the verb `escalate`, so narrow it first.
     assert_eq!(wide.code, 201);
@@ -59,16 +54,12 @@ async fn roles_apply_and_users_only_grant_what_they_have() {
         "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles"], "verbs": ["create", "list", "patch", "update"],
     }] });
     api.merge(&format!("{ROLES}/granter"), &narrow).await.expect(200);
-    let refused = async {
-        loop {
-            let answer = bob.post(&format!("{ROLES}?dryRun=All"), &role("x", &["delete"])).await;
-            if answer.code == 403 {
-                return answer.refused(403);
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    let refused = tokio::time::timeout(PATIENCE, refused).await.unwrap();
+    let refused = Wait::polling().until(async || {
+        let answer = bob.post(&format!("{ROLES}?dryRun=All"), &role("x", &["delete"])).await;
+        ensure!(answer.code == 403, "{answer:?}");
+        Ok(answer.refused(403))
+    });
+    let refused = refused.await.unwrap();
     assert!(refused.contains("attempting to grant RBAC permissions not currently held"), "{refused}");
     let widened = json!({ "rules": [{ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["*"] }] });
     assert_eq!(bob.merge(&format!("{ROLES}/mine"), &widened).await.code, 403);
@@ -142,16 +133,7 @@ async fn client_authorities_are_published_for_extension_servers() {
     assert_eq!(first["requestheader-username-headers"], r#"["X-Remote-User"]"#);
     assert_eq!(first["requestheader-extra-headers-prefix"], r#"["X-Remote-Extra-"]"#);
     api.delete(path).await.expect(200);
-    let back = async {
-        loop {
-            let answer = api.get(path).await;
-            if answer.code == 200 {
-                return data(answer.json());
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    assert_eq!(tokio::time::timeout(PATIENCE, back).await.expect("it is recreated"), first);
+    assert_eq!(until(&api, path, |code, map| (code == 200).then(|| data(map.clone()))).await, first);
 }
 
 #[tokio::test]

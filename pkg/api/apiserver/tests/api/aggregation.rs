@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use api_fixture::{Api, Events, PATIENCE};
 use apimachinery::meta::ObjectExt as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +22,6 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use crate::network::connect;
-use crate::support::{Api, Events, PATIENCE};
 use crate::{backends, custom};
 
 const APIS: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
@@ -229,12 +229,8 @@ async fn documents_of_other_servers_are_merged_and_survive_outages() {
     assert_ne!(all["paths"]["/version/"]["get"], described()["paths"]["/version"]["get"]);
     api.delete(&format!("{APIS}/v1.ext.test")).await.expect(200);
     while events.brief().await != "DELETED v1.ext.test" {}
-    let gone = async {
-        while api.get("/openapi/v2").await.expect(200)["definitions"]["test.ext.v1.Foo"].is_object() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, gone).await.expect("its document is removed too");
+    let lacks_it = |all: &Value| all["definitions"]["test.ext.v1.Foo"].is_null();
+    api_fixture::until(&api, "/openapi/v2", |code, all| (code == 200 && lacks_it(all)).then_some(())).await;
 }
 
 /// Waits for an event such as `DELETED v1.x`.

@@ -3,13 +3,12 @@
 
 use std::pin::pin;
 
+use api_fixture::{Api, MAPS, config_map};
 use futures::future::join_all;
 use http_body_util::{BodyExt as _, Full};
 use pki::{SecretKey, SecretKeys};
 use serde_json::json;
 use tokio::runtime::{Builder, Runtime};
-
-use crate::support::{Api, MAPS, config_map};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const OBJECTS: u64 = 200;

@@ -1,14 +1,20 @@
 //! Server-side apply, and field ownership after every kind of write.
 
+use api_fixture::{Answer, Api, MAPS, config_map};
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Map, Value, json};
-
-use super::support::{Answer, Api, MAPS, config_map};
+use testkit::{Wait, ensure};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
-impl Api {
+trait Applying {
+    async fn apply(&self, path: &str, query: &str, body: &Value) -> Answer;
+    async fn apply_text(&self, path: &str, query: &str, body: impl Into<bytes::Bytes>) -> Answer;
+    async fn read(&self, path: &str) -> Value;
+}
+
+impl Applying for Api {
     async fn apply(&self, path: &str, query: &str, body: &Value) -> Answer {
         self.apply_text(path, query, body.to_string()).await
     }
@@ -553,16 +559,13 @@ async fn creating_by_apply_requires_the_create_permission() {
     api.post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await.expect(201);
     let bob = api.as_user(UserInfo::new("bob", ["system:authenticated"]));
     let path = format!("{MAPS}/m");
-    let deadline = std::time::Instant::now() + super::support::PATIENCE;
-    let why = loop {
-        // The authorizer learns of permissions through a watch.
+    // The authorizer learns of permissions through a watch.
+    let why = Wait::polling().until(async || {
         let why = bob.apply(&path, "fieldManager=a", &config_map("m", "v")).await.refused(403);
-        if why.contains("cannot create") {
-            break why;
-        }
-        assert!(std::time::Instant::now() < deadline, "{why}");
-        tokio::task::yield_now().await;
-    };
+        ensure!(why.contains("cannot create"), "{why}");
+        Ok(why)
+    });
+    let why = why.await.unwrap();
     assert_eq!(
         why,
         "configmaps \"m\" is forbidden: User \"bob\" cannot create resource \"configmaps\" in API group \"\" in the \
@@ -673,15 +676,12 @@ async fn applied_roles_are_checked_for_escalation() {
     api.post(&format!("{rbac}/clusterrolebindings"), &binding).await.expect(201);
     let bob = api.as_user(UserInfo::new("bob", ["system:authenticated"]));
     let path = format!("{rbac}/clusterroles/mine");
-    let deadline = std::time::Instant::now() + super::support::PATIENCE;
-    loop {
+    let created = Wait::polling().until(async || {
         let answer = bob.apply(&path, "fieldManager=a", &role("mine", "clusterroles", &["patch"])).await;
-        if answer.code == 201 {
-            break;
-        }
-        assert!(std::time::Instant::now() < deadline, "{answer:?}");
-        tokio::task::yield_now().await;
-    }
+        ensure!(answer.code == 201, "{answer:?}");
+        Ok(())
+    });
+    created.await.unwrap();
     let why = bob.apply(&path, "fieldManager=a", &role("mine", "secrets", &["get"])).await.refused(403);
     assert!(why.contains("is attempting to grant RBAC permissions not currently held"), "{why}");
 }

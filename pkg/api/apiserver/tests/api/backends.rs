@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use api_fixture::Api;
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
@@ -12,8 +13,6 @@ use pki::Sans;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-
-use crate::support::Api;
 
 const POD: &str = "10.42.0.5:8443";
 

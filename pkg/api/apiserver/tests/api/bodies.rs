@@ -1,11 +1,11 @@
 //! Invalid bodies in every encoding.
 
+use api_fixture::{Api, MAPS};
 use bytes::Bytes;
 use serde_json::json;
 
 use crate::encodings::{PROTOBUF, pod};
 use crate::messages::{RawExtension, enveloped};
-use crate::support::{Api, MAPS};
 
 #[tokio::test]
 async fn invalid_bodies_have_upstreams_errors() {

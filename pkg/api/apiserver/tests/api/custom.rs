@@ -1,8 +1,7 @@
 //! Custom kinds, from creation to deletion of their definition, through the same endpoints as built-in ones.
 
+use api_fixture::{Answer, Api, until};
 use serde_json::{Value, json};
-
-use crate::support::{Answer, Api, PATIENCE};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
@@ -57,16 +56,8 @@ fn widget(name: &str, spec: Value) -> Value {
 
 /// Waits until `condition` of a definition is `True`.
 pub async fn wait_for(api: &Api, name: &str, condition: &str) {
-    let mut events = api.watch(&format!("{DEFINITIONS}?watch=1&fieldSelector=metadata.name={name}")).await;
-    let reached = async {
-        while let Some(event) = events.next().await {
-            let conditions = event["object"]["status"]["conditions"].as_array().cloned().unwrap_or_default();
-            if conditions.iter().any(|c| c["type"] == condition && c["status"] == "True") {
-                return;
-            }
-        }
-    };
-    tokio::time::timeout(PATIENCE, reached).await.expect("the condition before the timeout");
+    let is_true = |_, definition: &Value| apiextensions::is_true(definition, condition).then_some(());
+    until(api, &format!("{DEFINITIONS}/{name}"), is_true).await;
 }
 
 async fn defined() -> Api {
@@ -228,16 +219,7 @@ async fn objects_are_deleted_with_their_definition() {
     let late = api.post(WIDGETS, &widget("late", json!({}))).await.refused(403);
     let why = "create not allowed while custom resource definition is terminating";
     assert_eq!(late, format!("widgets.example.com \"late\" is forbidden: {why}"));
-    let released = async {
-        loop {
-            let held = api.get(&format!("{WIDGETS}/held")).await.expect(200);
-            if held["metadata"].get("deletionTimestamp").is_some() {
-                break;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, released).await.expect("objects are deleted");
+    until(&api, &format!("{WIDGETS}/held"), |_, held| held["metadata"].get("deletionTimestamp").map(drop)).await;
     api.merge(&format!("{WIDGETS}/held"), &json!({ "metadata": { "finalizers": null } })).await.expect(200);
     while events.brief().await != "DELETED widgets.example.com" {}
     assert_eq!(api.get(WIDGETS).await.code, 404);

@@ -1,9 +1,8 @@
 //! Deletion: finalizers, propagation, preconditions, collections.
 
+use api_fixture::{Api, MAPS, config_map};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::json;
-
-use crate::support::{Api, MAPS, config_map};
 
 #[tokio::test]
 async fn finalizers_delay_the_deletion() {

@@ -1,10 +1,10 @@
 //! Discovery and OpenAPI in all their encodings.
 
+use api_fixture::Api;
 use http_body_util::Full;
 
 use crate::encodings::{PROTOBUF, ask, message};
 use crate::messages::*;
-use crate::support::Api;
 
 #[tokio::test]
 async fn discovery_answers_in_protobuf() {

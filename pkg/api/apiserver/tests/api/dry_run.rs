@@ -1,12 +1,10 @@
 //! Dry runs: the response equals that of the real request, and nothing is stored.
 
-use std::time::Instant;
-
+use api_fixture::{Answer, Api, MAPS, config_map, until};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::samples::{collection, kinds, sample};
-use crate::support::{Answer, Api, MAPS, PATIENCE, config_map};
 
 /// The newest revision.
 async fn revision(api: &Api) -> String {
@@ -94,17 +92,13 @@ const APPLY: &str = "application/apply-patch+yaml";
 
 /// The object after the server has written its status, if it does.
 async fn settled(api: &Api, path: &str) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let object = api.get(path).await.expect(200);
-        let waits =
-            ["/flowschemas/", "/customresourcedefinitions/", "/apiservices/"].iter().any(|kind| path.contains(kind));
-        if !waits || !object.array_at("status/conditions").is_empty() {
-            return object;
-        }
-        assert!(Instant::now() < deadline, "{object}");
-        tokio::task::yield_now().await;
-    }
+    let waits =
+        ["/flowschemas/", "/customresourcedefinitions/", "/apiservices/"].iter().any(|kind| path.contains(kind));
+    until(api, path, |code, object| {
+        assert_eq!(code, 200, "{object}");
+        (!waits || !object.array_at("status/conditions").is_empty()).then(|| object.clone())
+    })
+    .await
 }
 
 #[tokio::test]

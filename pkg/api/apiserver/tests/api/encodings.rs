@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 
+use api_fixture::{Answer, Api, MAPS, PATIENCE, config_map};
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
 use serde_json::json;
 
 use crate::messages::*;
-use crate::support::{Answer, Api, MAPS, PATIENCE, config_map};
 
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 const PODS: &str = "/api/v1/namespaces/default/pods";

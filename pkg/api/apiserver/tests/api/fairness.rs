@@ -2,29 +2,27 @@
 
 use std::time::{Duration, Instant};
 
+use api_fixture::{Api, MAPS, PATIENCE};
 use apimachinery::UserInfo;
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
+use testkit::{Wait, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use crate::network::connect;
-use crate::support::{Api, MAPS, PATIENCE};
 
 const GROUP: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 
-/// Repeats a request until the response is as expected.
+/// Waits until the object at `path` is as expected.
 async fn until(api: &Api, path: &str, what: &str, good: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let check = async || {
         let object = api.get(path).await.json();
-        if good(&object) {
-            return object;
-        }
-        assert!(Instant::now() < deadline, "{what}: {object}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+        ensure!(good(&object), "{what}: {object}");
+        Ok(object)
+    };
+    api.wait_on(&[path]).await.until(check).await.unwrap()
 }
 
 fn schema_path(name: &str) -> String {
@@ -149,7 +147,7 @@ async fn a_schema_without_its_level_is_marked_and_skipped() {
         "This FlowSchema references the PriorityLevelConfiguration object named \"narrow\" but there is no such object";
     assert_eq!(schema["status"]["conditions"][0]["message"], text);
     assert_eq!(schema["status"]["conditions"][0]["reason"], "NotFound");
-    let used = |answer: crate::support::Answer| answer.headers["x-kubernetes-pf-flowschema-uid"] == *created.uid();
+    let used = |answer: api_fixture::Answer| answer.headers["x-kubernetes-pf-flowschema-uid"] == *created.uid();
     assert!(!used(bob.get("/version").await));
     let level = narrow(json!({ "type": "Queue", "queuing": { "queues": 1, "handSize": 1, "queueLengthLimit": 1 } }));
     api.post(&format!("{GROUP}/prioritylevelconfigurations"), &level).await.expect(201);
@@ -216,16 +214,14 @@ async fn requests_without_a_seat_are_told_to_retry() {
     let queue = json!({ "type": "Queue", "queuing": { "queues": 1, "handSize": 1, "queueLengthLimit": 1 } });
     api.merge(&level_path("narrow"), &json!({ "spec": { "limited": { "limitResponse": queue } } })).await.expect(200);
     // With queues, a request waits for a quarter of its time limit.
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let queued = Wait::polling().until(async || {
         let started = Instant::now();
         let late = ask("?timeout=800ms").await;
         assert!(late.starts_with("http/1.1 429 "), "{late}");
-        if started.elapsed() >= Duration::from_millis(200) {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the new level is loaded");
-    }
+        ensure!(started.elapsed() >= Duration::from_millis(200), "the new level is not loaded");
+        Ok(())
+    });
+    queued.await.unwrap();
     let metrics = String::from_utf8(api.get("/metrics").await.bytes.to_vec()).unwrap();
     for line in [
         r#"apiserver_flowcontrol_rejected_requests_total{priority_level="narrow",flow_schema="bob",reason="concurrency-limit"}"#,

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use api_fixture::{Api, MAPS, PATIENCE};
 use apiserver::ConnectionLimits;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::limits::{frame, others_are_served, serve};
 use crate::network::connect;
-use crate::support::{Api, MAPS, PATIENCE};
 
 /// The maximum total size of both sockets' buffers and the server's.
 const TAKEN_MAX: usize = 32 << 20;

@@ -1,10 +1,10 @@
 //! Responses to joining machines, and refusals for everyone else.
 
+use api_fixture::{Answer, Api};
 use apimachinery::UserInfo;
 use auth::bootstrap::joining::NODE_TOKENS;
 use serde_json::{Value, json};
-
-use crate::support::{Answer, Api, PATIENCE};
+use testkit::ensure;
 
 const SERVERS: &str = "/v1-coracle/servers";
 
@@ -152,18 +152,17 @@ async fn endpoints_follow_the_leases_of_servers() {
 
 /// Waits until the `kubernetes` Service has exactly these addresses, in both kinds of endpoints.
 async fn wait_for(api: &Api, addresses: &[&str]) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    loop {
-        let slice = api.get("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes").await.expect(200);
-        let endpoints = api.get("/api/v1/namespaces/default/endpoints/kubernetes").await.expect(200);
+    const SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+    const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
+    let check = async || {
+        let slice = api.get(SLICE).await.expect(200);
+        let endpoints = api.get(ENDPOINTS).await.expect(200);
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
         let sliced: Vec<Value> = list(&slice["endpoints"]).iter().flat_map(|e| list(&e["addresses"])).collect();
         let plain = list(&endpoints["subsets"][0]["addresses"]);
         let plain: Vec<Value> = plain.iter().map(|address| address["ip"].clone()).collect();
-        if sliced == addresses && plain == addresses {
-            return;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{sliced:?} and {plain:?} are not {addresses:?}");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+        ensure!(sliced == addresses && plain == addresses, "{sliced:?} and {plain:?} are not {addresses:?}");
+        Ok(())
+    };
+    api.wait_on(&[SLICE, ENDPOINTS]).await.until(check).await.unwrap();
 }

@@ -1,10 +1,10 @@
 //! Rules that apply to every kind, tested with one object of each.
 
+use api_fixture::{Answer, Api};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::samples::{collection, kinds, sample};
-use crate::support::{Answer, Api};
 
 /// Warnings about fields, without a kind's own warnings.
 fn warnings(answer: &Answer) -> Vec<String> {

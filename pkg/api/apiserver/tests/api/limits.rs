@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use api_fixture::{Api, MAPS, PATIENCE, config_map};
 use apiserver::ConnectionLimits;
 use http_body_util::{BodyExt as _, Empty, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
+use testkit::{Wait, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use crate::network::connect;
-use crate::support::{Api, MAPS, PATIENCE, config_map};
 
 /// Serves with these limits; returns the port.
 pub async fn serve(api: &Api, bounds: ConnectionLimits) -> u16 {
@@ -61,16 +62,15 @@ async fn the_number_of_connections_is_limited() {
     let mut third = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     assert_eq!(rest(&mut third).await, "");
     drop(first);
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    // The limit is shorter than the time after which the server closes the idle second connection.
+    let released = Wait::polling().within(PATIENCE).until(async || {
         let mut again = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
         let mut byte = [0];
         let closed = tokio::time::timeout(Duration::from_millis(100), again.read(&mut byte)).await;
-        if closed.is_err() {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the first connection has been released");
-    }
+        ensure!(closed.is_err(), "the first connection still counts");
+        Ok(())
+    });
+    released.await.unwrap();
 }
 
 #[tokio::test]

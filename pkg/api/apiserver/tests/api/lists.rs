@@ -1,9 +1,8 @@
 //! Lists: pages at one revision, selectors, revisions.
 
+use api_fixture::{Api, MAPS, config_map, parsed};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
-
-use crate::support::{Api, MAPS, config_map, parsed};
 
 fn names(list: &Value) -> Vec<String> {
     list["items"].as_array().unwrap().iter().map(|item| item.name().to_owned()).collect()

@@ -1,11 +1,10 @@
 //! Combinations of options for lists, watches and deletions.
 
+use api_fixture::{Api, MAPS, config_map};
 use apimachinery::meta::ObjectExt as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
-
-use crate::support::{Api, MAPS, config_map};
 
 fn names(list: &Value) -> String {
     let items = list["items"].as_array().unwrap();

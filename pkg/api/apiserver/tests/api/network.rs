@@ -1,5 +1,6 @@
 //! The server on the network: TLS, client certificates, tokens, HTTP/2 and HTTP/1.1, shutdown.
 
+use api_fixture::{Api, MAPS, PATIENCE};
 use apiserver::ConnectionLimits;
 use bytes::Bytes;
 use http::Request;
@@ -13,7 +14,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::limits::{rest, serve};
-use crate::support::{Api, MAPS, PATIENCE};
 
 pub async fn connect(api: &Api, port: u16, alpn: &[u8], certificate: bool) -> TlsStream<TcpStream> {
     let mut tls = if certificate {

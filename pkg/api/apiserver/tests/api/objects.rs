@@ -1,8 +1,7 @@
 //! Create, read, update, patch, and their errors.
 
+use api_fixture::{Api, MAPS, config_map};
 use serde_json::json;
-
-use crate::support::{Api, MAPS, config_map};
 
 #[tokio::test]
 async fn an_object_is_created_read_updated_and_deleted() {

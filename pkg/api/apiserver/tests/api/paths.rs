@@ -1,9 +1,8 @@
 //! Fixed routes, unsupported methods and invalid options.
 
+use api_fixture::{Api, MAPS, config_map};
 use apimachinery::UserInfo;
 use serde_json::json;
-
-use crate::support::{Api, MAPS, config_map};
 
 #[tokio::test]
 async fn unsupported_methods_are_refused() {

@@ -1,10 +1,10 @@
 //! Pods: binding, eviction, graceful deletion; scale and status of their controllers.
 
+use api_fixture::{Api, parsed};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::samples::{collection, kinds, sample};
-use crate::support::{Api, parsed};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";

@@ -1,8 +1,7 @@
 //! Admission policies with the real store. Expected errors were compared with upstream (1.34).
 
+use api_fixture::{Api, MAPS, config_map};
 use serde_json::{Value, json};
-
-use crate::support::{Api, MAPS, config_map};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 

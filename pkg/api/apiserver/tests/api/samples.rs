@@ -1,9 +1,8 @@
 //! A small valid object of every stored kind.
 
+use api_fixture::Api;
 use apis::resource::ResourceRow;
 use serde_json::{Value, json};
-
-use crate::support::Api;
 
 /// A certificate request (DER in base64). Its key no longer exists.
 const REQUEST: &str = "MIHHMHACAQAwDjEMMAoGA1UEAwwDZTJlMFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcDQgAEJTP9TpI+FqvKSNzvNiUaFOtKJ5mWSNNsOzOIangQqoTLoUhRGaNfEYrYmo1IM94bOel6JL4hmOV+OnuYvqNKs6AAMAoGCCqGSM49BAMCA0cAMEQCIAgfL/MwLNM1H19+1ZUbLXfYlYgjvNqwVdAZ5ivARNnLAiBwBn49NRKebt2RwicWi0T6Yrx/fgMW/Z05soiRTOtHgg==";

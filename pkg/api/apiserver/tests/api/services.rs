@@ -1,9 +1,8 @@
 //! Addresses and ports of Services.
 
+use api_fixture::Api;
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
-
-use crate::support::Api;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use api_fixture::{Answer, Api, MAPS, config_map};
 use apimachinery::meta::ObjectExt as _;
 use http_body_util::Full;
 use serde_json::{Value, json};
 
 use crate::servers::{Servers, held_up};
-use crate::support::{Answer, Api, MAPS, config_map};
 
 const ADMIN: &str = "admin-token";
 const NAMESPACES: &str = "/api/v1/namespaces";
@@ -185,7 +185,7 @@ async fn a_slow_server_leaves_the_objects_of_a_recreated_definition_alone() {
     two.ahead.post(THINGS, &with(named("example.com/v1", "Thing", ""), "metadata", held)).await.expect(201);
     let mut things = two.ahead.watch(&format!("{THINGS}?watch=1")).await;
     two.ahead.delete(&definition).await.expect(200);
-    while things.next().await.is_some_and(|event| !event["object"].is_deleting()) {}
+    while !things.next().await.expect("the object is deleted")["object"].is_deleting() {}
 
     // Both servers wait for the finalizer, and only one sees it go.
     let mut definitions = two.lag().await.watch(&format!("{DEFINITIONS}?watch=1")).await;

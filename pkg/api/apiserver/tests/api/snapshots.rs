@@ -1,9 +1,8 @@
 //! Permissions for snapshots.
 
+use api_fixture::{Api, Events};
 use apimachinery::UserInfo;
 use serde_json::json;
-
-use crate::support::{Api, Events};
 
 const PATH: &str = "/v1-coracle/snapshots";
 

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use api_fixture::{Api, PATIENCE};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::{Method, Request, Response};
@@ -18,7 +19,6 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use crate::network::connect;
-use crate::support::{Api, PATIENCE};
 
 /// A kubelet that responds with the requested path, and echoes data on upgraded connections.
 async fn kubelet(api: &Api) -> u16 {

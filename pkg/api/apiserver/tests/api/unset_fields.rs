@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use api_fixture::Api;
 use serde_json::{Value, json};
 use storage::{NewObject, SelectorAttributes, Storage};
-
-use crate::support::Api;
 
 const EVENTS: &str = "/api/v1/namespaces/default/events";
 const NEW_EVENTS: &str = "/apis/events.k8s.io/v1/namespaces/default/events";
@@ -71,7 +70,7 @@ async fn agents_of_the_first_release_get_no_null_lists() {
             request
         };
         let listed = api.ask(request("")).await.expect(200);
-        let watched = crate::support::Events::of(api.send(request("?watch=1")).await).next().await.unwrap();
+        let watched = api_fixture::Events::of(api.send(request("?watch=1")).await).next().await.unwrap();
         for slice in [&listed["items"][0], &watched["object"]] {
             assert_eq!(slice.get("endpoints").is_some(), has_null, "{agent}: {slice}");
         }

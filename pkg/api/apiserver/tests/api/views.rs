@@ -1,8 +1,7 @@
 //! Discovery, tables, partial objects, health, OpenAPI.
 
+use api_fixture::{Api, MAPS, config_map};
 use serde_json::json;
-
-use crate::support::{Api, MAPS, config_map};
 
 #[tokio::test]
 async fn discovery_lists_all_resources() {

@@ -1,10 +1,10 @@
 //! Warnings around custom kinds. The texts are those of kube-apiserver 1.34.3 for the same requests.
 
+use api_fixture::{Answer, Api};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
 
 use crate::custom::wait_for;
-use crate::support::{Answer, Api};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const THINGS: &str = "/apis/warn.example.com/v1/namespaces/default/things";

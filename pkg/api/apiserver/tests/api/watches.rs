@@ -1,9 +1,8 @@
 //! Watches: start, selectors, bookmarks, end.
 
+use api_fixture::{Api, MAPS, config_map};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::json;
-
-use crate::support::{Api, MAPS, config_map};
 
 #[tokio::test]
 async fn a_watch_shows_every_change_after_its_revision() {
@@ -99,7 +98,7 @@ async fn tables_are_watched_with_one_header() {
     let pending = api.send(request.body(Default::default()).unwrap()).await;
     api.post(MAPS, &config_map("a", "1")).await.expect(201);
     api.post(MAPS, &config_map("b", "1")).await.expect(201);
-    let mut events = crate::support::Events::of(pending);
+    let mut events = api_fixture::Events::of(pending);
     let first = events.next().await.unwrap();
     assert_eq!(first["object"]["kind"], "Table");
     assert_eq!(first["object"]["columnDefinitions"][0]["name"], "Name");

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use api_fixture::hooks::Hooks;
+use api_fixture::{Api, MAPS, config_map};
 use apimachinery::meta::ObjectExt as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,8 +12,6 @@ use tokio::net::TcpListener;
 
 use crate::backends;
 use crate::custom::wait_for;
-use crate::hooks::Hooks;
-use crate::support::{Api, MAPS, config_map};
 
 const CONFIGURATIONS: &str = "/apis/admissionregistration.k8s.io/v1";
 

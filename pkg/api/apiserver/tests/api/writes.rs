@@ -1,9 +1,8 @@
 //! Metadata in writes: accepted values, and errors for others.
 
+use api_fixture::{Api, MAPS, config_map};
 use apimachinery::meta::ObjectExt as _;
 use serde_json::{Value, json};
-
-use crate::support::{Api, MAPS, config_map};
 
 const NODES: &str = "/api/v1/nodes";
 

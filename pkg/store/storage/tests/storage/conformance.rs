@@ -354,7 +354,8 @@ async fn a_list_in_progress_outlives_compaction() {
         put(&store, &format!("p{number}"), "y").await;
     }
     let second = store.list(PODS, &page(first.next, first.revision.get(), 3)).unwrap();
-    assert!(second.items.iter().all(|item| item.attributes().label("app") == Some("x")));
+    let labels: Vec<_> = second.items.iter().map(|item| item.attributes().label("app")).collect();
+    assert_eq!(labels, [Some("x"); 3]);
 }
 
 #[tokio::test]

@@ -1,0 +1,272 @@
+//! Spare pods, with a real API server. The tests write what servers, the scheduler and kubelets would.
+
+use std::sync::Arc;
+
+use api_fixture::{Api, until};
+use component_base::Shutdown;
+use failover::choice;
+use failover::spare::SPARE_FOR;
+use failover::suspicion::{REPORT, SERVER_LABEL, TAINT};
+use serde_json::{Value, json};
+
+use crate::running::{Options, start_with};
+
+const NODES: &str = "/api/v1/nodes";
+const CORE: &str = "/api/v1/namespaces/default";
+const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+
+/// The nodes `server`, `a` and `b`.
+struct Cluster {
+    api: Api,
+    shutdown: Shutdown,
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.shutdown.trigger();
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list["items"].as_array().into_iter().flatten()
+}
+
+impl Cluster {
+    async fn start(options: Options) -> Self {
+        let (api, shutdown) = start_with(options).await;
+        let cluster = Self { api, shutdown };
+        for (name, labels) in [("server", json!({ SERVER_LABEL: "true" })), ("a", json!({})), ("b", json!({}))] {
+            cluster.api.post(NODES, &json!({ "metadata": { "name": name, "labels": labels } })).await.expect(201);
+            cluster.set_node_ready(name, "True").await;
+        }
+        cluster
+    }
+
+    async fn set_node_ready(&self, node: &str, status: &str) {
+        let patch = json!({ "status": { "conditions": [{ "type": "Ready", "status": status }] } });
+        self.api.merge(&format!("{NODES}/{node}/status"), &patch).await.expect(200);
+    }
+
+    async fn report(&self, silent: Option<&str>) {
+        let patch = json!({ "metadata": { "annotations": { REPORT: silent } } });
+        self.api.merge(&format!("{NODES}/server"), &patch).await.expect(200);
+    }
+
+    async fn until_taint(&self, node: &str, effect: &str) {
+        until(&self.api, &format!("{NODES}/{node}"), |_, node| {
+            let mut taints = node["spec"]["taints"].as_array()?.iter();
+            taints.any(|taint| taint["key"] == TAINT && taint["effect"] == effect).then_some(())
+        })
+        .await;
+    }
+
+    /// Creates a Deployment with `changes` and a running pod on each of these nodes. Returns the pods' names.
+    async fn deploy(&self, app: &str, nodes: &[&str], changes: Value) -> Vec<String> {
+        let spec = json!({
+            "replicas": 0, "selector": { "matchLabels": { "app": app } },
+            "template": { "metadata": { "labels": { "app": app } }, "spec": { "containers": [{ "name": "c", "image": "i" }] } },
+        });
+        self.api.post(DEPLOYMENTS, &json!({ "metadata": { "name": app }, "spec": spec })).await.expect(201);
+        self.change(app, changes).await;
+        self.change(app, json!({ "spec": { "replicas": nodes.len() } })).await;
+        let pods = self.until_pods(app, nodes.len()).await;
+        for (pod, node) in pods.iter().zip(nodes) {
+            self.run(pod, node).await;
+        }
+        self.until_status(app, "availableReplicas", nodes.len().into()).await;
+        pods
+    }
+
+    async fn change(&self, app: &str, patch: Value) {
+        self.api.merge(&format!("{DEPLOYMENTS}/{app}"), &patch).await.expect(200);
+    }
+
+    async fn run(&self, pod: &str, node: &str) {
+        let binding = json!({ "metadata": { "name": pod }, "target": { "name": node } });
+        self.api.post(&format!("{CORE}/pods/{pod}/binding"), &binding).await.expect(201);
+        let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
+        self.api.merge(&format!("{CORE}/pods/{pod}/status"), &json!({ "status": status })).await.expect(200);
+    }
+
+    /// Waits until the application has so many pods that are not being deleted, and returns their names.
+    async fn until_pods(&self, app: &str, count: usize) -> Vec<String> {
+        until(&self.api, &format!("{CORE}/pods?labelSelector=app%3D{app}"), |_, list| {
+            let active = items(list).filter(|pod| pod["metadata"]["deletionTimestamp"].is_null());
+            let names: Vec<String> = active.map(|pod| pod["metadata"]["name"].as_str().unwrap().into()).collect();
+            (names.len() == count).then_some(names)
+        })
+        .await
+    }
+
+    async fn until_spare(&self, original: &str) -> String {
+        until(&self.api, &format!("{CORE}/pods"), |_, list| {
+            let spare = items(list).find(|pod| pod["metadata"]["annotations"][SPARE_FOR] == original)?;
+            spare["metadata"]["name"].as_str().map(str::to_owned)
+        })
+        .await
+    }
+
+    async fn until_status(&self, app: &str, field: &str, wanted: Value) {
+        let path = format!("{DEPLOYMENTS}/{app}");
+        until(&self.api, &path, |_, deployment| (deployment["status"][field] == wanted).then_some(())).await;
+    }
+
+    async fn until_event(&self, reason: &str) -> String {
+        until(&self.api, &format!("{CORE}/events"), |_, list| {
+            items(list).find(|event| event["reason"] == reason)?["message"].as_str().map(str::to_owned)
+        })
+        .await
+    }
+
+    /// Makes the ReplicaSet controller look at the application, and asserts that it has only this pod afterwards.
+    async fn assert_no_spare(&self, app: &str, pod: &str) {
+        let unready = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
+        self.api.merge(&format!("{CORE}/pods/{pod}/status"), &unready).await.expect(200);
+        self.until_status(app, "readyReplicas", Value::Null).await;
+        let list = self.api.get(&format!("{CORE}/pods?labelSelector=app%3D{app}")).await.expect(200);
+        assert_eq!(items(&list).map(|pod| &pod["metadata"]["name"]).collect::<Vec<_>>(), [pod], "{app}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_original_goes_when_its_spare_is_available() {
+    let cluster = Cluster::start(Options::default()).await;
+    let original = cluster.deploy("web", &["a"], json!({})).await.remove(0);
+    cluster.report(Some("a")).await;
+    let spare = cluster.until_spare(&original).await;
+    cluster.until_status("web", "replicas", 2.into()).await;
+    cluster.until_status("web", "availableReplicas", Value::Null).await;
+    assert!(cluster.until_event("SpareCreated").await.ends_with(&format!("{original} on the lost node a")));
+    cluster.run(&spare, "b").await;
+    assert_eq!(cluster.until_pods("web", 1).await, [spare]);
+    cluster.until_status("web", "availableReplicas", 1.into()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_spare_goes_when_the_node_returns_first() {
+    let cluster = Cluster::start(Options::default()).await;
+    let pods = cluster.deploy("web", &["a", "b", "b"], json!({})).await;
+    cluster.report(Some("a")).await;
+    cluster.until_spare(&pods[0]).await;
+    cluster.report(None).await;
+    cluster.until_taint("a", "PreferNoSchedule").await;
+    assert_eq!(cluster.until_pods("web", 3).await, pods);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heartbeat_refutes_the_servers() {
+    let cluster = Cluster::start(Options::default()).await;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    cluster.api.post(leases, &json!({ "metadata": { "name": "a" } })).await.expect(201);
+    let pods = cluster.deploy("web", &["a"], json!({})).await;
+    cluster.report(Some("a")).await;
+    cluster.until_spare(&pods[0]).await;
+    let renewal = json!({ "spec": { "renewTime": "2001-01-01T00:00:00.000000Z" } });
+    cluster.api.merge(&format!("{leases}/a"), &renewal).await.expect(200);
+    cluster.until_taint("a", "PreferNoSchedule").await;
+    assert_eq!(cluster.until_pods("web", 1).await, pods);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_answers_only_pings_gets_spares_when_it_is_not_ready() {
+    let cluster = Cluster::start(Options::default()).await;
+    let pods = cluster.deploy("web", &["a"], json!({})).await;
+    cluster.set_node_ready("a", "Unknown").await;
+    cluster.until_spare(&pods[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_deployments_that_accept_overlap_get_spares() {
+    let cluster = Cluster::start(Options::default()).await;
+    let choice = |value: Option<&str>| json!({ "metadata": { "annotations": { choice::ANNOTATION: value } } });
+    let recreate = json!({ "spec": { "strategy": { "type": "Recreate", "rollingUpdate": null } } });
+    let alone = cluster.deploy("alone", &["a"], recreate).await.remove(0);
+    let opted_out = cluster.deploy("out", &["a"], choice(Some("none"))).await.remove(0);
+    let plain = cluster.deploy("web", &["a"], json!({})).await.remove(0);
+    cluster.report(Some("a")).await;
+    cluster.until_spare(&plain).await;
+    cluster.assert_no_spare("alone", &alone).await;
+    cluster.assert_no_spare("out", &opted_out).await;
+
+    cluster.change("out", choice(Some("spare"))).await;
+    cluster.until_spare(&opted_out).await;
+    cluster.api.merge(CORE, &choice(Some("none"))).await.expect(200);
+    assert_eq!(cluster.until_pods("web", 1).await, [plain]);
+    cluster.until_spare(&opted_out).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_switch_leaves_the_taint() {
+    let cluster = Cluster::start(Options { lacks_spare_pods: true, ..Options::default() }).await;
+    let pods = cluster.deploy("web", &["a"], json!({})).await;
+    cluster.report(Some("a")).await;
+    cluster.until_taint("a", "NoSchedule").await;
+    cluster.assert_no_spare("web", &pods[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spares_wait_for_the_end_of_a_mass_failure() {
+    let cluster = Cluster::start(Options::default()).await;
+    let pods = cluster.deploy("web", &["a"], json!({})).await;
+    cluster.report(Some("a,b")).await;
+    assert!(cluster.until_event("NoSpare").await.contains("more than half of the nodes"));
+    cluster.assert_no_spare("web", &pods[0]).await;
+    cluster.report(Some("a")).await;
+    cluster.until_spare(&pods[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spare_exceeds_no_quota() {
+    let quota_usage: Arc<dyn controller::QuotaUsage> = Arc::new(crate::usage::AdmissionUsage);
+    let cluster = Cluster::start(Options { quota_usage: Some(quota_usage), ..Options::default() }).await;
+    let pods = cluster.deploy("web", &["a"], json!({})).await;
+    let quota = json!({ "metadata": { "name": "q" }, "spec": { "hard": { "pods": "1" } } });
+    cluster.api.post(&format!("{CORE}/resourcequotas"), &quota).await.expect(201);
+    let path = format!("{CORE}/resourcequotas/q");
+    until(&cluster.api, &path, |_, quota| (quota["status"]["used"]["pods"] == "1").then_some(())).await;
+    cluster.report(Some("a")).await;
+    assert!(cluster.until_event("NoSpare").await.contains("exceeded quota"));
+    cluster.assert_no_spare("web", &pods[0]).await;
+    let deployment = cluster.api.get(&format!("{DEPLOYMENTS}/web")).await.expect(200);
+    assert!(!deployment["status"].to_string().contains("ReplicaFailure"), "{deployment}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scaling_down_keeps_the_live_pod() {
+    let cluster = Cluster::start(Options::default()).await;
+    let pods = cluster.deploy("web", &["a", "b", "b"], json!({})).await;
+    cluster.report(Some("a")).await;
+    cluster.until_spare(&pods[0]).await;
+    cluster.change("web", json!({ "spec": { "replicas": 2 } })).await;
+    assert_eq!(cluster.until_pods("web", 2).await, pods[1..]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_does_not_rely_on_a_stranded_pod() {
+    let cluster = Cluster::start(Options::default()).await;
+    let old = cluster.deploy("web", &["b", "b"], json!({})).await;
+    cluster.change("web", json!({ "spec": { "template": { "metadata": { "labels": { "v": "2" } } } } })).await;
+    let new = cluster.until_pods("web", 3).await.into_iter().find(|pod| !old.contains(pod)).unwrap();
+    cluster.report(Some("a")).await;
+    cluster.until_taint("a", "NoSchedule").await;
+    cluster.run(&new, "a").await;
+    let spare = cluster.until_spare(&new).await;
+    cluster.until_status("web", "readyReplicas", 3.into()).await;
+    cluster.until_status("web", "availableReplicas", 2.into()).await;
+    let all = cluster.until_pods("web", 4).await;
+    assert!(old.iter().chain([&new, &spare]).all(|pod| all.contains(pod)), "{all:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_budget_does_not_count_a_pod_on_a_suspected_node() {
+    let cluster = Cluster::start(Options::default()).await;
+    cluster.deploy("web", &["a", "b"], json!({})).await;
+    let spec = json!({ "minAvailable": 1, "selector": { "matchLabels": { "app": "web" } } });
+    cluster.api.post(BUDGETS, &json!({ "metadata": { "name": "b" }, "spec": spec })).await.expect(201);
+    for (silent, allowed) in [(None, 1), (Some("a"), 0), (None, 1)] {
+        cluster.report(silent).await;
+        let is_right = |_, budget: &Value| (budget["status"]["disruptionsAllowed"] == allowed).then_some(());
+        until(&cluster.api, &format!("{BUDGETS}/b"), is_right).await;
+    }
+}
