@@ -10,12 +10,13 @@ mod volumes;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Client, Informer, Informers, ObjectKey, Recorder, Store, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use crate::cluster::{ClusterState, NodeIndex};
@@ -140,7 +141,7 @@ pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdo
             () = shutdown.triggered() => {}
             () = sources.next(&mut driver) => {}
             Some(report) = reported.recv() => driver.take_in(report),
-            () = tokio::time::sleep_until(deadline.into()) => {}
+            () = tokio::time::sleep_until(deadline) => {}
         }
     }
 }

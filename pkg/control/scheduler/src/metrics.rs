@@ -1,7 +1,6 @@
 //! Metrics under upstream's names.
 
 use std::sync::LazyLock;
-use std::time::Instant;
 
 use component_base::metrics::{Durations, durations, register};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -9,6 +8,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use tokio::time::Instant;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct OutcomeLabel {

@@ -6,10 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::ObjectKey;
 use component_base::backoff::exponential_delay;
+use tokio::time::Instant;
 
 use crate::configuration::PodBackoff;
 use crate::events::{ClusterEventKinds, RequeueTriggers};

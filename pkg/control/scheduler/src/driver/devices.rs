@@ -3,12 +3,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Informers, ObjectChange, ObjectKey, Subscription, WatchScope};
 use device_allocation::Slice;
 use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use super::{SchedulingLoop, WriteOutcome, slot};
 use crate::cycle::FitError;

@@ -4,9 +4,9 @@
 //! groups never wait for each other.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use client::{ObjectChange, ObjectKey};
+use tokio::time::Instant;
 
 use super::choice::{SchedulingFailure, choose_node};
 use super::{AssumedPod, SchedulingLoop, WriteOutcome};

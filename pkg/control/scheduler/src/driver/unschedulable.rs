@@ -1,9 +1,9 @@
 //! Pods for which no node fits: preemption, and the report to the user.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use client::ObjectKey;
+use tokio::time::Instant;
 
 use super::{SchedulingLoop, WriteOutcome};
 use crate::cycle::FitError;

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use client::{Informers, ObjectChange, ObjectKey, Subscription, WatchScope};
 use k8s_openapi::api::storage::v1::StorageClass;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 use volume_binding::{Claim, Volume};
 
 use super::{SchedulingLoop, WriteOutcome, slot};
