@@ -15,6 +15,7 @@ mod migrations;
 mod permits;
 mod policy_types;
 mod quotas;
+mod races;
 mod running;
 mod scheduling;
 mod service_cidrs;
