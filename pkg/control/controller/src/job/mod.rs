@@ -169,6 +169,12 @@ impl JobController {
 
     /// Performs the creations and deletions of a plan.
     async fn manage(&self, key: &ObjectKey, job: &Arc<Job>, plan: &mut JobPlan) -> Result<(), Error> {
+        // A pod without the finalizer counts only in the status, so a job that is older than the pods lacks their results.
+        if !(plan.create.is_empty() && plan.stop.is_empty() && plan.retire.is_empty()) {
+            let api: Api<Job> = Api::namespaced(self.context.client.clone(), &key.namespace);
+            skeleton::live(&api, &key.name, job.resource_version()).await?;
+        }
+
         each(plan.retire.iter().take(BURST).map(|pod| self.retire(key, job, pod)).collect()).await?;
         each(plan.stop.iter().take(BURST).map(|pod| self.delete(key, job, pod)).collect()).await?;
         let next = Mutex::new(plan.create.iter().copied().take(BURST).collect::<Vec<NewPod>>().into_iter());

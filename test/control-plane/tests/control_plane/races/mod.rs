@@ -140,6 +140,12 @@ fn the_cluster_settles_however_late_the_watches_are() {
     play_each(seeds(), &std::env::var("RACE_STORY").unwrap_or_default());
 }
 
+/// With these seeds, the watch of Jobs is far behind that of pods.
+#[test]
+fn a_job_runs_no_finished_pod_again() {
+    play_each([16, 18], "jobs");
+}
+
 /// With this seed, the scheduler sees a spare before the loss of its original's node.
 #[test]
 fn a_spare_avoids_a_node_that_seems_healthy() {
