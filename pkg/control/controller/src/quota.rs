@@ -144,8 +144,21 @@ impl ResourceQuotaController {
         }
         used.extend(self.usage.used(&tree, &listed).into_iter().map(|(name, amount)| (name, Quantity(amount))));
         let status = ResourceQuotaStatus { hard: Some(hard), used: Some(used) };
-        write_status(&self.context.client, &*quota, status).await?;
+        if !write_status(&self.context.client, &*quota, status).await? {
+            self.confirm_version(&key, quota.metadata.resource_version.as_deref().unwrap_or("")).await?;
+        }
         Ok(None)
+    }
+
+    /// A count may equal the status of an outdated quota, and then no write fails. The controller may list, but not get.
+    async fn confirm_version(&self, key: &ObjectKey, version: &str) -> Result<(), Error> {
+        let ObjectKey { namespace, name } = key;
+        let path = format!("/api/v1/namespaces/{namespace}/resourcequotas?fieldSelector=metadata.name%3D{name}");
+        let live = self.list(&path).await?;
+        if live.iter().any(|quota| quota["metadata"]["resourceVersion"] != version) {
+            return Err(Error::Wait("the cache has to catch up"));
+        }
+        Ok(())
     }
 
     /// The resource as it is served. Quotas count only namespaced objects, but DeviceClasses say how claims count.

@@ -146,6 +146,12 @@ fn a_job_runs_no_finished_pod_again() {
     play_each([16, 18], "jobs");
 }
 
+/// With seed 6, an object goes before the watch of its kind has begun. With seed 10, a count meets an outdated quota.
+#[test]
+fn a_quota_misses_no_deletion() {
+    play_each([6, 10], "quota");
+}
+
 /// With this seed, the scheduler sees a spare before the loss of its original's node.
 #[test]
 fn a_spare_avoids_a_node_that_seems_healthy() {
