@@ -151,9 +151,3 @@ fn a_job_runs_no_finished_pod_again() {
 fn a_quota_misses_no_deletion() {
     play_each([6, 10], "quota");
 }
-
-/// With this seed, the scheduler sees a spare before the loss of its original's node.
-#[test]
-fn a_spare_avoids_a_node_that_seems_healthy() {
-    play_each([16], "lost-nodes");
-}

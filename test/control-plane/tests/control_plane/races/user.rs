@@ -73,6 +73,11 @@ impl User {
 
     pub async fn create_namespace(&mut self) {
         self.create("/api/v1/namespaces", &json!({ "metadata": { "name": self.namespace } })).await;
+
+        // Pods are refused without it. While all nodes arrive, each refusal would double a DaemonSet's backoff.
+        let account = json!({ "metadata": { "name": "default" } });
+        let answer = self.server.send("POST", &self.path("serviceaccounts"), &account).await;
+        assert!([201, 409].contains(&answer.code), "{answer:?}");
     }
 
     pub async fn merge(&mut self, path: &str, patch: &Value) {

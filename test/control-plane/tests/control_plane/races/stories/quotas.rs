@@ -28,7 +28,7 @@ impl Quota {
 #[async_trait(?Send)]
 impl Story for Quota {
     async fn begin(&mut self, user: &mut User) {
-        // A pod needs the ServiceAccount, which may be missing yet.
+        // Pods come later, because they cost more than the other kinds.
         for _ in 0..if self.0 == "pods" { 0 } else { 3 } {
             let object = self.object(&user.new_name());
             user.create(self.0, &object).await;
