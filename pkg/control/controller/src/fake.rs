@@ -134,16 +134,13 @@ impl Fake {
 
     /// Waits until `done` returns something; it is called after each change of an object.
     pub async fn until<T>(&self, done: impl Fn(&Self) -> Option<T>) -> T {
-        let mut revision = self.revision.subscribe();
-        let wait = async {
-            loop {
-                if let Some(found) = done(self) {
-                    return found;
-                }
-                revision.changed().await.expect("the server lives");
-            }
+        let check = async || {
+            let Some(found) = done(self) else { testkit::bail!("the condition does not hold") };
+            Ok(found)
         };
-        tokio::time::timeout(Duration::from_secs(60), wait).await.expect("it comes to be")
+        // With paused time, a longer limit would let periodic syncs hide a lost event.
+        let wait = testkit::Wait::on_channel(&self.revision.subscribe()).within(Duration::from_secs(60));
+        wait.until(check).await.expect("it comes to be")
     }
 
     pub fn context(&self) -> ControllerContext {

@@ -172,18 +172,17 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
     use std::os::unix::fs::PermissionsExt as _;
     use std::process::{Command, Stdio};
-    use std::time::{Duration, Instant};
 
     use rustix::process::{Pid, Signal, kill_process};
 
     use super::*;
 
     fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !holds() {
-            assert!(Instant::now() < deadline, "not seen: {what}");
-            std::thread::yield_now();
-        }
+        let check = || {
+            testkit::ensure!(holds(), "not seen: {what}");
+            Ok(())
+        };
+        testkit::Wait::polling().until_blocking(check).unwrap();
     }
 
     #[test]

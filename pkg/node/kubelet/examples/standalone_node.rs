@@ -1,6 +1,7 @@
 //! A kubelet without a cluster, for experiments: runs the static pods of a directory on a private containerd.
 //!
 //! `cargo run -p kubelet --example standalone_node -- <data dir> [<kubeconfig>]`; manifests go to `<data dir>/manifests`.
+#![allow(clippy::disallowed_methods)]
 
 use std::net::IpAddr;
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
 //! The whole kubelet with a real private containerd. Skipped with a message if containerd is missing or the test does
 //! not run as root.
+#![allow(clippy::disallowed_methods)]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

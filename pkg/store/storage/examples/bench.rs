@@ -1,6 +1,7 @@
 //! Measures durable creates per second with concurrent callers, and reads and lists.
 //!
 //! `cargo run --release -p storage --example bench [-- DIR]`: DIR should be on a real disk.
+#![allow(clippy::disallowed_methods)]
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Creates objects and prints each key and revision once acknowledged, until it is killed. Used by the kill test.
+#![allow(clippy::disallowed_methods)]
 
 use std::io::Write;
 

@@ -260,7 +260,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_may_end_without_close_notify() {
-        let cut = [Ok(Bytes::from_static(b"all")), Err(io::Error::from(io::ErrorKind::UnexpectedEof))];
+        let cut = [Ok(bytes::Bytes::from_static(b"all")), Err(io::Error::from(io::ErrorKind::UnexpectedEof))];
         let mut text = String::new();
         let reader = tokio_util::io::StreamReader::new(futures::stream::iter(cut));
         LenientTlsStream(reader).read_to_string(&mut text).await.unwrap();

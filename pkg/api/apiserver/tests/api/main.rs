@@ -1,7 +1,7 @@
 //! The API as clients see it, with the real store.
 
 // Helpers may panic: a failed expectation fails the test.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod access;
 mod aggregation;

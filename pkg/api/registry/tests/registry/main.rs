@@ -1,7 +1,7 @@
 //! The registry with a real store.
 
 // A failed expectation is what a test is for.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod eviction;
 mod namespaces;

@@ -1,7 +1,7 @@
 //! Clients and loops with recorded or real servers.
 
 // A failed expectation is what a test is for.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)]
 
 mod balanced;
 mod election;

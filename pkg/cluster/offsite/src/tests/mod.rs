@@ -190,12 +190,9 @@ impl World {
 }
 
 async fn eventually(holds: impl AsyncFn() -> bool) {
-    let mut looks = tokio::time::interval(Duration::from_millis(20));
-    let waiting = async {
-        while !holds().await {
-            looks.tick().await;
-            tokio::task::yield_now().await;
-        }
+    let check = async || {
+        testkit::ensure!(holds().await, "the condition does not hold");
+        Ok(())
     };
-    tokio::time::timeout(LIMIT, waiting).await.unwrap();
+    testkit::Wait::polling().until(check).await.unwrap();
 }

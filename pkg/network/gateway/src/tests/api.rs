@@ -84,23 +84,25 @@ impl Api {
 
     /// Waits until `is_true` returns true, which is asked again after each change.
     pub async fn wait_until(&self, is_true: impl Fn(&Self) -> bool) {
-        let mut revisions = self.revision.subscribe();
-        while !is_true(self) {
-            revisions.changed().await.unwrap();
-        }
+        let check = async || {
+            testkit::ensure!(is_true(self), "the condition does not hold");
+            Ok(())
+        };
+        self.wait().until(check).await.unwrap();
+    }
+
+    pub fn wait(&self) -> testkit::Wait<'static> {
+        testkit::Wait::on_channel(&self.revision.subscribe())
     }
 
     /// Waits for a write whose method and path are `request`, and returns its body.
     pub async fn written(&self, request: &str) -> Value {
-        let mut revisions = self.revision.subscribe();
-        loop {
-            revisions.mark_unchanged();
+        let check = async || {
             let found = self.state.lock().writes.iter().find(|(known, _)| known == request).cloned();
-            if let Some((_, body)) = found {
-                return body;
-            }
-            revisions.changed().await.unwrap();
-        }
+            let Some((_, body)) = found else { testkit::bail!("not written: {request}") };
+            Ok(body)
+        };
+        self.wait().until(check).await.unwrap()
     }
 
     pub fn has_written(&self, is_wanted: impl Fn(&Value) -> bool) -> bool {

@@ -28,12 +28,11 @@ fn slice(address: SocketAddr) -> Value {
 
 /// Waits until a condition of the gateway is true: objects take a moment to arrive.
 async fn wait_until(mut is_true: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !is_true().await {
-            tokio::task::yield_now().await;
-        }
+    let check = async || {
+        testkit::ensure!(is_true().await, "the condition does not hold");
+        Ok(())
     };
-    tokio::time::timeout(std::time::Duration::from_secs(20), waiting).await.expect("no change in time");
+    testkit::Wait::polling().until(check).await.unwrap();
 }
 
 /// Waits until the response is as expected.

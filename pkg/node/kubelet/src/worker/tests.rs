@@ -56,13 +56,13 @@ impl Bench {
     }
 
     pub async fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let wait = async {
-            while !holds(self) {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
+        let check = async || {
+            testkit::ensure!(holds(self), "{what}");
+            Ok(())
         };
-        let calls = || format!("{what}: {:#?}", self.fake.calls());
-        tokio::time::timeout(Duration::from_secs(20), wait).await.unwrap_or_else(|_| panic!("{}", calls()));
+        // With paused time, a longer limit would let periodic syncs hide a lost event.
+        let wait = testkit::Wait::every(Duration::from_millis(2)).within(Duration::from_secs(20));
+        wait.until(check).await.unwrap_or_else(|error| panic!("{error:#}: {:#?}", self.fake.calls()));
     }
 
     pub fn phase(&self, uid: &str) -> String {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mvcc::TransactionOutcome;
 use openraft::async_runtime::WatchReceiver;
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use super::net::{FaultyDial, Net};
 use super::sim_disk::SimDisk;
@@ -22,12 +22,11 @@ pub(super) const SOON: Duration = Duration::from_secs(30);
 
 /// Waits until `condition` holds.
 pub(super) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let holds = async {
-        while !condition() {
-            sleep(Duration::from_millis(5)).await;
-        }
+    let check = async || {
+        testkit::ensure!(condition(), "in vain: {what}");
+        Ok(())
     };
-    assert!(timeout(SOON, holds).await.is_ok(), "in vain: {what}");
+    testkit::Wait::every(Duration::from_millis(5)).within(SOON).until(check).await.unwrap();
 }
 
 /// Certificates for members.

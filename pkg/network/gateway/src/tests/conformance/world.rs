@@ -212,20 +212,15 @@ impl World {
     /// ```
     pub async fn expect(&self, lines: &str) -> Result<(), String> {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            let difference = Mutex::new(String::new());
-            let waiting = async {
-                let words: Vec<_> = line.split_whitespace().collect();
-                if words[0].contains("Route") || matches!(words[0], "Gateway" | "GatewayClass" | "Ingress") {
-                    let is_true = |_: &Api| self.compare(&words).map_err(|error| *difference.lock() = error).is_ok();
-                    return self.api.wait_until(is_true).await;
-                }
-                while let Err(error) = self.request(line).await {
-                    *difference.lock() = error;
-                    tokio::task::yield_now().await;
-                }
+            let words: Vec<_> = line.split_whitespace().collect();
+            let is_object = words[0].contains("Route") || matches!(words[0], "Gateway" | "GatewayClass" | "Ingress");
+            let check = async || {
+                let outcome = if is_object { self.compare(&words) } else { self.request(line).await };
+                let Err(difference) = outcome else { return Ok(()) };
+                testkit::bail!("{line}\n  but {difference}")
             };
-            let outcome = tokio::time::timeout(LIMIT, waiting).await;
-            outcome.map_err(|_| format!("{line}\n  but {}", difference.lock()))?;
+            let wait = if is_object { self.api.wait() } else { testkit::Wait::polling() };
+            wait.within(LIMIT).until(check).await.map_err(|error| error.root_cause().to_string())?;
         }
         Ok(())
     }
