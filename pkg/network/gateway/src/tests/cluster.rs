@@ -56,7 +56,7 @@ async fn an_ingress_leads_to_the_endpoints_of_its_service() {
     let (_https, https) = closed_port();
     let informers = Informers::new(api.client(), shutdown.clone());
     let ports = IngressPorts { http: http.port(), https: https.port() };
-    let running = shutdown.spawn(crate::serve(super::config(informers, false), ports, shutdown.clone()));
+    let running = tokio::spawn(crate::serve(super::config(informers, false), ports, shutdown.clone()));
     let class = api.written(&format!("POST {CLASSES}")).await;
     assert_eq!(class["spec"]["controller"], "coracle.dev/ingress");
     assert_eq!(class["metadata"]["annotations"]["ingressclass.kubernetes.io/is-default-class"], "true");
