@@ -218,7 +218,8 @@ impl Loop {
         happened.add(kinds, Some(subject));
         let profile = self.scheduler.profile();
         let cluster = &self.cluster;
-        self.queue.happened(kinds, Instant::now(), |pod, wakes| profile.may_help(pod, wakes, &happened, cluster));
+        let now = tokio::time::Instant::now();
+        self.queue.happened(kinds, now, |pod, wakes| profile.may_help(pod, wakes, &happened, cluster));
     }
 
     /// Replaces a node, and tries a pod that fits nowhere.
