@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api_fixture::{Answer, Api, MAPS, config_map};
+use api_fixture::{Answer, Api, MAPS, config_map, until};
 use apimachinery::meta::ObjectExt as _;
 use http_body_util::Full;
 use serde_json::{Value, json};
@@ -183,9 +183,8 @@ async fn a_slow_server_leaves_the_objects_of_a_recreated_definition_alone() {
     define_things(&two.ahead).await;
     let held = json!({ "name": "old", "finalizers": ["example.com/hold"] });
     two.ahead.post(THINGS, &with(named("example.com/v1", "Thing", ""), "metadata", held)).await.expect(201);
-    let mut things = two.ahead.watch(&format!("{THINGS}?watch=1")).await;
     two.ahead.delete(&definition).await.expect(200);
-    while !things.next().await.expect("the object is deleted")["object"].is_deleting() {}
+    until(&two.ahead, &format!("{THINGS}/old"), |_, thing| thing.is_deleting().then_some(())).await;
 
     // Both servers wait for the finalizer, and only one sees it go.
     let mut definitions = two.lag().await.watch(&format!("{DEFINITIONS}?watch=1")).await;
