@@ -7,8 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, ensure};
 
 use crate::notes::TestNotes;
-use crate::pool::JOB;
-use crate::results::RESULTS_FILE;
+use crate::results::{JOB, RESULTS_FILE};
 
 /// Calls `run` with each test and the number of a free lane.
 pub fn run_in_lanes<T>(tests: impl Iterator<Item = T> + Send, lanes: NonZero<usize>, run: impl Fn(T, usize) + Sync) {

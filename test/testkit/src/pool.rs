@@ -8,14 +8,7 @@ use anyhow::{Context as _, anyhow};
 
 use crate::lanes::end_with_parent;
 use crate::report::TestReport;
-use crate::results::{RESULTS_FILE, TestLabel, TestResult, TestStatus};
-
-/// Set in the process of a job.
-pub(crate) const JOB: &str = "CORACLE_POOL_JOB";
-
-pub(crate) fn is_job() -> bool {
-    std::env::var_os(JOB).is_some()
-}
+use crate::results::{JOB, RESULTS_FILE, TestLabel, TestResult, TestStatus, is_job};
 
 /// The start of a suite's `main`. If a pool has started this process, it ends with that pool.
 pub fn end_with_pool() {

@@ -9,8 +9,7 @@ use std::time::Instant;
 use anyhow::{anyhow, ensure};
 
 use crate::notes::TestNotes;
-use crate::pool::is_job;
-use crate::results::{RESULTS_FILE, TestLabel, TestResult, TestStatus, results_file};
+use crate::results::{RESULTS_FILE, TestLabel, TestResult, TestStatus, is_job, results_file};
 
 /// The results of a suite. Concurrent tests can share it.
 pub struct TestReport {

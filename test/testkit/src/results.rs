@@ -11,6 +11,12 @@ pub(crate) const RESULTS_FILE: &str = "CORACLE_RESULTS";
 const RELAYED: &str = "RESULT\t";
 /// Stands for a line break in that line.
 const LINE_BREAK: &str = "\u{1e}";
+/// Set in the process of a pool's job.
+pub(crate) const JOB: &str = "CORACLE_POOL_JOB";
+
+pub(crate) fn is_job() -> bool {
+    std::env::var_os(JOB).is_some()
+}
 
 /// How reports speak of a test.
 #[derive(Clone, Debug, PartialEq)]
