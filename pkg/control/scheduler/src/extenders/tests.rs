@@ -150,7 +150,7 @@ async fn nodes_are_filtered() {
         ("HTTP/1.1 500 Oops\r\nContent-Length: 0\r\n\r\n", cached, Err("code 500")),
         ("HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", cached, Err("code 302")),
         (&long, cached, Err("length limit exceeded")),
-        ("[", cached, Err("answer: EOF")),
+        ("[", cached, Err("answer: expected a value before the end")),
         (r#"{ "Error": "no idea" }"#, "filterVerb: filter, ignorable: true", Ok(("a b c", ""))),
         (good, "filterVerb: filter, managedResources: [{ name: example.com/gpu }]", Ok(("a b c", ""))),
         (good, "prioritizeVerb: filter, weight: 1", Ok(("a b c", ""))),
