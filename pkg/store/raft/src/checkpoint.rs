@@ -146,6 +146,22 @@ impl LoadedCheckpoint {
         changes: &Changes,
         state: &Snapshot,
     ) -> Result<(), CheckpointError> {
+        match self.write_in_place(meta, changes, state) {
+            // A start does not read redb's own tables, so their damage shows only now. The state in memory is whole.
+            Err(CheckpointError::Damaged(why)) => {
+                tracing::warn!(why, "the checkpoint's file is damaged, writing a new one");
+                self.replace(meta, state).map(drop)
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn write_in_place(
+        &self,
+        meta: &CheckpointMeta,
+        changes: &Changes,
+        state: &Snapshot,
+    ) -> Result<(), CheckpointError> {
         let mut database = self.database.lock();
         #[cfg(test)]
         if self.disk.bug() == Some(crate::disk::InjectedBug::AppliedApart) {
@@ -153,7 +169,7 @@ impl LoadedCheckpoint {
             commit(&mut transaction, Some((meta, state)), |_| Ok(()))?;
             transaction.commit()?;
         }
-        let result = (|| {
+        let result = guarded(|| {
             let mut transaction = usable(&mut database, &*self.disk)?.begin_write()?;
             let mut buffer = Vec::new();
             commit(&mut transaction, Some((meta, state)), |table| {
@@ -172,10 +188,10 @@ impl LoadedCheckpoint {
                 Ok(())
             })?;
             Ok(transaction.commit()?)
-        })();
+        });
         if result.is_err() {
             // After a failed write redb has to be reopened.
-            *database = None;
+            close(database.take());
         }
         result
     }
@@ -199,14 +215,14 @@ impl LoadedCheckpoint {
             // A leftover file would only take up space, which may be scarce.
             let _ = self.disk.remove(NEW_FILE);
         })?;
-        *database = None;
+        close(database.take());
         self.disk.rename(NEW_FILE, FILE)?;
         self.disk.sync()?;
         Ok(steps)
     }
 
     pub(crate) fn close(&self) {
-        *self.database.lock() = None;
+        close(self.database.lock().take());
     }
 
     /// The directory of all the member's files.
@@ -218,6 +234,17 @@ impl LoadedCheckpoint {
     pub(crate) fn size(&self) -> u64 {
         self.disk.open(FILE, false).and_then(|file| file.len()).unwrap_or(0)
     }
+}
+
+impl Drop for LoadedCheckpoint {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// redb commits once more when it is dropped. If that meets a damaged page, the file stays as after a crash.
+fn close(database: Option<Database>) {
+    let _ = catch_unwind(AssertUnwindSafe(|| drop(database)));
 }
 
 /// Writes a state to a new file, a few records at a time.
@@ -347,6 +374,7 @@ pub(crate) fn inspect(
             Ok(())
         })
     });
+    close(Some(database));
     match (read, whole) {
         (Ok(_), Ok(false)) => Err(CheckpointError::Damaged("a page does not match its checksum".to_owned())),
         (Ok(_), Err(error)) => Err(error),

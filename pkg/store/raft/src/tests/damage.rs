@@ -98,6 +98,39 @@ fn every_flipped_byte_of_a_checkpoint_is_found_or_of_no_consequence() {
 }
 
 #[test]
+fn damage_that_a_start_misses_does_not_spoil_the_next_checkpoint() {
+    let mut random = Random(0xf11b);
+    eprintln!("seed {:#x}", random.0);
+    let disk = SimDisk::new();
+    let store = filled(60, 300);
+    written(&disk, &store);
+    store.apply(&create("/k/later", 300), Instant::now());
+    let changes = Changes::from([("/k/later".into(), store.get(b"/k/later"))]);
+    let expected = (store.snapshot().digest(), 77);
+    let used: Vec<_> =
+        disk.content(FILE).iter().enumerate().filter(|(_, byte)| **byte != 0).map(|(at, _)| at).collect();
+
+    std::panic::set_hook(Box::new(|_| {}));
+    let mut outcomes = Vec::new();
+    for _ in 0..700 {
+        let at = used[random.below(used.len() as u64) as usize];
+        let damaged = disk.after_crash(&mut random);
+        damaged.damage(FILE, at);
+        let Ok(checkpoint) = LoadedCheckpoint::open(damaged.clone()) else { continue };
+        if checkpoint.load().is_ok() {
+            let write = checkpoint.write(&meta(&store), &changes, &store.snapshot());
+            checkpoint.close();
+            outcomes.push((at, write.map_err(|error| error.to_string()).and_then(|()| start(&damaged))));
+        }
+    }
+    drop(std::panic::take_hook());
+
+    assert!(outcomes.len() > 100, "{}", outcomes.len());
+    outcomes.retain(|(_, outcome)| *outcome != Ok(expected));
+    assert_eq!(outcomes, []);
+}
+
+#[test]
 fn a_whole_state_is_written_in_steps_of_few_records() {
     for (count, size, steps) in [
         (0, 10, WriteStatistics { count: 1, records_max: 0 }),
