@@ -39,7 +39,7 @@ suite() {
 
 # These come first, because they must pass on a machine on which no other suite has installed anything.
 suite readme-up source 25 '' 'test/released/from-source up'
-suite readme-test source 50 '' 'test/released/from-source test'
+suite readme-test source 40 '' 'test/released/from-source test'
 
 suite install-archive files 1 '' 'test/released/pod "$DIST_ARCHIVE"'
 suite install-package files 1 DIST_PACKAGE 'test/released/pod "$DIST_PACKAGE"'
