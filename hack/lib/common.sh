@@ -10,6 +10,12 @@ die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 # Prints the comment block at the top of the calling script.
 usage() { sed -n '2,/^[^#]/{/^#/s/^# \{0,1\}//p}' "$0"; }
 
+# help_if_asked ARGUMENT…: prints the usage and exits if one of the arguments asks for it.
+help_if_asked() { [[ " $* " != *" --help "* && " $* " != *" -h "* ]] || { usage; exit 0; }; }
+
+# need_root REASON. By default, sudo takes Cargo off the PATH.
+need_root() { [ "$(id -u)" = 0 ] || die "$1. Run: sudo --preserve-env env \"PATH=\$PATH\" \"HOME=\$HOME\" $0"; }
+
 # need COMMAND PACKAGE: installs the Debian package if the command is not on PATH.
 missing_packages=()
 package_lists=

@@ -9,6 +9,7 @@ step() { say "[$((SECONDS - started)) s] $*"; }
 
 start_results() {
     mkdir -p build
+    [ -w build ] || die "build/ belongs to another user. Run: sudo chown -R $(id -un) build target"
     CORACLE_RESULTS=$(mktemp "$PWD/build/results-XXXXXX")
     export CORACLE_RESULTS
 }

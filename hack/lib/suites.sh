@@ -41,10 +41,10 @@ suite() {
 suite readme-up source 25 '' 'test/released/from-source up'
 suite readme-test source 40 '' 'test/released/from-source test'
 
-suite install-archive files 1 '' 'test/released/pod "$DIST_ARCHIVE"'
+suite install-archive files 1 DIST_ARCHIVE 'test/released/pod "$DIST_ARCHIVE"'
 suite install-package files 1 DIST_PACKAGE 'test/released/pod "$DIST_PACKAGE"'
 suite install-cargo source 35 '' 'test/released/from-source install'
-suite upgrade-node files 1 OLD_RELEASE 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
+suite upgrade-node files 1 'OLD_RELEASE DIST_ARCHIVE' 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
 suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_BINARY=$OLD_BINARY test/cluster/fleet fleet_comes_from_one_file'
 
