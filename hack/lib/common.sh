@@ -13,7 +13,7 @@ usage() { sed -n '2,/^[^#]/{/^#/s/^# \{0,1\}//p}' "$0"; }
 # help_if_asked ARGUMENT…: prints the usage and exits if one of the arguments asks for it.
 help_if_asked() { [[ " $* " != *" --help "* && " $* " != *" -h "* ]] || { usage; exit 0; }; }
 
-# need_root REASON. By default, sudo takes Cargo off the PATH.
+# need_root REASON: fails for other users. Its advice keeps Cargo on the PATH, which sudo resets by default.
 need_root() { [ "$(id -u)" = 0 ] || die "$1. Run: sudo --preserve-env env \"PATH=\$PATH\" \"HOME=\$HOME\" $0"; }
 
 # need COMMAND PACKAGE: installs the Debian package if the command is not on PATH.
