@@ -164,10 +164,11 @@ async fn life_of_a_pod(cluster: &Cluster) -> anyhow::Result<()> {
 
     refuse(&pods, asking("too-much", "600m", "100Mi", "1")).await?;
     refuse(&pods, asking("too-many", "100m", "100Mi", "2")).await?;
-    let mut grown = pods.get("one").await?;
-    grown["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("100m");
-    grown["spec"]["containers"][0]["resources"]["requests"]["memory"] = json!("100Mi");
-    must_refuse(pods.update(&grown).await, 422, "an update of a pod's resources")?;
+    let shrink = |pod: &mut Value| {
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!("100m");
+        pod["spec"]["containers"][0]["resources"]["requests"]["memory"] = json!("100Mi");
+    };
+    must_refuse(pods.change("one", shrink).await, 422, "an update of a pod's resources")?;
     until_used(cluster, "quota", &used).await?;
 
     pods.delete("one").await?;
