@@ -80,11 +80,23 @@ spec:
           annotations:
             summary: "The backup of the claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} fails; `coracle status` says why."
         - alert: CoracleVolumeBackupOverdue
-          expr: time() - coracle_volume_backup_timestamp_seconds{job="apiserver"} > 25 * 3600
+          expr: coracle_volume_backup_deadline_seconds{job="apiserver"} < time() or time() - coracle_volume_backup_timestamp_seconds{job="apiserver"} > 25 * 3600
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "The claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has had no backup for more than a day."
+            summary: "The claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has missed its schedule, or has had no backup for more than a day."
+        - alert: CoracleVolumeWithoutBackup
+          expr: coracle_volume_backup_missing{job="apiserver"} == 1
+          for: 1h
+          labels: {severity: warning}
+          annotations:
+            summary: "The claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has no backup."
+        - alert: CoracleVolumeDataInDoubt
+          expr: coracle_volume_data_in_doubt{job="apiserver"} == 1
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: "The data of the claim {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is missing, doubled or blank; `coracle status` says which."
         - alert: CoracleStandbyCopyBehind
           expr: time() - coracle_volume_standby_timestamp_seconds{job="apiserver"} > coracle_volume_standby_max_age_seconds{job="apiserver"} or coracle_volume_standby_failing{job="apiserver"} == 1
           for: 5m

@@ -44,6 +44,8 @@ pub struct State {
     pub unreadable: BTreeSet<String>,
     /// Uploads need a checksum, as under Object Lock.
     pub requires_checksums: bool,
+    /// The server does not know the headers of checksums.
+    pub refuses_checksums: bool,
     pub refuses_deletions: bool,
     /// The method and key of each request that got an answer. A list has an empty key.
     pub requests: Vec<(http::Method, String)>,

@@ -91,6 +91,9 @@ fn range(head: &Parts) -> Option<(usize, usize)> {
 
 fn put(state: &mut State, key: String, head: &Parts, body: Bytes) -> Answer {
     let is_checksum = |name: &header::HeaderName| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-");
+    if state.refuses_checksums && head.headers.keys().any(is_checksum) {
+        return refusal(StatusCode::NOT_IMPLEMENTED, "NotImplemented");
+    }
     if state.requires_checksums && !head.headers.keys().any(is_checksum) {
         return refusal(StatusCode::BAD_REQUEST, "InvalidRequest");
     }

@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 use offsite::lines::LineId;
 
 use crate::offsite::{BucketOptions, SourceOptions};
+use crate::retention_origin::RetentionOrigin;
 
 /// Scheduled snapshots of a server.
 #[derive(Clone, Debug, Args)]
@@ -19,7 +20,9 @@ pub struct SnapshotOptions {
     /// Cron schedule for snapshots, in the system's time zone
     #[arg(long, value_name = "CRON", default_value = "0 */12 * * *", value_parser = parse_schedule)]
     pub snapshot_schedule_cron: CronSchedule,
-    /// Number of scheduled snapshots to keep; 0 keeps all
+    #[command(flatten)]
+    pub retention_origin: RetentionOrigin,
+    /// Number of scheduled snapshots to keep; 0 keeps all. If given, it also replaces the thinning of the volumes' backups
     #[arg(long, value_name = "COUNT", default_value_t = 5)]
     pub snapshot_retention: usize,
     /// Name prefix of scheduled snapshots

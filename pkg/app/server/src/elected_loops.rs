@@ -17,18 +17,19 @@ use crate::lossy_links::LossyLinks;
 use crate::token_signer::token_signer;
 use crate::{clients, local_node, loops, volume_copies};
 
-/// Starts the scheduler, the controllers and the loop for HelmCharts. `has_others`: the cluster has other servers.
+/// Starts the scheduler, the controllers and the loop for HelmCharts.
 pub fn start(
     context: &ServerContext,
     server: &apiserver::Server,
     node: &LocalNode,
-    has_others: bool,
+    storage: &storage::Storage,
     links: &LossyLinks,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     let options = &context.options;
     let identity = identity::saved_lease_identity(&options.common.data_dir.join("server/identity"))?;
     let admin = clients::admin(server);
+    let has_others = !storage.is_alone();
     if !options.disable_scheduler {
         let user = UserInfo::new("system:kube-scheduler", []);
         let config = scheduler::Config {
@@ -67,7 +68,7 @@ pub fn start(
             signers: None,
             token_signer: Some(token_signer(token_issuer(options, context.pki.service_keys()))),
             local_storage: local_storage(options)?,
-            volume_copies: Some(volume_copies::settings(context)?),
+            volume_copies: Some(volume_copies::settings(context, storage, &admin)?),
             load_balancer: load_balancer(options),
         };
         let pki = context.pki.clone();

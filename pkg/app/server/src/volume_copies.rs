@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use backup::keeper::snapshot_directory;
+use client::Client;
 use config::ServerOptions;
 use controller::{BackupSchedule, VolumeCopySettings};
-use volume_relay::{BackupPlace, VolumeRelay};
+use storage::Storage;
+use volume_api::retention::Retention;
+use volume_relay::{BackupPlace, RelayHost as _, VolumeRelay};
 
+use crate::backup_home::BackupHome;
 use crate::context::ServerContext;
 
 pub fn check(options: &ServerOptions) -> anyhow::Result<()> {
@@ -18,17 +22,58 @@ pub fn check(options: &ServerOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub fn settings(context: &ServerContext) -> anyhow::Result<VolumeCopySettings> {
+fn retention(options: &ServerOptions, has_bucket: bool) -> Retention {
+    let snapshots = &options.snapshots;
+    match options.offsite.etcd_s3_retention {
+        Some(count) if has_bucket => Retention::of_count(count),
+        _ if snapshots.retention_origin.is_given => Retention::of_count(snapshots.snapshot_retention),
+        _ => Retention::Thinned,
+    }
+}
+
+pub fn settings(context: &ServerContext, storage: &Storage, admin: &Client) -> anyhow::Result<VolumeCopySettings> {
     let options = &context.options;
-    let roots = context.pki.roots(pki::CaRole::Server);
-    let tls = pki::tls::client_config(roots, Some(context.certificates.kubelet_client()))?;
     let bucket = options.offsite.open()?;
     let snapshots = &options.snapshots;
-    let retention =
-        options.offsite.etcd_s3_retention.filter(|_| bucket.is_some()).unwrap_or(snapshots.snapshot_retention);
-    let cron = Some(snapshots.snapshot_schedule_cron.clone()).filter(|_| !snapshots.disable_snapshots);
-    let schedule = BackupSchedule { next_time: Arc::new(move |time| cron.as_ref()?.next(time)), retention };
+    let cron = (!snapshots.disable_snapshots).then(|| snapshots.snapshot_schedule_cron.clone());
+    let next_time = Arc::new(move |time| cron.as_ref()?.next(time));
+    let schedule = BackupSchedule { next_time, retention: retention(options, bucket.is_some()) };
+
+    let makes_backups = options.volumes.volume_backups;
+    let home =
+        BackupHome { server: context.node_name.clone(), storage: storage.clone(), admin: admin.clone(), makes_backups };
+    let cluster = home.line().id;
     let directory = snapshot_directory(&options.common.data_dir, snapshots.snapshot_dir.as_deref());
-    let relay = VolumeRelay::new(tls, BackupPlace::new(bucket.map(Into::into), directory), options.volumes.limits());
-    Ok(VolumeCopySettings { transport: Arc::new(relay), backups: options.volumes.volume_backups.then_some(schedule) })
+    let place = BackupPlace::new(bucket.map(Into::into), directory);
+
+    let roots = context.pki.roots(pki::CaRole::Server);
+    let tls = pki::tls::client_config(roots, Some(context.certificates.kubelet_client()))?;
+    let relay = Arc::new(VolumeRelay::new(tls, place, options.volumes.limits(), Arc::new(home)));
+    Ok(VolumeCopySettings {
+        cluster,
+        transport: relay.clone(),
+        reader: relay,
+        placement: Arc::new(availability::SchedulerPlacement::new(admin.clone())),
+        backups: makes_backups.then_some(schedule),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+
+    #[test]
+    fn backups_thin_out_unless_the_user_has_set_a_retention() {
+        for (flag, has_bucket, expected) in [
+            ("--volume-backups", true, Retention::Thinned),
+            ("--snapshot-retention=5", true, Retention::Newest(5)),
+            ("--etcd-s3-retention=0", true, Retention::All),
+            ("--etcd-s3-retention=0", false, Retention::Thinned),
+        ] {
+            let matches = ServerOptions::augment_args(clap::Command::new("server")).get_matches_from(["server", flag]);
+            assert_eq!(retention(&ServerOptions::from_arg_matches(&matches).unwrap(), has_bucket), expected, "{flag}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::io::Cursor;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -27,6 +28,11 @@ const RETRIES: usize = 4;
 #[derive(Clone)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
+    /// The same store, which adds a checksum to objects and parts. A bucket with Object Lock refuses them without one.
+    with_checksums: Arc<dyn ObjectStore>,
+    /// The provider does not know that header. The signature of each request covers its SHA-256 anyway.
+    avoids_checksums: Arc<AtomicBool>,
+    is_read_only: bool,
     name: String,
     directory: Path,
     timeout: Duration,
@@ -46,8 +52,6 @@ impl Bucket {
             .with_secret_access_key(&settings.secret_key)
             .with_allow_http(settings.is_plain_http)
             .with_virtual_hosted_style_request(settings.is_virtual_hosted())
-            // A bucket with Object Lock refuses objects and parts without a checksum.
-            .with_checksum_algorithm(aws::Checksum::SHA256)
             // Not every server has it.
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
@@ -59,11 +63,58 @@ impl Bucket {
             builder = builder.with_token(token);
         }
         let directory = Path::parse(&settings.directory).map_err(|error| wrong(&error))?;
-        Ok(Self::on(Arc::new(builder.build().map_err(|e| wrong(&e))?), &settings.bucket, directory, settings.timeout))
+        let build = |builder: AmazonS3Builder| builder.build().map(Arc::new).map_err(|error| wrong(&error));
+        Ok(Self {
+            with_checksums: build(builder.clone().with_checksum_algorithm(aws::Checksum::SHA256))?,
+            avoids_checksums: Arc::new(settings.avoids_checksums().into()),
+            ..Self::on(build(builder)?, &settings.bucket, directory, settings.timeout)
+        })
     }
 
     pub(crate) fn on(store: Arc<dyn ObjectStore>, name: &str, directory: Path, timeout: Duration) -> Self {
-        Self { store, name: name.to_owned(), directory, timeout, memory: Arc::default() }
+        Self {
+            with_checksums: store.clone(),
+            store,
+            avoids_checksums: Arc::default(),
+            is_read_only: false,
+            name: name.to_owned(),
+            directory,
+            timeout,
+            memory: Arc::default(),
+        }
+    }
+
+    /// For a rehearsal: every write and deletion fails before it is sent.
+    #[must_use]
+    pub fn read_only(self) -> Self {
+        Self { is_read_only: true, ..self }
+    }
+
+    /// All changes go through this store.
+    fn writer(&self, name: &str) -> Result<&dyn ObjectStore, Error> {
+        if self.is_read_only {
+            return Err(Error::ReadOnly(self.location(name)));
+        }
+        Ok(if self.avoids_checksums.load(Ordering::Relaxed) { &*self.store } else { &*self.with_checksums })
+    }
+
+    /// Whether the provider has refused the header of the checksum. Later uploads then leave it out.
+    fn learn_from(&self, error: &Error) -> bool {
+        let Error::Bucket { why, .. } = error else { return false };
+        let why = why.to_ascii_lowercase();
+        let is_refusal = why.starts_with("notimplemented") || why.contains("unsupported") && why.contains("checksum");
+        self.avoids_checksums.fetch_or(is_refusal, Ordering::Relaxed);
+        is_refusal
+    }
+
+    /// Returns the ETag.
+    async fn put_whole(&self, name: &str, bytes: bytes::Bytes) -> Result<Option<String>, Error> {
+        let path = self.path(name);
+        let mut outcome = self.limited(name, self.writer(name)?.put(&path, bytes.clone().into())).await;
+        if outcome.as_ref().is_err_and(|error| self.learn_from(error)) {
+            outcome = self.limited(name, self.writer(name)?.put(&path, bytes.into())).await;
+        }
+        Ok(outcome?.e_tag)
     }
 
     fn path(&self, name: &str) -> Path {
@@ -129,7 +180,7 @@ impl Bucket {
 
     /// Uploads an object in one request, and relies on the request's checksum instead of reading it back.
     pub(crate) fn put_once<'a>(&'a self, name: &'a str, bytes: bytes::Bytes) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.limited(name, self.store.put(&self.path(name), bytes.into())).await.map(drop) })
+        Box::pin(async move { self.put_whole(name, bytes).await.map(drop) })
     }
 
     /// The first bytes of an object, at most `limit`.
@@ -176,7 +227,7 @@ impl Bucket {
 
     pub(crate) fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            match self.limited(name, self.store.delete(&self.path(name))).await {
+            match self.limited(name, self.writer(name)?.delete(&self.path(name))).await {
                 Err(Error::NotFound(_)) => Ok(()),
                 outcome => outcome,
             }
@@ -185,7 +236,7 @@ impl Bucket {
 
     /// Creates an object whose name says everything.
     pub(crate) fn put_empty<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.limited(name, self.store.put(&self.path(name), Vec::new().into())).await.map(drop) })
+        self.put_once(name, bytes::Bytes::new())
     }
 
     pub(crate) fn put<'a>(&'a self, name: &'a str, bytes: &'a [u8]) -> BoxFuture<'a, Result<Checksum, Error>> {
@@ -194,22 +245,36 @@ impl Bucket {
 
     /// Uploads an object and reads it back.
     pub(crate) async fn put_from(&self, name: &str, input: impl AsyncRead + Unpin) -> Result<Checksum, Error> {
-        let path = self.path(name);
         let mut parts = UploadParts { input, hash: Sha256::new(), size: 0 };
         let first = parts.next().await?;
         let etag = if first.len() < PART_BYTES {
-            self.limited(name, self.store.put(&path, first.into())).await?.e_tag
+            self.put_whole(name, first.into()).await?
         } else {
-            let mut upload = self.limited(name, self.store.put_multipart(&path)).await?;
-            let outcome = self.put_parts(name, &mut *upload, first, &mut parts).await;
-            if outcome.is_err() {
-                // The first error says more.
-                let _ = self.limited(name, upload.abort()).await;
+            match self.put_in_parts(name, first.clone(), &mut parts).await {
+                // Later parts cannot be read again, so after them the caller's next attempt has to do.
+                Err(error) if self.learn_from(&error) && parts.size == first.len() as u64 => {
+                    self.put_in_parts(name, first, &mut parts).await?
+                }
+                outcome => outcome?,
             }
-            outcome?
         };
         let checksum = Checksum::new(parts.size, parts.hash, etag.as_deref());
         if checksum.matches(self.hash(name).await?) { Ok(checksum) } else { Err(Error::Changed(self.location(name))) }
+    }
+
+    async fn put_in_parts(
+        &self,
+        name: &str,
+        first: Vec<u8>,
+        parts: &mut UploadParts<impl AsyncRead + Unpin>,
+    ) -> Result<Option<String>, Error> {
+        let mut upload = self.limited(name, self.writer(name)?.put_multipart(&self.path(name))).await?;
+        let outcome = self.put_parts(name, &mut *upload, first, parts).await;
+        if outcome.is_err() {
+            // The first error says more.
+            let _ = self.limited(name, upload.abort()).await;
+        }
+        outcome
     }
 
     /// Returns the ETag.
@@ -259,4 +324,24 @@ fn explained(location: String, error: &object_store::Error) -> Error {
         (None, _) => text.lines().next().unwrap_or_default().chars().take(300).collect(),
     };
     Error::Bucket { location, why }
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_rehearsal_only_reads() {
+        let bucket = Bucket::on(Arc::new(InMemory::new()), "b", "".into(), Duration::from_secs(60));
+        bucket.put("a", b"kept").await.unwrap();
+
+        let bucket = bucket.read_only();
+        let in_parts = bucket.put("a", &vec![0; PART_BYTES]).await.map(drop);
+        for outcome in [in_parts, bucket.put_empty("a").await, bucket.delete("a").await] {
+            assert!(matches!(outcome, Err(Error::ReadOnly(_))));
+        }
+        assert_eq!(bucket.get("a").await.unwrap(), "kept");
+    }
 }

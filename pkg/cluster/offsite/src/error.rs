@@ -11,6 +11,8 @@ pub enum Error {
     Settings(String),
     #[error("{location}: {why}")]
     Bucket { location: String, why: String },
+    #[error("this machine is a rehearsal, so it does not change {0}")]
+    ReadOnly(String),
     #[error("{0} does not exist")]
     NotFound(String),
     #[error("{location}: no answer within {limit:?}")]

@@ -9,6 +9,9 @@ use crate::Error;
 const AMAZON: &str = "s3.amazonaws.com";
 /// This provider refuses a bucket's name in the path.
 const ALIBABA: &str = ".aliyuncs.com";
+/// R2 has no Object Lock, and its support for checksums differs between objects and parts.
+/// See <https://developers.cloudflare.com/r2/api/s3/api/>.
+const CLOUDFLARE: &str = ".r2.cloudflarestorage.com";
 
 /// Where a request names the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +55,10 @@ pub struct S3Settings {
 }
 
 impl S3Settings {
+    pub(crate) fn avoids_checksums(&self) -> bool {
+        self.endpoint.contains(CLOUDFLARE)
+    }
+
     pub(crate) fn is_virtual_hosted(&self) -> bool {
         self.lookup == BucketLookup::Dns
             || (self.lookup == BucketLookup::Auto && self.endpoint.trim_end_matches('/').ends_with(ALIBABA))

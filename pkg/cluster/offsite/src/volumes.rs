@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::keys::{self, AgeRecipient, RecoveryKey};
+use crate::lines::{BackupLine, BackupLines};
 use crate::{Bucket, Error, OffsiteTarget};
 
 const FOLDER: &str = "volumes";
@@ -35,7 +36,21 @@ impl From<Bucket> for VolumeFolder {
     }
 }
 
+impl BackupLines {
+    /// The lines whose parent went on beside them, and was not dropped. Their volumes are not the real ones.
+    pub fn branches(&self) -> impl Iterator<Item = &BackupLine> {
+        self.all().iter().filter(|line| {
+            let parent = line.earlier.first().and_then(|id| self.get(*id));
+            parent.is_some_and(|parent| !parent.is_dropped && !line.ends(parent, true))
+        })
+    }
+}
+
 impl VolumeFolder {
+    pub async fn lines(&self) -> Result<BackupLines, Error> {
+        Ok(self.bucket.survey().await?.lines)
+    }
+
     pub fn location(&self, path: &str) -> String {
         self.bucket.location(&inside(path))
     }

@@ -5,13 +5,15 @@ use bytes::Bytes;
 use client::ObjectKey;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FileKind {
     Config,
     Key,
     Snapshot,
     Index,
     Pack,
+    /// The server holds the locks of a job. With a write of this kind, a backup asks it to make its lock exclusive.
+    Lock,
 }
 
 impl FileKind {
@@ -22,6 +24,7 @@ impl FileKind {
             Self::Snapshot => "snapshots",
             Self::Index => "index",
             Self::Pack => "data",
+            Self::Lock => "locks",
         }
     }
 }
@@ -53,6 +56,10 @@ pub enum FileAction {
 }
 
 impl FileRequest {
+    pub fn new(repository: &str, kind: FileKind, id: &str, action: FileAction) -> Self {
+        Self { repository: repository.to_owned(), kind, id: id.to_owned(), action, contents: Bytes::new() }
+    }
+
     /// The path in the repository: of the file, or of the directory for a list.
     pub fn path(&self) -> Result<String, FileError> {
         let directory = self.kind.directory();

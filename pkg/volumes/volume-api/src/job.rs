@@ -8,16 +8,25 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::keys::Password;
+use crate::lines::LineView;
 use crate::location::VolumeLocation;
+use crate::retention::Retention;
+use crate::stamp::DataStamp;
 
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
 pub const PATH: &str = "/volumeJobs";
 pub const PROTOCOL: &str = "coracle-volume-job.v1";
+/// The activity that a kubelet reports while a backup waits for a hook. Such a kubelet can run several backups at once.
+pub const RUNNING_HOOKS: &str = "running the hooks of the pods";
+/// The start of a backup's warning that is not about damage.
+pub const PRUNE_FAILED: &str = "cannot delete old backups";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Job {
     pub task: Task,
     pub limits: CopyLimits,
+    /// The ID of the server's cluster. Version 0.3.0 sends none.
+    pub cluster: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -41,10 +50,16 @@ pub enum Task {
         id: String,
         claim: ClaimName,
     },
-    /// Undoes [`Self::SetAside`].
+    /// Undoes [`Self::SetAside`]. The directory keeps its stamp.
     PutBack {
         location: VolumeLocation,
         id: String,
+    },
+    /// Gives the volume's directory this stamp. Fails if there is none, unless `creates` asks for an empty one.
+    Stamp {
+        location: VolumeLocation,
+        stamp: DataStamp,
+        creates: bool,
     },
     /// Makes the unpacked copy of this instant the volume. Tells whether another directory had to be set aside for it,
     /// under `id`.
@@ -52,6 +67,7 @@ pub enum Task {
         location: VolumeLocation,
         id: String,
         time: Timestamp,
+        stamp: Option<DataStamp>,
     },
     RemoveCopies(VolumeLocation),
     RemoveSetAside {
@@ -70,6 +86,7 @@ impl Task {
             | Self::RemoveCopies(location)
             | Self::SetAside { location, .. }
             | Self::PutBack { location, .. }
+            | Self::Stamp { location, .. }
             | Self::Activate { location, .. }
             | Self::RemoveSetAside { location, .. } => vec![location],
         }
@@ -77,11 +94,12 @@ impl Task {
 
     /// A new job ends the jobs of its node that have one of its slots: their server may be gone without a word.
     pub fn slots(&self) -> Vec<String> {
-        match self {
-            Self::Save(SaveTask { purpose: SavePurpose::Backup { .. }, .. }) => vec!["_stage-backup".to_owned()],
-            Self::Save(SaveTask { purpose: SavePurpose::Standby, .. }) => vec!["_stage-standby".to_owned()],
-            _ => self.locations().into_iter().map(|location| location.volume.clone()).collect(),
-        }
+        let purpose = match self {
+            Self::Save(SaveTask { purpose: SavePurpose::Backup { .. }, .. }) => "_backup-",
+            Self::Save(SaveTask { purpose: SavePurpose::Standby, .. }) => "_standby-",
+            _ => "",
+        };
+        self.locations().into_iter().map(|location| format!("{purpose}{}", location.volume)).collect()
     }
 }
 
@@ -101,15 +119,29 @@ pub struct SaveTask {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SavePurpose {
-    /// Runs the pods' hooks, and then keeps the newest `retention` backups, or all for 0.
+    /// Runs the pods' hooks, checks the repository, and deletes old backups.
     Backup {
+        /// A worker of 0.3.0 keeps this many backups, of whatever line. Newer servers send 0, which keeps all.
         retention: usize,
+        /// A server of 0.3.0 sends none.
+        policy: Option<Box<BackupPolicy>>,
     },
     Standby,
     /// With the ID under which the directory was set aside, if the pods have stopped.
     Move {
         set_aside: Option<String>,
     },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupPolicy {
+    pub retention: Retention,
+    pub is_requested: bool,
+    /// Reads all stored data back, not only a share.
+    pub reads_all: bool,
+    /// The transport fills this in, and labels the descriptions.
+    pub lines: LineView,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,16 +183,21 @@ pub struct ServedRepository {
 }
 
 /// Makes the node's unpacked copy equal to a copy in a repository.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct UnpackTask {
     pub location: VolumeLocation,
     /// A repository among the backups. `None` for the node's own.
     pub backup: Option<(String, Password)>,
     pub time: Timestamp,
-    /// Reads the changed files back.
+    /// Hashes all files, and mends those that differ. An urgent pass right after such a pass hashes only its own writes.
     pub verifies: bool,
     /// A pod waits, so the limit of the rate does not apply.
     pub is_urgent: bool,
+    /// Leaves out damaged files, and names them in the outcome's warnings.
+    #[serde(default)]
+    pub salvages: bool,
+    /// The stamp of the original, for a standby copy. Any other copy has none, so that nobody promotes it.
+    pub stamp: Option<DataStamp>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -175,7 +212,7 @@ pub struct JobOutcome {
     pub bytes: Vec<u64>,
     /// When the directory of each saved volume was created.
     pub born: Vec<Option<Timestamp>>,
-    /// Failures that do not affect the saved copy.
+    /// Damage that the job has found, and failures that do not affect its copy.
     pub warnings: Vec<String>,
 }
 

@@ -15,6 +15,8 @@ use crate::files::RepositoryName;
 
 pub const NAMESPACE: &str = "kube-system";
 pub const SECRET: &str = "coracle-volume-key";
+/// On the Secret: the server whose directory has the backups, if there is no bucket.
+pub const HOME: &str = "coracle.io/backups-on";
 /// No volume can have this name. All other entries are passwords by volume, from another cluster's key.
 const KEY: &str = "_key";
 
@@ -45,6 +47,10 @@ pub fn password(secret: &Secret, repository: &RepositoryName) -> Result<Password
     }
     let key = hmac::Key::new(hmac::HMAC_SHA256, entry(KEY).ok_or(MissingKey)?);
     Ok(Password(hex::encode(hmac::sign(&key, repository.to_string().as_bytes()))))
+}
+
+pub fn home(secret: &Secret) -> Option<&str> {
+    secret.metadata.annotations.as_ref()?.get(HOME).map(String::as_str)
 }
 
 /// Adds a password that does not follow from the key.

@@ -1,7 +1,7 @@
 //! The records and messages of local volumes' copies: backups, moves and standby copies.
 //!
 //! ```text
-//! coracle volume ─► record on the PersistentVolume ◄─► controller ─► volume-relay ═► kubelet ─► worker (volume-copy)
+//! coracle volume, kubectl ─► VolumeOperation ◄───────► controller ─► volume-relay ═► kubelet ─► worker (volume-copy)
 //!                                                                        ├─ the bucket or the directory of backups
 //!                                                                        ╘═► the worker of a second node
 //! ```
@@ -13,14 +13,25 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod catalogue;
+pub mod copy_rules;
+mod copy_state;
+pub mod data_report;
 pub mod files;
+pub mod gate;
+pub mod inventory;
 pub mod job;
 pub mod job_thread;
 pub mod keys;
+pub mod lines;
 pub mod location;
 pub mod operation;
+pub mod placement;
 pub mod record;
 pub mod report;
+pub mod retention;
+pub mod stamp;
 pub mod standby;
 pub mod volume;
+pub mod volume_operation;
 pub mod wire;

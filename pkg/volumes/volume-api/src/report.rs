@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaimCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+use crate::data_report;
 use crate::job::CopyMethod;
 use crate::record::{CompleteCopy, CopyState};
 use crate::volume::LocalVolume;
@@ -56,15 +57,43 @@ fn copy_condition(kind: &str, what: &str, state: &CopyState) -> Option<Persisten
     Some(condition)
 }
 
+/// Whether the volume should have a backup, and has none.
+pub fn lacks_backup(volume: &LocalVolume) -> bool {
+    volume.record.backup.is_expected && volume.record.backup.last.is_none()
+}
+
+fn backup_problem(volume: &LocalVolume, now: Timestamp) -> Option<String> {
+    let state = &volume.record.backup;
+    if let Some(failure) = &state.failure {
+        return Some(format!("its backup fails: {}", failure.message));
+    }
+
+    let advice = match &volume.record.progress {
+        Some(progress) => format!("its node is {}", progress.activity),
+        None => format!("`coracle volume backup -n {} {}` makes one now", volume.claim.namespace, volume.claim.name),
+    };
+    if lacks_backup(volume) {
+        return Some(format!("it is without a backup; {advice}"));
+    }
+
+    let age = age(state.last.as_ref()?.time, now);
+    (now > state.overdue_at?).then(|| format!("its backup is overdue, and the last one is {age} old; {advice}"))
+}
+
 pub fn conditions(volume: &LocalVolume) -> Vec<PersistentVolumeClaimCondition> {
     let record = &volume.record;
     let backup = match record.is_excluded {
         true => Some(condition(BACKED_UP, false, "Excluded", "The claim has opted out of backups".to_owned())),
+        false if lacks_backup(volume) && record.backup.failure.is_none() => {
+            Some(condition(BACKED_UP, false, "NoBackup", "The volume has no backup yet".to_owned()))
+        }
         false => copy_condition(BACKED_UP, "backup", &record.backup),
     };
     let standby = copy_condition(STANDBY_COPY, "standby copy", &record.standby);
     let lost = record.writes_lost.clone().map(|message| condition(WRITES_LOST, true, "Promoted", message));
-    [backup, standby, lost].into_iter().flatten().collect()
+    let data =
+        data_report::conditions(volume).into_iter().map(|(kind, reason, text)| condition(kind, true, reason, text));
+    [backup, standby, lost].into_iter().flatten().chain(data).collect()
 }
 
 pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
@@ -72,8 +101,8 @@ pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
         return Vec::new();
     }
     let record = &volume.record;
-    let mut problems = Vec::new();
-    problems.extend(record.backup.failure.iter().map(|failure| format!("its backup fails: {}", failure.message)));
+    let mut problems = data_report::problems(volume);
+    problems.extend(backup_problem(volume, now));
     problems
         .extend(record.standby.failure.iter().map(|failure| format!("its standby copy fails: {}", failure.message)));
     if let (Some(Ok(settings)), Some(copy)) = (volume.standby_settings(), &record.standby.last)
@@ -95,6 +124,22 @@ pub fn problems(volume: &LocalVolume, now: Timestamp) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::volume::example;
+
+    #[test]
+    fn a_volume_without_a_recent_backup_has_a_problem() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut volume = example("db", None);
+        assert!(problems(&volume, at(0)).is_empty(), "backups are off");
+
+        volume.record.backup.is_expected = true;
+        assert!(problems(&volume, at(0))[0].starts_with("claim shop/db: it is without a backup"));
+        assert_eq!(conditions(&volume)[0].status, "False");
+
+        volume.record.backup.succeed(at(0), CompleteCopy::default());
+        volume.record.backup.overdue_at = Some(at(200));
+        assert!(problems(&volume, at(200)).is_empty());
+        assert!(problems(&volume, at(300))[0].contains("overdue, and the last one is 5m old"));
+    }
 
     #[test]
     fn a_failure_does_not_hide_the_last_copy() {

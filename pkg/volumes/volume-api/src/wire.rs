@@ -20,6 +20,7 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(60);
 const PART_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant)] // never stored
 pub enum JobMessage {
     Start(Job),
     Ping,

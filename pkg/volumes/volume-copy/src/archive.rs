@@ -68,7 +68,7 @@ impl ArchiveState {
 }
 
 impl ArchiveRun {
-    /// The snapshot is not in the repository until it is committed. Without a `parent`, the newest snapshot is one.
+    /// The snapshot is not in the repository until it is committed. Without a `parent`, it reads all files.
     pub fn store(
         self,
         repository: &VolumeRepository,
@@ -76,6 +76,7 @@ impl ArchiveRun {
         parent: Option<&SnapshotFile>,
     ) -> Result<SnapshotFile> {
         let mut parents = ParentOptions::default();
+        parents.force = parent.is_none();
         parents.parents.extend(parent.map(|parent| parent.id.to_hex().to_string()));
         // In rustic 0.13 this option works the other way round. Without it, two directories that swap their names can
         // swap their files' contents in the copy. A test guards this.

@@ -127,7 +127,7 @@ impl ReadBackend for RepositoryBackend {
         let part = window.part(id, offset, length);
         windows.push_front(window);
         windows.truncate(WINDOWS_MAX);
-        part.ok_or_else(|| self.failed(FileError::Failed(format!("the pack {id} of {} is too short", self.repository))))
+        part.ok_or_else(|| self.failed(FileError::NotFound(format!("the end of the pack {id} of {}", self.repository))))
     }
 
     fn warmup_path(&self, _: FileType, id: &Id) -> String {

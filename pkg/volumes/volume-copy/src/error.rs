@@ -22,6 +22,8 @@ pub enum Error {
     #[error("the pods would have been frozen for more than {} s; they change too much data or have too many files", .0.as_secs())]
     FreezeTooLong(Duration),
     #[error(transparent)]
+    Key(#[from] volume_api::keys::MissingKey),
+    #[error(transparent)]
     Files(#[from] FileError),
     #[error("the cluster's key does not open the repository {0}; run `coracle volume unlock`")]
     WrongPassword(String),
@@ -29,7 +31,25 @@ pub enum Error {
     NoCopy(Timestamp),
     #[error("the copy is damaged: {0}")]
     Damaged(String),
-    #[error("{}", .0.display_log().trim_start_matches("Error: "))]
+    #[error("the copy has lost data of {}", name_some(.0))]
+    LostFiles(Vec<PathBuf>),
+    #[error("the backup has lost data of {}; restore an earlier one with --time, or the other files with --salvage", name_some(.0))]
+    PartlyLost(Vec<PathBuf>),
+    #[error("the copy is damaged: its list of files is lost")]
+    NoListOfFiles,
+    #[error("the repository had damaged data; the next attempt stores it again")]
+    DamageFound,
+    #[error("the backup is stored, but its older data cannot be read back: {0}")]
+    Unchecked(Box<Error>),
+    #[error(
+        "{holder:?} has locked the repository {repository}; a lock that nobody renews ends after {minutes} minutes"
+    )]
+    Locked { repository: String, holder: String, minutes: u64 },
+    #[error("the lock on the repository {0} was not renewed in time")]
+    LockLapsed(String),
+    #[error("cannot encode a file of the repository")]
+    Encoding,
+    #[error("{}", .0.display_log().trim_start_matches("Error: ").lines().next().unwrap_or_default())]
     Repository(#[from] Box<RusticError>),
     /// The kubelet's own words.
     #[error("{0}")]
@@ -39,6 +59,18 @@ pub enum Error {
 }
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
+
+pub(crate) const NAMES_MAX: usize = 10;
+
+/// Quotes the first names, for a message of one line.
+pub(crate) fn name_some(all: &[impl std::fmt::Debug]) -> String {
+    let names: Vec<String> =
+        all.iter().take(NAMES_MAX).map(|name| format!("{name:?}").chars().take(200).collect()).collect();
+    match all.len() - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}
 
 /// Names the action and the path in the error of a system call.
 pub(crate) trait AtPath<T> {

@@ -4,23 +4,29 @@ use std::sync::Arc;
 
 use bytesize::ByteSize;
 use jiff::Timestamp;
-use ring::digest::{SHA512, digest};
-use rustic_core::repofile::{BlobType, Chunker, KeyId, MasterKey, Node, SnapshotFile};
+use rustic_core::repofile::{Chunker, KeyId, SnapshotFile};
 use rustic_core::{
-    ConfigOptions, Credentials, IndexedFullStatus, IndexedIdsStatus, KeyOptions, LimitOption, LsOptions, OpenStatus,
-    PruneOptions, Repository, RepositoryBackends, RepositoryOptions, RusticResult,
+    ConfigOptions, Credentials, Id, IndexedFullStatus, IndexedIdsStatus, KeyOptions, OpenStatus, Repository,
+    RepositoryBackends, RepositoryOptions, RusticResult,
 };
 use sorting::Sort as _;
+use volume_api::files::{FileError, FileKind};
+use volume_api::job::CopyMethod;
 use volume_api::keys::Password;
+use volume_api::lines::{BackupLabel, DatedBackup};
 
 use crate::backend::{RepositoryBackend, RepositoryFiles};
 use crate::error::{Error, Result};
+use crate::mend;
 use crate::meter::Meter;
+use crate::raw::RawRepository;
 
+/// The tag of a snapshot that lacks data.
+pub(crate) const DAMAGED: &str = "damaged";
 pub(crate) const TOP: &str = "volume";
 /// Databases change pages in place, so cuts by content would find no more duplicates. restic restores a hole only for a
 /// chunk of zeros of exactly this size.
-const CHUNK: ByteSize = ByteSize::kib(512);
+pub(crate) const CHUNK: ByteSize = ByteSize::kib(512);
 /// Several packs are in memory at a time, so they must not grow with the repository.
 const DATA_PACK: ByteSize = ByteSize::mib(8);
 const TREE_PACK: ByteSize = ByteSize::mib(4);
@@ -37,22 +43,27 @@ pub struct VolumeRepository {
 pub struct StoredCopy {
     /// As restic shows it.
     pub id: String,
-    pub time: Timestamp,
-    /// `frozen` or `live`.
-    pub method: String,
+    pub backup: DatedBackup,
+    pub method: CopyMethod,
     pub files: u64,
     pub bytes: u64,
     pub description: String,
 }
 
-/// The password is random, so it needs no scrypt, which takes 128 MB. restic finds the same key in the key file.
-fn master_key(password: &Password) -> MasterKey {
-    let hash = digest(&SHA512, password.0.as_bytes());
-    let mut key = MasterKey::new();
-    key.encrypt = hash.as_ref()[..32].to_vec();
-    key.mac.k = hash.as_ref()[32..48].to_vec();
-    key.mac.r = hash.as_ref()[48..].to_vec();
-    key
+#[derive(Clone, Debug, Default)]
+pub struct StoredCopies {
+    /// The oldest first.
+    pub readable: Vec<StoredCopy>,
+    /// The IDs of damaged snapshot files.
+    pub unreadable: Vec<String>,
+}
+
+pub(crate) fn dated(snapshot: &SnapshotFile) -> DatedBackup {
+    DatedBackup {
+        time: snapshot.time.timestamp(),
+        label: snapshot.description.as_deref().and_then(BackupLabel::read),
+        is_damaged: snapshot.tags.contains(DAMAGED),
+    }
 }
 
 fn new_config() -> ConfigOptions {
@@ -73,13 +84,15 @@ fn checked<T>(backend: &RepositoryBackend, outcome: RusticResult<T>) -> Result<T
 /// All that it takes to open a repository. rustic uses up its handle for each index that it reads.
 struct RepositoryAccess {
     backend: Arc<RepositoryBackend>,
+    raw: RawRepository,
     key: Credentials,
     meter: Meter,
 }
 
 impl RepositoryAccess {
-    fn new(files: Arc<dyn RepositoryFiles>, name: &str, password: &Password, meter: Meter) -> Self {
-        Self { backend: RepositoryBackend::new(files, name), key: Credentials::Masterkey(master_key(password)), meter }
+    fn new(raw: RawRepository, meter: Meter) -> Self {
+        let backend = RepositoryBackend::new(raw.files.clone(), &raw.name);
+        Self { backend, key: Credentials::Masterkey(raw.master_key()), raw, meter }
     }
 
     fn closed(&self) -> Result<Repository<()>> {
@@ -88,25 +101,67 @@ impl RepositoryAccess {
         Ok(Repository::new_with_progress(&options, &backends, self.meter.clone())?)
     }
 
-    fn exists(&self) -> Result<bool> {
-        Ok(checked(&self.backend, self.closed()?.config_id())?.is_some())
-    }
-
     fn open(&self) -> Result<Repository<OpenStatus>> {
-        let closed = self.closed()?;
-        let name = closed.name.clone();
-        match checked(&self.backend, closed.open(&self.key)) {
-            Err(Error::Repository(_)) => Err(Error::WrongPassword(name)),
-            other => other,
+        checked(&self.backend, self.closed()?.open(&self.key))
+    }
+}
+
+#[derive(PartialEq)]
+enum ConfigState {
+    Intact,
+    /// It is damaged or missing. All our repositories have the same settings, so a new one can take its place.
+    Lost,
+    NoRepository,
+}
+
+impl ConfigState {
+    /// A snapshot that decrypts tells a damaged config from a wrong password. That of the nodes cannot be wrong.
+    fn of(raw: &RawRepository, password: &Password) -> Result<Self> {
+        let decrypts = |kind, id: &str| Ok::<_, Error>(raw.read(kind, id)?.map(|it| raw.decrypt(&it).is_some()));
+        let config = decrypts(FileKind::Config, "")?;
+        if config == Some(true) {
+            return Ok(Self::Intact);
+        }
+
+        let snapshots = raw.list(FileKind::Snapshot)?;
+        for id in snapshots.keys() {
+            if decrypts(FileKind::Snapshot, id)? == Some(true) {
+                return Ok(Self::Lost);
+            }
+        }
+        if config.is_none() && snapshots.is_empty() {
+            Ok(Self::NoRepository)
+        } else if *password == Password::of_nodes() {
+            Ok(Self::Lost)
+        } else {
+            Err(Error::WrongPassword(raw.name.clone()))
         }
     }
 }
 
+/// Returns the repository with a new config, which is only in memory.
+fn with_new_config(raw: &RawRepository) -> Result<RawRepository> {
+    let access = RepositoryAccess::new(raw.shadowing(FileKind::Config), Meter::default());
+    access.raw.remove(FileKind::Config, "")?;
+    checked(&access.backend, access.closed()?.init(&access.key, &KeyOptions::default(), &new_config()))?;
+    Ok(access.raw)
+}
+
 impl VolumeRepository {
+    pub(crate) fn on(raw: RawRepository, meter: Meter) -> Result<Self> {
+        let access = RepositoryAccess::new(raw, meter);
+        Ok(Self { open: access.open()?, access })
+    }
+
     /// `None` if there is no such repository.
     pub fn open(files: Arc<dyn RepositoryFiles>, name: &str, password: &Password) -> Result<Option<Self>> {
-        let access = RepositoryAccess::new(files, name, password, Meter::default());
-        access.exists()?.then(|| Ok(Self { open: access.open()?, access })).transpose()
+        let raw = RawRepository::new(files, name, password);
+        let raw = match ConfigState::of(&raw, password)? {
+            ConfigState::Intact => raw,
+            ConfigState::Lost => with_new_config(&raw)?,
+            ConfigState::NoRepository => return Ok(None),
+        };
+        Self::on(raw, Meter::default()).map(Some)
     }
 
     pub(crate) fn open_or_create(
@@ -115,14 +170,33 @@ impl VolumeRepository {
         password: &Password,
         meter: &Meter,
     ) -> Result<Self> {
-        let access = RepositoryAccess::new(files, name, password, meter.clone());
-        let open = match access.exists()? {
-            true => access.open()?,
-            false => {
-                checked(&access.backend, access.closed()?.init(&access.key, &KeyOptions::default(), &new_config()))?
-            }
-        };
-        Ok(Self { open, access })
+        let raw = RawRepository::new(files, name, password);
+        if ConfigState::of(&raw, password)? != ConfigState::Intact {
+            let config = with_new_config(&raw)?.read(FileKind::Config, "")?;
+            raw.write(FileKind::Config, config.ok_or(Error::Encoding)?)?;
+        }
+        Self::on(raw, meter.clone())
+    }
+
+    /// A view whose index agrees with the packs. It writes nothing.
+    pub(crate) fn for_reading(&self) -> Result<Self> {
+        Self::on(mend::for_reading(self.raw())?, Meter::default())
+    }
+
+    pub(crate) fn raw(&self) -> &RawRepository {
+        &self.access.raw
+    }
+
+    pub(crate) fn rustic(&self) -> &Repository<OpenStatus> {
+        &self.open
+    }
+
+    /// `None` if the data is damaged or missing. An error means that the files cannot be reached.
+    pub(crate) fn unless_lost<T>(&self, outcome: RusticResult<T>) -> Result<Option<T>> {
+        match self.checked(outcome) {
+            Err(Error::Repository(_) | Error::Files(FileError::NotFound(_))) => Ok(None),
+            other => other.map(Some),
+        }
     }
 
     /// A request for a file that has failed since the last call, although rustic may have gone on.
@@ -143,24 +217,42 @@ impl VolumeRepository {
         Ok(())
     }
 
-    /// The oldest first.
-    fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
-        let mut all = self.checked(self.open.get_all_snapshots())?;
+    /// Returns the snapshots, the oldest first, and the IDs of the files that are damaged.
+    fn read_snapshots(&self) -> Result<(Vec<SnapshotFile>, Vec<String>)> {
+        let mut all = Vec::new();
+        let mut unreadable = Vec::new();
+        for id in self.raw().list(FileKind::Snapshot)?.into_keys() {
+            let Some(contents) = self.raw().read(FileKind::Snapshot, &id)? else { continue };
+            match self.raw().parse::<SnapshotFile>(&contents) {
+                Some(snapshot) => all.push(SnapshotFile { id: id.parse::<Id>()?.into(), ..snapshot }),
+                None => unreadable.push(id),
+            }
+        }
+
         all.sort_stable_by_key(|snapshot| snapshot.time.timestamp());
-        Ok(all)
+        Ok((all, unreadable))
     }
 
-    /// The oldest first.
-    pub fn copies(&self) -> Result<Vec<StoredCopy>> {
+    /// Those that can be read, the oldest first.
+    pub(crate) fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
+        Ok(self.read_snapshots()?.0)
+    }
+
+    pub fn copies(&self) -> Result<StoredCopies> {
         let copy = |snapshot: SnapshotFile| StoredCopy {
             id: snapshot.id.to_string(),
-            time: snapshot.time.timestamp(),
-            method: snapshot.tags.to_string(),
+            backup: dated(&snapshot),
+            method: if snapshot.tags.contains(CopyMethod::Frozen.as_str()) {
+                CopyMethod::Frozen
+            } else {
+                CopyMethod::Live
+            },
             files: snapshot.summary.as_ref().map_or(0, |summary| summary.total_files_processed),
             bytes: snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
             description: snapshot.description.unwrap_or_default(),
         };
-        Ok(self.snapshots()?.into_iter().map(copy).collect())
+        let (snapshots, unreadable) = self.read_snapshots()?;
+        Ok(StoredCopies { readable: snapshots.into_iter().map(copy).collect(), unreadable })
     }
 
     pub(crate) fn snapshot(&self, time: Timestamp) -> Result<SnapshotFile> {
@@ -171,28 +263,13 @@ impl VolumeRepository {
         self.checked(self.access.backend.releasing(|| self.open.save_snapshots(vec![snapshot])))
     }
 
-    /// Keeps the copy of `own` and the newest others, `count` in all. `own` need not be the newest, after a clock was set
-    /// back.
-    ///
-    /// Data is deleted by the first prune that finds it unused for 23 hours. That protects another writer, such as a
-    /// restored copy of this cluster.
-    pub(crate) fn keep_newest(&self, count: usize, own: Timestamp) -> Result<()> {
-        let others = self.snapshots()?.into_iter().rev().filter(|snapshot| snapshot.time.timestamp() != own);
-        self.forget(others.skip(count.saturating_sub(1)), &PruneOptions::default())
+    pub(crate) fn forget(&self, snapshot: &SnapshotFile) -> Result<()> {
+        self.raw().remove(FileKind::Snapshot, snapshot.id.to_hex().as_str())
     }
 
-    /// For a repository without other writers: also deletes the packs of interrupted copies at once.
-    pub(crate) fn keep_only(&self, times: &[Timestamp]) -> Result<()> {
-        let others = self.snapshots()?.into_iter().filter(|snapshot| !times.contains(&snapshot.time.timestamp()));
-        let options = PruneOptions::default().instant_delete(true).max_unused(LimitOption::Percentage(25));
-        self.forget(others, &options.max_repack(LimitOption::Unlimited).no_resize(true).fast_repack(true))
-    }
-
-    fn forget(&self, snapshots: impl Iterator<Item = SnapshotFile>, options: &PruneOptions) -> Result<()> {
-        let ids: Vec<_> = snapshots.map(|snapshot| snapshot.id).collect();
-        self.checked(self.open.delete_snapshots(&ids))?;
-        let plan = self.checked(self.open.prune_plan(options))?;
-        self.checked(self.open.prune(options, plan))
+    /// Deletes one copy. Its data goes with a later backup.
+    pub fn delete(&self, time: Timestamp) -> Result<()> {
+        self.forget(&self.snapshot(time)?)
     }
 
     pub(crate) fn indexed(&self) -> Result<Repository<IndexedFullStatus>> {
@@ -202,23 +279,5 @@ impl VolumeRepository {
     /// Enough to write a snapshot, with half the memory.
     pub(crate) fn indexed_for_writing(&self) -> Result<Repository<IndexedIdsStatus>> {
         self.checked(self.access.open()?.to_indexed_ids())
-    }
-
-    /// Reads every file of a copy and checks it against its hashes, as a restore without a disk. `progress` gets the number
-    /// of bytes since its last call.
-    pub fn verify(&self, time: Timestamp, mut progress: impl FnMut(u64)) -> Result<()> {
-        let indexed = self.indexed()?;
-        let top: Node = self.checked(indexed.node_from_snapshot_and_path(&self.snapshot(time)?, TOP))?;
-        for entry in self.checked(indexed.ls(&top, &LsOptions::default()))? {
-            let (path, node) = self.checked(entry)?;
-            for id in node.content.iter().flatten() {
-                let chunk = self.checked(indexed.get_blob_cached(&(**id).into(), BlobType::Data))?;
-                if !id.blob_matches_reader(chunk.len() as u64, &mut &chunk[..]) {
-                    return Err(Error::Damaged(format!("{path:?} does not match its hash")));
-                }
-                progress(chunk.len() as u64);
-            }
-        }
-        Ok(())
     }
 }

@@ -17,17 +17,24 @@ use std::time::{Duration, Instant};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
-use volume_api::job::{ClaimName, CopyMethod, JobOutcome, KubeletCall, SavePurpose, SaveTask, VolumeToSave};
+use volume_api::job::{
+    BackupPolicy, ClaimName, CopyMethod, JobOutcome, KubeletCall, PRUNE_FAILED, SavePurpose, SaveTask, VolumeToSave,
+};
 use volume_api::job_thread::NICE;
+use volume_api::lines::BackupLabel;
+use volume_api::retention::Retention;
 
 use crate::archive::{ArchiveRun, ContentSource};
 use crate::backend::RepositoryFiles;
-use crate::error::{AtPath as _, Error, Result};
+use crate::error::{AtPath as _, Error, Result, name_some};
 use crate::freezer;
 use crate::manifest::{Manifest, ManifestWriter};
+use crate::mend::{MendReport, mend};
 use crate::meter::Meter;
 use crate::repository::VolumeRepository;
+use crate::share::CheckedShare;
 use crate::staging::Stage;
+use crate::upkeep::checked_tag;
 use crate::walk::SourceTree;
 
 /// Above the coarsest times of Linux' file systems.
@@ -53,6 +60,10 @@ struct VolumeSave<'a> {
     volume: &'a VolumeToSave,
     tree: Arc<SourceTree>,
     repository: VolumeRepository,
+    /// An earlier copy, whose unchanged files are not read again.
+    parent: Option<SnapshotFile>,
+    /// Empty for a standby copy, whose repository is checked by its own node.
+    check: MendReport,
     stage: &'a Stage,
     context: &'a JobContext<'a>,
 }
@@ -73,25 +84,60 @@ struct SavedInstant {
 pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutcome> {
     let first = &task.volumes.first().ok_or(Error::InvalidJob("it has no volume"))?.location;
     let trees = task.volumes.iter().map(|volume| open_tree(volume, &task.purpose)).collect::<Result<Vec<_>>>()?;
-    let stage = Stage::new(match task.purpose {
-        SavePurpose::Backup { .. } => first.all_copies().join("_stage-backup"),
-        SavePurpose::Standby => first.all_copies().join("_stage-standby"),
-        SavePurpose::Move { .. } => first.all_copies().join(format!("_stage-move-{}", first.volume)),
-    })?;
+    let purpose = match task.purpose {
+        SavePurpose::Backup { .. } => "backup",
+        SavePurpose::Standby => "standby",
+        SavePurpose::Move { .. } => "move",
+    };
+    let stage = Stage::new(first.all_copies().join(format!("_stage-{purpose}-{}", first.volume)))?;
+
+    let begun = Timestamp::now();
+    let policy = policy_of(&task.purpose);
     let mut volumes = Vec::new();
     for (volume, tree) in task.volumes.iter().zip(trees) {
         let files = context.files.clone();
         let repository = VolumeRepository::open_or_create(files, &volume.repository, &volume.password, &context.meter)?;
-        if matches!(task.purpose, SavePurpose::Backup { .. }) {
+        let mut check = MendReport::default();
+        if let Some(policy) = &policy {
+            check = repository.check(policy.reads_all, &context.meter)?;
             repository.ensure_key_file(&volume.password)?;
+        } else if task.purpose == (SavePurpose::Move { set_aside: None }) {
+            // A move builds on the standby copy, whose files it hashes anyway. So it needs only intact trees.
+            check = mend(repository.raw(), CheckedShare::NOTHING, &context.meter)?;
         }
-        volumes.push(VolumeSave { volume, tree: Arc::new(tree), repository, stage: &stage, context });
+        let parent = repository.parent(policy.as_ref().map(|policy| policy.lines.own.id.as_str()))?;
+        volumes.push(VolumeSave { volume, tree: Arc::new(tree), repository, parent, check, stage: &stage, context });
     }
+
     let instant = match task.method {
-        CopyMethod::Frozen => save_frozen(task, &volumes, context)?,
-        CopyMethod::Live => with_hooks(task, context, || save_live(&volumes))?,
+        CopyMethod::Frozen => save_frozen(task, &volumes, context),
+        CopyMethod::Live => with_hooks(task, context, || save_live(&volumes)),
     };
-    commit(task, &volumes, instant, &context.meter)
+    let committed = instant.and_then(|instant| commit(task, &volumes, instant, begun));
+    let mut outcome = committed.inspect_err(|_| mark_unhealed_damage(&volumes))?;
+
+    let Some(policy) = policy else { return Ok(outcome) };
+    for volume in volumes {
+        let ClaimName { namespace, name } = &volume.volume.claim;
+        let warnings = volume.finish_backup(&task.purpose, &policy, outcome.time)?;
+        outcome.warnings.extend(warnings.iter().map(|warning| format!("{warning} (claim {namespace}/{name})")));
+    }
+    Ok(outcome)
+}
+
+/// The count of a server of 0.3.0 names no line, so it applies only to backups without a label.
+fn policy_of(purpose: &SavePurpose) -> Option<BackupPolicy> {
+    let SavePurpose::Backup { retention, policy } = purpose else { return None };
+    let counted = || BackupPolicy { retention: Retention::of_count(*retention), ..BackupPolicy::default() };
+    Some(policy.as_deref().cloned().unwrap_or_else(counted))
+}
+
+/// After a failed backup, a restore must still learn which of the older ones have lost data.
+fn mark_unhealed_damage(volumes: &[VolumeSave<'_>]) {
+    for volume in volumes.iter().filter(|volume| volume.check.warning().is_some()) {
+        // The job reports its first failure.
+        let _ = volume.repository.mark_damage();
+    }
 }
 
 fn open_tree(volume: &VolumeToSave, purpose: &SavePurpose) -> Result<SourceTree> {
@@ -171,7 +217,7 @@ fn at_normal_priority<T>(work: impl FnOnce() -> T) -> T {
     value
 }
 
-fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, meter: &Meter) -> Result<JobOutcome> {
+fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, begun: Timestamp) -> Result<JobOutcome> {
     let SavedInstant { time, pause, snapshots } = instant;
     let mut outcome = JobOutcome { time, pause_millis: pause.as_millis() as u64, ..JobOutcome::default() };
     for (volume, mut snapshot) in volumes.iter().zip(snapshots) {
@@ -180,20 +226,52 @@ fn commit(task: &SaveTask, volumes: &[VolumeSave<'_>], instant: SavedInstant, me
         snapshot.parent = None;
         snapshot.parents.clear();
         snapshot.tags.add(task.method.as_str().to_owned());
+        if volume.check.unread.is_none() {
+            snapshot.tags.add(checked_tag(begun));
+        }
+        for tag in BackupLabel::read(&volume.volume.description).iter().flat_map(BackupLabel::tags) {
+            snapshot.tags.add(tag);
+        }
         snapshot.description = Some(volume.volume.description.clone());
         outcome.bytes.push(snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed));
         outcome.born.push(volume.tree.born());
         volume.repository.commit(snapshot)?;
     }
-    if let SavePurpose::Backup { retention: count @ 1.. } = task.purpose {
-        meter.begin("deleting old backups", 0);
-        let failures = volumes.iter().filter_map(|volume| volume.repository.keep_newest(count, time).err());
-        outcome.warnings.extend(failures.map(|error| format!("cannot delete old backups: {error}")));
-    }
     Ok(outcome)
 }
 
 impl VolumeSave<'_> {
+    /// Proves that the backup of `time` has all its chunks, and only then deletes old ones. Returns warnings.
+    fn finish_backup(self, purpose: &SavePurpose, policy: &BackupPolicy, time: Timestamp) -> Result<Vec<String>> {
+        self.context.meter.begin("checking the backups", 0);
+        let mut warnings = Vec::from_iter(self.check.warning());
+        let damaged = self.repository.mark_damage()?;
+        if damaged.contains(&time) {
+            return Err(Error::DamageFound);
+        }
+        if let Some(cause) = self.check.unread {
+            return Err(Error::Unchecked(cause.into()));
+        }
+        if !damaged.is_empty() {
+            warnings
+                .push(format!("the backups of {} have lost data that the volume no longer has", name_some(&damaged)));
+        }
+
+        self.context.meter.begin("deleting old backups", 0);
+        let locked = match purpose {
+            _ if policy.lines.is_dropped() => return Ok(warnings),
+            SavePurpose::Backup { policy: Some(_), .. } => self.repository.lock_exclusively(),
+            // A server of 0.3.0 knows no locks.
+            _ => Ok(()),
+        };
+        match locked.and_then(|()| self.repository.expire(policy, time)) {
+            Ok(()) => {}
+            Err(Error::DamageFound) => return Err(Error::DamageFound),
+            Err(error) => warnings.push(format!("{PRUNE_FAILED}: {error}")),
+        }
+        Ok(warnings)
+    }
+
     fn store(
         &self,
         manifest: Manifest,
@@ -211,6 +289,7 @@ impl VolumeSave<'_> {
     /// Lists and stores the volume while its pods may run.
     fn store_running(&self, contents: ContentSource, parent: Option<&SnapshotFile>) -> Result<StoredList> {
         self.context.meter.begin("listing files", 0);
+        let parent = parent.or(self.parent.as_ref());
         let time = Timestamp::now();
         self.tree.sync()?;
         let margin = self.context.hot_for.as_nanos().cast_signed();

@@ -1,5 +1,7 @@
 //! The pipeline on real directories. `test/e2e` has frozen pods, and restic as the judge.
 
+mod damage;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
@@ -15,9 +17,12 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 use rustix::fs::{CWD, RenameFlags, XattrFlags};
 use volume_api::files::{FileAction, FileError, FileKind, FileRequest, FileResult};
-use volume_api::job::{CopyMethod, JobOutcome, KubeletCall, SavePurpose, SaveTask, Task, UnpackTask, VolumeToSave};
+use volume_api::job::{
+    BackupPolicy, CopyMethod, JobOutcome, KubeletCall, SavePurpose, SaveTask, Task, UnpackTask, VolumeToSave,
+};
 use volume_api::keys::Password;
 use volume_api::location::VolumeLocation;
+use volume_api::retention::Retention;
 
 use crate::error::Result;
 use crate::meter::Meter;
@@ -100,7 +105,7 @@ impl Nodes {
 
     fn unpack(&self, time: Timestamp) -> Result<()> {
         let backup = Some(("v".to_owned(), Password::of_nodes()));
-        let task = UnpackTask { location: self.b.clone(), backup, time, verifies: true, is_urgent: false };
+        let task = UnpackTask { location: self.b.clone(), backup, time, verifies: true, ..UnpackTask::default() };
         self.run(&Task::Unpack(task), &drop).map(drop)
     }
 
@@ -279,7 +284,7 @@ fn a_failure_names_its_cause_and_leaves_no_snapshot() {
     fs::remove_dir_all(nodes.a.path()).unwrap();
     symlink("/etc", nodes.a.path()).unwrap();
     assert!(matches!(nodes.save_for(SavePurpose::Standby, &drop), Err(Error::NoDirectory(_))));
-    assert!(nodes.repository().copies().unwrap().is_empty());
+    assert!(nodes.repository().copies().unwrap().readable.is_empty());
     let wrong = VolumeRepository::open(nodes.files.clone(), "v", &Password("other".into()));
     assert!(matches!(wrong, Err(Error::WrongPassword(_))));
 }
@@ -289,8 +294,9 @@ fn old_copies_go_and_damage_is_found() {
     let nodes = Nodes::new();
     let save = |text: &str| fs::write(nodes.file("data"), text).map(|()| nodes.save()).unwrap();
     let times = ["1", "2", "3"].map(save);
-    let kept = || nodes.repository().copies().unwrap().into_iter().map(|copy| copy.time).collect::<Vec<_>>();
-    nodes.repository().keep_newest(2, times[0]).unwrap();
+    let kept = || nodes.repository().copies().unwrap().readable.iter().map(|copy| copy.backup.time).collect::<Vec<_>>();
+    let policy = BackupPolicy { retention: Retention::Newest(2), ..BackupPolicy::default() };
+    nodes.repository().expire(&policy, times[0]).unwrap();
     assert_eq!(kept(), [times[0], times[2]], "a backup stays although the clock was set back");
     nodes.repository().keep_only(&times[2..]).unwrap();
     assert_eq!(kept(), times[2..]);
@@ -306,19 +312,22 @@ fn each_switch_can_be_repeated_and_deletes_nothing() {
     fs::write(nodes.file("data"), "new").unwrap();
     fs::create_dir_all(nodes.b.path()).and_then(|()| fs::write(nodes.b.path().join("data"), "stale")).unwrap();
     let time = nodes.save();
-    assert!(matches!(switch::activate(&nodes.b, "1", time), Err(Error::NoCopy(_))), "nothing is unpacked yet");
+    assert!(
+        matches!(switch::activate(&nodes.b, "b", "1", time, None), Err(Error::NoCopy(_))),
+        "nothing is unpacked yet"
+    );
     nodes.unpack(time).unwrap();
     for _ in 0..2 {
-        assert_eq!(read(switch::set_aside(&nodes.a, "1").unwrap().unwrap()), "new");
+        assert_eq!(read(switch::set_aside(&nodes.a, "a", "1").unwrap().unwrap()), "new");
         assert!(nodes.a.path().is_file() && !switch::has_data(&nodes.a).unwrap());
-        assert!(switch::activate(&nodes.b, "1", time).unwrap());
+        assert!(switch::activate(&nodes.b, "b", "1", time, None).unwrap());
         assert_eq!([read(nodes.b.path()), read(nodes.b.set_aside("1"))], ["new", "stale"]);
     }
     for _ in 0..2 {
-        switch::put_back(&nodes.a, "1").unwrap();
+        switch::put_back(&nodes.a, "a", "1").unwrap();
         assert_eq!(read(nodes.a.path()), "new");
     }
-    switch::set_aside(&nodes.a, "2").unwrap();
+    switch::set_aside(&nodes.a, "a", "2").unwrap();
     switch::remove_set_aside(&nodes.a, "2").unwrap();
     assert!(!nodes.a.path().exists() && !nodes.a.set_aside("2").exists());
 }

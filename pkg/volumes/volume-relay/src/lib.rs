@@ -1,11 +1,15 @@
 //! The server's side of jobs on volumes: it starts a job on a node, and answers the job's requests for files from the
 //! place of the backups or from a second node.
 //!
-//! It must not know what a job is for. Start reading at [`VolumeRelay`].
+//! It must not know the format of repositories. Start reading at [`VolumeRelay`]; [`BackupShelf`] lists backups.
 
+mod access;
 mod connection;
+mod locks;
 mod place;
 mod relay;
+mod shelf;
 
 pub use place::BackupPlace;
-pub use relay::VolumeRelay;
+pub use relay::{RelayHost, VolumeRelay};
+pub use shelf::{BackupShelf, ShelfContents, ShelvedBackup};

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use component_base::task::spawn_blocking;
 use futures::future::BoxFuture;
-use offsite::VolumeFolder;
+use k8s_openapi::api::core::v1::Secret;
+use offsite::{RecoveryKey, VolumeFolder};
 use sorting::Sort as _;
 use tokio::runtime::Handle;
 use volume_api::files::{FileAction, FileError, FileReply, FileRequest, FileResult, RepositoryName, is_id};
-use volume_copy::{RepositoryFiles, directory_request};
+use volume_api::keys::{self, Password};
+use volume_copy::{RepositoryFiles, VolumeRepository, directory_request};
 
 #[derive(Clone)]
 pub enum BackupPlace {
@@ -100,6 +102,58 @@ impl BackupPlace {
         })
     }
 
+    /// The name of the file that shows a directory to be the one that this server has written to.
+    pub fn mark_of(server: &str) -> String {
+        format!(".of-{server}")
+    }
+
+    pub async fn is_directory_of(&self, server: &str) -> bool {
+        let Self::Directory(directory) = self else { return false };
+        tokio::fs::metadata(directory.join(Self::mark_of(server))).await.is_ok()
+    }
+
+    /// Adds the bucket's passwords that do not follow from the Secret's key. Returns a warning for each that is unusable,
+    /// and fails if the key fits none.
+    pub fn unlock<'a>(
+        &'a self,
+        mut secret: Secret,
+        key: &'a RecoveryKey,
+    ) -> BoxFuture<'a, Result<(Secret, Vec<String>), FileError>> {
+        Box::pin(async move {
+            let mut warnings = Vec::new();
+            let Self::Bucket(folder) = self else { return Ok((secret, warnings)) };
+            let names = self.repositories().await?;
+            let mut wrong_keys = 0;
+            for name in &names {
+                match folder.password(&name.to_string(), key).await.map(Password) {
+                    Ok(found) if keys::password(&secret, name).is_ok_and(|known| known == found) => {}
+                    Ok(found) => keys::import(&mut secret, name, &found),
+                    Err(error) => {
+                        wrong_keys += usize::from(matches!(error, offsite::Error::WrongKey(_)));
+                        if wrong_keys == names.len() || matches!(error, offsite::Error::Timeout { .. }) {
+                            return Err(from_bucket(error));
+                        }
+                        warnings.push(format!("claim {}: {error}", name.claim));
+                    }
+                }
+            }
+            Ok((secret, warnings))
+        })
+    }
+
+    /// Runs `work` on a thread. `None` if the repository does not exist.
+    pub async fn in_repository<T: Send + 'static>(
+        &self,
+        name: &RepositoryName,
+        password: Password,
+        work: impl FnOnce(VolumeRepository) -> Result<T, volume_copy::Error> + Send + 'static,
+    ) -> Result<Option<T>, volume_copy::Error> {
+        let files = self.blocking();
+        let name = name.to_string();
+        let open_and_work = move || VolumeRepository::open(files, &name, &password)?.map(work).transpose();
+        spawn_blocking(open_and_work).await.map_err(|error| self.failed(&error))?
+    }
+
     /// For threads outside of the present runtime, such as those of `spawn_blocking`.
     pub fn blocking(&self) -> Arc<dyn RepositoryFiles> {
         Arc::new(BlockingPlace(self.clone(), Handle::current()))
@@ -130,6 +184,10 @@ struct BlockingPlace(BackupPlace, Handle);
 
 impl RepositoryFiles for BlockingPlace {
     fn request(&self, request: FileRequest) -> FileResult {
-        self.1.block_on(self.0.request(request))
+        // rustic's threads can outlive a command's runtime. That cancels a task, while `block_on` would panic.
+        let place = self.0.clone();
+        let (answer, reply) = std::sync::mpsc::sync_channel(1);
+        self.1.spawn(async move { answer.send(place.request(request).await) });
+        reply.recv().map_err(|_| self.0.failed(&"the request was cancelled"))?
     }
 }

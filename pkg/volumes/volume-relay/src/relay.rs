@@ -1,105 +1,160 @@
 //! Starts a job on its node, and answers its requests for files.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use tokio::sync::watch;
+use client::ObjectKey;
+use k8s_openapi::api::core::v1::Secret;
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio_rustls::TlsConnector;
+use volume_api::catalogue::{BackupListing, BackupReader};
 use volume_api::files::{FileError, FileRequest, FileResult};
 use volume_api::job::{
-    CopyLimits, FileRoute, Job, JobDispatch, JobError, JobOutcome, JobTransport, Progress, SaveTask, Task, UnpackTask,
+    CopyLimits, FileRoute, Job, JobDispatch, JobError, JobOutcome, JobTransport, Progress, RUNNING_HOOKS, Task,
 };
 use volume_api::job_thread;
+use volume_api::lines::ClusterLine;
 use volume_api::wire::JobMessage;
 
+use crate::access::BackupAccess;
 use crate::connection::JobConnection;
-use crate::place::{BackupPlace, from_bucket};
+use crate::place::BackupPlace;
+use crate::shelf::BackupShelf;
+
+/// The server on which the relay runs.
+#[async_trait]
+pub trait RelayHost: Send + Sync {
+    fn line(&self) -> ClusterLine;
+
+    /// Fails if this server must not use its place of backups.
+    async fn check_place(&self, place: &BackupPlace, writes: bool) -> Result<(), JobError>;
+}
 
 #[derive(Clone)]
 pub struct VolumeRelay {
     tls: TlsConnector,
-    place: Arc<BackupPlace>,
+    place: BackupPlace,
     limits: CopyLimits,
+    host: Arc<dyn RelayHost>,
+    /// By node. Its backups take turns, to bound its memory, and because on a node of 0.3.0 each would end the last.
+    turns: Arc<Mutex<HashMap<String, Arc<Mutex<()>>>>>,
 }
 
-impl VolumeRelay {
-    /// `tls` has the server's certificate for kubelets. Nobody else may use the bucket's client, because its connections
-    /// belong to the runtime that opened them.
-    pub fn new(mut tls: rustls::ClientConfig, place: BackupPlace, limits: CopyLimits) -> Self {
-        // Upgrades need HTTP/1.1.
-        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Self { tls: Arc::new(tls).into(), place: Arc::new(place), limits }
-    }
+fn failed(error: FileError) -> JobError {
+    JobError::Failed(error.to_string())
+}
+
+async fn on_job_thread<T: Send + 'static>(
+    work: impl Future<Output = Result<T, JobError>> + Send + 'static,
+) -> Result<T, JobError> {
+    job_thread::run(work).await.map_err(|error| JobError::Failed(format!("the server cannot run the job: {error}")))?
 }
 
 #[async_trait]
 impl JobTransport for VolumeRelay {
     async fn run(&self, dispatch: JobDispatch, progress: watch::Sender<Progress>) -> Result<JobOutcome, JobError> {
+        let mut turn = None;
+        if matches!(dispatch.files, FileRoute::Backups) {
+            let writes = matches!(dispatch.task, Task::Save(_));
+            self.host.check_place(&self.place, writes).await?;
+            if writes {
+                progress.send_replace(Progress {
+                    activity: "waiting for another backup".to_owned(),
+                    done: 0,
+                    total: 0,
+                });
+                turn = Some(self.turn_on(&dispatch.node.node).await);
+            }
+        }
+
         let relay = self.clone();
-        let outcome = job_thread::run(async move { relay.serve_job(dispatch, progress).await }).await;
-        outcome.map_err(|error| JobError::Failed(format!("the server cannot run the job: {error}")))?
+        on_job_thread(async move {
+            let mut access = BackupAccess::new(relay.shelf());
+            let outcome = relay.serve_job(dispatch, &mut access, turn, progress).await;
+            access.close().await;
+            outcome
+        })
+        .await
     }
 }
 
-/// Whether a task may make a request of the backups.
-fn may_reach(task: &Task, request: &FileRequest) -> bool {
-    match task {
-        Task::Save(task) => task.volumes.iter().any(|volume| volume.repository == request.repository),
-        Task::Unpack(UnpackTask { backup: Some((name, _)), .. }) => {
-            *name == request.repository && !request.changes_something()
-        }
-        _ => false,
+#[async_trait]
+impl BackupReader for VolumeRelay {
+    async fn list(&self, claims: &[ObjectKey], keys: &Secret) -> Result<BackupListing, JobError> {
+        self.host.check_place(&self.place, false).await?;
+
+        let shelf = self.shelf();
+        let claims = claims.to_vec();
+        let keys = keys.clone();
+        let interrupted = |error: FileError| JobError::Interrupted(error.to_string());
+        on_job_thread(async move { shelf.listing(&claims, &keys).await.map_err(interrupted) }).await
     }
 }
 
 impl VolumeRelay {
+    /// `tls` has the server's certificate for kubelets. Nobody else may use the bucket's client, because its connections
+    /// belong to the runtime that opened them.
+    pub fn new(
+        mut tls: rustls::ClientConfig,
+        place: BackupPlace,
+        limits: CopyLimits,
+        host: Arc<dyn RelayHost>,
+    ) -> Self {
+        // Upgrades need HTTP/1.1.
+        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Self { tls: Arc::new(tls).into(), place, limits, host, turns: Arc::default() }
+    }
+
+    fn shelf(&self) -> BackupShelf {
+        BackupShelf { place: self.place.clone(), lineage: self.host.line() }
+    }
+
+    async fn turn_on(&self, node: &str) -> OwnedMutexGuard<()> {
+        let mut turns = self.turns.lock().await;
+        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
+        let turn = turns.entry(node.to_owned()).or_default().clone();
+        drop(turns);
+        turn.lock_owned().await
+    }
+
     async fn serve_job(
         &self,
-        dispatch: JobDispatch,
+        JobDispatch { node, mut task, files }: JobDispatch,
+        access: &mut BackupAccess,
+        mut turn: Option<OwnedMutexGuard<()>>,
         progress: watch::Sender<Progress>,
     ) -> Result<JobOutcome, JobError> {
-        let JobDispatch { node, task, files } = dispatch;
-        let job = |task| Job { task, limits: self.limits };
-        let mut second = match &files {
+        let job = |task| Job { task, limits: self.limits, cluster: Some(self.host.line().id) };
+        let mut second = None;
+        match files {
             FileRoute::Node(node, served) => {
-                Some(JobConnection::start(&self.tls, node, job(Task::Serve(served.clone()))).await?)
+                second = Some(JobConnection::start(&self.tls, &node, job(Task::Serve(served))).await?);
             }
-            FileRoute::None | FileRoute::Backups => None,
-        };
-        let reaches_backups = matches!(files, FileRoute::Backups);
-        let backup = if let (Task::Save(save), true) = (&task, reaches_backups) { Some(save) } else { None };
-        self.store_passwords(backup, false).await?;
-        let mut connection = JobConnection::start(&self.tls, &node, job(task.clone())).await?;
+            FileRoute::Backups => access.open(&mut task).await.map_err(failed)?,
+            FileRoute::None => {}
+        }
+
+        let mut connection = JobConnection::start(&self.tls, &node, job(task)).await?;
         let outcome = loop {
             match connection.receive().await? {
                 JobMessage::Done(outcome) => break outcome.map_err(|message| connection.failed(message))?,
                 JobMessage::Progress(report) => drop(progress.send_replace(report)),
+                // A hook may take an hour.
+                JobMessage::Ping if progress.borrow().activity == RUNNING_HOOKS => drop(turn.take()),
                 JobMessage::File(request) => {
                     let reply = match &mut second {
                         Some(second) => ask(second, request).await?,
-                        None if reaches_backups && may_reach(&task, &request) => self.place.request(request).await,
-                        None => Err(FileError::Failed("the job may not use this repository".to_owned())),
+                        None => access.answer(request).await,
                     };
                     connection.send(JobMessage::FileReply(reply)).await?;
                 }
                 _ => {}
             }
         };
-        self.store_passwords(backup, true).await?;
-        Ok(outcome)
-    }
 
-    /// Before a backup, only a missing password is stored, because the cluster's may be wrong. After it, the password is
-    /// proven, and the recipients may have changed.
-    async fn store_passwords(&self, backup: Option<&SaveTask>, are_proven: bool) -> Result<(), JobError> {
-        let (Some(backup), BackupPlace::Bucket(folder)) = (backup, &*self.place) else { return Ok(()) };
-        let failed = |error| JobError::Failed(from_bucket(error).to_string());
-        for volume in &backup.volumes {
-            if are_proven || !folder.has_password(&volume.repository).await.map_err(failed)? {
-                folder.put_password(&volume.repository, &volume.password.0).await.map_err(failed)?;
-            }
-        }
-        Ok(())
+        access.store_proven_passwords().await.map_err(failed)?;
+        Ok(outcome)
     }
 }
 
@@ -115,34 +170,5 @@ async fn ask(connection: &mut JobConnection, request: FileRequest) -> Result<Fil
             JobMessage::FileReply(reply) => return sent.map(|()| reply),
             _ => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use volume_api::files::{FileAction, FileKind};
-    use volume_api::keys::Password;
-
-    use super::*;
-
-    #[test]
-    fn a_restore_only_reads_its_own_repository() {
-        let backup = Some(("a_b_c".to_owned(), Password::of_nodes()));
-        let unpack = UnpackTask {
-            location: Default::default(),
-            backup,
-            time: Default::default(),
-            verifies: false,
-            is_urgent: false,
-        };
-        let request = |repository: &str, action| {
-            let contents = bytes::Bytes::new();
-            FileRequest { repository: repository.into(), kind: FileKind::Config, id: String::new(), action, contents }
-        };
-        let restore = Task::Unpack(unpack);
-        assert!(may_reach(&restore, &request("a_b_c", FileAction::Read)));
-        assert!(!may_reach(&restore, &request("a_b_d", FileAction::Read)));
-        assert!(!may_reach(&restore, &request("a_b_c", FileAction::Remove)));
-        assert!(!may_reach(&Task::Inspect(Default::default()), &request("a_b_c", FileAction::Read)));
     }
 }

@@ -2,19 +2,20 @@
 
 use std::fmt;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
+use backup::SnapshotHeader;
 use config::offsite::SourceOptions;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use k8s_openapi::api::core::v1::Secret;
 use serde::Serialize;
 use serde_json::Value;
+use volume_api::catalogue::BackupOrigin;
 use volume_api::files::RepositoryName;
-use volume_api::keys::{self, Password};
+use volume_api::keys;
+use volume_api::lines::ClusterLine;
 use volume_api::volume::LocalVolume;
 use volume_copy::{StoredCopy, VolumeRepository};
-use volume_relay::BackupPlace;
-
-use super::volume_place::in_repository;
+use volume_relay::{BackupPlace, BackupShelf, ShelfContents};
 
 #[derive(Serialize)]
 pub struct DrilledVolume {
@@ -62,6 +63,7 @@ impl VolumeDrill {
 
     pub async fn run(
         &self,
+        header: &SnapshotHeader,
         place: &BackupPlace,
         source: &SourceOptions,
         results: &mut Vec<DrilledVolume>,
@@ -70,59 +72,91 @@ impl VolumeDrill {
         if self.volumes.is_empty() {
             return Ok(());
         }
-        let repositories = place.repositories().await?;
+
+        let mut names = place.repositories().await?;
+        names.retain(|name| self.volumes.iter().any(|volume| volume.claim == name.claim));
+        let secret = if names.is_empty() { Secret::default() } else { self.passwords(place, source, notes).await? };
+        let shelf =
+            BackupShelf { place: place.clone(), lineage: ClusterLine::restored_from(header.cluster, &header.earlier) };
+        let mut contents = shelf.contents(&names, &secret).await?;
+        notes.append(&mut contents.warnings);
+
         for volume in &self.volumes {
-            let name = volume.repository();
-            let checked = match repositories.contains(&name) {
-                true => self.check(place, source, &name).await,
-                false => Ok(None),
-            };
-            let was_backed_up = volume.record.backup.last.is_some() && !volume.record.is_excluded;
-            let checked =
-                checked.transpose().or(was_backed_up.then(|| Err(anyhow::anyhow!("{} lacks it", place.location("")))));
-            let Some(checked) = checked else {
-                notes.extend(
-                    (!volume.record.is_excluded)
-                        .then(|| format!("the data of the claim {} has no backup", volume.claim)),
-                );
-                continue;
+            let checked = match newest_backup(volume, &contents, place) {
+                Ok(Some(copy)) => verify(place, &volume.repository(), &secret, copy).await.map(|()| copy),
+                Ok(None) if volume.record.is_excluded => continue,
+                Ok(None) => {
+                    notes.push(format!("the data of the claim {} has no backup", volume.claim));
+                    continue;
+                }
+                Err(error) => Err(error),
             };
             results.push(DrilledVolume {
                 claim: volume.claim.to_string(),
                 volume: volume.name.clone(),
-                time: checked.as_ref().ok().map(|copy| apimachinery::time::format(copy.time)),
+                time: checked.as_ref().ok().map(|copy| apimachinery::time::format(copy.backup.time)),
                 bytes: checked.as_ref().map_or(0, |copy| copy.bytes),
                 problem: checked.err().map(|error| format!("{error:#}")),
             });
         }
+
         let damaged: Vec<&str> = results.iter().filter(|it| it.problem.is_some()).map(|it| it.claim.as_str()).collect();
-        ensure!(damaged.is_empty(), "the data of these claims cannot be restored: {}", damaged.join(", "));
+        ensure!(
+            damaged.is_empty(),
+            "the data of these claims cannot be restored: {}; `coracle volume backup --verify` stores it anew",
+            damaged.join(", ")
+        );
         Ok(())
     }
 
-    /// `None` if the repository has no backup.
-    async fn check(
+    async fn passwords(
         &self,
         place: &BackupPlace,
         source: &SourceOptions,
-        name: &RepositoryName,
-    ) -> anyhow::Result<Option<StoredCopy>> {
-        let password = match place {
-            BackupPlace::Bucket(folder) => Password(folder.password(&name.to_string(), &source.recovery_key()?).await?),
-            BackupPlace::Directory(_) => keys::password(
-                self.secret.as_ref().context("the snapshot is older than the key of the volumes")?,
-                name,
-            )?,
-        };
-        let style = ProgressStyle::with_template("{msg} {bar:32} {bytes}/{total_bytes}, {elapsed}")?;
-        let bar = ProgressBar::new(0).with_style(style).with_message(name.claim.to_string());
-        let verify = move |repository: VolumeRepository| {
-            let Some(newest) = repository.copies()?.pop() else { return Ok(None) };
-            bar.set_length(newest.bytes);
-            let outcome = repository.verify(newest.time, |bytes| bar.inc(bytes));
-            bar.finish_and_clear();
-            outcome.map(|()| Some(newest))
-        };
-        Ok(in_repository(place, name, password, verify).await?.flatten())
+        notes: &mut Vec<String>,
+    ) -> anyhow::Result<Secret> {
+        if let BackupPlace::Directory(_) = place {
+            return self.secret.clone().context("the snapshot is older than the key of the volumes");
+        }
+
+        let (secret, warnings) = place.unlock(self.secret.clone().unwrap_or_default(), &source.recovery_key()?).await?;
+        notes.extend(warnings);
+        Ok(secret)
     }
+}
+
+/// The backup that a restore would take. `None` if the volume has none, and should have none.
+fn newest_backup<'a>(
+    volume: &LocalVolume,
+    contents: &'a ShelfContents,
+    place: &BackupPlace,
+) -> anyhow::Result<Option<&'a StoredCopy>> {
+    let name = volume.repository();
+    if let Some((_, why)) = contents.unreadable.iter().find(|(other, _)| *other == name) {
+        bail!("{why}");
+    }
+
+    let newest = contents.backups.iter().rfind(|it| it.repository == name && it.origin != BackupOrigin::Dropped);
+    let state = &volume.record.backup;
+    if !volume.record.is_excluded {
+        let recorded = state.last.as_ref().map(|copy| copy.time);
+        ensure!(newest.map(|it| it.copy.backup.time) >= recorded, "{} lacks it", place.location(""));
+        ensure!(newest.is_some() || !state.is_expected, "the volume is without a backup");
+    }
+    Ok(newest.map(|backup| &backup.copy))
+}
+
+async fn verify(place: &BackupPlace, name: &RepositoryName, secret: &Secret, copy: &StoredCopy) -> anyhow::Result<()> {
+    let style = ProgressStyle::with_template("{msg} {bar:32} {bytes}/{total_bytes}, {elapsed}")?;
+    let bar = ProgressBar::new(copy.bytes).with_style(style).with_message(name.claim.to_string());
+    let time = copy.backup.time;
+    let read = move |repository: VolumeRepository| {
+        let outcome = repository.verify(time, |bytes| bar.inc(bytes));
+        bar.finish_and_clear();
+        outcome
+    };
+    place
+        .in_repository(name, keys::password(secret, name)?, read)
+        .await?
+        .context("its repository was deleted meanwhile")
 }

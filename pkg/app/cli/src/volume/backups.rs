@@ -5,88 +5,125 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use apimachinery::tree::json;
 use backup::keeper::snapshot_directory;
-use client::{Api, ObjectKey};
+use client::{Api, Client, ObjectKey, raw};
+use component_base::task::spawn_blocking;
 use config::offsite::read_recovery_key;
 use config::snapshots::ListFormat;
 use config::volumes::BackupPlaceOptions;
 use indicatif::HumanBytes;
+use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::PostParams;
-use sorting::Sort as _;
+use offsite::RecoveryKey;
+use volume_api::catalogue::{BackupListing, BackupOrigin};
 use volume_api::files::RepositoryName;
-use volume_api::keys::{self, Password};
-use volume_copy::StoredCopy;
-use volume_relay::BackupPlace;
+use volume_api::keys;
+use volume_api::lines::{BackupLabel, ClusterLine};
+use volume_copy::{LockMode, RepositoryLock};
+use volume_relay::{BackupPlace, BackupShelf, ShelvedBackup};
 
 use super::cluster::{VolumeCluster, explain};
 use crate::output::print_table;
-use crate::snapshot::volume_place::{in_repository, place};
+use crate::snapshot::volume_place::place;
 
 pub struct BackupCatalogue {
     pub place: BackupPlace,
     pub repositories: Vec<RepositoryName>,
+    lineage: ClusterLine,
     secret: Secret,
+    is_rehearsal: bool,
+}
+
+fn kind(backup: &ShelvedBackup) -> Option<&'static str> {
+    backup.copy.backup.label.as_ref().map(BackupLabel::kind)
+}
+
+fn state(backup: &ShelvedBackup) -> &'static str {
+    match backup.origin {
+        _ if backup.copy.backup.is_damaged => "damaged",
+        BackupOrigin::Own => "own",
+        BackupOrigin::Foreign => "other-cluster",
+        BackupOrigin::Dropped => "other-line",
+    }
+}
+
+fn table_row(backup: &ShelvedBackup) -> [String; 9] {
+    let ShelvedBackup { repository, copy, .. } = backup;
+    [
+        repository.claim.namespace.to_string(),
+        repository.claim.name.to_string(),
+        apimachinery::time::format(copy.backup.time),
+        HumanBytes(copy.bytes).to_string(),
+        copy.method.as_str().to_owned(),
+        repository.volume.clone(),
+        copy.id.clone(),
+        kind(backup).unwrap_or("-").to_owned(),
+        state(backup).to_owned(),
+    ]
 }
 
 impl BackupCatalogue {
     pub async fn open(cluster: &VolumeCluster, options: &BackupPlaceOptions) -> anyhow::Result<Self> {
-        let place = place(&options.bucket, snapshot_directory(&options.data_dir, options.snapshot_dir.as_deref()))?;
+        Self::connect(&cluster.client, options).await
+    }
+
+    pub async fn connect(client: &Client, options: &BackupPlaceOptions) -> anyhow::Result<Self> {
+        let bucket = options.bucket.for_data_dir(&options.data_dir);
+        let place = place(&bucket, snapshot_directory(&options.data_dir, options.snapshot_dir.as_deref()))?;
         let repositories = place.repositories().await?;
-        let secret = keys::get_or_create(&cluster.client).await.map_err(explain)?;
-        Ok(Self { place, repositories, secret })
-    }
-
-    /// The oldest first.
-    pub async fn copies(&self, name: &RepositoryName) -> anyhow::Result<Vec<StoredCopy>> {
-        let password = keys::password(&self.secret, name)?;
-        Ok(in_repository(&self.place, name, password, |repository| repository.copies()).await?.unwrap_or_default())
-    }
-
-    /// A claim that was created again has several volumes.
-    pub async fn copies_of(&self, claim: &ObjectKey) -> anyhow::Result<Vec<(RepositoryName, StoredCopy)>> {
-        let mut all = Vec::new();
-        for name in self.repositories.iter().filter(|name| name.claim == *claim) {
-            all.extend(self.copies(name).await?.into_iter().map(|copy| (name.clone(), copy)));
+        let secret = keys::get_or_create(client).await.map_err(explain)?;
+        if let (BackupPlace::Directory(directory), Some(home)) = (&place, keys::home(&secret))
+            && !place.is_directory_of(home).await
+        {
+            eprintln!(
+                "warning: the server {home} has made the backups, and {} is not its directory",
+                directory.display()
+            );
         }
-        all.sort_stable_by_key(|(_, copy)| copy.time);
-        Ok(all)
+
+        let info = raw::get(client, admin_api::paths::CONFIG_PATH).await.map_err(explain)?;
+        let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.lineage;
+        let lineage = ClusterLine::new(known.cluster, &known.earlier);
+        Ok(Self { place, repositories, lineage, secret, is_rehearsal: bucket.is_read_only })
+    }
+
+    fn shelf(&self) -> BackupShelf {
+        BackupShelf { place: self.place.clone(), lineage: self.lineage.clone() }
+    }
+
+    pub async fn listing(&self, claims: &[ObjectKey]) -> anyhow::Result<BackupListing> {
+        Ok(self.shelf().listing(claims, &self.secret).await?)
     }
 
     pub async fn print(&self, cluster: &VolumeCluster, claim: Option<&str>, output: ListFormat) -> anyhow::Result<()> {
-        let is_shown =
-            |name: &&RepositoryName| cluster.shows(&name.claim) && claim.is_none_or(|it| name.claim.name == it);
-        let mut rows = Vec::new();
-        let mut unreadable = 0;
-        for name in self.repositories.iter().filter(is_shown) {
-            let copies = self.copies(name).await.inspect_err(|error| eprintln!("warning: {error:#}"));
-            unreadable += usize::from(copies.is_err());
-            rows.extend(copies.into_iter().flatten().map(|copy| (name, copy)));
+        let mut names = self.repositories.clone();
+        names.retain(|name| cluster.shows(&name.claim) && claim.is_none_or(|it| name.claim.name == it));
+        let found = self.shelf().contents(&names, &self.secret).await?;
+        for warning in &found.warnings {
+            eprintln!("warning: {warning}");
         }
-        rows.sort_stable_by_key(|(name, copy)| (&name.claim, copy.time));
+        for (name, why) in &found.unreadable {
+            eprintln!("warning: claim {}: {why}", name.claim);
+        }
+
         if output == ListFormat::Json {
-            let row = |(name, copy): &(&RepositoryName, StoredCopy)| {
-                json!({"namespace": *name.claim.namespace, "claim": *name.claim.name, "volume": name.volume,
-                       "repository": self.place.location(&name.to_string()), "id": copy.id, "time": copy.time,
-                       "method": copy.method, "files": copy.files, "bytes": copy.bytes})
-            };
-            println!("{}", serde_json::to_string_pretty(&rows.iter().map(row).collect::<Vec<_>>())?);
+            let rows: Vec<_> = found.backups.iter().map(|backup| self.json_row(backup)).collect();
+            println!("{}", serde_json::to_string_pretty(&rows)?);
         } else {
-            let row = |(name, copy): (&RepositoryName, StoredCopy)| {
-                let RepositoryName { claim, volume } = name.clone();
-                let time = apimachinery::time::format(copy.time);
-                [
-                    claim.namespace.into(),
-                    claim.name.into(),
-                    time,
-                    HumanBytes(copy.bytes).to_string(),
-                    copy.method,
-                    volume,
-                ]
-            };
-            print_table(["NAMESPACE", "CLAIM", "TIME", "SIZE", "METHOD", "VOLUME"], rows.into_iter().map(row));
+            let head = ["NAMESPACE", "CLAIM", "TIME", "SIZE", "METHOD", "VOLUME", "ID", "KIND", "STATE"];
+            print_table(head, found.backups.iter().map(table_row));
         }
-        ensure!(unreadable == 0, "the backups of {unreadable} volumes cannot be read");
+        ensure!(found.unreadable.is_empty(), "the backups of {} volumes cannot be read", found.unreadable.len());
         Ok(())
+    }
+
+    fn json_row(&self, backup: &ShelvedBackup) -> serde_json::Value {
+        let ShelvedBackup { repository: name, copy, .. } = backup;
+        let label = copy.backup.label.as_ref();
+        json!({"namespace": *name.claim.namespace, "claim": *name.claim.name, "volume": name.volume,
+               "repository": self.place.location(&name.to_string()), "id": copy.id, "time": copy.backup.time,
+               "method": copy.method, "files": copy.files, "bytes": copy.bytes, "kind": kind(backup),
+               "state": state(backup), "line": label.map(|it| &it.line.id), "epoch": label.map(|it| it.epoch)})
     }
 
     /// A volume that was bound to another claim has a repository for each.
@@ -114,40 +151,94 @@ impl BackupCatalogue {
         Ok(())
     }
 
-    pub async fn delete(&self, cluster: &VolumeCluster, volume: &str) -> anyhow::Result<()> {
-        for name in self.repositories_of(volume)? {
-            let is_in_use = cluster
-                .volume(&name.volume)
-                .is_some_and(|it| it.is_bound() && it.claim == name.claim && !it.record.is_excluded);
-            ensure!(!is_in_use, "the claim {} still has this volume, and gets further backups", name.claim);
-            self.place.delete(name).await?;
-            println!("{} deleted", self.place.location(&name.to_string()));
+    /// Deletes the backup with this ID, or all of the volume.
+    pub async fn delete(&self, cluster: &VolumeCluster, volume: &str, id: Option<&str>) -> anyhow::Result<()> {
+        ensure!(!self.is_rehearsal, "this machine is a rehearsal, so it deletes no backup");
+        let names: Vec<RepositoryName> = self.repositories_of(volume)?.into_iter().cloned().collect();
+        let mut backups = self.shelf().contents(&names, &self.secret).await?.backups;
+        backups.retain(|backup| id.is_none_or(|id| backup.copy.id == id));
+
+        let lines = self.shelf().lines().await?;
+        if let Some(other) = backups.iter().find(|backup| !lines.lets_person_delete(&backup.copy.backup)) {
+            bail!(
+                "the backup {} belongs to another line that still counts; see `coracle snapshot lines`",
+                other.copy.id
+            );
         }
+
+        let in_use = |name: &RepositoryName| {
+            cluster.volume(&name.volume).filter(|it| it.is_bound() && it.claim == name.claim && !it.record.is_excluded)
+        };
+        let Some(id) = id else {
+            for name in &names {
+                let advice = "--id deletes a single one";
+                ensure!(
+                    in_use(name).is_none(),
+                    "the claim {} still has this volume, and gets further backups; {advice}",
+                    name.claim
+                );
+                self.check_locks(name).await?;
+                self.place.delete(name).await?;
+                println!("{} deleted", self.place.location(&name.to_string()));
+            }
+            return Ok(());
+        };
+
+        let [ShelvedBackup { repository: name, copy, .. }] = &backups[..] else {
+            bail!("the volume {volume} has no backup {id}; see `coracle volume backups`");
+        };
+        let time = copy.backup.time;
+        let newest = in_use(name).and_then(|volume| volume.record.backup.last.as_ref());
+        ensure!(
+            newest.is_none_or(|it| it.time != time),
+            "this is the newest backup of {}; make another one first",
+            name.claim
+        );
+        self.check_locks(name).await?;
+        self.place.in_repository(name, keys::password(&self.secret, name)?, move |it| it.delete(time)).await?;
+        println!("The backup {id} of {} is deleted.", name.claim);
         Ok(())
     }
 
-    /// Adds the passwords that do not follow from the cluster's key to its Secret.
-    pub async fn unlock(mut self, cluster: &VolumeCluster, recovery_key: &Path) -> anyhow::Result<()> {
-        let BackupPlace::Bucket(folder) = &self.place else {
-            bail!("no bucket is set; only the key of their own cluster opens the backups in a directory");
-        };
-        let key = read_recovery_key(recovery_key)?;
-        let mut added = 0;
-        for name in &self.repositories {
-            if !folder.has_password(&name.to_string()).await? {
-                eprintln!("warning: {} has no password", folder.location(&name.to_string()));
-                continue;
-            }
-            let password = Password(folder.password(&name.to_string(), &key).await?);
-            if keys::password(&self.secret, name).ok().as_ref() != Some(&password) {
-                keys::import(&mut self.secret, name, &password);
-                added += 1;
-            }
+    /// Fails while restic, a backup or a restore uses the repository.
+    async fn check_locks(&self, name: &RepositoryName) -> anyhow::Result<()> {
+        let files = self.place.blocking();
+        let password = keys::password(&self.secret, name)?;
+        let name = name.to_string();
+        let check = move || RepositoryLock::take(files, &name, &password, "command", LockMode::Write)?.make_exclusive();
+        Ok(spawn_blocking(check).await??)
+    }
+
+    /// Adds the passwords that do not follow from the cluster's key to its Secret. Returns their number.
+    pub async fn add_passwords(&mut self, client: &Client, key: &RecoveryKey) -> anyhow::Result<usize> {
+        let (secret, warnings) = self.place.unlock(self.secret.clone(), key).await?;
+        for warning in warnings {
+            eprintln!("warning: {warning}");
         }
-        let secrets: Api<Secret> = Api::namespaced(cluster.client.clone(), keys::NAMESPACE);
-        let written = secrets.replace(keys::SECRET, &PostParams::default(), &self.secret).await;
-        written.map_err(explain).context("cannot store the passwords")?;
-        println!("The cluster opens the backups of {} volumes; it lacked {added} passwords.", self.repositories.len());
+
+        let is_new =
+            |name: &&RepositoryName| keys::password(&secret, name).ok() != keys::password(&self.secret, name).ok();
+        let added = self.repositories.iter().filter(is_new).count();
+        if secret != self.secret {
+            let secrets: Api<Secret> = Api::namespaced(client.clone(), keys::NAMESPACE);
+            let written = secrets.replace(keys::SECRET, &PostParams::default(), &secret).await;
+            self.secret = written.map_err(explain).context("cannot store the passwords")?;
+        }
+        Ok(added)
+    }
+
+    pub async fn unlock(mut self, cluster: &VolumeCluster, recovery_key: &Path) -> anyhow::Result<()> {
+        ensure!(
+            matches!(self.place, BackupPlace::Bucket(_)),
+            "no bucket is set; only the key of their own cluster opens the backups in a directory"
+        );
+        let added = self.add_passwords(&cluster.client, &read_recovery_key(recovery_key)?).await?;
+        let closed = self.shelf().contents(&self.repositories, &self.secret).await?.unreadable.len();
+        println!(
+            "The cluster opens the backups of {} volumes; it lacked {added} passwords.",
+            self.repositories.len() - closed
+        );
+        ensure!(closed == 0, "the backups of {closed} volumes cannot be read; `coracle volume backups` says why");
         Ok(())
     }
 }

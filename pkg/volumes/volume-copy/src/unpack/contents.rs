@@ -6,11 +6,13 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 use rustic_core::DataId;
-use rustic_core::repofile::{BlobType, Node};
+use rustic_core::repofile::Node;
 use rustix::fs::FallocateFlags;
 
 use super::Unpacker;
 use crate::error::{AtPath as _, Error, Result};
+use crate::raw::id_of;
+use crate::repository::CHUNK;
 use crate::staging::is_zero;
 
 /// restic's format does not record holes, so every such block of zeros becomes one. Smaller ones would fragment the files
@@ -24,51 +26,93 @@ struct FileChunk {
     length: u64,
 }
 
+impl FileChunk {
+    fn is_in(&self, file: &File) -> bool {
+        let mut bytes = vec![0; self.length as usize];
+        file.read_exact_at(&mut bytes, self.offset).is_ok() && id_of(&bytes) == self.id.to_hex().as_str()
+    }
+}
+
 impl Unpacker<'_> {
-    fn chunks(&self, node: &Node) -> Result<Vec<FileChunk>> {
+    /// A chunk that the repository has lost gets the usual length, because the file may still have it.
+    fn chunks(&self, node: &Node) -> Vec<FileChunk> {
         let mut offset = 0;
         let place = |id: &DataId| {
-            let length = self.repository.checked(self.indexed.get_index_entry(id))?.data_length().into();
+            let usual = node.meta.size.saturating_sub(offset).min(CHUNK.as_u64());
+            let length = self.indexed.get_index_entry(id).map_or(usual, |entry| entry.data_length().into());
             offset += length;
-            Ok(FileChunk { id: *id, offset: offset - length, length })
+            FileChunk { id: *id, offset: offset - length, length }
         };
         node.content.iter().flatten().map(place).collect()
     }
 
-    pub(super) fn file(&mut self, path: &Path, node: &Node, earlier: &[&Node], found: Option<Metadata>) -> Result<()> {
-        let chunks = self.chunks(node)?;
+    fn is_due(&self, chunk: &FileChunk) -> bool {
+        self.share.includes(chunk.id.to_hex().as_str())
+    }
+
+    /// Returns false if the file needs a chunk that the repository has lost.
+    pub(super) fn file(
+        &mut self,
+        path: &Path,
+        node: &Node,
+        earlier: &[&Node],
+        found: Option<Metadata>,
+    ) -> Result<bool> {
+        let chunks = self.chunks(node);
         let size = chunks.last().map_or(0, |last| last.offset + last.length);
-        let found = found.filter(|_| !earlier.is_empty());
+        let found = if earlier.is_empty() { None } else { found };
         let is_same = |old: &&Node| {
             (&old.content, old.meta.inode, old.meta.links) == (&node.content, node.meta.inode, node.meta.links)
         };
-        if found.as_ref().is_some_and(|found| found.len() == size) && earlier.iter().all(is_same) {
+        let is_unchanged = found.as_ref().is_some_and(|found| found.len() == size) && earlier.iter().all(is_same);
+        if is_unchanged && (!chunks.iter().any(|chunk| self.is_due(chunk)) || self.is_intact(path, &chunks)) {
             self.meter.advance(size);
-            return Ok(());
+            return Ok(true);
         }
+
         let mut options = File::options();
         options.read(true).write(true).mode(0o600);
         // Another hard link may need the old contents.
-        let old_size = found.filter(|found| found.nlink() == 1).map(|found| found.len());
+        let old_size = found.filter(|found| is_unchanged || found.nlink() == 1).map(|found| found.len());
         let (file, before) = match old_size {
             Some(_) => (options.open(path).at("write", path)?, earlier),
             None => (self.replace(path, || options.create_new(true).open(path))?, &[][..]),
         };
         self.changes += 1;
-        let before: Vec<_> = before.iter().map(|old| self.chunks(old).unwrap_or_default()).collect();
+
+        let before: Vec<_> = before.iter().map(|old| self.chunks(old)).collect();
+        let mut written = Vec::new();
         for (index, chunk) in chunks.iter().enumerate() {
             let is_there = old_size.is_some_and(|old_size| chunk.offset + chunk.length <= old_size)
-                && before.iter().all(|old| old.get(index) == Some(chunk));
+                && before.iter().all(|old| old.get(index) == Some(chunk))
+                && self.passes_check(&file, chunk);
             if !is_there {
-                let bytes =
-                    self.repository.checked(self.indexed.get_blob_cached(&(*chunk.id).into(), BlobType::Data))?;
+                let Some(bytes) = self.repository.chunk(self.indexed, &chunk.id)? else { return Ok(false) };
                 write_sparse(&file, chunk.offset, &bytes, old_size.unwrap_or(0)).at("write", path)?;
                 self.meter.throttle(bytes.len());
+                written.push(chunk);
             }
             self.meter.advance(chunk.length);
         }
+
         file.set_len(size).at("write", path)?;
-        if self.verifies { verify(&file, path, &chunks) } else { Ok(()) }
+        if self.verifies && !written.iter().all(|chunk| chunk.is_in(&file)) {
+            return Err(Error::Damaged(format!("{path:?} differs from the original")));
+        }
+        Ok(true)
+    }
+
+    fn is_intact(&self, path: &Path, chunks: &[FileChunk]) -> bool {
+        File::open(path).is_ok_and(|file| chunks.iter().all(|chunk| self.passes_check(&file, chunk)))
+    }
+
+    /// A chunk that is not due passes unread.
+    fn passes_check(&self, file: &File, chunk: &FileChunk) -> bool {
+        if !self.is_due(chunk) {
+            return true;
+        }
+        self.meter.throttle(chunk.length as usize);
+        chunk.is_in(file)
     }
 }
 
@@ -86,12 +130,4 @@ fn write_sparse(file: &File, mut offset: u64, bytes: &[u8], old_size: u64) -> io
         offset += length;
     }
     Ok(())
-}
-
-/// The file's position is still at its start.
-fn verify(mut file: &File, path: &Path, chunks: &[FileChunk]) -> Result<()> {
-    if chunks.iter().all(|chunk| chunk.id.blob_matches_reader(chunk.length, &mut file)) {
-        return Ok(());
-    }
-    Err(Error::Damaged(format!("{path:?} differs from the original")))
 }

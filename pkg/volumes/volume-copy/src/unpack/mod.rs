@@ -23,15 +23,17 @@ use volume_api::job::UnpackTask;
 use volume_api::location::VolumeLocation;
 
 use crate::directory::{lock_directory, remove_any};
-use crate::error::{AtPath as _, Error, Result, unless_missing};
+use crate::error::{AtPath as _, Error, NAMES_MAX, Result, name_some, unless_missing};
 use crate::meter::Meter;
 use crate::repository::{TOP, VolumeRepository};
+use crate::share::CheckedShare;
 use crate::walk::SourceTree;
 
 /// After more interruptions, all files are written again.
 const TREES_MAX: usize = 8;
 /// The kernel's limit for a path allows no more.
 const DEPTH_MAX: usize = 2048;
+const WARNINGS_MAX: usize = 10;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -40,6 +42,12 @@ pub(crate) struct UnpackedState {
     trees: Vec<Option<TreeId>>,
     /// The instant that the directory shows, if it is whole.
     pub complete: Option<Timestamp>,
+    /// When the last run began, which has hashed a share of the files.
+    checked: Option<Timestamp>,
+    /// The last run was the first pass of a move or a restore, and has hashed all files.
+    is_verified: bool,
+    /// A run could not write some files, so the next one hashes all.
+    is_suspect: bool,
 }
 
 impl UnpackedState {
@@ -49,7 +57,29 @@ impl UnpackedState {
 
     pub fn read(location: &VolumeLocation) -> Self {
         let saved = fs::read(Self::path(location)).ok().filter(|_| location.unpacked().is_dir());
-        saved.and_then(|json| json::from_slice(&json).ok()).unwrap_or(Self { trees: vec![None], complete: None })
+        saved.and_then(|json| json::from_slice(&json).ok()).unwrap_or(Self { trees: vec![None], ..Self::default() })
+    }
+
+    fn share_for(&self, task: &UnpackTask, bytes: u64, now: Timestamp) -> CheckedShare {
+        if task.is_urgent && self.is_verified {
+            CheckedShare::NOTHING
+        } else if task.verifies || self.is_suspect {
+            CheckedShare::ALL
+        } else {
+            CheckedShare::since(self.checked, now).of_bytes(bytes)
+        }
+    }
+
+    /// Adds the snapshot to the possible contents. A directory that only gets its own snapshot again stays complete.
+    fn begin(&mut self, snapshot: &SnapshotFile, is_unknown: bool) {
+        if is_unknown {
+            self.trees = vec![None];
+        }
+        if !self.trees.contains(&Some(snapshot.tree)) {
+            self.trees.push(Some(snapshot.tree));
+            self.complete = None;
+        }
+        self.is_verified = false;
     }
 
     fn write(&self, location: &VolumeLocation) -> Result<()> {
@@ -59,33 +89,87 @@ impl UnpackedState {
     }
 }
 
-pub(crate) fn unpack(task: &UnpackTask, repository: &VolumeRepository, meter: &Meter) -> Result<()> {
+/// Returns warnings.
+pub(crate) fn unpack(task: &UnpackTask, repository: &VolumeRepository, meter: &Meter) -> Result<Vec<String>> {
     let location = &task.location;
     let lock = lock_directory(&location.copies()).at("create", &location.copies())?;
-    let snapshot = repository.snapshot(task.time)?;
-    let indexed = repository.indexed()?;
+    let state = UnpackedState::read(location);
+    let readable = repository.for_reading()?;
+    if task.backup.is_none() && state.complete == Some(task.time) && !has_hashes(&readable, task.time)? {
+        return Ok(vec!["the copy is complete, but was not verified: its repository has lost the hashes".to_owned()]);
+    }
+
+    match write_copy(task, &readable, meter, state, &lock) {
+        Err(Error::LostFiles(files)) if task.backup.is_some() => Err(Error::PartlyLost(files)),
+        Err(error @ (Error::LostFiles(_) | Error::NoListOfFiles)) if task.backup.is_none() => {
+            // The next copy then sends the damaged chunks again.
+            repository.check(true, meter)?;
+            Err(error)
+        }
+        outcome => outcome,
+    }
+}
+
+fn has_hashes(repository: &VolumeRepository, time: Timestamp) -> Result<bool> {
+    match repository.snapshot(time) {
+        Err(Error::NoCopy(_)) => Ok(false),
+        snapshot => repository.has_all_trees(&snapshot?),
+    }
+}
+
+fn write_copy(
+    task: &UnpackTask,
+    repository: &VolumeRepository,
+    meter: &Meter,
+    mut state: UnpackedState,
+    directory: &fs::File,
+) -> Result<Vec<String>> {
+    let UnpackTask { ref location, time, verifies, is_urgent, salvages, .. } = *task;
+    let snapshot = repository.snapshot(time)?;
+    let indexed = &repository.indexed()?;
     let top_of = |root: TreeId| indexed.node_from_path(root, Path::new(TOP));
-    let top = repository.checked(top_of(snapshot.tree))?;
-    let mut state = UnpackedState::read(location);
+    let readable_top =
+        top_of(snapshot.tree).and_then(|top| indexed.get_tree(&top.subtree.unwrap_or_default()).map(|_| top));
+    let top = repository.unless_lost(readable_top)?.ok_or(Error::NoListOfFiles)?;
+
+    let begun = Timestamp::now();
+    let bytes = snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed);
+    let share = state.share_for(task, bytes, begun);
     // A tree that was pruned is unknown too.
     let earlier: Option<Vec<Node>> = state.trees.iter().map(|root| top_of((*root)?).ok()).collect();
     let earlier = earlier.filter(|all| all.len() < TREES_MAX).unwrap_or_default();
-    if earlier.is_empty() {
-        state.trees = vec![None];
-    }
-    if !state.trees.contains(&Some(snapshot.tree)) {
-        state.trees.push(Some(snapshot.tree));
-    }
-    UnpackedState { complete: None, ..state }.write(location)?;
-    meter.begin("unpacking", snapshot.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed));
-    let mut unpacker =
-        Unpacker { repository, indexed: &indexed, meter, verifies: task.verifies, links: HashMap::new(), changes: 0 };
+    state.begin(&snapshot, earlier.is_empty() || salvages);
+    state.write(location)?;
+
+    meter.begin("unpacking", bytes);
+    let (links, lost) = Default::default();
+    let mut unpacker = Unpacker { repository, indexed, meter, verifies, share, salvages, lost, links, changes: 0 };
     unpacker.entry(&location.unpacked(), &top, &earlier.iter().collect::<Vec<_>>(), 0)?;
-    rustix::fs::syncfs(&lock).at("sync", &location.unpacked())?;
-    if task.verifies {
+    rustix::fs::syncfs(directory).at("sync", &location.unpacked())?;
+
+    let in_volume = |path: &PathBuf| Path::new("/").join(path.strip_prefix(location.unpacked()).unwrap_or(path));
+    let lost: Vec<PathBuf> = unpacker.lost.iter().map(in_volume).collect();
+    if !lost.is_empty() {
+        let complete = if salvages { Some(time) } else { state.complete };
+        UnpackedState { complete, is_suspect: true, ..state }.write(location)?;
+        return if salvages { Ok(left_out(&lost)) } else { Err(Error::LostFiles(lost)) };
+    }
+
+    if verifies {
         compare_totals(location, &snapshot)?;
     }
-    UnpackedState { trees: vec![Some(snapshot.tree)], complete: Some(task.time) }.write(location)
+    let trees = vec![Some(snapshot.tree)];
+    let is_verified = verifies && !is_urgent;
+    UnpackedState { trees, complete: Some(time), checked: Some(begun), is_verified, is_suspect: false }
+        .write(location)?;
+    Ok(Vec::new())
+}
+
+/// The last warning counts the files that have no room.
+fn left_out(files: &[PathBuf]) -> Vec<String> {
+    let (first, rest) = files.split_at(files.len().min(NAMES_MAX * (WARNINGS_MAX - 1)));
+    let parts = first.chunks(NAMES_MAX).chain([rest]).filter(|part| !part.is_empty());
+    parts.map(|part| format!("these files were damaged, and are left out: {}", name_some(part))).collect()
 }
 
 /// Counts the result with the code that lists a volume.
@@ -110,7 +194,13 @@ struct Unpacker<'a> {
     repository: &'a VolumeRepository,
     indexed: &'a Repository<IndexedFullStatus>,
     meter: &'a Meter,
+    /// Reads each written chunk back.
     verifies: bool,
+    /// The unchanged chunks that are hashed, and written again if they differ.
+    share: CheckedShare,
+    salvages: bool,
+    /// The files and directories whose data the repository has lost.
+    lost: Vec<PathBuf>,
     /// The first path of each file with several hard links, by its original device and inode.
     links: HashMap<(u64, u64), PathBuf>,
     /// The number of entries that were written or removed so far.
@@ -143,12 +233,17 @@ impl Unpacker<'_> {
         let earlier = if is_known { earlier } else { &[] };
         let changes = self.changes;
         match &node.node_type {
-            NodeType::Dir => self.directory(path, node, earlier, found.is_some(), depth)?,
+            NodeType::Dir => {
+                let Some(tree) = self.tree(node)? else { return self.give_up(path, node) };
+                self.directory(path, node, &tree, earlier, found.is_some(), depth)?;
+            }
             NodeType::File => {
                 if let Some(first) = self.first_link(path, node) {
                     return self.link(&first, path, node, found);
                 }
-                self.file(path, node, earlier, found)?;
+                if !self.file(path, node, earlier, found)? {
+                    return self.give_up(path, node);
+                }
             }
             _ if !earlier.is_empty() => {}
             NodeType::Symlink { .. } => {
@@ -161,6 +256,13 @@ impl Unpacker<'_> {
             attributes::apply(path, node).at("set the attributes of", path)?;
         }
         Ok(())
+    }
+
+    /// A salvage leaves the entry out, because an application would take a part of a file for the whole.
+    fn give_up(&mut self, path: &Path, node: &Node) -> Result<()> {
+        self.lost.push(path.to_owned());
+        self.links.remove(&(node.meta.device_id, node.meta.inode));
+        if self.salvages { self.replace(path, || Ok(())) } else { Ok(()) }
     }
 
     fn replace<T>(&mut self, path: &Path, create: impl FnOnce() -> std::io::Result<T>) -> Result<T> {
@@ -190,13 +292,20 @@ impl Unpacker<'_> {
         self.replace(path, || fs::hard_link(first, path))
     }
 
-    fn tree(&self, node: &Node) -> Result<Tree> {
+    fn tree(&self, node: &Node) -> Result<Option<Tree>> {
         let id = node.subtree.ok_or_else(|| Error::Damaged(format!("the directory {:?} has no tree", node.name)))?;
-        self.repository.checked(self.indexed.get_tree(&id))
+        self.repository.unless_lost(self.indexed.get_tree(&id))
     }
 
-    fn directory(&mut self, path: &Path, node: &Node, earlier: &[&Node], exists: bool, depth: usize) -> Result<()> {
-        let tree = self.tree(node)?;
+    fn directory(
+        &mut self,
+        path: &Path,
+        node: &Node,
+        tree: &Tree,
+        earlier: &[&Node],
+        exists: bool,
+        depth: usize,
+    ) -> Result<()> {
         let names: Vec<_> = tree.nodes.iter().map(Node::name).collect();
         // The repository comes from another machine, and must not lead out of the directory.
         let is_plain = |name: &OsStr| Path::new(name).file_name() == Some(name);
@@ -209,7 +318,8 @@ impl Unpacker<'_> {
             self.replace(path, || fs::create_dir(path))?;
         }
         let others = earlier.iter().filter(|old| old.subtree != node.subtree).map(|old| self.tree(old));
-        let others = others.collect::<Result<Vec<Tree>>>()?;
+        // A lost tree knows none of the files.
+        let others = others.map(|tree| Ok(tree?.unwrap_or_default())).collect::<Result<Vec<Tree>>>()?;
         let is_among_earlier = others.len() < earlier.len();
         for (child, name) in tree.nodes.iter().zip(&names) {
             let find = |other: &'_ Tree| other.nodes.binary_search_by(|old| old.name().cmp(name)).ok();

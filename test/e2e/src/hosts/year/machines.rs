@@ -12,25 +12,33 @@ impl Year<'_> {
     pub(super) fn replace_server(&mut self) -> anyhow::Result<()> {
         let lost = self.any_server();
         let other = (lost + 1) % SERVERS;
-        self.replace(lost, "server", other)?;
+        let had_volume = self.replace(lost, "server", other)?;
         self.hosts[lost].write("etc/config.yaml", &self.config)?;
         let join = self.join_flags(other)?;
         self.hosts[lost].launch(&format!("server {join}"))?;
         wait_until_ready(&mut self.hosts[lost])?;
-        self.wait_for_node(lost, other)
+        self.wait_for_node(lost, other)?;
+        if had_volume { self.promote(" --machine-is-off") } else { Ok(()) }
     }
 
     pub(super) fn replace_agent(&mut self) -> anyhow::Result<()> {
         let server = self.any_server();
-        self.replace(AGENT, "agent", server)?;
+        let had_volume = self.replace(AGENT, "agent", server)?;
         let token = self.hosts[server].coracle("token create --ttl 1h")?;
         let join = format!("agent --server https://{}:6443 --token {token}", self.hosts[server].address);
         self.hosts[AGENT].launch(&join)?;
-        self.wait_for_node(AGENT, server)
+        self.wait_for_node(AGENT, server)?;
+        if had_volume { self.promote(" --machine-is-off") } else { Ok(()) }
     }
 
-    /// Switches a machine off, deletes its node through `server`, and puts an idle machine in its place.
-    fn replace(&mut self, lost: usize, role: &str, server: usize) -> anyhow::Result<()> {
+    /// Switches a machine off, deletes its node through `server`, and puts an idle machine in its place. Returns whether it
+    /// had the volume.
+    fn replace(&mut self, lost: usize, role: &str, server: usize) -> anyhow::Result<bool> {
+        let has_volume = self.shop_node()? == self.hosts[lost].name;
+        if has_volume {
+            self.outrun_standby_copy()?;
+        }
+
         self.last_machine += 1;
         let successor = Host::start(&format!("{role}-{}", self.last_machine), self.last_machine)?;
         remove_images(&successor)?;
@@ -38,7 +46,7 @@ impl Year<'_> {
         println!("    {name}");
         let k = self.hosts[server].kubectl()?;
         // The others may have to elect a leader first.
-        k.until_ok(&format!("--request-timeout=10s delete node {name} --ignore-not-found")).map(drop)
+        k.until_ok(&format!("--request-timeout=10s delete node {name} --ignore-not-found")).map(|_| has_volume)
     }
 
     fn wait_for_node(&mut self, node: usize, server: usize) -> anyhow::Result<()> {
@@ -55,9 +63,15 @@ impl Year<'_> {
     }
 }
 
-/// The year runs no pod, and the import of the test images takes seconds on each machine.
+/// The year needs only busybox, and the import of the other test images takes seconds on each machine.
 pub(super) fn remove_images(host: &Host) -> anyhow::Result<()> {
-    Ok(fs::remove_dir_all(host.dir.join("data/agent/images"))?)
+    for image in fs::read_dir(host.dir.join("data/agent/images"))? {
+        let path = image?.path();
+        if !path.ends_with("busybox.tar") {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
 }
 
 /// Asks without starting a program for each attempt, which would slow the server down.

@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use rand::Rng as _;
 
 use super::machines::wait_until_ready;
+use super::volume_events::use_shop_on_copy;
 use super::{DIRECTORY, SPARE, Year};
 use crate::hosts::offsite::wipe;
 use crate::kubectl::eventually;
@@ -39,6 +40,7 @@ impl Year<'_> {
             key.starts_with(&format!("{DIRECTORY}/log/")) == is_segment
                 && key.ends_with(ending)
                 && !key.ends_with("/lines.json")
+                && !key.contains("/volumes/")
         };
         let mut state = self.bucket.state();
         let chosen = state.objects.iter().filter(|(key, _)| is_chosen(key)).max_by_key(|(_, object)| object.modified);
@@ -69,6 +71,7 @@ impl Year<'_> {
         spare.launch("server")?;
         wait_until_ready(spare)?;
         self.ledger.clone().change(&spare.kubectl()?, &mut self.random)?;
+        use_shop_on_copy(spare)?;
         spare.coracle("snapshot save")?;
         spare.terminate()?;
         wipe(spare)?;

@@ -1,6 +1,6 @@
 //! An administrator's year on three servers and an agent: backups, restores, rotations, replaced machines, outages of
 //! the bucket and damaged objects, in an order that a seed decides. After each event, a drill must return exactly the
-//! data that the cluster has acknowledged.
+//! data that the cluster has acknowledged. A volume moves and is damaged meanwhile, and must keep the rules of [`shop`].
 
 mod drill;
 mod ledger;
@@ -8,6 +8,8 @@ mod machines;
 mod mishaps;
 mod plan;
 mod restores;
+mod shop;
+mod volume_events;
 
 use std::time::Duration;
 
@@ -17,6 +19,7 @@ use rand::{Rng as _, SeedableRng as _};
 
 use self::ledger::Ledger;
 use self::plan::Event;
+use self::shop::ShopData;
 use super::faults::Faults;
 use super::joining::wait_members;
 use super::scenarios::explained;
@@ -43,6 +46,7 @@ struct Year<'a> {
     /// The path of the recovery key.
     key: String,
     ledger: Ledger,
+    shop: ShopData,
     /// The location and data of each snapshot that the agent's certificates would still fit.
     saved: Vec<(String, Ledger)>,
     /// The number on the switch of the newest machine.
@@ -58,9 +62,10 @@ pub fn played() -> anyhow::Result<()> {
     let mut machines = hosts(3, 1)?;
     machines.push(Host::start("spare", 20)?);
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+    bucket.state().refuses_checksums = seed % 2 == 1;
     let (key, recipient) = s3::recovery_key("recovery.key")?;
     let archive = "log-archive: true\nlog-archive-interval: 1s\netcd-s3-timeout: 10s\n";
-    let config = format!("{}{recipient}{archive}", bucket.settings(DIRECTORY));
+    let config = format!("{}{recipient}{archive}volume-backups: true\n", bucket.settings(DIRECTORY));
     explained(machines, |hosts| {
         hosts.iter().try_for_each(machines::remove_images)?;
         [0, 1, 2, SPARE].iter().try_for_each(|at| hosts[*at].write("etc/config.yaml", &config))?;
@@ -72,7 +77,19 @@ pub fn played() -> anyhow::Result<()> {
         }
         start(&mut hosts[..SPARE], SERVERS, "")?;
         let ledger = Ledger::begin(&hosts[0].kubectl()?)?;
-        let mut year = Year { hosts, faults, bucket, config, key, ledger, saved: Vec::new(), last_machine: 20, random };
+        let mut year = Year {
+            hosts,
+            faults,
+            bucket,
+            config,
+            key,
+            ledger,
+            shop: ShopData::default(),
+            saved: Vec::new(),
+            last_machine: 20,
+            random,
+        };
+        step("an application starts", || year.open_shop())?;
         step("the first drill", || year.check())?;
         for (number, event) in (1..).zip(events) {
             step(&format!("{number}. {event:?}"), || year.play(event))?;
@@ -98,6 +115,11 @@ impl Year<'_> {
             Event::BucketOutage => self.lose_bucket(),
             Event::Damage => self.damage(),
             Event::SecondLine => self.start_second_line(),
+            Event::MoveVolume => self.move_volume(),
+            Event::Drain => self.drain(),
+            Event::LoseDisk => self.lose_disk(),
+            Event::RecreateClaim => self.recreate_claim(),
+            Event::DamageVolumeBackup => self.damage_volume_backup(),
         }
     }
 
@@ -105,6 +127,7 @@ impl Year<'_> {
     fn check(&mut self) -> anyhow::Result<()> {
         let server = self.any_server();
         wait_members(&self.hosts[server], SERVERS)?;
+        self.check_shop()?;
         self.write()?;
         let k = self.hosts[server].kubectl()?;
         self.ledger.compare(&k)?;

@@ -23,9 +23,16 @@ pub enum Event {
     Damage,
     /// Somebody starts a restored copy with production's settings, while production runs.
     SecondLine,
+    MoveVolume,
+    Drain,
+    /// The volume's directory vanishes from a running machine.
+    LoseDisk,
+    /// The namespace is deleted, and its manifests are applied again.
+    RecreateClaim,
+    DamageVolumeBackup,
 }
 
-const ALL: [Event; 12] = [
+const ALL: [Event; 17] = [
     Event::Save,
     Event::RotateSecretKeys,
     Event::RotateCertificates,
@@ -38,6 +45,11 @@ const ALL: [Event; 12] = [
     Event::BucketOutage,
     Event::Damage,
     Event::SecondLine,
+    Event::MoveVolume,
+    Event::Drain,
+    Event::LoseDisk,
+    Event::RecreateClaim,
+    Event::DamageVolumeBackup,
 ];
 
 /// The number of events that happen a second time.

@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use client::Api;
 use client::EventType::Warning;
+use client::{Api, ObjectKey};
 use component_base::backoff::exponential_delay;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use volume_api::copy_rules::{CopyObstacle, backup_choice};
 use volume_api::job::{CopyMethod, JobOutcome};
 use volume_api::record::{CompleteCopy, CopyState};
-use volume_api::volume::LocalVolume;
+use volume_api::volume::{BACKUP_CHOICE, LocalVolume};
 
 use super::VolumeCopyController;
 use crate::skeleton::Error;
 
-/// On a claim: `frozen`, `live` or `none`.
-const CHOICE: &str = "coracle.io/backup";
 const RETRY_MIN: Duration = Duration::from_secs(10);
 
 /// The time of the next attempt. `next` gives the regular one after an attempt that began at some time.
@@ -33,11 +32,6 @@ pub fn due(
         }
         None => next(state.attempted),
     }
-}
-
-/// Whether a copy may begin.
-pub fn is_at_rest(volume: &LocalVolume) -> bool {
-    volume.is_bound() && volume.record.operation.is_none()
 }
 
 /// The result of a job for one of its volumes.
@@ -69,7 +63,10 @@ impl VolumeCopyController {
         due: impl Fn(&LocalVolume) -> Option<Timestamp>,
         joins: impl Fn(&LocalVolume) -> bool,
     ) -> Result<NextCopy, Error> {
-        let due = |volume: &LocalVolume| due(volume).filter(|_| is_at_rest(volume) && volume.node == node);
+        let is_ready = |it: &LocalVolume| {
+            it.is_bound() && it.record.fault.is_none() && CopyObstacle::of(it, &self.settings.cluster).is_none()
+        };
+        let due = |volume: &LocalVolume| if is_ready(volume) && volume.node == node { due(volume) } else { None };
         let all = self.cached_on(node);
         let Some((time, first)) = all.iter().filter_map(|it| Some((due(it)?, it))).min_by_key(|(time, _)| *time) else {
             return Ok(NextCopy::Wait(None));
@@ -78,49 +75,58 @@ impl VolumeCopyController {
             return Ok(NextCopy::Wait(Some(self.time_until(time))));
         }
         let first = self.live(&first.name).await?.filter(|it| due(it).is_some_and(|time| time <= self.context.now()));
-        let mut group = vec![first.ok_or(Error::Wait("the cache has to catch up"))?];
+        let mut group = self.group_of(first.ok_or(Error::Wait("the cache has to catch up"))?).await?;
+        let partners = group.split_off(1);
+        group.extend(partners.into_iter().filter(|it| is_ready(it) && joins(it)));
+        Ok(NextCopy::Group(group))
+    }
+
+    /// The volume, and then all others on its node that share a pod with it or with each other.
+    pub(super) async fn group_of(&self, first: LocalVolume) -> Result<Vec<LocalVolume>, Error> {
+        let node = first.node.clone();
+        let mut group = vec![first];
         let mut visited = 0;
         while let Some(volume) = group.get(visited) {
             visited += 1;
             for name in self.volumes_beside(volume) {
-                if group.iter().all(|known| known.name != name) && all.iter().any(|it| it.name == name) {
-                    group.extend(self.live(&name).await?.filter(|it| is_at_rest(it) && it.node == node && joins(it)));
+                if group.iter().all(|known| known.name != name) {
+                    group.extend(self.live(&name).await?.filter(|it| it.is_bound() && it.node == node));
                 }
             }
         }
-        Ok(NextCopy::Group(group))
+        Ok(group)
     }
 
-    /// The volumes of all claims of a volume's pods.
+    /// The local volumes of a volume's pods. Any editor can write a claim's `volumeName`, so each must name its claim.
     fn volumes_beside(&self, volume: &LocalVolume) -> Vec<String> {
-        let pods = self.pods_of(volume);
-        let claims =
-            pods.iter().flat_map(|pod| pod.claims.iter().filter_map(|it| self.claims.get(&pod.namespace, &it.name)));
-        claims.map(|claim| claim.volume.to_string()).collect()
+        let volume_of = |name: &str| {
+            let claim = self.claims.get(&volume.claim.namespace, name)?;
+            let other = self.cached(&claim.volume)?;
+            let uid = other.object.spec.as_ref()?.claim_ref.as_ref()?.uid.as_deref();
+            let is_named =
+                other.claim == ObjectKey::new(&claim.namespace, name) && uid.is_none_or(|it| claim.uid == it);
+            is_named.then_some(other.name)
+        };
+        self.pods_of(volume).iter().flat_map(|pod| &pod.claims).filter_map(|claim| volume_of(&claim.name)).collect()
     }
 
     /// The cache has no annotations.
     pub(super) async fn claim_of(&self, volume: &LocalVolume) -> Result<Option<PersistentVolumeClaim>, Error> {
         let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.context.client.clone(), &volume.claim.namespace);
-        let is_bound = |claim: &PersistentVolumeClaim| {
-            claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref()) == Some(&volume.name)
-        };
-        Ok(claims.get_opt(&volume.claim.name).await?.filter(is_bound))
+        Ok(claims.get_opt(&volume.claim.name).await?.filter(|claim| volume.belongs_to(claim)))
     }
 
-    /// `None` if the claim wants no backup. An unknown value loses no data.
-    pub(super) fn method_of(&self, volume: &LocalVolume, claim: &PersistentVolumeClaim) -> Option<CopyMethod> {
-        let is_ephemeral = claim.metadata.owner_references.iter().flatten().any(|owner| owner.kind == "Pod");
-        match claim.metadata.annotations.as_ref().and_then(|all| all.get(CHOICE)).map(String::as_str) {
-            None if is_ephemeral => None,
-            None | Some("frozen") => Some(CopyMethod::Frozen),
-            Some("live") => Some(CopyMethod::Live),
-            Some("none") => None,
+    /// An unknown value loses no data.
+    pub(super) fn method_of(&self, volume: &LocalVolume, claim: &PersistentVolumeClaim) -> CopyMethod {
+        match backup_choice(claim) {
+            None | Some("frozen") => CopyMethod::Frozen,
+            Some("live") => CopyMethod::Live,
             Some(other) => {
-                let text =
-                    format!("The annotation {CHOICE} is {other:?}, but must be frozen, live or none. Taking frozen");
+                let text = format!(
+                    "The annotation {BACKUP_CHOICE} is {other:?}, but must be frozen, live or none. Taking frozen"
+                );
                 self.tell(volume, Warning, "UnknownBackupChoice", &text);
-                Some(CopyMethod::Frozen)
+                CopyMethod::Frozen
             }
         }
     }

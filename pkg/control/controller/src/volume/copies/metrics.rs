@@ -7,7 +7,8 @@ use component_base::metrics::register;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use volume_api::record::CopyState;
+use volume_api::record::{Beginning, CopyState};
+use volume_api::report;
 use volume_api::volume::LocalVolume;
 
 type ClaimLabels = [(&'static str, String); 2];
@@ -22,9 +23,18 @@ fn failing(state: &CopyState) -> Option<i64> {
     (*state != CopyState::default()).then(|| state.failure.is_some().into())
 }
 
-const ROWS: [GaugeRow; 6] = [
+const ROWS: [GaugeRow; 9] = [
     ("backup_timestamp_seconds", "The instant of the last backup", |it| instant(&it.record.backup)),
     ("backup_failing", "1 if the last backup has failed", |it| failing(&it.record.backup)),
+    ("backup_missing", "1 if the volume should have a backup and has none", |it| {
+        it.record.backup.is_expected.then(|| report::lacks_backup(it).into())
+    }),
+    ("backup_deadline_seconds", "The time from which the next backup is overdue", |it| {
+        it.record.backup.overdue_at.map(|time| time.as_second())
+    }),
+    ("data_in_doubt", "1 while the volume's data is missing or doubled, or it began blank beside a backup", |it| {
+        (it.record.fault.is_some() || matches!(it.record.beginning, Beginning::Blank { .. })).then_some(1)
+    }),
     ("standby_timestamp_seconds", "The instant of the last standby copy", |it| instant(&it.record.standby)),
     ("standby_failing", "1 if the last standby copy has failed", |it| failing(&it.record.standby)),
     ("standby_max_age_seconds", "The age from which the standby copy is too old", |it| {
@@ -35,7 +45,7 @@ const ROWS: [GaugeRow; 6] = [
     }),
 ];
 
-static GAUGES: LazyLock<[Family<ClaimLabels, Gauge>; 6]> =
+static GAUGES: LazyLock<[Family<ClaimLabels, Gauge>; ROWS.len()]> =
     LazyLock::new(|| ROWS.map(|(name, help, _)| register(&format!("coracle_volume_{name}"), help, Family::default())));
 
 /// The labels of each volume that has series. Dropping it removes them.

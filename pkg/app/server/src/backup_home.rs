@@ -1,0 +1,76 @@
+//! Keeps the backups of volumes in one place when there is no bucket.
+//!
+//! The server that makes the first backup puts its name on the Secret of the key, and into a file in its directory. Another
+//! leader that finds this file shares the directory. One that does not find it refuses, because no restore would see
+//! backups that are spread over the servers.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use apimachinery::tree::json;
+use async_trait::async_trait;
+use backup::lineage::Lineage;
+use client::{Api, Client};
+use component_base::durable;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Patch, PatchParams};
+use storage::Storage;
+use volume_api::job::JobError;
+use volume_api::keys;
+use volume_api::lines::ClusterLine;
+use volume_relay::{BackupPlace, RelayHost};
+
+pub struct BackupHome {
+    pub server: String,
+    pub storage: Storage,
+    pub admin: Client,
+    pub makes_backups: bool,
+}
+
+#[async_trait]
+impl RelayHost for BackupHome {
+    fn line(&self) -> ClusterLine {
+        let Lineage { cluster, earlier, start } = Lineage::of(&self.storage);
+        let began = start.and_then(|start| Timestamp::from_second(start.time.cast_signed()).ok());
+        ClusterLine { began, ..ClusterLine::new(Some(cluster), &earlier) }
+    }
+
+    async fn check_place(&self, place: &BackupPlace, writes: bool) -> Result<(), JobError> {
+        self.check(place, writes).await.map_err(|error| JobError::Failed(format!("{error:#}")))
+    }
+}
+
+impl BackupHome {
+    async fn check(&self, place: &BackupPlace, writes: bool) -> anyhow::Result<()> {
+        ensure!(self.makes_backups || !writes, "this server only reads the backups of volumes");
+        let BackupPlace::Directory(directory) = place else { return Ok(()) };
+        let secrets: Api<Secret> = Api::namespaced(self.admin.clone(), keys::NAMESPACE);
+        let secret = secrets.get_opt(keys::SECRET).await?.unwrap_or_default();
+
+        if let Some(home) = keys::home(&secret) {
+            if place.is_directory_of(home).await {
+                return Ok(());
+            }
+            let server = &self.server;
+            ensure!(
+                home == server || self.storage.members().await.iter().all(|member| member.name != home),
+                "the backups of volumes are in a directory on {home}, which the leading server {server} lacks; give the \
+                 servers a bucket, or move that directory to one snapshot-dir that all of them mount"
+            );
+        }
+
+        if writes {
+            self.mark(directory).await.with_context(|| directory.display().to_string())?;
+            let patch = json!({"metadata": {"annotations": {keys::HOME: self.server}}});
+            secrets.patch(keys::SECRET, &PatchParams::default(), &Patch::Merge(patch)).await?;
+        }
+        Ok(())
+    }
+
+    async fn mark(&self, directory: &Path) -> anyhow::Result<()> {
+        tokio::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).await?;
+        let file = directory.join(BackupPlace::mark_of(&self.server));
+        Ok(component_base::task::spawn_blocking(move || durable::write_private(&file, b"")).await??)
+    }
+}

@@ -1,0 +1,46 @@
+//! The backups of claims, as a plan sees them.
+
+use async_trait::async_trait;
+use client::ObjectKey;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+
+use crate::files::RepositoryName;
+use crate::job::JobError;
+use crate::record::BackupDescription;
+
+#[derive(Clone, Debug)]
+pub struct BackupEntry {
+    pub repository: RepositoryName,
+    pub time: Timestamp,
+    pub origin: BackupOrigin,
+    /// A check has found that some of its data is lost.
+    pub is_damaged: bool,
+    pub description: BackupDescription,
+}
+
+/// The line of a backup, as seen from this cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupOrigin {
+    /// This cluster, or one that it has replaced.
+    Own,
+    /// An unrelated cluster. A new cluster that Git has rebuilt has only such backups.
+    Foreign,
+    /// A copy of this cluster that ran beside it, or a line that a person has dropped. No plan takes it.
+    Dropped,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct BackupListing {
+    pub entries: Vec<BackupEntry>,
+    /// Repositories that do not open at all, each with the reason.
+    pub unreadable: Vec<(RepositoryName, String)>,
+    /// One line for each backup that was skipped.
+    pub warnings: Vec<String>,
+}
+
+#[async_trait]
+pub trait BackupReader: Send + Sync {
+    /// Lists the backups of all volumes that these claims have had. `keys` is the Secret of [`crate::keys`].
+    async fn list(&self, claims: &[ObjectKey], keys: &Secret) -> Result<BackupListing, JobError>;
+}

@@ -1,0 +1,249 @@
+//! Decides whose backups a cluster may restore and delete.
+//!
+//! Each restore of the store begins a line, and all lines of a volume write to one repository. So each backup has a label
+//! with its line's descent. The labels suffice without a bucket; a bucket adds the states that its snapshots show.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use apimachinery::json;
+use jiff::{SignedDuration, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sorting::CollectTree as _;
+
+use crate::catalogue::BackupOrigin;
+
+/// A copy of a cluster looks like its successor until the original writes again.
+const PROBATION: SignedDuration = SignedDuration::from_hours(24);
+/// The label's key in the description of a backup.
+const LABEL: &str = "label";
+
+/// A cluster between two restores. IDs have the form that `coracle snapshot lines` prints.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterLine {
+    pub id: String,
+    /// Its ancestors, the newest first.
+    pub earlier: Vec<String>,
+    /// The time of the restore that began it.
+    pub began: Option<Timestamp>,
+}
+
+impl ClusterLine {
+    pub fn new(id: Option<u64>, earlier: &[u64]) -> Self {
+        let text = |id: &u64| format!("{id:016x}");
+        Self { id: id.as_ref().map(text).unwrap_or_default(), earlier: earlier.iter().map(text).collect(), began: None }
+    }
+
+    /// The line that a restore of this cluster's snapshot would begin. It has no ID yet.
+    pub fn restored_from(id: Option<u64>, earlier: &[u64]) -> Self {
+        Self::new(None, &[id.as_slice(), earlier].concat())
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &String> {
+        [&self.id].into_iter().chain(&self.earlier)
+    }
+
+    fn includes(&self, id: &str) -> bool {
+        self.ids().any(|own| own == id)
+    }
+}
+
+/// It travels in the backup's description, which a worker of 0.3.0 stores too. Newer workers repeat it in restic's tags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BackupLabel {
+    pub line: ClusterLine,
+    pub epoch: u64,
+    pub is_requested: bool,
+}
+
+impl BackupLabel {
+    /// `None` for a backup that a server of 0.3.0 has made.
+    pub fn read(description: &str) -> Option<Self> {
+        json::from_value(json::from_str::<Value>(description).ok()?.get(LABEL)?).ok()
+    }
+
+    /// Returns the description with a label. The epoch is that of the description's version.
+    pub fn attach(description: &str, line: &ClusterLine, is_requested: bool) -> serde_json::Result<String> {
+        let mut fields: Map<String, Value> = json::from_str(description)?;
+        let epoch = fields.get("version").and_then(|version| version["epoch"].as_u64()).unwrap_or(0);
+        fields.insert(LABEL.to_owned(), serde_json::to_value(Self { line: line.clone(), epoch, is_requested })?);
+        serde_json::to_string(&fields)
+    }
+
+    pub fn kind(&self) -> &'static str {
+        if self.is_requested { "requested" } else { "scheduled" }
+    }
+
+    pub fn tags(&self) -> [String; 3] {
+        [format!("line={}", self.line.id), format!("epoch={}", self.epoch), self.kind().to_owned()]
+    }
+}
+
+/// A backup, as the rules of lines and of retention see it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DatedBackup {
+    pub time: Timestamp,
+    /// Without one, it is a scheduled backup of the oldest line.
+    pub label: Option<BackupLabel>,
+    pub is_damaged: bool,
+}
+
+impl DatedBackup {
+    pub fn line(&self) -> Option<&ClusterLine> {
+        self.label.as_ref().map(|label| &label.line)
+    }
+}
+
+/// The lines as one cluster sees them. Without a bucket, it knows only its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LineView {
+    pub own: ClusterLine,
+    pub current: BTreeSet<String>,
+    /// A person has chosen another line.
+    pub dropped: BTreeSet<String>,
+    /// The parents of these lines went on beside them.
+    pub branches: BTreeSet<String>,
+    pub began: BTreeMap<String, Timestamp>,
+}
+
+/// The first and the last backup of each line.
+type LineSpans<'a> = BTreeMap<&'a String, (Timestamp, Timestamp)>;
+
+impl LineView {
+    /// Returns the origin of each of a claim's backups.
+    pub fn origins(&self, backups: &[DatedBackup]) -> Vec<BackupOrigin> {
+        let mut spans = LineSpans::new();
+        for backup in backups {
+            let Some(line) = backup.line() else { continue };
+            let span = spans.entry(&line.id).or_insert((backup.time, backup.time));
+            *span = (span.0.min(backup.time), span.1.max(backup.time));
+        }
+
+        let origin = |it: &DatedBackup| it.line().map_or(BackupOrigin::Own, |line| self.origin(line, it.time, &spans));
+        backups.iter().map(origin).collect()
+    }
+
+    fn origin(&self, line: &ClusterLine, time: Timestamp, spans: &LineSpans<'_>) -> BackupOrigin {
+        let is_aside = self.dropped.contains(&line.id) || self.is_branch(line, spans);
+        if is_aside && !self.own.includes(&line.id) {
+            return BackupOrigin::Dropped;
+        }
+        if !line.ids().any(|id| self.own.includes(id)) {
+            return BackupOrigin::Foreign;
+        }
+
+        match self.replaced_at(line, spans) {
+            Some(end) if time > end => BackupOrigin::Dropped,
+            _ => BackupOrigin::Own,
+        }
+    }
+
+    /// Whether an ancestor of the line went on beside it, and no person has dropped that ancestor.
+    fn is_branch(&self, line: &ClusterLine, spans: &LineSpans<'_>) -> bool {
+        let began = line.began.or(spans.get(&line.id).map(|span| span.0));
+        let went_on = |id: &String| !self.dropped.contains(id) && spans.get(id).map(|span| span.1) > began;
+        self.branches.contains(&line.id) || line.earlier.iter().any(|id| *id == self.own.id || went_on(id))
+    }
+
+    /// The time from which this cluster or an ancestor stood in the line's place. The time of a restore counts only
+    /// against a line that has gone on, so that a slow clock on a new machine hides no backup.
+    fn replaced_at(&self, line: &ClusterLine, spans: &LineSpans<'_>) -> Option<Timestamp> {
+        let has_gone_on = self.current.contains(&line.id) || self.dropped.contains(&line.id);
+        let mut times = Vec::new();
+        for successor in self.own.ids().take_while(|id| !line.includes(id)) {
+            times.extend(spans.get(successor).map(|span| span.0));
+            if has_gone_on {
+                times.extend(self.began.get(successor));
+            }
+        }
+        times.into_iter().min()
+    }
+
+    pub fn is_dropped(&self) -> bool {
+        self.dropped.contains(&self.own.id)
+    }
+
+    fn line_of<'a>(&'a self, backup: &'a DatedBackup) -> &'a String {
+        backup.line().map_or(self.own.earlier.last().unwrap_or(&self.own.id), |line| &line.id)
+    }
+
+    /// Whether a person may delete the backup from this cluster: it is not that of another cluster that still counts.
+    pub fn lets_person_delete(&self, backup: &DatedBackup) -> bool {
+        let line = self.line_of(backup);
+        *line == self.own.id || !self.is_dropped() && !self.current.contains(line)
+    }
+
+    /// The backups to which this cluster's retention applies: its own, and after a day as the only line, those of the
+    /// lines that it has replaced.
+    pub(crate) fn governed<'a>(&self, backups: &'a [DatedBackup], now: Timestamp) -> Vec<&'a DatedBackup> {
+        if self.is_dropped() {
+            return Vec::new();
+        }
+
+        let others = backups.iter().zip(self.origins(backups)).filter(|(_, origin)| *origin != BackupOrigin::Own);
+        let others: BTreeSet<&String> = others.map(|(it, _)| self.line_of(it)).chain(&self.dropped).collect_tree();
+        let inherits = self.own.began.is_some_and(|began| now.duration_since(began) > PROBATION)
+            && self.current.iter().all(|id| *id == self.own.id);
+        let governs = |line: &String| *line == self.own.id || inherits && !others.contains(line);
+        backups.iter().filter(|backup| governs(self.line_of(backup))).collect()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::BackupOrigin::{Dropped, Foreign, Own};
+    use super::*;
+
+    pub fn hour(count: i64) -> Timestamp {
+        Timestamp::from_second(count * 3600).unwrap()
+    }
+
+    /// `ba` is the line b, which was restored from a at hour 10.
+    pub fn view(descent: &str) -> LineView {
+        let mut ids = descent.chars().map(String::from);
+        let own = ClusterLine { id: ids.next().unwrap(), earlier: ids.collect(), began: Some(hour(10)) };
+        LineView { own, ..LineView::default() }
+    }
+
+    pub fn backup(descent: &str, at: i64) -> DatedBackup {
+        let label = BackupLabel { line: view(descent).own, ..BackupLabel::default() };
+        DatedBackup { time: hour(at), label: Some(label), is_damaged: false }
+    }
+
+    #[test]
+    fn production_and_a_spare_do_not_take_each_others_backups() {
+        let all = [DatedBackup::default(), backup("a", 5), backup("ba", 11), backup("a", 12), backup("ba", 13)];
+        assert_eq!(view("a").origins(&all[..3]), [Own, Own, Dropped]);
+        assert_eq!(view("ba").origins(&all), [Own, Own, Own, Dropped, Own]);
+        assert_eq!(view("ca").origins(&all), [Own, Own, Dropped, Own, Dropped]);
+        assert_eq!(view("x").origins(&all), [Own, Foreign, Dropped, Foreign, Dropped]);
+    }
+
+    #[test]
+    fn a_second_restore_takes_over_from_the_first_unless_that_was_a_branch() {
+        let all = [backup("a", 5), backup("ba", 11)];
+        assert_eq!(view("ca").origins(&all), [Own, Own]);
+        assert_eq!(LineView { dropped: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
+        assert_eq!(LineView { branches: ["b".into()].into(), ..view("ca") }.origins(&all), [Own, Dropped]);
+    }
+
+    #[test]
+    fn a_dropped_ancestor_counts_up_to_the_restore() {
+        let all = [backup("a", 5), backup("a", 12)];
+        let restored = LineView { began: [("b".into(), hour(10))].into(), ..view("ba") };
+        assert_eq!(restored.origins(&all), [Own, Own], "a has ended, so the clock of b is slow");
+        assert_eq!(LineView { dropped: ["a".into()].into(), ..restored }.origins(&all), [Own, Dropped]);
+    }
+
+    #[test]
+    fn the_label_travels_in_the_description() {
+        let plain = r#"{"version": {"epoch": 3}}"#;
+        assert_eq!(BackupLabel::read(plain), None);
+
+        let labelled = BackupLabel::attach(plain, &ClusterLine::new(Some(10), &[]), true).unwrap();
+        assert_eq!(BackupLabel::read(&labelled).unwrap().tags(), ["line=000000000000000a", "epoch=3", "requested"]);
+    }
+}

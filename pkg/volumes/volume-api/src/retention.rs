@@ -1,0 +1,106 @@
+//! Decides which scheduled backups of a volume go. Requested ones stay until a person deletes them.
+
+use std::cmp::Reverse;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use sorting::Sort as _;
+
+use crate::lines::{DatedBackup, LineView};
+
+const NEWEST: usize = 5;
+const DAY_SECONDS: i64 = 24 * 3600;
+/// The length of a period in seconds, and the number of periods that keep their last backup.
+const PERIODS: [(i64, usize); 2] = [(DAY_SECONDS, 7), (7 * DAY_SECONDS, 4)];
+/// The first Monday of 1970.
+const FIRST_MONDAY: i64 = 4 * DAY_SECONDS;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Retention {
+    #[default]
+    All,
+    Newest(usize),
+    /// Keeps the newest 5, and the last of each of 7 days and of 4 weeks. Only days and weeks with a backup count, in UTC.
+    Thinned,
+}
+
+impl Retention {
+    /// The meaning of a flag's value.
+    pub fn of_count(count: usize) -> Self {
+        if count == 0 { Self::All } else { Self::Newest(count) }
+    }
+
+    /// Returns the backups of one repository that go after the backup of `own`. That one counts as the newest, even if a
+    /// clock was set back. A damaged backup takes the place of no intact one.
+    pub fn expired<'a>(self, lines: &LineView, backups: &'a [DatedBackup], own: Timestamp) -> Vec<&'a DatedBackup> {
+        let mut scheduled = lines.governed(backups, own);
+        scheduled.retain(|backup| backup.label.as_ref().is_none_or(|label| !label.is_requested));
+        scheduled.sort_stable_by_key(|backup| (backup.time != own, Reverse(backup.time)));
+
+        let mut kept = self.kept(scheduled.iter().map(|backup| backup.time).collect());
+        kept.extend(self.kept(scheduled.iter().filter(|it| !it.is_damaged).map(|it| it.time).collect()));
+        scheduled.retain(|backup| !kept.contains(&backup.time));
+        scheduled
+    }
+
+    fn kept(self, newest_first: Vec<Timestamp>) -> Vec<Timestamp> {
+        let (count, periods) = match self {
+            Self::All => return newest_first,
+            Self::Newest(count) => (count, &[][..]),
+            Self::Thinned => (NEWEST, &PERIODS[..]),
+        };
+
+        let mut kept: Vec<Timestamp> = newest_first.iter().take(count).copied().collect();
+        for (seconds, count) in periods {
+            let period = |time: &Timestamp| (time.as_second() - FIRST_MONDAY).div_euclid(*seconds);
+            kept.extend(newest_first.chunk_by(|a, b| period(a) == period(b)).take(*count).map(|times| times[0]));
+        }
+        kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lines::tests::{backup, hour, view};
+
+    fn expired(count: usize, lines: &LineView, all: &[DatedBackup], own: i64) -> Vec<i64> {
+        Retention::of_count(count).expired(lines, all, hour(own)).iter().map(|it| it.time.as_second() / 3600).collect()
+    }
+
+    #[test]
+    fn scheduled_backups_thin_out_and_requested_ones_stay() {
+        let mut all = vec![backup("a", 0)];
+        all[0].label.as_mut().unwrap().is_requested = true;
+        for half_days in 1..=119 {
+            all.push(backup("a", half_days * 12));
+            let before = all.clone();
+            let old = Retention::Thinned.expired(&view("a"), &before, hour(half_days * 12));
+            all.retain(|backup| !old.contains(&backup));
+        }
+
+        let days: Vec<f64> = all.iter().map(|it| it.time.as_second() as f64 / DAY_SECONDS as f64).collect();
+        assert_eq!(days, [0.0, 38.5, 45.5, 52.5, 53.5, 54.5, 55.5, 56.5, 57.5, 58.0, 58.5, 59.0, 59.5]);
+    }
+
+    #[test]
+    fn neither_a_wrong_clock_nor_damage_pushes_out_a_good_backup() {
+        let mut all = [1, 2, 3].map(|at| backup("a", at));
+        assert_eq!(expired(2, &view("a"), &all, 1), [2]);
+        assert!(expired(0, &view("a"), &all, 3).is_empty());
+
+        all[1].is_damaged = true;
+        assert!(expired(2, &view("a"), &all, 3).is_empty());
+    }
+
+    #[test]
+    fn a_line_deletes_the_backups_of_another_only_a_day_after_that_has_ended() {
+        let all = |last| vec![DatedBackup::default(), backup("a", 5), backup("ba", 11), backup("ba", last)];
+        assert_eq!(expired(1, &view("a"), &all(12), 5), [0]);
+        assert_eq!(expired(1, &view("ba"), &all(12), 12), [11]);
+        assert_eq!(expired(1, &view("ba"), &all(40), 40), [11, 5, 0]);
+        assert_eq!(expired(1, &view("ba"), &[all(40), vec![backup("a", 20)]].concat(), 40), [11]);
+        assert_eq!(expired(1, &LineView { current: ["a".into()].into(), ..view("ba") }, &all(40), 40), [11]);
+        assert!(expired(1, &LineView { dropped: ["b".into()].into(), ..view("ba") }, &all(40), 40).is_empty());
+    }
+}

@@ -1,0 +1,158 @@
+//! Lists the backups of claims, for the controller and for commands.
+
+use std::collections::BTreeSet;
+
+use apimachinery::json;
+use client::ObjectKey;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use k8s_openapi::api::core::v1::Secret;
+use sorting::{CollectTree as _, Sort as _};
+use volume_api::catalogue::{BackupEntry, BackupListing, BackupOrigin};
+use volume_api::files::{FileError, RepositoryName};
+use volume_api::keys;
+use volume_api::lines::{ClusterLine, LineView};
+use volume_copy::{StoredCopies, StoredCopy};
+
+use crate::place::{BackupPlace, from_bucket};
+
+const PARALLEL_REPOSITORIES: usize = 8;
+
+/// The backups as one cluster sees them.
+#[derive(Clone)]
+pub struct BackupShelf {
+    pub place: BackupPlace,
+    pub lineage: ClusterLine,
+}
+
+pub struct ShelvedBackup {
+    pub repository: RepositoryName,
+    pub copy: StoredCopy,
+    pub origin: BackupOrigin,
+}
+
+#[derive(Default)]
+pub struct ShelfContents {
+    /// By claim, the oldest first.
+    pub backups: Vec<ShelvedBackup>,
+    pub unreadable: Vec<(RepositoryName, String)>,
+    pub warnings: Vec<String>,
+}
+
+impl BackupShelf {
+    pub fn lines(&self) -> BoxFuture<'_, Result<LineView, FileError>> {
+        Box::pin(async move {
+            let mut view = LineView { own: self.lineage.clone(), ..LineView::default() };
+            let BackupPlace::Bucket(folder) = &self.place else { return Ok(view) };
+
+            let lines = folder.lines().await.map_err(from_bucket)?;
+            view.current = lines.current().iter().map(|line| line.id.to_string()).collect_tree();
+            view.branches = lines.branches().map(|line| line.id.to_string()).collect_tree();
+            view.dropped = lines.all().iter().filter(|it| it.is_dropped).map(|it| it.id.to_string()).collect_tree();
+            view.began = lines.all().iter().map(|line| (line.id.to_string(), line.began_at())).collect_tree();
+            Ok(view)
+        })
+    }
+
+    async fn copies(&self, name: &RepositoryName, secret: &Secret) -> Result<StoredCopies, volume_copy::Error> {
+        let password = keys::password(secret, name)?;
+        Ok(self.place.in_repository(name, password, |repository| repository.copies()).await?.unwrap_or_default())
+    }
+
+    /// Reads these repositories. One that does not open hides no other.
+    pub fn contents<'a>(
+        &'a self,
+        names: &'a [RepositoryName],
+        secret: &'a Secret,
+    ) -> BoxFuture<'a, Result<ShelfContents, FileError>> {
+        Box::pin(async move {
+            let reads: Vec<_> = names.iter().map(|name| self.copies(name, secret).boxed()).collect();
+            let found: Vec<_> = stream::iter(reads).buffered(PARALLEL_REPOSITORIES).collect().await;
+            let mut contents = ShelfContents::default();
+            for (name, copies) in names.iter().zip(found) {
+                match copies {
+                    Ok(copies) => contents.add(name, copies),
+                    Err(error) => contents.unreadable.push((name.clone(), error.to_string())),
+                }
+            }
+
+            if !contents.backups.is_empty() {
+                contents.judge(&self.lines().await?);
+            }
+            Ok(contents)
+        })
+    }
+
+    /// Needs only one request if the claims have no repository.
+    pub fn listing<'a>(
+        &'a self,
+        claims: &'a [ObjectKey],
+        secret: &'a Secret,
+    ) -> BoxFuture<'a, Result<BackupListing, FileError>> {
+        Box::pin(async move {
+            let mut names = self.place.repositories().await?;
+            names.retain(|name| claims.contains(&name.claim));
+            Ok(self.contents(&names, secret).await?.into())
+        })
+    }
+}
+
+impl ShelfContents {
+    fn add(&mut self, name: &RepositoryName, copies: StoredCopies) {
+        for id in &copies.unreadable {
+            self.warnings.push(format!(
+                "claim {}: a backup is skipped, because its file {name}/snapshots/{id} is damaged",
+                name.claim
+            ));
+        }
+        // A plan must not take this for a claim that never had a backup.
+        if copies.readable.is_empty() && !copies.unreadable.is_empty() {
+            self.unreadable.push((name.clone(), "all its backups are damaged".to_owned()));
+        }
+        for copy in copies.readable {
+            self.backups.push(ShelvedBackup { repository: name.clone(), copy, origin: BackupOrigin::Own });
+        }
+    }
+
+    fn judge(&mut self, lines: &LineView) {
+        self.backups.sort_stable_by_key(|it| (it.repository.claim.clone(), it.copy.backup.time));
+        for of_claim in self.backups.chunk_by_mut(|a, b| a.repository.claim == b.repository.claim) {
+            let origins = lines.origins(&of_claim.iter().map(|it| it.copy.backup.clone()).collect::<Vec<_>>());
+            for (backup, origin) in of_claim.iter_mut().zip(origins) {
+                backup.origin = origin;
+            }
+        }
+    }
+}
+
+impl From<ShelfContents> for BackupListing {
+    fn from(ShelfContents { backups, unreadable, mut warnings }: ShelfContents) -> Self {
+        let mut entries = Vec::new();
+        let mut skipped = BTreeSet::new();
+        for ShelvedBackup { repository, copy, origin } in backups {
+            let claim = &repository.claim;
+            if let (BackupOrigin::Dropped, Some(line)) = (origin, copy.backup.line()) {
+                let why = "that line was dropped, or ran beside this cluster";
+                skipped.insert(format!("claim {claim}: backups of the line {} are skipped, because {why}", line.id));
+            }
+
+            let Ok(description) = json::from_str(&copy.description) else {
+                skipped.insert(format!(
+                    "claim {claim}: the backup {} is skipped, because it does not describe its volume",
+                    copy.id
+                ));
+                continue;
+            };
+            entries.push(BackupEntry {
+                repository,
+                time: copy.backup.time,
+                origin,
+                is_damaged: copy.backup.is_damaged,
+                description,
+            });
+        }
+
+        warnings.extend(skipped);
+        Self { entries, unreadable, warnings }
+    }
+}
