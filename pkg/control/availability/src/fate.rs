@@ -49,6 +49,14 @@ impl ClaimCopy {
         format!("`coracle volume {verb} -n {} {}`", self.namespace, self.claim)
     }
 
+    fn explain_misfit(&self, why: &str) -> Explanation {
+        explained(
+            "NoMatchingNode",
+            format!("the standby copy of its claim {:?} is on {}, but {why}", self.claim, self.node),
+            "add or prepare a node that suits it, or relax its rules",
+        )
+    }
+
     fn describe_standby(&self) -> String {
         format!(
             "the standby copy of its claim {:?} on {}, which lacks the writes after {}",
@@ -85,6 +93,8 @@ pub enum FailoverObstacle {
     BackedUpVolume(ClaimCopy),
     /// With the reason why a person has to promote the copy.
     StandbyVolume(ClaimCopy, PromotionObstacle),
+    /// With the reason why the node of the copy does not suit the pod.
+    StandbyMisfit(ClaimCopy, String),
     /// With the name of the claim.
     AttachedVolume(String),
     NodeName,
@@ -244,6 +254,7 @@ impl FailoverObstacle {
                 format!("it could start from {}, but {why}", copy.describe_standby()),
                 format!("bring the node back, or run {}", copy.command("promote")),
             ),
+            Self::StandbyMisfit(copy, why) => copy.explain_misfit(why),
             Self::AttachedVolume(claim) => explained(
                 "AttachedVolume",
                 format!("the volume of its claim {claim:?} stays attached to this node"),

@@ -30,7 +30,7 @@ impl<'a> PodIndex<'a> {
     fn of(snapshot: &'a ClusterSnapshot) -> Self {
         let mut pods = Self::default();
         for pod in &snapshot.pods {
-            pods.by_node.entry(&pod.scheduled.node_name).or_default().push(pod);
+            pods.by_node.entry(snapshot.home(pod)).or_default().push(pod);
             if let Some(controller) = &pod.controller {
                 pods.by_controller.entry(&controller.uid).or_default().push(pod);
             }

@@ -12,6 +12,8 @@ use scheduler::profile::Profile;
 use scheduler::types::{self, NodeSpec};
 use serde_json::json;
 use sorting::Sort as _;
+use volume_api::placement::Misfit;
+use volume_api::volume::node_of;
 
 use crate::fate::FailoverObstacle;
 use crate::snapshot::ClusterSnapshot;
@@ -82,14 +84,19 @@ impl<'a> PlacementSimulator<'a> {
         Self { snapshot, scheduler, cluster, lost: String::new(), added: Vec::new(), removed: Vec::new() }
     }
 
-    /// Takes back the previous loss with all that followed, and loses this node.
-    pub fn lose(&mut self, node: &str) {
+    /// Undoes all additions and removals of pods.
+    pub fn take_back(&mut self) {
         for uid in self.added.drain(..) {
             self.cluster.remove(&uid);
         }
         for pod in self.removed.drain(..).filter(|pod| !pod.node_name.is_empty()) {
             self.cluster.place(pod.clone(), &pod.node_name);
         }
+    }
+
+    /// Takes back the previous loss with all that followed, and loses this node.
+    pub fn lose(&mut self, node: &str) {
+        self.take_back();
         let nodes = &self.snapshot.scheduled_nodes;
         if let Some(previous) = nodes.get(&self.lost).filter(|_| !self.snapshot.is_lost(&self.lost)) {
             self.cluster.set_node(previous.clone());
@@ -141,6 +148,75 @@ impl<'a> PlacementSimulator<'a> {
         rooms.sort_stable_by_key(|room| room.node);
         let room = preemption::nominate(&rooms, &self.cluster).ok_or_else(|| self.obstacle(&error))?;
         Ok(ReplacementNode { pod, candidates: vec![room.node.clone()], node: room.node, victims: room.victims })
+    }
+
+    /// Puts replacements of all these pods on `node`, as if their local volumes of this class were there. `named_node` is
+    /// the `nodeName` of their template.
+    pub fn follow_volumes(
+        &mut self,
+        pods: &[&Pod],
+        class: &str,
+        named_node: Option<&str>,
+        node: &str,
+    ) -> Result<(), Misfit> {
+        let misfit = |reason| Misfit { is_forbidden: false, reason };
+        let known = self.snapshot.classes.get(class).zip(self.snapshot.scheduled_nodes.get(node));
+        if known.is_some_and(|(class, node)| !volume_binding::allows(class, &|key| node.label(key))) {
+            let reason = format!("the allowedTopologies of the class {class} exclude the node");
+            return Err(Misfit { is_forbidden: true, reason });
+        }
+        if let Some(named) = named_node {
+            return if named == node {
+                Ok(())
+            } else {
+                Err(misfit(format!("the pod's template names the node {named}")))
+            };
+        }
+
+        // A pod may have an affinity to a later one, so it gets a second try.
+        let mut refused = Vec::new();
+        for pod in pods {
+            if self.place_on(pod, node).is_err() {
+                refused.push(pod);
+            }
+        }
+        for pod in refused {
+            let name = pod.metadata.name.as_deref().unwrap_or_default();
+            self.place_on(pod, node).map_err(|why| misfit(format!("the pod {name} cannot run there: {why}")))?;
+        }
+        Ok(())
+    }
+
+    /// The error is the scheduler's reason.
+    fn place_on(&mut self, pod: &Pod, node: &str) -> Result<(), String> {
+        let pod = copy(&self.without_local_volumes(pod), false).map_err(|error| error.to_string())?;
+        let index = match self.cluster.node_named(node) {
+            Some((index, _)) if !self.snapshot.is_lost(node) => index,
+            _ => return Err("the node is lost".to_owned()),
+        };
+        let filters = self.scheduler.compile(&pod, &mut self.cluster).map_err(|it| it.rejection.unwrap_or_default())?;
+
+        let mut victims = Vec::new();
+        if let Err((_, reason)) = filters.check(index, &self.cluster) {
+            let text = reason.text.to_string();
+            let error = FitError { nodes: 1, reasons: vec![(index, reason)], ..FitError::default() };
+            let rooms = preemption::candidates(&self.scheduler, &pod, &error, &mut self.cluster, &[]);
+            victims = preemption::nominate(&rooms.unwrap_or_default(), &self.cluster).ok_or(text)?.victims;
+        }
+        self.take(ReplacementNode { pod, node: node.to_owned(), candidates: Vec::new(), victims });
+        Ok(())
+    }
+
+    /// Only the bound volumes of other drivers tie the result to nodes.
+    fn without_local_volumes(&self, pod: &Pod) -> Pod {
+        let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+        let mut pod = pod.clone();
+        pod.spec.get_or_insert_default().volumes.get_or_insert_default().retain(|volume| {
+            let claim = volume.persistent_volume_claim.as_ref();
+            let bound = claim.and_then(|claim| self.snapshot.bound(namespace, &claim.claim_name));
+            bound.is_some_and(|(volume, _)| node_of(volume).is_none())
+        });
+        pod
     }
 
     /// The scheduler prefers empty nodes too, but chooses among equals by chance. A prediction must be repeatable.

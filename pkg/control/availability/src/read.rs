@@ -29,22 +29,37 @@ pub fn read(client: &Client, focus: NodeFocus) -> BoxFuture<'_, Result<ClusterSn
     Box::pin(async move {
         let mut snapshot = ClusterSnapshot::new(focus);
         for (group, resource) in ClusterSnapshot::RESOURCES {
-            let undecodable = |cause| Error::Decode { resource, cause };
-            let first = format!("{group}/{resource}?limit={PAGE}");
-            let mut path = first.clone();
-            loop {
-                let text = raw::get(client, &path).await.map_err(|cause| Error::List { resource, cause })?;
-                let page: Value = serde_json::from_str(&text).map_err(undecodable)?;
-                page.array_at("items").iter().try_for_each(|item| snapshot.add(resource, item)).map_err(undecodable)?;
-                match page.meta_str("continue") {
-                    "" => break,
-                    token => {
-                        path = format!("{first}&continue=");
-                        client::percent_encode(token, &mut path);
-                    }
-                }
-            }
+            list(client, group, resource, "", &mut |object| snapshot.add(resource, object)).await?;
         }
         Ok(snapshot)
     })
+}
+
+/// Passes on each object that matches the field selector.
+pub async fn list(
+    client: &Client,
+    group: &str,
+    resource: &'static str,
+    fields: &str,
+    take: &mut (dyn FnMut(&Value) -> serde_json::Result<()> + Send),
+) -> Result<(), Error> {
+    let undecodable = |cause| Error::Decode { resource, cause };
+    let mut first = format!("{group}/{resource}?limit={PAGE}&fieldSelector=");
+    client::percent_encode(fields, &mut first);
+
+    let mut path = first.clone();
+    loop {
+        let text = raw::get(client, &path).await.map_err(|cause| Error::List { resource, cause })?;
+        let page: Value = serde_json::from_str(&text).map_err(undecodable)?;
+        for object in page.array_at("items") {
+            take(object).map_err(undecodable)?;
+        }
+
+        let token = page.meta_str("continue");
+        if token.is_empty() {
+            return Ok(());
+        }
+        path = format!("{first}&continue=");
+        client::percent_encode(token, &mut path);
+    }
 }

@@ -8,6 +8,7 @@ use apimachinery::meta::ObjectExt as _;
 use client::ObjectKey;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
+use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use scheduler::plugins::{Attachment, PluginState};
 use serde::{Deserialize, Serialize};
@@ -51,11 +52,12 @@ pub struct PodOwner {
 }
 
 /// A pod that has not finished.
+#[derive(Clone)]
 pub struct ActivePod {
     pub scheduled: Arc<scheduler::types::Pod>,
     pub controller: Option<OwnerReference>,
     pub is_ready: bool,
-    /// Only on the nodes of the [`NodeFocus`].
+    /// Only on the nodes of the [`NodeFocus`], and for waiting pods with claims.
     pub whole: Option<Box<Pod>>,
 }
 
@@ -74,6 +76,7 @@ pub struct ClusterSnapshot {
     /// The name of each claim's volume.
     claims: HashMap<ObjectKey, String>,
     volumes: HashMap<String, (PersistentVolume, Arc<Volume>)>,
+    pub(crate) classes: HashMap<String, Arc<StorageClass>>,
     /// The names of a volume and of a node that has it attached.
     pub(crate) attachments: BTreeSet<(String, String)>,
     /// What the scheduler's plugins know about storage.
@@ -134,7 +137,9 @@ impl ClusterSnapshot {
         if scheduled.is_terminal() {
             return Ok(());
         }
-        let whole = self.is_in_focus(&scheduled.node_name).then(|| json::from_value(object)).transpose()?;
+        let waits_with_claims = scheduled.node_name.is_empty() && scheduled.claims().next().is_some();
+        let is_kept = waits_with_claims || self.is_in_focus(&scheduled.node_name);
+        let whole = is_kept.then(|| json::from_value(object)).transpose()?;
         let conditions = object.array_at("status/conditions");
         let is_ready = conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
         let controller = controller_of(object)?;
@@ -157,7 +162,11 @@ impl ClusterSnapshot {
                 known.set_volume(name, Some(volume.clone()));
                 self.volumes.insert(name.to_owned(), (json::from_value(object)?, volume));
             }
-            "storageclasses" => known.set_class(name, Some(Arc::new(json::from_value(object)?))),
+            "storageclasses" => {
+                let class: Arc<StorageClass> = Arc::new(json::from_value(object)?);
+                known.set_class(name, Some(class.clone()));
+                self.classes.insert(name.to_owned(), class);
+            }
             "csinodes" => known.set_node(name, Some(Arc::new(json::from_value(object)?))),
             "csidrivers" => known.set_driver(name, Some(Arc::new(json::from_value(object)?))),
             "volumeattachments" => {
@@ -184,7 +193,21 @@ impl ClusterSnapshot {
 
     /// The volume that a claim is bound to, whole and as the scheduler sees it.
     pub(crate) fn bound(&self, namespace: &str, claim: &str) -> Option<&(PersistentVolume, Arc<Volume>)> {
-        self.volumes.get(self.claims.get(&ObjectKey::new(namespace, claim))?)
+        self.volumes.get(self.volume_name(namespace, claim)?)
+    }
+
+    pub(crate) fn volume_name(&self, namespace: &str, claim: &str) -> Option<&str> {
+        self.claims.get(&ObjectKey::new(namespace, claim)).map(String::as_str)
+    }
+
+    /// The node of a pod. A pod that waits for a local volume on a drained node belongs to that node.
+    pub(crate) fn home<'a>(&'a self, pod: &'a ActivePod) -> &'a str {
+        if !pod.scheduled.node_name.is_empty() {
+            return &pod.scheduled.node_name;
+        }
+        let volumes = pod.scheduled.claims().filter_map(|(key, _)| self.bound(&key.namespace, &key.name));
+        let mut nodes = volumes.filter_map(|(volume, _)| volume_api::volume::node_of(volume));
+        nodes.find(|name| self.scheduled_nodes.get(*name).is_some_and(|it| it.spec.unschedulable)).unwrap_or_default()
     }
 
     pub(crate) fn is_lost(&self, node: &str) -> bool {

@@ -1,6 +1,7 @@
-//! Small clusters, and what the loss of their node `a` does. `mod cases` has the tests.
+//! Small clusters, and what the loss of their node `a` does. The modules have the tests.
 
 mod cases;
+mod volumes;
 
 use std::collections::BTreeMap;
 

@@ -17,6 +17,7 @@ type Promotion = Result<(ClaimCopy, Duration), FailoverObstacle>;
 pub fn promotion<'a>(
     volumes: impl Iterator<Item = (&'a PersistentVolume, String)>,
     has_permit: bool,
+    was_unused: bool,
 ) -> Option<Promotion> {
     let rank = |promotion: &Promotion| match promotion {
         Ok((_, delay)) => (0, *delay),
@@ -25,11 +26,17 @@ pub fn promotion<'a>(
         Err(_) => (3, Duration::ZERO),
     };
     let all: Vec<Promotion> =
-        volumes.map(|(volume, claim)| promotion_of(volume, claim, has_permit, Timestamp::now())).collect();
+        volumes.map(|(volume, claim)| promotion_of(volume, claim, has_permit, was_unused, Timestamp::now())).collect();
     all.into_iter().rev().max_by_key(rank)
 }
 
-fn promotion_of(object: &PersistentVolume, claim: String, has_permit: bool, now: Timestamp) -> Promotion {
+fn promotion_of(
+    object: &PersistentVolume,
+    claim: String,
+    has_permit: bool,
+    was_unused: bool,
+    now: Timestamp,
+) -> Promotion {
     let Ok(volume) = LocalVolume::of(object.clone()) else { return Err(FailoverObstacle::LocalVolume(claim)) };
     let describe = |copy: &CompleteCopy| ClaimCopy {
         namespace: volume.claim.namespace.to_string(),
@@ -41,7 +48,7 @@ fn promotion_of(object: &PersistentVolume, claim: String, has_permit: bool, now:
         let backup = volume.record.backup.last.as_ref().map(describe);
         return Err(backup.map_or(FailoverObstacle::LocalVolume(claim), FailoverObstacle::BackedUpVolume));
     };
-    let if_lost_now = NodeLoss { since: now, permits: has_permit.then(String::new).into_iter().collect() };
+    let if_lost_now = NodeLoss { since: now, permits: has_permit.then(String::new).into_iter().collect(), was_unused };
     match settings.may_promote(copy.time, volume.record.loss.as_ref().unwrap_or(&if_lost_now), true, now) {
         Ok(()) | Err(PromotionObstacle::Delay(_)) => {
             Ok((describe(copy), settings.automatic.map(|automatic| automatic.after).unwrap_or_default()))
@@ -69,7 +76,7 @@ mod tests {
             let spec = json!({"local": {"path": "/a"}, "claimRef": {"namespace": "shop", "name": "db"}});
             let volume =
                 serde_json::from_value(json!({"metadata": {"annotations": annotations}, "spec": spec})).unwrap();
-            match promotion_of(&volume, "db".into(), has_permit, Timestamp::UNIX_EPOCH) {
+            match promotion_of(&volume, "db".into(), has_permit, false, Timestamp::UNIX_EPOCH) {
                 Ok((_, delay)) => format!("returns after {delay:?}"),
                 Err(obstacle) => PodForecast::StaysDown(obstacle).explain("a").remedy.unwrap(),
             }

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::detection::LossDetection;
 use super::local_volumes;
-use crate::fate::{FailoverMethod, FailoverObstacle, NoSpare, PodForecast};
+use crate::fate::{ClaimCopy, FailoverMethod, FailoverObstacle, NoSpare, PodForecast};
 use crate::images;
 use crate::placement::PlacementSimulator;
 use crate::quota::{OldPod, SimulatedQuotas};
@@ -111,7 +111,7 @@ impl<'a, 'b> PodMoves<'a, 'b> {
         pods.iter().zip(steps).map(last).collect()
     }
 
-    fn first_step(&self, pod: &LostPod<'_>) -> MoveStep {
+    fn first_step(&mut self, pod: &LostPod<'_>) -> MoveStep {
         let down = |obstacle| MoveStep::Done(PodForecast::StaysDown(obstacle));
         if is_part_of_node(pod.active) {
             return MoveStep::Done(PodForecast::EndsWithNode);
@@ -148,7 +148,7 @@ impl<'a, 'b> PodMoves<'a, 'b> {
     }
 
     /// The fate of a pod with volumes that no other node can reach, whichever driver made them.
-    fn with_local_volumes(&self, pod: &LostPod<'_>) -> Option<PodForecast> {
+    fn with_local_volumes(&mut self, pod: &LostPod<'_>) -> Option<PodForecast> {
         let local = self.bound(pod).filter(|(_, volume)| {
             let mut others = self.snapshot.scheduled_nodes.iter().filter(|(name, _)| *name != self.node);
             volume.affinity.as_ref().is_some_and(|affinity| !others.any(|(_, node)| node.is_in(affinity)))
@@ -156,13 +156,39 @@ impl<'a, 'b> PodMoves<'a, 'b> {
         let namespace = &pod.active.scheduled.metadata.namespace;
         let volumes = local.filter_map(|(claim, _)| Some((&self.snapshot.bound(namespace, &claim)?.0, claim)));
         let has_permit = permit_of(self.snapshot, pod.whole) == Some(Ok(()));
-        let (copy, delay) = match local_volumes::promotion(volumes, has_permit)? {
+        let promotion = local_volumes::promotion(volumes, has_permit, self.has_unused_claims(pod))?;
+        if let Ok((copy, _)) | Err(FailoverObstacle::StandbyVolume(copy, _)) = &promotion
+            && let Err(obstacle) = self.place_beside(pod, copy)
+        {
+            return Some(PodForecast::StaysDown(obstacle));
+        }
+
+        let (copy, delay) = match promotion {
             Ok(promotion) => promotion,
             Err(obstacle) => return Some(PodForecast::StaysDown(obstacle)),
         };
         let fenced = self.snapshot.nodes.get(self.node).map(|node| permit::moves_after(node)).unwrap_or_default();
         let after = self.detection.after + delay.max(fenced) + START;
         Some(PodForecast::Returns { after, way: FailoverMethod::Standby(copy), preempts: Vec::new() })
+    }
+
+    /// Whether no pod on the node mounts the claims of this one, as after a drain.
+    fn has_unused_claims(&self, pod: &LostPod<'_>) -> bool {
+        let own = &pod.active.scheduled;
+        let on_node = self.snapshot.pods.iter().filter(|other| other.scheduled.node_name == self.node);
+        let mut used = on_node.flat_map(|other| other.scheduled.claims());
+        own.node_name.is_empty() && !used.any(|claim| own.claims().any(|it| it == claim))
+    }
+
+    /// Gives the replacement room on the node of a standby copy.
+    fn place_beside(&mut self, pod: &LostPod<'_>, copy: &ClaimCopy) -> Result<(), FailoverObstacle> {
+        let volume = self.snapshot.bound(&pod.active.scheduled.metadata.namespace, &copy.claim);
+        let class = volume.and_then(|(volume, _)| volume.spec.as_ref()?.storage_class_name.as_deref());
+        let named_node = self.snapshot.owner(pod.active).is_some_and(|owner| owner.names_a_node).then_some(self.node);
+
+        self.placement.remove(&pod.active.scheduled);
+        let placed = self.placement.follow_volumes(&[pod.whole], class.unwrap_or_default(), named_node, &copy.node);
+        placed.map_err(|misfit| FailoverObstacle::StandbyMisfit(copy.clone(), misfit.reason))
     }
 
     fn no_spare(&self, pod: &LostPod<'_>) -> Option<NoSpare> {
