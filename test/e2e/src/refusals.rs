@@ -9,7 +9,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     // A node asks for the token of a pod that a test has just deleted by force, or while the node was off.
     ("", &["/token\"", "no relationship found"]),
     ("conformance", &["replicas-quota-exceeded/pods", "exceeded quota"]),
-    ("volumes_survive_kills", &["/persistentvolumes/", "the test holds this step"]),
+    ("volumes_survive_kills", &["/volumeoperations/", "the test holds this step"]),
     ("a_power_cut_is_predicted", &["/limited/pods", "exceeded quota"]),
 ];
 

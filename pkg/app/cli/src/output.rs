@@ -45,8 +45,22 @@ pub fn check() -> anyhow::Result<()> {
     FIRST_ERROR.get().map_or(Ok(()), |error| anyhow::bail!("cannot write the output: {error}"))
 }
 
+/// Escapes control characters, with which a user's text could rewrite the administrator's terminal.
+pub fn printable(text: &str) -> String {
+    let mut escaped = String::new();
+    for sign in text.chars() {
+        if sign.is_control() {
+            escaped.extend(sign.escape_default());
+        } else {
+            escaped.push(sign);
+        }
+    }
+    escaped
+}
+
 /// Columns of equal width, the last one without padding.
 pub fn print_table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    let rows = rows.map(|row| row.map(|cell| printable(&cell)));
     let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
     let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0));
     for row in rows {

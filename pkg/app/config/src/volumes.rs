@@ -15,8 +15,8 @@ const MEMORY_MIN: u64 = 256 << 20;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Local volumes")]
 pub struct VolumeCopyOptions {
-    /// Back up the data of local volumes too, with the schedule, the place and the retention of snapshots. Use it on every
-    /// server
+    /// Back up the data of local volumes too, with the schedule and the place of snapshots. Unless a retention is set, the last
+    /// 5, 7 daily and 4 weekly backups stay. Use it on every server
     #[arg(long)]
     pub volume_backups: bool,
     /// Bytes a second that each backup, restore, move or standby copy may read or write while no pod waits for it; 0 for no
@@ -57,7 +57,7 @@ pub struct VolumeArguments {
         default_value = "/etc/coracle/coracle.yaml"
     )]
     pub kubeconfig: PathBuf,
-    /// Namespace of the claims [default: default; all namespaces for ls and backups]
+    /// Namespace of the claims [default: default; all namespaces for ls, backups and prune]
     #[arg(long, short = 'n', global = true, value_name = "NAME")]
     pub namespace: Option<String>,
     #[command(subcommand)]
@@ -75,7 +75,13 @@ pub enum VolumeCommand {
         output: ListFormat,
     },
     /// Back up claims now
-    Backup(ClaimSelection),
+    Backup {
+        #[command(flatten)]
+        selection: ClaimSelection,
+        /// Read all stored data back, not only a share, and repair it
+        #[arg(long)]
+        verify: bool,
+    },
     /// List the backups, also those of deleted claims
     Backups {
         /// Only this claim
@@ -100,7 +106,7 @@ pub enum VolumeCommand {
         #[arg(long, value_name = "NODE")]
         to: String,
     },
-    /// Start the pods of a lost node from the standby copies of their claims; later writes are lost
+    /// Start the pods of a lost node or disk from the standby copies of their claims; later writes are lost
     Promote {
         /// Names of claims
         #[arg(value_name = "CLAIM", required = true)]
@@ -109,12 +115,32 @@ pub enum VolumeCommand {
         #[arg(long)]
         machine_is_off: bool,
     },
+    /// Take one of a volume's two versions, and set the other aside
+    Choose {
+        /// Name of the claim
+        claim: String,
+        /// The node whose directory the pods get
+        #[arg(long, value_name = "NODE")]
+        node: String,
+    },
+    /// Give claims a standby copy, change its settings, or remove it
+    Standby(StandbyOptions),
+    /// List the directories that were set aside and the data of volumes that no longer exist, and delete them
+    Prune {
+        /// Only the data of these claims
+        #[arg(value_name = "CLAIM")]
+        claims: Vec<String>,
+        /// Delete without a question
+        #[arg(long, short = 'y')]
+        yes: bool,
+    },
     /// Roll back a move, a restore or a promotion that has not ended
     Cancel {
         /// Name of the claim
         claim: String,
     },
-    /// Clear the condition WritesLost of a claim, forget its directories that were set aside, and accept a new directory of a hostPath volume; deletes nothing
+    /// Accept a claim as it is: with lost writes, without an earlier backup, or with an empty directory for missing data;
+    /// deletes nothing
     Acknowledge {
         /// Name of the claim
         claim: String,
@@ -138,6 +164,9 @@ pub enum VolumeCommand {
     DeleteBackups {
         /// Name from `coracle volume backups`
         volume: String,
+        /// Delete only this backup, also of a volume in use; `coracle volume backups` shows the IDs
+        #[arg(long, value_name = "ID")]
+        id: Option<String>,
         #[command(flatten)]
         place: BackupPlaceOptions,
     },
@@ -172,11 +201,42 @@ pub struct RestoreOptions {
     /// Also restore volumes that have data: restart their pods, and set that data aside
     #[arg(long)]
     pub replace: bool,
+    /// Take only backups of this volume, if the claim has had several
+    #[arg(long, value_name = "VOLUME", conflicts_with_all = ["all", "all_namespaces"])]
+    pub from_volume: Option<String>,
+    /// Leave out the other claims of the same pods, which then show another instant
+    #[arg(long)]
+    pub alone: bool,
+    /// Restore the intact files of a damaged backup, and list the others
+    #[arg(long)]
+    pub salvage: bool,
     /// Declare that the lost machines of these volumes are off, and remove their pods; needs --replace only to discard a newer standby copy
     #[arg(long)]
     pub machine_is_off: bool,
     #[command(flatten)]
     pub place: BackupPlaceOptions,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct StandbyOptions {
+    /// Names of claims; a promotion needs a copy of each local claim of the pod
+    #[arg(value_name = "CLAIM", required = true)]
+    pub claims: Vec<String>,
+    /// Time between two copies, 10s or more [default: the present one, or 5m]
+    #[arg(long, value_name = "DURATION")]
+    pub interval: Option<String>,
+    /// Promote the copy without a person when its volume has been lost for this long; needs a --max-loss
+    #[arg(long, value_name = "DURATION")]
+    pub promote_after: Option<String>,
+    /// Greatest age of a copy that is promoted without a person
+    #[arg(long, value_name = "DURATION")]
+    pub max_loss: Option<String>,
+    /// Leave promotions to a person again
+    #[arg(long, conflicts_with_all = ["promote_after", "max_loss"])]
+    pub manual: bool,
+    /// Stop the copies, and delete the present one
+    #[arg(long, conflicts_with_all = ["interval", "promote_after", "max_loss", "manual"])]
+    pub off: bool,
 }
 
 /// Where the servers keep the backups of volumes.

@@ -2,50 +2,21 @@
 
 use std::fmt;
 
+use client::ObjectKey;
 use config::joining::AdminOptions;
 use config::snapshots::ListFormat;
 use jiff::Timestamp;
-use serde::Serialize;
-use volume_api::record::{CompleteCopy, CopyState, OldDirectory};
-use volume_api::report::{self, age};
+use volume_api::record::CopyState;
+use volume_api::report::age;
 use volume_api::volume::LocalVolume;
+use volume_plan::{ClusterFacts, disks};
 
-use super::cluster::{VolumeCluster, explain, local_volumes};
-use super::follow::activity;
+use super::cluster::{VolumeCluster, explain};
+pub use super::row::VolumeRow;
+use super::row::observed;
+use super::survey;
 use crate::admin;
-use crate::output::print_table;
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct VolumeRow {
-    namespace: String,
-    claim: String,
-    volume: String,
-    node: String,
-    path: String,
-    backup: Option<CompleteCopy>,
-    standby: Option<CompleteCopy>,
-    activity: Option<String>,
-    old_directories: Vec<OldDirectory>,
-    problems: Vec<String>,
-}
-
-impl VolumeRow {
-    fn of(volume: &LocalVolume, now: Timestamp) -> Self {
-        Self {
-            namespace: volume.claim.namespace.to_string(),
-            claim: volume.claim.name.to_string(),
-            volume: volume.name.clone(),
-            node: volume.node.clone(),
-            path: volume.path.clone(),
-            backup: volume.record.backup.last.clone(),
-            standby: volume.record.standby.last.clone(),
-            activity: activity(volume),
-            old_directories: volume.record.old_directories.clone(),
-            problems: report::problems(volume, now),
-        }
-    }
-}
+use crate::output::{print_table, printable};
 
 fn cell(state: &CopyState, now: Timestamp) -> String {
     let last = state.last.as_ref().map_or("-".to_owned(), |copy| match &*copy.node {
@@ -55,64 +26,82 @@ fn cell(state: &CopyState, now: Timestamp) -> String {
     if state.failure.is_some() { format!("{last} (failing)") } else { last }
 }
 
-pub fn print(cluster: &VolumeCluster, output: ListFormat) -> anyhow::Result<()> {
-    let now = Timestamp::now();
-    let volumes = || cluster.volumes.iter().filter(|volume| cluster.shows(&volume.claim));
+/// An orphan has no volume.
+fn table_row(row: &VolumeRow, volume: Option<&LocalVolume>, now: Timestamp) -> [String; 6] {
+    let record = volume.map(|volume| volume.record.clone()).unwrap_or_default();
+    let backup = if record.is_excluded { "opted out".to_owned() } else { cell(&record.backup, now) };
+    let state = match (&row.activity, row.state) {
+        (Some(activity), "ready" | "busy") => activity.clone(),
+        (_, state) => state.to_owned(),
+    };
+    [row.namespace.clone(), row.claim.clone(), row.node.clone(), backup, cell(&record.standby, now), state]
+}
+
+fn orphan_rows(facts: &ClusterFacts) -> impl Iterator<Item = VolumeRow> {
+    disks::orphans(facts).into_iter().map(|(node, held)| VolumeRow::of_orphan(facts, node, held))
+}
+
+pub async fn print(cluster: &VolumeCluster, output: ListFormat) -> anyhow::Result<()> {
+    let (facts, _) = survey::read(&cluster.client).await.map_err(explain)?;
+    let volumes: Vec<_> =
+        facts.volumes.iter().filter(|it| cluster.shows(&it.claim)).map(|it| observed(&facts, it)).collect();
+    let mut rows: Vec<_> = volumes.iter().map(|volume| VolumeRow::of(&facts, volume)).collect();
+    rows.extend(orphan_rows(&facts).filter(|row| cluster.shows(&ObjectKey::new(&row.namespace, &row.claim))));
     if output == ListFormat::Json {
-        let rows: Vec<_> = volumes().map(|volume| VolumeRow::of(volume, now)).collect();
         println!("{}", serde_json::to_string_pretty(&rows)?);
         return Ok(());
     }
-    let row = |volume: &LocalVolume| {
-        let record = &volume.record;
-        let backup = if record.is_excluded { "opted out".to_owned() } else { cell(&record.backup, now) };
-        let state = activity(volume).unwrap_or_else(|| match () {
-            () if !volume.is_bound() => "released".to_owned(),
-            () if !cluster.is_reachable(&volume.node) => "node is lost".to_owned(),
-            () if record.writes_lost.is_some() => "writes were lost".to_owned(),
-            () => "ready".to_owned(),
-        });
-        let claim = &volume.claim;
-        [
-            claim.namespace.to_string(),
-            claim.name.to_string(),
-            volume.node.clone(),
-            backup,
-            cell(&record.standby, now),
-            state,
-        ]
-    };
-    print_table(["NAMESPACE", "CLAIM", "NODE", "BACKUP", "STANDBY", "STATE"], volumes().map(row));
-    for volume in volumes() {
-        report::problems(volume, now).iter().for_each(|problem| eprintln!("warning: {problem}"));
-        for old in volume.record.old_directories.iter().filter(|old| old.is_set_aside) {
-            let until = old.remove_at.map_or("you remove it".to_owned(), apimachinery::time::format);
-            eprintln!("note: old data of {} is in {} on {} until {until}", volume.claim, old.path.display(), old.node);
+
+    let table = rows.iter().enumerate().map(|(index, row)| table_row(row, volumes.get(index), facts.now));
+    print_table(["NAMESPACE", "CLAIM", "NODE", "BACKUP", "STANDBY", "STATE"], table);
+    for VolumeRow { namespace, claim, problems, mut notes, old_directories, .. } in rows {
+        for old in old_directories.iter().filter(|old| old.is_set_aside) {
+            let until = old
+                .remove_at
+                .map_or("you remove it with `coracle volume prune`".to_owned(), apimachinery::time::format);
+            notes.push(format!(
+                "old data of {namespace}/{claim} is in {} on {} until {until}",
+                old.path.display(),
+                old.node
+            ));
+        }
+        for problem in problems {
+            eprintln!("warning: {}", printable(&problem));
+        }
+        for note in notes {
+            eprintln!("note: {}", printable(&note));
         }
     }
     Ok(())
 }
 
-/// The volumes that have a copy or a problem.
+/// The volumes that have a copy, a problem or a note.
 #[derive(Default)]
 pub struct VolumeSummary {
     pub rows: Vec<VolumeRow>,
     pub problems: Vec<String>,
+    /// The number of bound volumes that have no backup, and have not opted out.
+    without_backup: usize,
 }
 
 impl VolumeSummary {
     /// Empty for a user who may not list volumes.
     pub async fn read(admin: &AdminOptions) -> anyhow::Result<Self> {
-        let (volumes, mut problems) = match local_volumes(&admin::connect(admin).await?).await {
+        let (facts, mut problems) = match survey::read(&admin::connect(admin).await?).await {
             Err(kube::Error::Api(status)) if status.code == 403 => return Ok(Self::default()),
-            Err(error) => (Vec::new(), vec![format!("the volumes cannot be checked: {}", explain(error))]),
+            Err(error) => (ClusterFacts::default(), vec![format!("the volumes cannot be checked: {}", explain(error))]),
             Ok(found) => found,
         };
-        let now = Timestamp::now();
-        let mut rows: Vec<_> = volumes.iter().filter(|it| it.is_bound()).map(|it| VolumeRow::of(it, now)).collect();
-        rows.retain(|row| row.backup.is_some() || row.standby.is_some() || !row.problems.is_empty());
+        let bound = || facts.volumes.iter().filter(|volume| volume.is_bound());
+        let without_backup = bound().filter(|it| it.record.backup.last.is_none() && !it.record.is_excluded).count();
+
+        let mut rows: Vec<_> = bound().map(|it| VolumeRow::of(&facts, &observed(&facts, it))).collect();
+        rows.retain(|it| {
+            it.backup.is_some() || it.standby.is_some() || !it.problems.is_empty() || !it.notes.is_empty()
+        });
+        rows.extend(orphan_rows(&facts));
         problems.extend(rows.iter().flat_map(|row| row.problems.clone()));
-        Ok(Self { rows, problems })
+        Ok(Self { rows, problems: problems.iter().map(|problem| printable(problem)).collect(), without_backup })
     }
 }
 
@@ -128,6 +117,9 @@ impl fmt::Display for VolumeSummary {
                 age(oldest, now)
             )?;
         }
+        if self.without_backup > 0 {
+            writeln!(f, "Volumes without a backup: {}.", self.without_backup)?;
+        }
         for (row, copy) in self.rows.iter().filter_map(|row| Some((row, row.standby.as_ref()?))) {
             writeln!(
                 f,
@@ -137,6 +129,9 @@ impl fmt::Display for VolumeSummary {
                 copy.node,
                 age(copy.time, now)
             )?;
+        }
+        for note in self.rows.iter().flat_map(|row| &row.notes) {
+            writeln!(f, "Note: {}", printable(note))?;
         }
         Ok(())
     }

@@ -1,13 +1,21 @@
-//! `coracle volume`: writes requests into the records of local volumes, and follows them. The controller does the work, and
-//! goes on if the command is interrupted.
+//! `coracle volume`: creates VolumeOperations and follows them, and compares the volumes with the nodes' disks. The controller
+//! does the work, and goes on if the command is interrupted.
 
-mod backups;
-mod cluster;
+pub(crate) mod backups;
+pub(crate) mod cluster;
+#[cfg(test)]
+mod example;
 mod follow;
+mod legacy;
 pub(crate) mod list;
-mod new_claim;
+pub(crate) mod operations;
+mod progress;
+mod prune;
+mod records;
 mod requests;
 mod restore;
+mod row;
+mod survey;
 
 use config::joining::AdminOptions;
 use config::volumes::{VolumeArguments, VolumeCommand};
@@ -23,8 +31,8 @@ pub fn run(arguments: VolumeArguments) -> LocalBoxFuture<'static, anyhow::Result
         let client = admin::connect(&AdminOptions { config, kubeconfig }).await?;
         let cluster = VolumeCluster::read(client, namespace).await?;
         match command {
-            VolumeCommand::Ls { output } => list::print(&cluster, output),
-            VolumeCommand::Backup(selection) => requests::back_up(&cluster, &selection).await,
+            VolumeCommand::Ls { output } => list::print(&cluster, output).await,
+            VolumeCommand::Backup { selection, verify } => records::back_up(&cluster, &selection, verify).await,
             VolumeCommand::Backups { claim, output, place } => {
                 BackupCatalogue::open(&cluster, &place).await?.print(&cluster, claim.as_deref(), output).await
             }
@@ -36,15 +44,18 @@ pub fn run(arguments: VolumeArguments) -> LocalBoxFuture<'static, anyhow::Result
                 requests::promote(&cluster, &claims, machine_is_off).await
             }
             VolumeCommand::Cancel { claim } => requests::cancel(&cluster, &claim).await,
-            VolumeCommand::Acknowledge { claim } => requests::acknowledge(&cluster, &claim).await,
+            VolumeCommand::Acknowledge { claim } => records::acknowledge(&cluster, &claim).await,
+            VolumeCommand::Choose { claim, node } => requests::choose(&cluster, &claim, &node).await,
+            VolumeCommand::Standby(options) => records::standby(&cluster, &options).await,
+            VolumeCommand::Prune { claims, yes } => prune::run(&cluster, &claims, yes).await,
             VolumeCommand::Unlock { recovery_key, place } => {
                 BackupCatalogue::open(&cluster, &place).await?.unlock(&cluster, &recovery_key).await
             }
             VolumeCommand::Password { volume, place } => {
                 BackupCatalogue::open(&cluster, &place).await?.print_password(&volume)
             }
-            VolumeCommand::DeleteBackups { volume, place } => {
-                BackupCatalogue::open(&cluster, &place).await?.delete(&cluster, &volume).await
+            VolumeCommand::DeleteBackups { volume, id, place } => {
+                BackupCatalogue::open(&cluster, &place).await?.delete(&cluster, &volume, id.as_deref()).await
             }
         }
     })

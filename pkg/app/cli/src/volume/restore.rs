@@ -1,211 +1,247 @@
-//! `coracle volume restore`: chooses a backup and a node for each claim, and asks for the restores.
+//! `coracle volume restore`: selects the claims, and asks which volume is meant if a claim has had several.
 
-use std::collections::{BTreeMap, HashMap};
+use std::io::IsTerminal as _;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use apimachinery::time::format;
 use apimachinery::validation::is_dns1123_subdomain;
 use client::{Cached as _, ObjectKey};
 use config::volumes::RestoreOptions;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use sorting::Sort as _;
-use volume_api::files::RepositoryName;
-use volume_api::operation::{Operation, OperationKind, OperationResult};
-use volume_api::record::BackupDescription;
-use volume_api::volume::{LocalVolume, repels_pods};
+use volume_api::catalogue::{BackupEntry, BackupOrigin};
+use volume_api::volume_operation::{OperationAction, OperationSpec, VolumeOperation};
+use volume_plan::disks::{self, DataVerdict};
+use volume_plan::{ClusterFacts, Refusal, observe};
 
 use super::backups::BackupCatalogue;
-use super::cluster::{VolumeCluster, volume_name};
-use super::follow;
-use super::new_claim::NewVolume;
+use super::cluster::{VolumeCluster, explain};
+use super::progress::Tally;
+use super::requests;
+use crate::output::printable;
 
-/// The restore of one claim.
-struct ClaimRestore<'a> {
-    claim: ObjectKey,
-    repository: RepositoryName,
-    time: Timestamp,
-    /// The other claims of the backup's job.
-    with: Vec<String>,
-    target: RestoreTarget<'a>,
-}
-
-enum RestoreTarget<'a> {
-    Existing(&'a LocalVolume),
-    New(Box<NewVolume>),
-}
-
-impl ClaimRestore<'_> {
-    fn volume(&self) -> &str {
-        match &self.target {
-            RestoreTarget::Existing(volume) => &volume.name,
-            RestoreTarget::New(new) => &new.name,
-        }
-    }
-
-    fn has_newer_standby(&self, cluster: &VolumeCluster) -> bool {
-        let RestoreTarget::Existing(volume) = &self.target else { return false };
-        volume.standby_after(self.time).is_some_and(|copy| cluster.node(&copy.node).is_some())
-    }
-
-    fn old_node(&self) -> &str {
-        match &self.target {
-            RestoreTarget::Existing(volume) => &volume.node,
-            RestoreTarget::New(new) => &new.description.node,
-        }
-    }
-}
+/// Without better evidence, a claim was deleted on purpose if the others' backups went on for this long without it.
+const OUTLIVED_AFTER: SignedDuration = SignedDuration::from_hours(48);
 
 pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::Result<()> {
-    let catalogue = BackupCatalogue::open(cluster, &options.place).await?;
-    let mut restores = Vec::new();
-    for claim in chosen_claims(cluster, &catalogue, options)? {
-        match plan(cluster, &catalogue, options, &claim, options.time.0).await? {
-            Some(restore) => restores.push(restore),
-            None if options.selection.claims.is_empty() => eprintln!("warning: {claim} has no backup to restore"),
-            None => anyhow::bail!(
-                "{} has no backup of {claim}{}; see `coracle volume backups`",
-                catalogue.place.location(""),
-                if options.time.0.is_some() { " up to that time" } else { "" }
-            ),
-        }
-    }
-    ensure!(!restores.is_empty(), "{} has no backup of these claims", catalogue.place.location(""));
-    level_instants(cluster, &catalogue, options, &mut restores).await?;
-    let nodes = choose_nodes(cluster, options, &restores)?;
-    // The claims of a pod were backed up at one instant. They return together, or not at all.
-    let mut groups: BTreeMap<(Timestamp, &str), Vec<&ClaimRestore<'_>>> = BTreeMap::new();
-    restores.iter().for_each(|restore| groups.entry((restore.time, restore.old_node())).or_default().push(restore));
-    let mut ids = HashMap::new();
-    for ((time, old_node), group) in groups {
-        let id = Operation::new_id(Timestamp::now());
-        let names: Vec<String> = group.iter().map(|restore| restore.volume().to_owned()).collect();
-        let is_off = options.machine_is_off && !cluster.is_reachable(old_node);
-        for restore in group {
-            let replaces = options.replace || is_off && !restore.has_newer_standby(cluster);
-            let kind = OperationKind::Restore { repository: restore.repository.to_string(), replaces };
-            let operation = Operation::new(id.clone(), kind, &nodes[old_node], time).among(&names, restore.volume());
-            let operation = Operation { machine_is_off: options.machine_is_off, ..operation };
-            let begun = format!("Restoring {} on {} from the backup of {}.", restore.claim, operation.to, format(time));
-            match &restore.target {
-                RestoreTarget::Existing(volume) => follow::write_request(cluster, &volume.name, operation).await?,
-                RestoreTarget::New(new) => new.create(cluster, operation).await?,
-            }
-            eprintln!("{begun}");
-        }
-        ids.extend(names.into_iter().map(|name| (name, id.clone())));
-    }
-    // A second run for all claims goes on where the first one stopped.
-    let accepted = if options.selection.claims.is_empty() { OperationResult::HasData } else { OperationResult::Done };
-    follow::operations(cluster, ids, accepted).await
-}
-
-/// A job commits its backups one after the other, so a crash can leave a pod's claims with different newest ones.
-async fn level_instants<'a>(
-    cluster: &'a VolumeCluster,
-    catalogue: &BackupCatalogue,
-    options: &RestoreOptions,
-    restores: &mut [ClaimRestore<'a>],
-) -> anyhow::Result<()> {
-    let times: HashMap<ObjectKey, Timestamp> = restores.iter().map(|it| (it.claim.clone(), it.time)).collect();
-    for restore in restores {
-        let others = restore.with.iter().filter_map(|name| times.get(&ObjectKey::new(&restore.claim.namespace, name)));
-        let Some(&time) = others.min().filter(|time| **time < restore.time) else { continue };
-        match plan(cluster, catalogue, options, &restore.claim, Some(time)).await?.filter(|it| it.time == time) {
-            Some(earlier) => *restore = earlier,
-            None => eprintln!("warning: {} has no backup of the same instant as its pod's other claims", restore.claim),
-        }
-    }
-    Ok(())
-}
-
-fn chosen_claims(
-    cluster: &VolumeCluster,
-    catalogue: &BackupCatalogue,
-    options: &RestoreOptions,
-) -> anyhow::Result<Vec<ObjectKey>> {
+    let spec = spec_of(options)?;
     let selection = &options.selection;
+    let catalogue = BackupCatalogue::open(cluster, &options.place).await?;
+    let place = catalogue.place.location("");
+    let namespace = (!selection.all_namespaces).then(|| cluster.namespace());
+    let mut facts = observe::read(&cluster.client, namespace).await.map_err(explain)?;
+
+    let mut claims: Vec<_> = selection.claims.iter().map(|name| cluster.key(name)).collect();
+    let listed = if claims.is_empty() {
+        known_claims(&facts, &catalogue, namespace)
+    } else {
+        volume_plan::with_partners(&facts, cluster.namespace(), &spec)
+            .iter()
+            .flatten()
+            .map(|it| cluster.key(it))
+            .collect()
+    };
+    facts.backups = catalogue.listing(&listed).await?;
+    for warning in &facts.backups.warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
+
+    if claims.is_empty() {
+        for claim in listed {
+            match reason_to_skip(&facts, &claim, spec.time) {
+                Some(reason) => eprintln!("warning: {claim} {reason}"),
+                None => claims.push(claim),
+            }
+        }
+        ensure!(!claims.is_empty(), "{place} has no backup of these claims");
+    }
+
+    let mut tally = Tally::default();
+    tally.accepts_data = selection.claims.is_empty();
+    let operations = settle(&facts, requests::split(&facts, &claims, &spec), &place, &mut tally);
+    requests::submit(cluster, operations, facts.backups, tally).await
+}
+
+fn spec_of(options: &RestoreOptions) -> anyhow::Result<OperationSpec> {
+    let claims = options.selection.claims.clone();
+    ensure!(options.from_volume.is_none() || claims.len() == 1, "--from-volume takes one claim");
     if let Some(name) = &options.new_name {
-        ensure!(selection.claims.len() == 1, "--as takes one claim");
+        ensure!(claims.len() == 1, "--as takes one claim");
         ensure!(is_dns1123_subdomain(name).is_empty(), "--as: {name:?} is not the name of a claim");
     }
-    let existing = cluster.volumes.iter().filter(|volume| volume.is_bound()).map(|volume| volume.claim.clone());
-    let backed_up = catalogue.repositories.iter().map(|name| name.claim.clone());
-    let is_chosen = |claim: &ObjectKey| match selection.all_namespaces {
-        true => cluster.claim(claim).is_some(),
-        false => selection.all && claim.namespace == cluster.namespace(),
-    };
-    let mut claims: Vec<ObjectKey> = existing.chain(backed_up).filter(is_chosen).collect();
-    claims.extend(selection.claims.iter().map(|name| cluster.key(name)));
+
+    Ok(OperationSpec {
+        action: OperationAction::Restore,
+        claims,
+        node: options.node.clone(),
+        time: options.time.0,
+        from_volume: options.from_volume.clone(),
+        new_claim: options.new_name.clone(),
+        replace: options.replace,
+        alone: options.alone,
+        salvage: options.salvage,
+        machine_is_off: options.machine_is_off,
+        ..OperationSpec::default()
+    })
+}
+
+/// The claims with a volume or a repository: all of one namespace, or those of all namespaces that still exist.
+fn known_claims(facts: &ClusterFacts, catalogue: &BackupCatalogue, namespace: Option<&str>) -> Vec<ObjectKey> {
+    let with_volume = facts.volumes.iter().filter(|it| !it.is_ending()).map(|volume| &volume.claim);
+    let mut claims: Vec<_> = with_volume.chain(catalogue.repositories.iter().map(|it| &it.claim)).cloned().collect();
+    claims.retain(|claim| namespace.map_or_else(|| facts.claim(claim).is_some(), |name| claim.namespace == name));
     claims.sort_stable();
     claims.dedup();
-    Ok(claims)
+    claims
 }
 
-/// `None` if the claim has no backup. It changes nothing.
-async fn plan<'a>(
-    cluster: &'a VolumeCluster,
-    catalogue: &BackupCatalogue,
-    options: &RestoreOptions,
-    original: &ObjectKey,
-    until: Option<Timestamp>,
-) -> anyhow::Result<Option<ClaimRestore<'a>>> {
-    // Lists show whole seconds.
-    let is_in_time = |time: Timestamp| {
-        until.is_none_or(|limit| {
-            time <= limit || time.as_second() == limit.as_second() && limit.subsec_nanosecond() == 0
-        })
+/// `None` if a restore of all claims includes this one. One that lacks its data is always included, and so fails aloud.
+fn reason_to_skip(facts: &ClusterFacts, claim: &ObjectKey, until: Option<Timestamp>) -> Option<String> {
+    let counts = |entry: &&BackupEntry| {
+        entry.repository.claim.namespace == claim.namespace
+            && entry.origin != BackupOrigin::Dropped
+            && until.is_none_or(|limit| entry.time.as_second() <= limit.as_second())
     };
-    let copies = catalogue.copies_of(original).await?;
-    let Some((repository, copy)) = copies.into_iter().rfind(|(_, copy)| is_in_time(copy.time)) else { return Ok(None) };
-    let claim = options.new_name.as_ref().map_or_else(|| original.clone(), |name| cluster.key(name));
-    let existing = cluster.claim(&claim);
-    ensure!(
-        existing.is_none_or(|it| it.metadata.deletion_timestamp.is_none()),
-        "the claim {claim} is being deleted; wait until it is gone"
-    );
-    // An interrupted restore may have left a claim that names a volume which does not exist.
-    let pending =
-        existing.filter(|it| it.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Pending"));
-    let promised =
-        pending.and_then(volume_name).filter(|name| name.starts_with("pvc-") && cluster.volume(name).is_none());
-    let description: BackupDescription = apimachinery::json::from_str(&copy.description)
-        .with_context(|| format!("the backup {} of {original} does not describe its claim", copy.id))?;
-    let with = description.with.clone();
-    let target = if existing.and_then(volume_name).is_some() && promised.is_none() {
-        ensure!(options.new_name.is_none() || options.replace, "--as: the claim {claim} exists; choose another name");
-        let volume = cluster.volume_of(&claim)?;
-        follow::require_at_rest(volume)?;
-        if options.replace && cluster.is_reachable(&volume.node) {
-            cluster.require_own_directory(volume)?;
-            cluster.require_controllers(volume).await?;
-        }
-        RestoreTarget::Existing(volume)
-    } else {
-        RestoreTarget::New(Box::new(NewVolume::new(claim.clone(), promised, description)))
+    let (own, others): (Vec<_>, Vec<_>) =
+        facts.backups.entries.iter().filter(counts).partition(|it| it.repository.claim == *claim);
+    let is_used = facts.claim(claim).is_some() || facts.users_of(claim).next().is_some();
+
+    if let Some(last) = own.iter().max_by_key(|entry| entry.time) {
+        let witness = others.iter().filter(|later| !is_used && has_outlived(later, last)).map(|it| it.time).min()?;
+        return Some(format!("was deleted before {}, and stays deleted; name it to restore it", format(witness)));
+    }
+
+    let lacks_data = match facts.volume_of(claim) {
+        Some(volume) if facts.is_ephemeral(volume) => false,
+        Some(volume) => disks::verdict(facts, volume) != DataVerdict::Present && !facts.is_unsupported(&volume.node),
+        None => until.is_none() && facts.volumes.iter().any(|it| it.claim == *claim && !it.is_ending()),
     };
-    Ok(Some(ClaimRestore { claim, repository, time: copy.time, with, target }))
+    let is_unreadable = facts.backups.unreadable.iter().any(|(name, _)| name.claim == *claim);
+    (!lacks_data && !is_unreadable).then(|| "has no backup to restore".to_owned())
 }
 
-/// The new node of each old one. Volumes that were together stay together, because their pods may need that.
-fn choose_nodes(
-    cluster: &VolumeCluster,
-    options: &RestoreOptions,
-    restores: &[ClaimRestore<'_>],
-) -> anyhow::Result<HashMap<String, String>> {
-    options.node.iter().try_for_each(|node| cluster.require_reachable(node))?;
-    let reachable = || cluster.nodes.iter().filter(|node| cluster.is_reachable(node.name()));
-    let mut candidates: Vec<_> = reachable().filter(|node| !repels_pods(node)).collect();
-    if candidates.is_empty() {
-        candidates.extend(reachable());
+/// Whether the backup of another claim shows that the namespace went on without the claim whose last backup is `last`.
+fn has_outlived(later: &BackupEntry, last: &BackupEntry) -> bool {
+    let knows = |one: &BackupEntry, other: &BackupEntry| {
+        Some(one.description.neighbours.as_ref()?.contains(&other.repository.volume))
+    };
+    match (knows(later, last), knows(last, later)) {
+        (Some(true), _) => false,
+        (Some(false), Some(true)) => later.time > last.time,
+        // The other volume may stem from an unfinished restore of the namespace, and backups of 0.3.0 name no neighbours.
+        _ => later.time.duration_since(last.time) > OUTLIVED_AFTER,
     }
-    let mut next = candidates.iter().cycle();
-    let mut nodes = HashMap::new();
-    for old in restores.iter().map(ClaimRestore::old_node) {
-        if !nodes.contains_key(old) {
-            let own = options.node.as_deref().or(cluster.is_reachable(old).then_some(old));
-            let new = own.or_else(|| next.next().map(|node| node.name())).context("no node is ready")?;
-            nodes.insert(old.to_owned(), new.to_owned());
+}
+
+/// Lets a person choose between unrelated volumes. It also drops the operations without a backup, so that a typing error
+/// creates no namespace.
+fn settle(
+    facts: &ClusterFacts,
+    mut open: Vec<VolumeOperation>,
+    place: &str,
+    tally: &mut Tally,
+) -> Vec<VolumeOperation> {
+    let mut settled = Vec::new();
+    while let Some(mut operation) = open.pop() {
+        match &volume_plan::resolve(facts, operation.namespace(), &operation.spec) {
+            Err(refusal @ Refusal::SeveralVolumes { claim, volumes }) => {
+                let Some(volume) = ask_for_volume(facts, claim, volumes) else {
+                    tally.add_refusal(&operation, &refusal.to_string());
+                    continue;
+                };
+                let spec = OperationSpec {
+                    claims: vec![claim.name.to_string()],
+                    from_volume: Some(volume),
+                    ..operation.spec.clone()
+                };
+                let taken = volume_plan::with_partners(facts, &claim.namespace, &spec).concat();
+                settled.push(VolumeOperation::new(&claim.namespace, spec));
+
+                operation.spec.claims.retain(|name| !taken.contains(name));
+                if !operation.spec.claims.is_empty() {
+                    open.push(operation);
+                }
+            }
+            Err(Refusal::NoBackup(claim) | Refusal::NoBackupInTime(claim)) if facts.claim(claim).is_none() => {
+                let limit = if operation.spec.time.is_some() { " up to that time" } else { "" };
+                tally.add_refusal(
+                    &operation,
+                    &format!("{place} has no backup of {claim}{limit}; see `coracle volume backups`"),
+                );
+            }
+            _ => settled.push(operation),
         }
     }
-    Ok(nodes)
+    settled.reverse();
+    settled
+}
+
+/// `None` without a terminal, or without a valid answer.
+fn ask_for_volume(facts: &ClusterFacts, claim: &ObjectKey, volumes: &[String; 2]) -> Option<String> {
+    if !std::io::stdin().is_terminal() {
+        return None;
+    }
+
+    eprintln!("The claim {claim} has had unrelated volumes:");
+    for (label, volume) in ["1. the earlier", "2. the later"].into_iter().zip(volumes) {
+        let last = facts.backups.entries.iter().filter(|it| it.repository.volume == *volume).map(|it| it.time).max();
+        let backup = last.map_or("no backup".to_owned(), |time| format!("a backup of {}", format(time)));
+        eprintln!("  {label} volume {}, with {backup}", printable(volume));
+    }
+
+    eprint!("Which one has the data that you want? [1/2] ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).ok()?;
+    volumes.get(answer.trim().parse::<usize>().ok()?.checked_sub(1)?).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use volume_api::files::RepositoryName;
+    use volume_plan::ClaimUser;
+
+    use super::*;
+    use crate::volume::example;
+
+    fn backup(name: &str, hour: i64, neighbours: Option<&[&str]>) -> BackupEntry {
+        let location = example::volume().location();
+        let description =
+            json!({"node": "a", "location": location, "volume": {}, "claim": {}, "with": [], "neighbours": neighbours});
+        BackupEntry {
+            repository: RepositoryName { claim: ObjectKey::new("shop", name), volume: name.to_owned() },
+            time: Timestamp::from_second(hour * 3600).unwrap(),
+            origin: BackupOrigin::Own,
+            is_damaged: false,
+            description: serde_json::from_value(description).unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_claim_stays_deleted_if_its_namespace_went_on_without_it() {
+        let old = ObjectKey::new("shop", "old");
+        for (later, is_skipped) in [
+            (backup("db", 1, Some(&[])), true),
+            (backup("db", 100, Some(&["old"])), false),
+            (backup("restored", 1, Some(&[])), false),
+            (backup("db", 12, None), false),
+            (backup("db", 100, None), true),
+        ] {
+            let mut facts = ClusterFacts::default();
+            facts.backups.entries = vec![backup("old", 0, Some(&["db"])), later.clone()];
+            assert_eq!(reason_to_skip(&facts, &old, None).is_some(), is_skipped, "{later:?}");
+            assert_eq!(reason_to_skip(&facts, &old, Some(Timestamp::UNIX_EPOCH)), None, "it existed at that time");
+
+            facts.users.push(ClaimUser { namespace: "shop".into(), claims: vec!["old".into()], pod: None });
+            assert_eq!(reason_to_skip(&facts, &old, None), None, "a workload needs it");
+        }
+    }
+
+    #[test]
+    fn a_claim_without_a_backup_is_skipped_only_if_it_has_its_data() {
+        let claim = example::volume().claim;
+        assert!(reason_to_skip(&example::facts(Some(vec![example::live()]), Vec::new()), &claim, None).is_some());
+        assert_eq!(reason_to_skip(&example::facts(Some(Vec::new()), Vec::new()), &claim, None), None);
+        assert_eq!(reason_to_skip(&example::facts(None, Vec::new()), &claim, None), None);
+    }
 }

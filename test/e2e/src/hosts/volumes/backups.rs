@@ -46,7 +46,6 @@ pub fn restored() -> anyhow::Result<()> {
         for server in [&hosts[0], &hosts[2]] {
             server.write("etc/config.yaml", &config)?;
             server.stand_in("coracle", &format!("#!/bin/sh\nexec {} \"$@\"\n", binary().display()))?;
-            server.stand_in("systemctl", "#!/bin/sh\n")?;
             server.run(&format!("install -D {} {HOME}/recovery.key", reader.key))?;
         }
         step("an application runs", || reader.install(&mut hosts[..2]))?;
@@ -191,7 +190,11 @@ impl Reader {
         let k = server.kubectl()?;
         k.run("delete namespace shop")?;
         k.until("get pv -o name", |names| names.trim().is_empty())?;
-        self.follow(server, "Restore a namespace", 0, &[("SNAPSHOT", snapshot)])?;
+        // The steps of version 0.3.0, which `coracle recover` combines, must keep working.
+        server.coracle("volume restore -n shop --all")?;
+        let objects = work_dir().join("shop.yaml");
+        fs::write(&objects, server.coracle(&format!("snapshot export {snapshot} --namespace shop"))?)?;
+        k.run(&format!("apply --server-side -f {}", objects.display()))?;
         k.apply(&claims(&["data"], "local-path").replace("storageClassName: local-path, ", ""))?;
         self.ledger.until_alive()?;
         self.check_files(&directory(hosts, "data")?, true)
@@ -225,11 +228,13 @@ impl Reader {
         hosts[0].coracle("snapshot save")?;
         let (old, new) = hosts.split_at_mut(2);
         old.iter_mut().try_for_each(Host::switch_off)?;
-        self.follow(&new[0], "Restore the cluster", 0, &[])?;
+        new[0].coracle(&format!("snapshot restore --to latest --recovery-key {}", self.key))?;
         new[0].launch("server")?;
         let k = new[0].kubectl()?;
         k.until("get node new-1 -o name", |name| !name.is_empty())?;
-        self.follow(&new[0], "Restore the cluster", 1, &[("OLD-NODES", "server-1 agent-1")])?;
+        k.run("delete node server-1 agent-1")?;
+        new[0].coracle(&format!("volume unlock --recovery-key {}", self.key))?;
+        new[0].coracle("volume restore --all-namespaces")?;
         wait_nodes(&k, new, 1)?;
         self.ledger.until_alive()?;
         let data = directory(new, "data")?;

@@ -25,22 +25,18 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: gate}
 spec:
-  matchConstraints: {resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [persistentvolumes]}]}
-  variables:
-  - {name: step, expression: "'\"step\":\"STEP\"'"}
+  matchConstraints:
+    resourceRules: [{apiGroups: [coracle.io], apiVersions: [v1], operations: [UPDATE], resources: [volumeoperations/status]}]
   validations:
   - message: the test holds this step
-    expression: >-
-      !oldObject.metadata.annotations['coracle.io/copies'].contains(variables.step)
-      || object.metadata.annotations['coracle.io/copies'].contains(variables.step)
-      || object.metadata.annotations['coracle.io/copies'].contains('RollingBack')
+    expression: oldObject.?status.?step.orValue('') != 'STEP' || object.status.step in ['STEP', 'RollingBack']
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata: {name: gate}
 spec: {policyName: gate, validationActions: [Deny]}
 "#;
-const STEPS: [&str; 5] = ["Copying", "Copied", "Stopping", "Activating", "Activated"];
+const STEPS: [&str; 5] = ["Preparing", "Copying", "Stopping", "Activating", "Arriving"];
 /// Large enough for a freeze that the test can meet.
 const HOT_BYTES: u64 = 200 << 20;
 
@@ -256,7 +252,7 @@ impl Lab<'_> {
 
     fn cancel(&mut self) -> anyhow::Result<()> {
         let (source, target) = self.source_and_target()?;
-        let moving = self.hold("Activated", &format!("volume move -n shop data --to {}", self.hosts[target].name))?;
+        let moving = self.hold("Activating", &format!("volume move -n shop data --to {}", self.hosts[target].name))?;
         self.hosts[0].coracle("volume cancel -n shop data")?;
         ensure!(Self::finish(moving).is_err(), "the move has succeeded");
         self.release()?;

@@ -1,10 +1,17 @@
 //! The data of local volumes: backups, moves and standby copies.
 
+mod application;
 pub mod backups;
 pub mod databases;
+pub mod disks;
+pub mod drains;
 pub mod kills;
 mod ledger;
+pub mod operations;
+pub mod recovery;
 pub mod standby;
+pub mod upgrade;
+pub mod upkeep;
 
 use std::path::PathBuf;
 
@@ -61,15 +68,16 @@ fn claims(names: &[&str], class: &str) -> String {
 
 /// A class with standby copies and further parameters.
 fn standby_class(more: &str) -> String {
-    format!(
-        "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {{name: often}}\n\
-         provisioner: rancher.io/local-path\nvolumeBindingMode: WaitForFirstConsumer\nparameters: {{standbyInterval: 10s{more}}}\n"
-    )
+    application::class("often", &format!("parameters: {{standbyInterval: 10s{more}}}"))
 }
 
 /// The row of a claim of the namespace `shop` in `coracle volume ls`.
-fn row(server: &Host, claim: &str) -> anyhow::Result<Value> {
-    let rows: Vec<Value> = serde_json::from_str(&server.coracle("volume ls -n shop -o json")?)?;
+pub(super) fn row(server: &Host, claim: &str) -> anyhow::Result<Value> {
+    row_in(server, "shop", claim)
+}
+
+fn row_in(server: &Host, namespace: &str, claim: &str) -> anyhow::Result<Value> {
+    let rows: Vec<Value> = serde_json::from_str(&server.coracle(&format!("volume ls -n {namespace} -o json"))?)?;
     rows.into_iter().find(|row| row["claim"] == claim).with_context(|| format!("no volume has the claim {claim}"))
 }
 
@@ -82,16 +90,16 @@ fn refused(server: &Host, line: &str, parts: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn time(value: &Value) -> anyhow::Result<Timestamp> {
+pub(super) fn time(value: &Value) -> anyhow::Result<Timestamp> {
     text(value).parse().with_context(|| format!("{value} is no time"))
 }
 
 /// The directory of a claim's volume, as the test sees it. The first host is a server.
-fn directory(hosts: &[Host], claim: &str) -> anyhow::Result<PathBuf> {
+pub(super) fn directory(hosts: &[Host], claim: &str) -> anyhow::Result<PathBuf> {
     let row = row(&hosts[0], claim)?;
     let host = hosts.iter().find(|host| row["node"] == host.name).with_context(|| format!("no host has {row}"))?;
     Ok(host.path(text(&row["path"])))

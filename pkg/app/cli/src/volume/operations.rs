@@ -1,0 +1,188 @@
+//! Creates VolumeOperations, and shows their progress until all have ended.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use client::{Api, Cached as _, Client, Informer, Informers, WatchScope};
+use component_base::Shutdown;
+use k8s_openapi::api::core::v1::Namespace;
+use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams, Preconditions};
+use tokio::time::Instant;
+use volume_api::volume_operation::{DataSource, OperationAction, OperationStatus, OperationStep, VolumeOperation};
+
+use super::cluster::explain;
+use super::progress::{ProgressLine, operation_activity};
+
+/// Enough for a server that has just started to win the controllers' Lease.
+const START_PATIENCE: Duration = Duration::from_secs(60);
+/// A kind that is not served cannot be watched.
+const KIND_RETRY: Duration = Duration::from_millis(500);
+const UNTAKEN: &str = "no controller takes the operation; check `coracle status`, and upgrade all servers";
+
+/// It is called once for each operation, at its end.
+pub type OnEnd<'a> = &'a mut dyn FnMut(&VolumeOperation);
+
+/// Creates the operations with their namespaces, and returns their last states in the same order. One that cannot be
+/// created, is deleted or is taken by no controller has the step `Failed`.
+pub async fn run(
+    client: &Client,
+    wanted: Vec<VolumeOperation>,
+    on_end: OnEnd<'_>,
+) -> anyhow::Result<Vec<VolumeOperation>> {
+    run_within(client, wanted, START_PATIENCE, on_end).await
+}
+
+/// The same, with a time limit for the controller's first sign.
+pub async fn run_within(
+    client: &Client,
+    mut operations: Vec<VolumeOperation>,
+    patience: Duration,
+    on_end: OnEnd<'_>,
+) -> anyhow::Result<Vec<VolumeOperation>> {
+    let deadline = Instant::now() + patience;
+    for operation in &mut operations {
+        match create(client, operation, deadline).await {
+            Ok(created) => *operation = created,
+            Err(error) => {
+                fail(operation, &format!("{error:#}"));
+                on_end(operation);
+            }
+        }
+    }
+
+    follow(client, &mut operations, patience, on_end).await?;
+    Ok(operations)
+}
+
+/// Whether the operation has failed for lack of a controller. It has then changed nothing, and does not exist.
+pub fn is_untaken(operation: &VolumeOperation) -> bool {
+    operation.status.message == UNTAKEN
+}
+
+fn fail(operation: &mut VolumeOperation, message: &str) {
+    operation.status.step = OperationStep::Failed;
+    message.clone_into(&mut operation.status.message);
+}
+
+pub fn api(client: &Client, namespace: &str) -> Api<VolumeOperation> {
+    Api::namespaced(client.clone(), namespace)
+}
+
+/// The operations that have not ended. A server that lacks the kind has none.
+pub async fn running(client: &Client) -> kube::Result<Vec<VolumeOperation>> {
+    match Api::<VolumeOperation>::all(client.clone()).list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(Vec::new()),
+        listed => Ok(listed?.into_iter().filter(|operation| !operation.status.step.has_ended()).collect()),
+    }
+}
+
+async fn create(client: &Client, operation: &VolumeOperation, deadline: Instant) -> anyhow::Result<VolumeOperation> {
+    let namespace = operation.namespace();
+    ensure_namespace(client, namespace, operation.spec.action).await?;
+
+    let mut line = ProgressLine::new();
+    loop {
+        match api(client, namespace).create(&PostParams::default(), operation).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            created => return created.map_err(explain),
+        }
+        if Instant::now() >= deadline {
+            bail!(UNTAKEN);
+        }
+        line.show("waiting for the controller to define the kind VolumeOperation");
+        tokio::time::sleep(KIND_RETRY).await;
+    }
+}
+
+async fn ensure_namespace(client: &Client, name: &str, action: OperationAction) -> anyhow::Result<()> {
+    let namespaces: Api<Namespace> = Api::all(client.clone());
+    if namespaces.get_metadata_opt(name).await.map_err(explain)?.is_some() {
+        return Ok(());
+    }
+    ensure!(matches!(action, OperationAction::Restore | OperationAction::Recover), "there is no namespace {name}");
+
+    let metadata = ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() };
+    match namespaces.create(&PostParams::default(), &Namespace { metadata, ..Namespace::default() }).await {
+        Err(kube::Error::Api(status)) if status.code == 409 => Ok(()),
+        created => created.map(drop).map_err(explain).context("cannot create the namespace"),
+    }
+}
+
+/// Keeps existing operations up to date until all have ended.
+pub async fn follow(
+    client: &Client,
+    operations: &mut [VolumeOperation],
+    patience: Duration,
+    on_end: OnEnd<'_>,
+) -> anyhow::Result<()> {
+    let mut waiting: Vec<_> = operations.iter_mut().filter(|it| !it.status.step.has_ended()).collect();
+    if waiting.is_empty() {
+        return Ok(());
+    }
+
+    let deadline = Instant::now() + patience;
+    let informer = Informers::new(client.clone(), Shutdown::new()).get::<VolumeOperation>(WatchScope::all());
+    let mut changes = informer.subscribe();
+    let mut line = ProgressLine::new();
+    let mut has_controller = false;
+    while !waiting.is_empty() {
+        line.wait_for(changes.next()).await?;
+        for operation in &mut waiting {
+            let had_plan = !operation.status.claims.is_empty();
+            refresh(client, &informer, operation).await;
+            if !had_plan && operation.spec.action == OperationAction::Restore {
+                line.suspend(|| announce(operation));
+            }
+            has_controller |= operation.status != OperationStatus::default() || operation.metadata.finalizers.is_some();
+        }
+
+        if !has_controller && Instant::now() >= deadline {
+            for operation in &mut waiting {
+                withdraw(client, operation).await;
+            }
+        }
+
+        for ended in waiting.extract_if(.., |it| it.status.step.has_ended()) {
+            line.suspend(|| on_end(ended));
+        }
+        if let Some(shown) = waiting.iter().max_by_key(|it| it.status.progress.is_some()) {
+            let others =
+                if waiting.len() > 1 { format!("; {} more have not ended", waiting.len() - 1) } else { String::new() };
+            line.show(&format!(
+                "{}/{}: {}{others}",
+                shown.namespace(),
+                shown.spec.claims.join(","),
+                operation_activity(shown)
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn announce(restore: &VolumeOperation) {
+    for plan in &restore.status.claims {
+        if let DataSource::Backup { time, .. } = plan.source {
+            let time = apimachinery::time::format(time);
+            eprintln!("Restoring {}/{} on {} from the backup of {time}.", restore.namespace(), plan.claim, plan.node);
+        }
+    }
+}
+
+async fn refresh(client: &Client, informer: &Informer<VolumeOperation>, operation: &mut VolumeOperation) {
+    if let Some(seen) = informer.store().get(operation.namespace(), operation.name()) {
+        operation.clone_from(&seen);
+    } else if informer.is_synced()
+        && matches!(api(client, operation.namespace()).get_opt(operation.name()).await, Ok(None))
+    {
+        fail(operation, "the operation was deleted");
+    }
+}
+
+/// Deletes an operation unless the controller has just taken it. Otherwise it could start at any later time.
+async fn withdraw(client: &Client, operation: &mut VolumeOperation) {
+    let preconditions = Preconditions { uid: None, resource_version: operation.metadata.resource_version.clone() };
+    let parameters = DeleteParams::default().preconditions(preconditions);
+    if api(client, operation.namespace()).delete(operation.name(), &parameters).await.is_ok() {
+        fail(operation, UNTAKEN);
+    }
+}

@@ -1,0 +1,155 @@
+//! One volume as `coracle volume ls` and `coracle status` show it, after a comparison with the disks.
+
+use serde::Serialize;
+use volume_api::inventory::{DataRole, HeldData};
+use volume_api::record::{Beginning, CompleteCopy, DataFault, OldDirectory};
+use volume_api::volume::LocalVolume;
+use volume_api::{data_report, report};
+use volume_plan::ClusterFacts;
+use volume_plan::disks::{self, DataVerdict};
+
+use super::progress::{operation_activity, record_activity};
+use super::survey;
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeRow {
+    pub namespace: String,
+    pub claim: String,
+    volume: String,
+    pub node: String,
+    path: String,
+    pub state: &'static str,
+    pub backup: Option<CompleteCopy>,
+    pub standby: Option<CompleteCopy>,
+    pub activity: Option<String>,
+    pub old_directories: Vec<OldDirectory>,
+    /// These fail `coracle status`.
+    pub problems: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+/// The volume with the record that the nodes' reports justify.
+pub fn observed(facts: &ClusterFacts, volume: &LocalVolume) -> LocalVolume {
+    let mut observed = volume.clone();
+    let Some(verdict) = survey::verdict(facts, volume) else { return observed };
+    let record = &mut observed.record;
+    match verdict {
+        DataVerdict::Unknown => {}
+        DataVerdict::Present => record.fault = None,
+        DataVerdict::Missing | DataVerdict::Elsewhere(_) => record.fault = Some(DataFault::Missing),
+        DataVerdict::Doubled(nodes) => record.fault = Some(DataFault::Doubled(nodes)),
+    }
+
+    if disks::standby_copy(facts, volume).is_none()
+        && let Some(copy) = record.standby.last.take()
+    {
+        record.standby.fail(facts.now, &format!("node {} no longer has the copy", copy.node));
+    }
+    observed
+}
+
+fn state(facts: &ClusterFacts, volume: &LocalVolume) -> &'static str {
+    let record = &volume.record;
+    match &record.fault {
+        _ if volume.operation().is_some() || record.operation.is_some() => "busy",
+        _ if record.beginning == Beginning::AwaitsRestore => "awaits its backup",
+        Some(DataFault::Missing) => "missing",
+        Some(DataFault::Doubled(_)) => "two versions",
+        None if !volume.is_bound() => "released",
+        None if !facts.is_reachable(&volume.node) => "node is lost",
+        None if facts.is_silent(&volume.node) => "node does not answer",
+        None if record.writes_lost.is_some() => "writes were lost",
+        None if !record.unheard.is_empty() => "may be outdated",
+        None if matches!(record.beginning, Beginning::Blank { .. }) => "began empty",
+        None => "ready",
+    }
+}
+
+impl VolumeRow {
+    /// Takes an [`observed`] volume.
+    pub fn of(facts: &ClusterFacts, volume: &LocalVolume) -> Self {
+        let record = &volume.record;
+        let operation = volume.operation_key().and_then(|key| facts.operation(&key));
+        let mut problems = report::problems(volume, facts.now);
+        if volume.is_bound() && record.fault.is_none() && !facts.nodes.contains_key(&volume.node) {
+            problems.push(format!(
+                "claim {}: its node {} no longer exists; `coracle recover` takes its newest copy",
+                volume.claim, volume.node
+            ));
+        }
+
+        let mut notes: Vec<_> = data_report::earlier_backup(volume).into_iter().collect();
+        let standby = record.standby.last.iter().map(|copy| ("standby copy", &copy.node));
+        for (what, node) in [("data", &volume.node)].into_iter().chain(standby).filter(|it| facts.is_silent(it.1)) {
+            notes.push(format!("its {what} was not checked, because node {node} does not answer"));
+        }
+
+        Self {
+            namespace: volume.claim.namespace.to_string(),
+            claim: volume.claim.name.to_string(),
+            volume: volume.name.clone(),
+            node: volume.node.clone(),
+            path: volume.path.clone(),
+            state: state(facts, volume),
+            backup: record.backup.last.clone(),
+            standby: record.standby.last.clone(),
+            activity: operation.map(operation_activity).or_else(|| record_activity(volume)),
+            old_directories: record.old_directories.clone(),
+            problems,
+            notes: notes.iter().map(|note| format!("claim {}: {note}", volume.claim)).collect(),
+        }
+    }
+
+    pub fn of_orphan(facts: &ClusterFacts, node: &str, held: &HeldData) -> Self {
+        let claim = survey::claim_of(facts, held);
+        let path = survey::path_of(held).display().to_string();
+        let way_back = match held.role {
+            DataRole::Live if held.stamp.is_some() => {
+                format!("`coracle volume restore -n {} {}` binds it again, and ", claim.namespace, claim.name)
+            }
+            _ => String::new(),
+        };
+        Self {
+            namespace: claim.namespace.into(),
+            claim: claim.name.into(),
+            volume: held.location.volume.clone(),
+            node: node.to_owned(),
+            state: "orphaned",
+            notes: vec![format!("{path} on {node} is orphaned; {way_back}`coracle volume prune` deletes it")],
+            path,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volume::example::{facts, live};
+
+    fn row(facts: &ClusterFacts) -> VolumeRow {
+        VolumeRow::of(facts, &observed(facts, &facts.volumes[0]))
+    }
+
+    #[test]
+    fn the_disks_decide_the_state() {
+        for (on_a, on_b, state, remedy) in [
+            (Some(vec![live()]), vec![], "ready", None),
+            (None, vec![], "node does not answer", None),
+            (Some(vec![]), vec![], "missing", Some("coracle recover")),
+            (Some(vec![live()]), vec![live()], "two versions", Some("coracle volume choose -n shop db --node NODE")),
+        ] {
+            let row = row(&facts(on_a, on_b));
+            assert_eq!((row.state, row.problems.concat().split('`').nth(1)), (state, remedy));
+        }
+    }
+
+    #[test]
+    fn a_standby_copy_that_its_node_lacks_is_not_shown() {
+        let mut facts = facts(Some(vec![live()]), Vec::new());
+        facts.volumes[0].record.standby.last = Some(CompleteCopy { node: "b".into(), ..CompleteCopy::default() });
+        assert_eq!(row(&facts).standby, None);
+        assert_eq!(row(&facts).problems, ["claim shop/db: its standby copy fails: node b no longer has the copy"]);
+    }
+}

@@ -1,0 +1,282 @@
+//! Restores, moves and promotions in the situations in which a wrong choice would lose data.
+
+use std::fs;
+
+use anyhow::ensure;
+use k8s_openapi::jiff::Timestamp;
+use serde_json::json;
+
+use super::application::{Application, class};
+use super::{STORAGE, refused, row_in, text, time};
+use crate::hosts::scenarios::explained;
+use crate::hosts::together::{hosts, start, step};
+use crate::hosts::{GATEWAY, Host, s3};
+use crate::kubectl::{Kubectl, eventually};
+
+const TEAM_RESTORE: &str = "
+apiVersion: coracle.io/v1
+kind: VolumeOperation
+metadata: {name: undo, namespace: team}
+spec: {action: Restore, claims: [data-db-0], replace: true}
+";
+
+type Case = fn(&[Host], &Kubectl) -> anyhow::Result<()>;
+
+const CASES: &[(&str, Case)] = &[
+    ("the claims of a pod stay together", claims_stay_together),
+    ("a re-created claim gets its old data", recreated_claim),
+    ("a class fills a re-created claim", restore_on_create),
+    ("a retained volume is bound again", retained_volume),
+    ("a team restores only its own claim", team_restores),
+    ("a request of version 0.3.0 is served", old_request),
+    ("copies and moves keep to suitable nodes", suitable_nodes),
+    ("a person chooses one of two versions", two_versions),
+    ("a copy takes over from a lost disk", lost_disk),
+];
+
+pub fn chosen_right() -> anyhow::Result<()> {
+    let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+    let hosts = hosts(3, 1)?;
+    let (_, recipient) = s3::recovery_key("recovery.key")?;
+    let config = format!("{}{recipient}volume-backups: true\ndisable-snapshots: true\n", bucket.settings("one"));
+    explained(hosts, |hosts| {
+        for server in &hosts[..3] {
+            server.write("etc/config.yaml", &config)?;
+        }
+        step("nodes are Ready", || start(hosts, 3, ""))?;
+        let k = hosts[0].kubectl()?;
+
+        // Each case has its own namespace, so one run shows all failures.
+        let mut failures = Vec::new();
+        for (name, case) in CASES {
+            if let Err(error) = step(name, || case(hosts, &k)) {
+                println!("    {error:#}");
+                failures.push(*name);
+            }
+        }
+        ensure!(failures.is_empty(), "these cases failed: {failures:?}");
+        Ok(())
+    })
+}
+
+fn claims_stay_together(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "split", "local-path", &["data", "log"])?;
+    app.write("first")?;
+    app.volume("backup --all")?;
+    app.write("second")?;
+    app.volume("restore data-db-0 --replace")?;
+    app.expect("first first")?;
+
+    app.write("third")?;
+    app.volume("restore data-db-0 --replace --alone")?;
+    app.expect("first third")?;
+
+    app.stop()?;
+    app.volume("move data-db-0 --to server-2")?;
+    app.apply()?;
+    app.expect("first third")?;
+
+    let old = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
+    app.refused("prune", &["--yes"])?;
+    ensure!(old.join("db").exists(), "the old data was deleted without consent");
+    app.volume("prune --yes")?;
+    ensure!(!old.exists() && app.row()?["oldDirectories"] == json!([]), "the old data is left");
+    app.expect("first third")?;
+    app.delete()
+}
+
+fn recreated_claim(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "again", "local-path", &["data"])?;
+    app.write("precious")?;
+    app.volume("backup data-db-0")?;
+    let old = app.volume_name()?;
+    app.delete()?;
+
+    app.apply()?;
+    app.expect("blank")?;
+    app.until_state("began empty")?;
+    app.refused("restore --all", &["--replace"])?;
+
+    app.volume("backup data-db-0")?;
+    app.refused("restore data-db-0 --replace", &[&old, &app.volume_name()?, "--from-volume"])?;
+    app.volume(&format!("restore data-db-0 --replace --from-volume {old}"))?;
+    app.expect("precious")?;
+    app.until_state("ready")?;
+    app.delete()
+}
+
+fn restore_on_create(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    k.apply(&class("filled", "parameters: {restoreOnCreate: 'true'}"))?;
+    let app = Application::start(hosts, "git", "filled", &["data", "log"])?;
+    app.write("precious")?;
+    app.volume("backup --all")?;
+    app.delete()?;
+
+    app.apply()?;
+    app.expect("precious precious")?;
+    app.delete()
+}
+
+fn retained_volume(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    k.apply(&class("kept", "reclaimPolicy: Retain"))?;
+    let app = Application::start(hosts, "retained", "kept", &["data"])?;
+    app.volume("move data-db-0 --to server-3")?;
+    app.volume("backup data-db-0")?;
+    app.volume("restore data-db-0 --as obsolete")?;
+    k.until("-n retained get pvc obsolete -o jsonpath={.status.phase}", |phase| phase == "Bound")?;
+    app.volume("backup obsolete")?;
+    k.run("-n retained delete pvc obsolete")?;
+    let obsolete = row_in(&hosts[0], "retained", "obsolete")?;
+    k.until(&format!("get pv {} -o jsonpath={{.status.phase}}", text(&obsolete["volume"])), |it| it == "Released")?;
+    app.volume("backup data-db-0")?;
+    app.expect("blank")?;
+    app.write("newer")?;
+    app.delete()?;
+    app.until_state("released")?;
+
+    hosts[0].coracle("volume move --from server-3 --to server-2")?;
+    ensure!(app.row()?["node"] == "server-2", "the released volume has stayed");
+
+    app.volume("restore --all")?;
+    k.lacks("-n retained pvc obsolete")?;
+    app.apply()?;
+    app.expect("newer")?;
+    app.delete()
+}
+
+fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "team", "local-path", &["data"])?;
+    app.write("own")?;
+    app.volume("backup data-db-0")?;
+    app.write("mistake")?;
+
+    let file = crate::host::work_dir().join("undo.yaml");
+    fs::write(&file, TEAM_RESTORE)?;
+    let create = format!("--as=ann create -f {}", file.display());
+    k.run("-n team create rolebinding edit --clusterrole=edit --user=ann")?;
+    k.until_ok("--as=ann -n team auth can-i create pods")?;
+    ensure!(k.refused(&create)?.contains("Forbidden"), "an editor is refused for another reason");
+
+    k.run("-n team create rolebinding volumes --clusterrole=coracle:volume-operator --user=ann")?;
+    k.until_ok("--as=ann -n team auth can-i create volumeoperations.coracle.io")?;
+    k.run(&create)?;
+    k.run("--as=ann -n team wait volumeoperation/undo --for=condition=Complete --timeout=120s")?;
+    app.expect("own")?;
+
+    let other = Application::start(hosts, "other", "local-path", &["data"])?;
+    other.write("theirs")?;
+    let theirs = other.volume_name()?;
+    k.run("-n team delete statefulset/db pvc/data-db-0 volumeoperation/undo")?;
+    let spec =
+        json!({"volumeName": theirs, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    let metadata = json!({"namespace": "team", "name": "data-db-0"});
+    k.apply(
+        &json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec}).to_string(),
+    )?;
+
+    for line in ["restore data-db-0 --replace", "move data-db-0 --to server-1", "acknowledge data-db-0"] {
+        app.refused(line, &["another claim"])?;
+    }
+    k.run(&create)?;
+    k.run("-n team wait volumeoperation/undo --for=condition=Failed --timeout=120s")?;
+    other.expect("theirs")?;
+    app.delete()?;
+    other.delete()
+}
+
+fn old_request(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "old", "local-path", &["data"])?;
+    app.write("kept")?;
+    let volume = app.volume_name()?;
+    let id = "20300131T140500Z-0001";
+
+    // The old command also drops the fields of the record that it does not know.
+    let request = json!({"id": id, "kind": "Move", "to": "server-1", "time": Timestamp::now(), "step": "Copying"});
+    k.run(&format!("annotate --overwrite pv {volume} 'coracle.io/copies={}'", json!({"operation": request})))?;
+    let read = format!(r"get pv {volume} -o 'jsonpath={{.metadata.annotations.coracle\.io/copies}}'");
+    let record: serde_json::Value = serde_json::from_str(&k.until(&read, |record| record.contains("outcome"))?)?;
+    ensure!(record["outcome"]["id"] == id && record["outcome"]["result"] == "Done", "{record}");
+
+    ensure!(app.row()?["node"] == "server-1", "the volume has stayed");
+    app.expect("kept")?;
+    app.delete()
+}
+
+fn suitable_nodes(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    let allowed = "[{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [agent-1, server-3]}]}]";
+    k.apply(&class("trusted", &format!("parameters: {{standbyInterval: 10s}}\nallowedTopologies: {allowed}")))?;
+    let app = Application::start(hosts, "trusted", "trusted", &["data"])?;
+    k.run("-n trusted wait pvc/data-db-0 --for=condition=StandbyCopy --timeout=120s")?;
+    ensure!(app.row()?["standby"]["node"] == "server-3", "{}", app.row()?);
+
+    app.refused("move data-db-0 --to server-1", &["allowedTopologies"])?;
+    k.run("cordon server-3")?;
+    app.refused("move data-db-0 --to server-3", &["unschedulable"])?;
+    k.run("uncordon server-3")?;
+
+    k.run("-n trusted annotate pvc data-db-0 coracle.io/standby-node=server-1")?;
+    k.until("-n trusted get pvc data-db-0 -o jsonpath={.status.conditions}", |it| it.contains("allowedTopologies"))?;
+    let copy = format!("{STORAGE}/_copies/{}", app.volume_name()?);
+    ensure!(!hosts[0].path(&copy).exists(), "an excluded node has a copy");
+
+    app.volume("standby data-db-0 --off")?;
+    eventually(|| {
+        ensure!(!hosts[2].path(&copy).exists(), "the copy is left");
+        Ok(())
+    })?;
+    app.delete()
+}
+
+fn two_versions(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "twice", "local-path", &["data"])?;
+    let rival = hosts[1].path(text(&app.row()?["path"]));
+    fs::create_dir_all(&rival)?;
+    fs::write(rival.join("db"), "rival")?;
+    refused(&hosts[0], "status", &["two versions", "coracle volume choose -n twice data-db-0"])?;
+
+    app.volume("choose data-db-0 --node server-2")?;
+    app.expect("rival")?;
+    let aside = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
+    app.delete()?;
+    k.until("get pv -o jsonpath={.items[*].spec.claimRef.namespace}", |all| !all.contains("twice"))?;
+    ensure!(app.row()?["state"] == "orphaned" && aside.join("db").exists(), "the other version is gone");
+
+    app.volume("prune --yes")?;
+    ensure!(!aside.exists(), "the orphan is left");
+    Ok(())
+}
+
+fn lost_disk(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "disk", "local-path", &["data"])?;
+    app.volume("backup data-db-0")?;
+    app.volume("restore data-db-0 --replace")?;
+    app.expect("blank")?;
+    app.write("precious")?;
+    app.volume("standby data-db-0 --interval 10s")?;
+    eventually(|| time(&app.row()?["standby"]["time"]))?;
+
+    let lose_directory = || {
+        let row = app.row()?;
+        for host in hosts.iter().filter(|host| row["node"] == host.name) {
+            fs::rename(host.path(text(&row["path"])), host.path("/var/lib/coracle/lost"))?;
+        }
+        anyhow::Ok(())
+    };
+    lose_directory()?;
+    ensure!(app.row()?["state"] == "missing", "{}", app.row()?);
+    refused(&hosts[0], "status", &["disk/data-db-0", "missing"])?;
+    let old = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
+    app.volume("prune --yes")?;
+    ensure!(old.join("db").exists(), "old data of a missing volume was deleted");
+
+    app.refused("restore data-db-0", &["standby copy"])?;
+    app.volume("promote data-db-0")?;
+    app.expect("precious")?;
+    app.volume("acknowledge data-db-0")?;
+
+    app.volume("standby data-db-0 --off")?;
+    lose_directory()?;
+    app.volume("acknowledge data-db-0")?;
+    app.expect("blank")?;
+    app.delete()
+}
