@@ -10,8 +10,8 @@ use agent::permits;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::availability::{self, OutagePredicted};
 use cli::{
-    check_config, cluster, dev, image, import, installed_programs, keys, loops, output, reset, settings, snapshot,
-    status, store, token, volume,
+    check_config, cluster, dev, image, import, installed_programs, keys, loops, output, recover, reset, settings,
+    snapshot, status, store, token, volume,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
@@ -75,6 +75,7 @@ fn run() -> anyhow::Result<()> {
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
+        Command::Recover(options) => on_runtime("error", recover::run(options)),
         Command::Import(arguments) => on_runtime("error", import::run(arguments)),
         Command::VolumeWorker => Ok(volume_copy::worker::main()?),
         Command::Store(arguments) => on_runtime("warn", store::run(arguments.command)),

@@ -97,6 +97,14 @@ async fn a_drill_changes_nothing_and_a_second_line_is_reported() {
 
     // Somebody starts the result with production's settings.
     let spare = Machine::with(&std::fs::read_to_string(production.path().join(CONFIG)).unwrap());
+    let rehearsal = spare.start(&production.path().join("kept")).await;
+    spare.succeeds("snapshot save");
+    assert!(spare.succeeds("status").contains("is a rehearsal"));
+    assert!(bucket.state().requests.iter().all(|(method, _)| method == Method::GET));
+    drop(rehearsal);
+
+    // Without its mark, it is a second cluster.
+    std::fs::remove_file(production.path().join("kept/rehearsal")).unwrap();
     let (_server, client) = production.start(&production.path().join("data")).await;
     let revision = create(&client, "only-in-production").await;
     until("the write is archived", async || production.drill("")["revision"].as_u64() >= Some(revision)).await;
@@ -113,6 +121,42 @@ async fn a_drill_changes_nothing_and_a_second_line_is_reported() {
     assert!(production.succeeds(export).contains("only-in-production"));
     production.succeeds("status");
     spare.fails("status", "has dropped this cluster's line");
+}
+
+#[tokio::test]
+async fn a_deleted_namespace_returns_with_the_owners_of_its_objects() {
+    const SHOP: &str = "/api/v1/namespaces/shop";
+    let machine = Machine::with("volume-backups: true\n");
+    let (_server, client) = machine.start(&machine.path().join("data")).await;
+    let post = async |path: &str, metadata: Value| {
+        client::raw::send(&client, "POST", path, &json!({"metadata": metadata})).await.unwrap()
+    };
+    volume_api::keys::get_or_create(&client).await.unwrap();
+    until("a snapshot has the key of the volumes", async || machine.succeeds("snapshot ls").contains("snapshot-"))
+        .await;
+
+    post("/api/v1/namespaces", json!({"name": "shop", "labels": {"team": "sales"}})).await;
+    let uid = post(&format!("{SHOP}/configmaps"), json!({"name": "db"})).await["metadata"]["uid"].take();
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "db", "uid": uid, "controller": true});
+    post(&format!("{SHOP}/secrets"), json!({"name": "password", "ownerReferences": [owner]})).await;
+    machine.succeeds("snapshot save");
+    client::raw::send(&client, "DELETE", SHOP, &json!({})).await.unwrap();
+    until("the namespace is gone", async || !get(&client, "/api/v1/namespaces").await.unwrap().contains("sales")).await;
+    machine.succeeds("snapshot save");
+
+    machine.fails("recover -d data -n other --yes", "no snapshot has the namespace");
+    machine.fails("recover -d data -n shop", "only --yes confirms");
+    assert!(machine.succeeds("recover -d data -n shop --yes").contains("Secret shop/password"));
+    let metadata = async |path: &str| {
+        serde_json::from_str::<Value>(&get(&client, &format!("{SHOP}{path}")).await.unwrap()).unwrap()["metadata"]
+            .take()
+    };
+    assert_eq!(
+        metadata("/secrets/password").await["ownerReferences"][0]["uid"],
+        metadata("/configmaps/db").await["uid"]
+    );
+    assert_eq!(metadata("").await["labels"]["team"], "sales");
+    assert!(machine.succeeds("recover -d data -n shop").contains("Nothing of that state is missing"));
 }
 
 #[tokio::test]

@@ -30,7 +30,12 @@ pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyho
                 println!(
                     "Old kubeconfigs no longer work: copy the new one and server/token to wherever you keep them."
                 );
-                println!("Then run `coracle snapshot save`, because an older snapshot brings the old CAs back.");
+                match crate::snapshot::save_through(&admin, "rotate-ca").await {
+                    Ok(path) => println!("The snapshot {} has the new CAs.", path.display()),
+                    Err(error) => eprintln!(
+                        "warning: older snapshots bring the old CAs back, and `coracle snapshot save` has failed: {error:#}"
+                    ),
+                }
                 return Ok(());
             }
             CertificateCommand::RevokeAdmin(admin) => (admin, Operation::RevokeAdmin),

@@ -13,6 +13,7 @@ pub mod import;
 pub mod installed_programs;
 pub mod keys;
 pub mod loops;
+pub mod recover;
 pub mod reset;
 mod restore;
 pub mod settings;

@@ -30,6 +30,7 @@ pub fn run(options: &ServerOptions) -> anyhow::Result<()> {
     // Otherwise the next start would repeat an interrupted join and delete the data.
     ServerDirectory::of(data_dir).complete_join()?;
     let reset = restore::reset(data_dir, SystemClock.wall().as_secs(), &mut |what| steps.done(&what))?;
+    server::successor::forget(data_dir)?;
     steps.done(&format!("put it into place{}", describe_aside(reset.aside.as_ref())));
     steps.end();
     match reset.others.join(", ").as_str() {

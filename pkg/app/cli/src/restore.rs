@@ -50,9 +50,13 @@ pub fn restore_archive(
     steps.done(&format!("checked the data of revision {}", header.revision));
     let now = SystemClock.wall().as_secs();
     let restored = restore::restore((path, archive), replaces, data_dir, now, &mut |what| steps.done(&what))?;
+    server::successor::forget(data_dir)?;
     let aside = describe_aside(restored.aside.as_ref());
     steps.done(&format!("put it into {}{aside}", data_dir.join("server").display()));
     steps.end();
+    if backup::rehearsal::is_marked(data_dir) {
+        println!("The server is a rehearsal, because {} exists.", backup::rehearsal::mark_path(data_dir).display());
+    }
     println!("Now start the server as usual: coracle server{}", unusual_flags(&header.settings));
     println!(
         "Agents look for the former servers. If this machine has a new address, give them --server https://THIS:6443."
@@ -71,12 +75,18 @@ pub fn format_time(unix: u64) -> String {
 
 /// The flags that a server needs to have the cluster's settings.
 fn unusual_flags(settings: &SharedSettings) -> String {
+    unusual_settings(settings).iter().map(|(flag, value)| format!(" {flag}={value}")).collect()
+}
+
+/// Those that differ from the defaults.
+pub fn unusual_settings(settings: &SharedSettings) -> SharedSettings {
     let Ok(Cli { command: Command::Server(options) }) = Cli::try_parse_from(["coracle", "server"]) else {
-        return String::new();
+        return settings.clone();
     };
     let defaults = options.shared_settings();
-    let differing = settings.iter().filter(|(flag, value)| defaults.get(*flag) != Some(value));
-    differing.map(|(flag, value)| format!(" {flag}={value}")).collect()
+    let mut differing = settings.clone();
+    differing.retain(|flag, value| defaults.get(flag) != Some(value));
+    differing
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 mod drill;
 mod lines;
-mod source;
+pub(crate) mod source;
 mod volume_drill;
 pub(crate) mod volume_place;
 
@@ -20,6 +20,7 @@ use backup::directory::{self, ListedSnapshot};
 use backup::keeper::snapshot_directory;
 use client::{Client, raw};
 use config::joining::AdminOptions;
+use config::offsite::BucketOptions;
 use config::snapshots::{ListFormat, SnapshotArguments, SnapshotCommand, SnapshotDirectoryOptions};
 use futures::future::LocalBoxFuture;
 use futures::{Stream, StreamExt as _};
@@ -36,12 +37,13 @@ use crate::restore::{RestoreStepPrinter, format_time, restore_archive};
 pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let snapshots = ServerSnapshots(arguments.directory);
+        let guarded = |bucket: BucketOptions| bucket.for_data_dir(&snapshots.0.data_dir);
         match arguments.command {
             SnapshotCommand::Save { name } => snapshots.save(&name).await,
             SnapshotCommand::Ls { output, bucket } => snapshots.list(output, open_bucket(&bucket)?).await,
-            SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&bucket)?).await,
+            SnapshotCommand::Delete { names, bucket } => snapshots.delete(&names, open_bucket(&guarded(bucket))?).await,
             SnapshotCommand::Prune { name, snapshot_retention, bucket } => {
-                snapshots.prune(&name, snapshot_retention, open_bucket(&bucket)?).await
+                snapshots.prune(&name, snapshot_retention, open_bucket(&guarded(bucket))?).await
             }
             SnapshotCommand::Restore(source) => {
                 let steps = RestoreStepPrinter::begin();
@@ -59,7 +61,9 @@ pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Resu
             }
             SnapshotCommand::Drill(options) => drill::run(options, &snapshots.directory()).await,
             SnapshotCommand::Lines { output, bucket } => lines::list(&source::require_bucket(&bucket)?, output).await,
-            SnapshotCommand::Choose { line, bucket } => lines::choose(&source::require_bucket(&bucket)?, line).await,
+            SnapshotCommand::Choose { line, bucket } => {
+                lines::choose(&source::require_bucket(&guarded(bucket))?, line).await
+            }
             SnapshotCommand::Keygen { file } => source::create_key(&file),
         }
     })
@@ -196,6 +200,16 @@ impl ServerSnapshots {
         }
         Ok(())
     }
+}
+
+/// Saves a snapshot on the server of a kubeconfig, and returns its path there.
+pub(crate) async fn save_through(admin: &AdminOptions, name: &str) -> anyhow::Result<PathBuf> {
+    let client = admin::connect(admin).await?;
+    let request = json!(SaveRequest { name: name.to_owned() });
+    let lines = raw::post_for_lines(&client, SNAPSHOTS_PATH, &request).await?;
+
+    let answer = follow(pin!(lines), &progress_bar()).await?;
+    Ok(answer.directory.join(&answer.snapshots.first().context("the server names no snapshot")?.name))
 }
 
 /// Returns `None` if no server answered, and an error if it refused.

@@ -13,12 +13,14 @@ use clap::{Arg, Command, CommandFactory as _};
 
 pub use crate::config_flags::ConfigProblems;
 use crate::config_flags::FlagsFromConfig;
+pub use crate::config_sources::drop_in_directory;
 use crate::config_sources::{Settings, config_path, files, merged};
 use crate::config_values::ConfigValue;
 use crate::{Cli, config_keys, k3s};
 
 /// The commands for administrators that read the file.
-const ADMIN_COMMANDS: [&str; 11] = [
+const ADMIN_COMMANDS: [&str; 12] = [
+    "recover",
     "availability",
     "snapshot",
     "etcd-snapshot",

@@ -35,7 +35,9 @@ pub mod network;
 mod node;
 pub mod offsite;
 mod parsers;
+pub mod recover;
 mod resources;
+mod retention_origin;
 pub mod scheduler;
 pub mod security;
 mod shared_settings;
@@ -98,6 +100,9 @@ pub enum Command {
     Snapshot(SnapshotArguments),
     /// Back up, restore and move the data of local volumes
     Volume(volumes::VolumeArguments),
+    /// Bring back a namespace, a moment, missing data, or the whole cluster on a blank machine; prints a plan and asks first
+    #[command(mut_arg("file", |file| file.required_unless_present(clap::builder::Resettable::Reset)))]
+    Recover(recover::RecoverOptions),
     /// Copy the objects and local volumes of another cluster, such as one of k3s, into this one
     Import(import::ImportArguments),
     /// Run only the scheduler, against any API server
@@ -223,6 +228,8 @@ pub struct ServerOptions {
     /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "network-policy", "proxy"], help_heading = "Parts")]
     pub disable_on_agents: Vec<String>,
+    #[arg(skip)]
+    pub is_rehearsal: bool,
 }
 
 impl ServerOptions {
@@ -233,13 +240,28 @@ impl ServerOptions {
         always.into_iter().chain(for_metrics).filter(|port| *port != 0)
     }
 
-    /// Turns off all parts that a store-only server lacks, so that it can share a file with the others.
+    /// Turns off all parts that a store-only server or a rehearsal lacks, so that it can share a file with the others.
     pub fn with_implied(mut self) -> Self {
         if self.disable_apiserver {
             (self.disable_agent, self.disable_scheduler, self.disable_controller_manager) = (true, true, true);
             self.disable.push("ingress".to_owned());
         }
+        if backup::rehearsal::is_marked(&self.common.data_dir) {
+            self.keep_from_production();
+        }
         self
+    }
+
+    /// A rehearsal may have production's configuration, with its bucket, shared directory, addresses and servers.
+    fn keep_from_production(&mut self) {
+        self.is_rehearsal = true;
+        self.offsite.bucket.is_read_only = true;
+        self.snapshots.disable_snapshots = true;
+        self.volumes.volume_backups = false;
+        self.virtual_addresses = virtual_addresses::VirtualAddressOptions::default();
+        self.api.advertise_address = None;
+        self.member.server = None;
+        self.member.token = joining::TokenOptions { token: None, token_file: None };
     }
 
     /// The settings that clients depend on when they move to another server.

@@ -55,6 +55,8 @@ pub struct BucketOptions {
     /// Time limit of one transfer
     #[arg(long, alias = "s3-timeout", value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
     etcd_s3_timeout: Duration,
+    #[arg(skip)]
+    pub is_read_only: bool,
 }
 
 impl std::fmt::Debug for BucketOptions {
@@ -65,6 +67,31 @@ impl std::fmt::Debug for BucketOptions {
 }
 
 impl BucketOptions {
+    /// The machine of a rehearsal only reads the bucket.
+    pub fn for_data_dir(&self, data_dir: &Path) -> Self {
+        Self { is_read_only: backup::rehearsal::is_marked(data_dir), ..self.clone() }
+    }
+
+    /// The keys of a configuration file that give a server this bucket. They include the secret key.
+    pub fn as_settings(&self) -> Vec<(&'static str, String)> {
+        let authority = self.etcd_s3_endpoint_ca.as_ref().and_then(|file| std::path::absolute(file).ok());
+        let all = [
+            ("etcd-s3", Some(self.etcd_s3.to_string())),
+            ("etcd-s3-endpoint", Some(self.etcd_s3_endpoint.clone())),
+            ("etcd-s3-endpoint-ca", authority.map(|file| file.display().to_string())),
+            ("etcd-s3-skip-ssl-verify", Some(self.etcd_s3_skip_ssl_verify.to_string())),
+            ("etcd-s3-insecure", Some(self.etcd_s3_insecure.to_string())),
+            ("etcd-s3-bucket", self.etcd_s3_bucket.clone()),
+            ("etcd-s3-bucket-lookup-type", Some(format!("{:?}", self.etcd_s3_bucket_lookup_type).to_lowercase())),
+            ("etcd-s3-folder", self.etcd_s3_folder.clone()),
+            ("etcd-s3-region", Some(self.etcd_s3_region.clone())),
+            ("etcd-s3-access-key", self.etcd_s3_access_key.clone()),
+            ("etcd-s3-secret-key", self.etcd_s3_secret_key.clone()),
+            ("etcd-s3-session-token", self.etcd_s3_session_token.clone()),
+        ];
+        all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
     /// `None` without `--etcd-s3`.
     pub fn open(&self) -> anyhow::Result<Option<Bucket>> {
         if !self.etcd_s3 {
@@ -89,7 +116,8 @@ impl BucketOptions {
             is_plain_http: self.etcd_s3_insecure,
             timeout: self.etcd_s3_timeout,
         };
-        Ok(Some(Bucket::open(&settings).context("--etcd-s3")?))
+        let bucket = Bucket::open(&settings).context("--etcd-s3")?;
+        Ok(Some(if self.is_read_only { bucket.read_only() } else { bucket }))
     }
 }
 
@@ -174,7 +202,7 @@ pub struct SourceOptions {
     pub line: Option<LineId>,
     /// File with the secret key of the bucket's backups
     #[arg(long, value_name = "FILE")]
-    recovery_key: Option<PathBuf>,
+    pub recovery_key: Option<PathBuf>,
     #[command(flatten)]
     pub bucket: BucketOptions,
 }

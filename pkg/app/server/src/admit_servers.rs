@@ -43,6 +43,7 @@ pub struct JoinApi {
     virtual_addresses: SharedSettings,
     failover: availability::FailoverSettings,
     node_name: String,
+    is_rehearsal: bool,
 }
 
 impl JoinApi {
@@ -80,7 +81,16 @@ impl JoinApi {
         };
         let virtual_addresses = options.address_settings();
         let failover = options.failover_settings();
-        Self { keys, members, registry, cluster, virtual_addresses, failover, node_name: context.node_name.clone() }
+        Self {
+            keys,
+            members,
+            registry,
+            cluster,
+            virtual_addresses,
+            failover,
+            node_name: context.node_name.clone(),
+            is_rehearsal: options.is_rehearsal,
+        }
     }
 
     fn storage(&self) -> &Storage {
@@ -175,6 +185,7 @@ impl ClusterAdminApi for JoinApi {
             node_name: self.node_name.clone(),
             failover: Some(json!(self.failover)),
             warnings: store_report::problems(self.storage()),
+            rehearsal: self.is_rehearsal,
         })
     }
 

@@ -7,6 +7,7 @@ use component_base::Shutdown;
 use config::ServerOptions;
 use offsite::archiver::LogArchiver;
 use offsite::uploader::Uploader;
+use volume_api::keys;
 
 use crate::snapshots::SnapshotApi;
 
@@ -66,6 +67,13 @@ pub fn start(
             storage.set_warnings(problems.borrow_and_update().values().cloned().collect());
         }
     });
+    if options.volumes.volume_backups {
+        let key = format!("{}{}/{}", registry::SECRET_KEYS, keys::NAMESPACE, keys::SECRET);
+        let keeper = keeper.clone();
+        let schedule = schedule.clone();
+        let report = report.clone();
+        shutdown.spawn_until_triggered(async move { schedule::keep_saved(&keeper, &key, schedule, report).await });
+    }
     if !flags.disable_snapshots {
         shutdown.spawn_until_triggered(async move { schedule::follow(&keeper, schedule, report).await });
     }

@@ -9,6 +9,7 @@ mod admit_servers;
 pub mod api_only;
 mod api_server;
 mod authentication;
+mod backup_home;
 mod backups;
 mod clients;
 mod context;
@@ -33,6 +34,7 @@ mod silent_nodes;
 mod snapshots;
 mod store_metrics;
 mod store_report;
+pub mod successor;
 mod token_signer;
 mod virtual_addresses;
 mod volume_copies;
@@ -66,14 +68,19 @@ const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let started = Instant::now();
-        let options = options.with_implied();
+        let mut options = options.with_implied();
+        let successor = successor::awaited(&options.common.data_dir).await?;
         let stages = ShutdownStages::default();
         let PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
             check(&options, &stages.api).await?;
+        if let Some(successor) = successor {
+            successor.direct(&mut options);
+        }
         let joining = join_cluster::begin(&options, &node.name).await?;
         let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
         let accepts_servers = peer_listener.is_some();
         let storage = open_store::open(&context, peer_listener, joining).await?;
+        successor::forget(&context.options.common.data_dir)?;
         store_metrics::register_all(&storage);
         let members = storage.member_ids().len();
         warn_if_even(storage.voter_ids().len());
@@ -150,7 +157,13 @@ pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::O
 }
 
 async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<PreflightResults> {
-    let offsite = check_values(options)?;
+    let mut offsite = check_values(options)?;
+    if options.is_rehearsal {
+        tracing::warn!(
+            "this is a rehearsal: it makes no backups, has no virtual addresses, and admits no other server"
+        );
+        offsite = None;
+    }
     host::k3s_directory::refuse(&options.common.data_dir)?;
     let authentication = AuthenticationSetup::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;
@@ -199,6 +212,7 @@ struct RunningServer<'a> {
 }
 
 impl RunningServer<'_> {
+    /// Returns only if the server has to stop.
     async fn start(&self, node: Option<CheckedNode>, snapshots: SnapshotApi, started: Instant) -> anyhow::Result<()> {
         let mut ready =
             Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
@@ -215,7 +229,7 @@ impl RunningServer<'_> {
         // From here on, `/readyz` passes.
         self.keys.admin.get_or_init(|| self.admin.clone());
         service::notify("READY=1");
-        Ok(())
+        successor::watch(self.storage, &self.context.options.common.data_dir).await
     }
 
     /// Starts what applications need. Without a quorum, it works from the last known state.
@@ -247,7 +261,7 @@ impl RunningServer<'_> {
             ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         }
         backups::start(snapshots, &self.context.options, self.admin.clone(), shutdown, &self.stages.archive);
-        elected_loops::start(self.context, self.server, self.node, !self.storage.is_alone(), &self.links, shutdown)
+        elected_loops::start(self.context, self.server, self.node, self.storage, &self.links, shutdown)
     }
 
     async fn stop(self, machine: Option<kubelet::shutdown::ShutdownSettings>) {

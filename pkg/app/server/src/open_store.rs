@@ -15,6 +15,11 @@ use crate::store_report;
 /// Listens for other servers, so that a single server can grow into a cluster without a restart. `--cluster-init` only
 /// states that intention: without it, a port in use means that no server can join, not that this one cannot start.
 pub async fn listen(options: &ServerOptions) -> anyhow::Result<Option<TcpListener>> {
+    // A server of production that reached this port would learn that it was replaced, and stop.
+    if options.is_rehearsal {
+        return Ok(None);
+    }
+
     let member = &options.member;
     let address = SocketAddr::new(options.api.bind_address, member.peer_port);
     match component_base::listen(address).await {

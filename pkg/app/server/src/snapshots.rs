@@ -31,7 +31,7 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
         node: context.node_name.clone(),
         settings: options.shared_settings(),
-        uploads: options.offsite.bucket.etcd_s3,
+        uploads: options.offsite.bucket.etcd_s3 && !options.is_rehearsal,
     })
 }
 

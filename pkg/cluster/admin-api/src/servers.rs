@@ -15,6 +15,9 @@ pub struct ServerList {
     /// Its `availability::Settings`. Earlier versions send neither this nor the name.
     pub failover: Option<serde_json::Value>,
     pub warnings: Vec<String>,
+    /// The server runs on the data of a rehearsal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rehearsal: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -19,6 +19,9 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupStatus>,
     pub problems: Vec<String>,
+    /// The server runs on the data of a rehearsal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rehearsal: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -121,7 +124,7 @@ impl ClusterStatus {
             let warnings = member.statistics().into_iter().flat_map(|own| &own.warnings);
             problems.extend(warnings.map(|warning| format!("{}: {warning}", member.name)));
         }
-        Self { servers, may_stop_one: serving > quorum, backups: None, problems }
+        Self { servers, may_stop_one: serving > quorum, backups: None, problems, rehearsal: group.rehearsal }
     }
 
     /// Adds a check of the bucket, which replaces the leader's older one.
@@ -171,6 +174,9 @@ impl fmt::Display for ClusterStatus {
                 f,
                 "{voters} servers vote: they tolerate no more failures than {fewer}. An odd number is better."
             )?;
+        }
+        if self.rehearsal {
+            writeln!(f, "This cluster is a rehearsal: it makes no backups, and only reads the bucket.")?;
         }
         if let Some(BackupStatus::Checked(BackupCheck { location, restores_to: Some(time), .. })) = &self.backups {
             writeln!(f, "The backups in {location} reach {time}; their sizes and checksums were checked just now.")?;

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::lineage::ReplacedCluster;
-use crate::{Archive, Error, restore};
+use crate::{Archive, Error, rehearsal, restore};
 
 /// Fails unless `directory` is missing or empty, so that a drill never replaces a server's data.
 pub fn check_unused(directory: &Path) -> Result<(), Error> {
@@ -17,7 +17,7 @@ pub fn check_unused(directory: &Path) -> Result<(), Error> {
     }
 }
 
-/// Restores into an unused `data_dir`, and returns the state that a server finds there at its start.
+/// Restores into an unused `data_dir` as a rehearsal, and returns the state that a server finds there at its start.
 pub fn restore_and_open(
     source: (&Path, Archive),
     replaces: Option<Vec<ReplacedCluster>>,
@@ -25,6 +25,7 @@ pub fn restore_and_open(
     now: u64,
 ) -> Result<mvcc::Snapshot, Error> {
     check_unused(data_dir)?;
+    rehearsal::mark(data_dir)?;
     let restored = restore::restore(source, replaces, data_dir, now, &mut drop)?;
     let db = data_dir.join("server/db");
     let state = raft::offline::read(&db)?.state;

@@ -37,13 +37,6 @@ pub enum Error {
     /// Other servers run, so this one cannot be made the only one.
     #[error("other servers of the cluster are running: {0}; stop them first, or their new changes will be lost")]
     Running(String),
-    /// A directory that has to be replaced is a mount point.
-    #[error(
-        "{} is a mount point, so it cannot be replaced; nothing was changed. Copy its files elsewhere, unmount it, put \
-         the files into the directory, and try again. To give the store its own disk, mount that disk at --data-dir",
-        .0.display()
-    )]
-    Mounted(PathBuf),
     /// The directory for a drill has files.
     #[error("{} is not empty; a drill needs a new directory", .0.display())]
     NotEmpty(PathBuf),

@@ -3,15 +3,15 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use component_base::durable::sync;
-use rustix::fs::{AtFlags, CWD, RenameFlags, StatxAttributes, StatxFlags, renameat_with, statx};
+use component_base::durable::{self, sync};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use sorting::Sort as _;
 
-use crate::Error;
+use crate::{Error, mounted};
 
 /// An old directory that was moved aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,20 +20,6 @@ pub struct ReplacedDataDir {
     pub path: PathBuf,
     /// Older directories that were removed, as only the newest is kept.
     pub removed: Vec<PathBuf>,
-}
-
-/// Fails for a mount point. It cannot be renamed, and it would move aside with a directory that contains it.
-pub(crate) fn refuse_mount(directory: &Path) -> Result<(), Error> {
-    let status = statx(CWD, directory, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
-    let mounted = match status.ok().filter(|status| status.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)) {
-        Some(status) => status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
-        // Linux before 5.8.
-        None => {
-            let device = |path: &Path| fs::symlink_metadata(path).ok().map(|metadata| metadata.dev());
-            device(directory) != device(&directory.join(".."))
-        }
-    };
-    if mounted { Err(Error::Mounted(directory.to_owned())) } else { Ok(()) }
 }
 
 /// Moves `new` to `current`. If `current` exists, it moves to `current-old-<now>`, and older directories of that kind are
@@ -50,6 +36,12 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
         sync(parent).map_err(Error::io(parent))?;
         return Ok(None);
     }
+    if mounted::has_mount(current) {
+        let aside = if unused { None } else { Some(copy_aside(current, now)?) };
+        mounted::replace(new, current).map_err(Error::io(current))?;
+        return aside.map(|aside| keep_alone(current, aside)).transpose();
+    }
+
     let aside = free_name(current, now);
     // The new directory takes the name for old ones first, so that the exchange is the last step.
     fs::rename(new, &aside).map_err(Error::io(new))?;
@@ -75,11 +67,28 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
 
 /// Moves a directory to a free name beside it, and removes older ones that were kept.
 pub(crate) fn move_aside(current: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
+    if mounted::has_mount(current) {
+        let aside = copy_aside(current, now)?;
+        mounted::vacate(current).map_err(Error::io(current))?;
+        return keep_alone(current, aside);
+    }
+
     let aside = free_name(current, now);
     fs::rename(current, &aside).map_err(Error::io(current))?;
     let parent = current.parent().unwrap_or(Path::new("/"));
     sync(parent).map_err(Error::io(parent))?;
     keep_alone(current, aside)
+}
+
+/// Only a complete copy gets the name of an old directory.
+fn copy_aside(current: &Path, now: u64) -> Result<PathBuf, Error> {
+    let partial = current.with_extension("partial");
+    let aside = free_name(current, now);
+    mounted::remove_tree(&partial).map_err(Error::io(&partial))?;
+
+    let copied = mounted::copy_tree(current, &partial).and_then(|()| durable::rename(&partial, &aside));
+    copied.and(mounted::remove_tree(&partial)).map_err(Error::io(&partial))?;
+    Ok(aside)
 }
 
 /// The old directories of `current`, oldest first.
@@ -131,14 +140,6 @@ fn sync_tree(directory: &Path) -> io::Result<()> {
 #[allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_mount_point_is_refused() {
-        let root = tempfile::tempdir().unwrap();
-        refuse_mount(root.path()).unwrap();
-        refuse_mount(&root.path().join("missing")).unwrap();
-        assert!(matches!(refuse_mount(Path::new("/proc")), Err(Error::Mounted(_))));
-    }
 
     #[test]
     fn only_the_newest_old_directory_is_kept() {

@@ -105,7 +105,7 @@ impl LogReplay {
     }
 
     /// The state of the wanted moment. Its header has the time of its last change.
-    pub fn finish(mut self) -> Result<Archive, MissingHistory> {
+    pub fn finish(self) -> Result<Archive, MissingHistory> {
         match (self.wanted, self.next) {
             (Some(wanted), None) if wanted > self.reached + PRECISION => {
                 return Err(MissingHistory::Ended(time(self.reached)));
@@ -115,8 +115,14 @@ impl LogReplay {
             }
             _ => {}
         }
-        self.archive.header.created = u64::try_from(time(self.reached).as_second()).unwrap_or(0);
-        Ok(self.archive)
+        Ok(self.so_far())
+    }
+
+    /// The state after the last step. It shares its objects with the replay.
+    pub fn so_far(&self) -> Archive {
+        let mut archive = self.archive.clone();
+        archive.header.created = u64::try_from(time(self.reached).as_second()).unwrap_or(0);
+        archive
     }
 }
 

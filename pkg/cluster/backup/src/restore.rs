@@ -4,7 +4,7 @@
 //! directory is kept until the next exchange, so snapshots must lie outside of it. Other servers of the old cluster learn
 //! that it was replaced and stop; they join again with `--resync`.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{DirBuilder, File};
 use std::io::BufReader;
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -12,14 +12,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use component_base::durable;
-use raft::offline::{self, PeerMember};
+use raft::offline;
+pub use raft::offline::PeerMember;
 
 use crate::archive::{self, Archive, ArchiveError};
 use crate::error::Error;
 use crate::lineage::{self, Lineage, LineageStart, ReplacedCluster};
 pub use crate::place::ReplacedDataDir;
-use crate::place::{kept, move_aside, refuse_mount, take_place};
-use crate::revision;
+use crate::place::{kept, move_aside, take_place};
+use crate::{mounted, rehearsal, revision};
 
 /// The file with the server token, in a snapshot and in a server's directory.
 pub const TOKEN: &str = "token";
@@ -62,12 +63,17 @@ pub fn open(path: &Path) -> Result<Archive, Error> {
 /// directory. `now` is in Unix seconds; `done` gets a description of each finished step. `replaces` is for
 /// [`LineageStart::replaces`].
 pub fn restore(
-    (path, archive): (&Path, Archive),
+    (path, mut archive): (&Path, Archive),
     replaces: Option<Vec<ReplacedCluster>>,
     data_dir: &Path,
     now: u64,
     done: &mut dyn FnMut(String),
 ) -> Result<RestoreOutcome, Error> {
+    if rehearsal::is_marked(data_dir) {
+        rehearsal::drop_nodes(&mut archive);
+    }
+
+    mounted::resume(data_dir)?;
     let server = data_dir.join("server");
     // Locks the old store until the end.
     let held = lock_for_move(&server)?;
@@ -86,11 +92,10 @@ pub fn restore(
     built
 }
 
-/// Checks that a server's directory can move aside, and locks its store if it has one.
+/// Locks the store in a server's directory, if it has one.
 fn lock_for_move(server: &Path) -> Result<Option<raft::DataDirectory>, Error> {
     let db = server.join("db");
-    refuse_mount(server)?;
-    refuse_mount(&db)?;
+    mounted::prepare_new_disk(&db).map_err(Error::io(&db))?;
     Ok(db.exists().then(|| raft::DataDirectory::open(&db)).transpose()?)
 }
 
@@ -159,7 +164,7 @@ fn stale(state: &mvcc::Snapshot) -> Vec<Vec<u8>> {
 const DIAL_LIMIT: Duration = Duration::from_millis(500);
 
 /// Fails if other servers of the cluster run. They would stop, and what they acknowledge from now on would be lost.
-fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
+pub fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
     let answers = |other: &&PeerMember| {
         let addresses = other.address.to_socket_addrs().into_iter().flatten();
         addresses.into_iter().any(|address| TcpStream::connect_timeout(&address, DIAL_LIMIT).is_ok())
@@ -169,6 +174,16 @@ fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
     if running.is_empty() { Ok(()) } else { Err(Error::Running(running.join(", "))) }
 }
 
+/// The ID of the cluster whose store is in a data directory. Its server may run.
+pub fn cluster_in(data_dir: &Path) -> Result<Option<u64>, Error> {
+    Ok(offline::owner(&data_dir.join("server/db"))?.and_then(|owner| owner.cluster))
+}
+
+/// The other servers that a stopped server knows.
+pub fn others_in(data_dir: &Path) -> Result<Vec<PeerMember>, Error> {
+    Ok(offline::read(&data_dir.join("server/db"))?.others)
+}
+
 /// Makes the server of a data directory the only one of its cluster. It must be stopped, and so must all others.
 ///
 /// The whole log counts, including entries that were never acknowledged here: the cluster may have committed them, and
@@ -176,10 +191,10 @@ fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
 pub fn reset(data_dir: &Path, now: u64, done: &mut dyn FnMut(String)) -> Result<RestoreOutcome, Error> {
     let server = data_dir.join("server");
     let db = server.join("db");
+    mounted::resume(data_dir)?;
     if offline::owner(&db)?.is_none_or(|owner| owner.cluster.is_none()) {
         return Err(Error::NoServer(data_dir.to_owned()));
     }
-    refuse_mount(&db)?;
     let found = offline::read(&db)?;
     refuse_others(&found.others)?;
     done(format!("read {} objects at revision {}", found.state.len(), found.state.revision()));
@@ -225,10 +240,7 @@ pub fn half_done(data_dir: &Path) -> Option<PathBuf> {
 }
 
 fn remove_directory(path: &Path) -> Result<(), Error> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io(path)(error)),
-        _ => Ok(()),
-    }
+    mounted::remove_tree(path).map_err(Error::io(path))
 }
 
 #[cfg(test)]

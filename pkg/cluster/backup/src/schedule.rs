@@ -1,11 +1,16 @@
 //! Snapshots by schedule, with old ones deleted after each.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use component_base::clock;
+use futures::StreamExt as _;
 use jiff::Timestamp;
 
+use crate::directory::ListedSnapshot;
 use crate::keeper::SnapshotKeeper;
+
+const RETRY: Duration = Duration::from_secs(60);
 
 /// When snapshots are saved, and how many are kept.
 #[derive(Clone)]
@@ -44,6 +49,33 @@ pub async fn follow(
             None => return std::future::pending().await,
         }
     }
+}
+
+/// Saves a snapshot whenever the object with this key exists, and none of this server's snapshots has it. Runs forever.
+pub async fn keep_saved<N>(
+    keeper: &SnapshotKeeper,
+    key: &str,
+    schedule: SnapshotSchedule<N>,
+    report: impl Fn(&str, &str),
+) {
+    let storage = keeper.storage();
+    loop {
+        let changes = storage.watch(key, storage.revision().get());
+        let is_saved = !lacks(keeper, key).await || save_now(keeper, &schedule, &report).await;
+        if !is_saved || !matches!(async { changes.ok()?.next().await }.await, Some(Ok(_))) {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+async fn lacks(keeper: &SnapshotKeeper, key: &str) -> bool {
+    let Some(object) = keeper.storage().get(key) else { return false };
+    let clusters = crate::lineage::Lineage::of(keeper.storage()).ids();
+    let has_it = |ListedSnapshot { header, problem, .. }: &ListedSnapshot| {
+        let is_own = header.cluster.is_some_and(|cluster| clusters.contains(&cluster));
+        problem.is_none() && is_own && header.revision >= object.create_revision().get()
+    };
+    !keeper.list().await.is_ok_and(|all| all.iter().any(has_it))
 }
 
 /// Saves a snapshot of the schedule at once. Returns true if that worked.

@@ -2,13 +2,16 @@
 //!
 //! It leaves out the objects and fields that the cluster creates itself. It must not know HTTP, flags or files.
 
+use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
 use sorting::Sort as _;
 use storage::Encryption;
 
 mod fields;
+mod selection;
 
-pub use fields::{is_finished, is_transient, remove_assigned};
+pub use fields::remove_assigned;
+pub use selection::{Omission, built_in_kind, controller_of, is_finished, is_transient, omission};
 
 /// Kinds that others need, in the order in which they must be applied.
 const FIRST: [&str; 11] = [
@@ -61,21 +64,50 @@ pub struct Export {
     pub notes: Vec<String>,
 }
 
+/// An object as the snapshot has it.
+pub struct SavedObject {
+    /// The name of its resource.
+    pub plural: String,
+    pub object: Value,
+}
+
+/// The objects that return, in the order in which they must be created.
+pub struct SelectedObjects {
+    pub objects: Vec<SavedObject>,
+    pub notes: Vec<String>,
+}
+
 /// Exports one namespace, or the whole cluster.
 pub fn export(state: &mvcc::Snapshot, keys: pki::SecretKeys, namespace: Option<&str>) -> Result<Export, Error> {
+    let volumes = objects_of(state, keys.clone(), "persistentvolumes");
+    render(selected(state, keys, namespace)?, &volumes)
+}
+
+/// The objects of one namespace, or of the whole cluster, with all their fields.
+pub fn selected(
+    state: &mvcc::Snapshot,
+    keys: pki::SecretKeys,
+    namespace: Option<&str>,
+) -> Result<SelectedObjects, Error> {
     let encryption = Encryption { prefix: "", keys };
     let mut objects = Vec::new();
-    for record in state.range(b"/", None) {
+    for record in state.range(b"/registry/", None) {
         let stored = encryption.open(record);
-        let is_near =
-            |name| stored.key().contains("/persistentvolumes/") || stored.key().split('/').any(|part| part == name);
-        if namespace.is_none_or(is_near) {
-            objects.push(
-                apimachinery::tree::parse(stored.body()).map_err(|_| Error::Unreadable(stored.key().to_owned()))?,
-            );
+        // A key is /registry/GROUP/PLURAL/[NAMESPACE/]NAME.
+        let mut parts = stored.key().split('/').skip(3);
+        let plural = parts.next().unwrap_or_default().to_owned();
+        if namespace.is_none() || parts.next() == namespace {
+            let object =
+                apimachinery::tree::parse(stored.body()).map_err(|_| Error::Unreadable(stored.key().to_owned()))?;
+            objects.push(SavedObject { plural, object });
         }
     }
-    render(objects, namespace)
+    select(objects, namespace)
+}
+
+/// The object of a namespace itself.
+pub fn namespace_in(state: &mvcc::Snapshot, name: &str) -> Option<Value> {
+    apimachinery::tree::parse(state.get(format!("/registry/core/namespaces/{name}").as_bytes())?.body()).ok()
 }
 
 /// Reads every object of a state as a server would. Returns the keys of those that do not decrypt or parse.
@@ -93,30 +125,48 @@ pub fn objects_of(state: &mvcc::Snapshot, keys: pki::SecretKeys, resource: &str)
     objects.take_while(|stored| stored.key().starts_with(&prefix)).map(|stored| stored.decode()).collect()
 }
 
-fn render(all: Vec<Value>, namespace: Option<&str>) -> Result<Export, Error> {
-    let is_the_namespace =
-        |object: &Value| object["kind"] == "Namespace" && object["metadata"]["name"].as_str() == namespace;
-    if let Some(name) = namespace.filter(|_| !all.iter().any(is_the_namespace)) {
-        return Err(Error::NoNamespace(name.to_owned()));
+fn describe(object: &Value) -> String {
+    let separator = if object.namespace().is_empty() { "" } else { "/" };
+    format!("{} {}{separator}{}", object.kind(), object.namespace(), object.name())
+}
+
+fn select(mut objects: Vec<SavedObject>, namespace: Option<&str>) -> Result<SelectedObjects, Error> {
+    if let Some(name) = namespace {
+        let is_itself = |object: &Value| built_in_kind(object) == "Namespace" && object.name() == name;
+        if !objects.iter().any(|saved| is_itself(&saved.object)) {
+            return Err(Error::NoNamespace(name.to_owned()));
+        }
+        objects.retain(|saved| saved.object.namespace() == name || is_itself(&saved.object));
     }
-    let is_wanted = |object: &Value| {
-        namespace.is_none() || object["metadata"]["namespace"].as_str() == namespace || is_the_namespace(object)
-    };
+
+    let all = objects.iter().map(|saved| &saved.object);
+    let services: Vec<Value> = all.filter(|object| built_in_kind(object) == "Service").cloned().collect();
     let mut notes = Vec::new();
-    let wanted = all.iter().filter(|object| is_wanted(object) && !fields::is_generated(object));
-    let (finished, wanted): (Vec<_>, Vec<_>) = wanted.partition(|object| fields::is_finished(object));
-    for object in finished {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let [kind, namespace, name] =
-            [&object["kind"], &object["metadata"]["namespace"], &object["metadata"]["name"]].map(text);
-        notes
-            .push(format!("the {kind} {namespace}/{name} had finished and is left out, so that it does not run again"));
+    objects.retain(|SavedObject { object, .. }| {
+        let is_its = |service: &&Value| service.name() == object.name() && service.namespace() == object.namespace();
+        let omission = omission(object, || services.iter().find(is_its));
+        if omission == Some(Omission::Finished) {
+            notes.push(format!("the {} had finished and is left out, so that it does not run again", describe(object)));
+        }
+        omission.is_none()
+    });
+
+    objects.sort_stable_by_key(|saved| apply_order(built_in_kind(&saved.object)));
+    Ok(SelectedObjects { objects, notes })
+}
+
+/// An owner gets a new UID, and the garbage collector would delete an object that names the old one.
+fn render(SelectedObjects { objects, mut notes }: SelectedObjects, volumes: &[Value]) -> Result<Export, Error> {
+    let mut yaml = String::new();
+    for SavedObject { object, .. } in objects {
+        if controller_of(&object).is_some() {
+            notes.push(format!("the {} loses its owner; `coracle recover` keeps owners", describe(&object)));
+        }
+        let cleaned = fields::cleaned(object, volumes, &mut notes);
+        yaml += "---\n";
+        yaml += &serde_saphyr::to_string(&cleaned).map_err(|error| Error::Yaml(error.to_string()))?;
     }
-    let mut objects: Vec<Value> =
-        wanted.into_iter().map(|object| fields::cleaned(object.clone(), &all, &mut notes)).collect();
-    objects.sort_stable_by_key(|object| apply_order(object["kind"].as_str().unwrap_or_default()));
-    let documents = objects.iter().map(|object| serde_saphyr::to_string(object).map(|text| format!("---\n{text}")));
-    Ok(Export { yaml: documents.collect::<Result<_, _>>().map_err(|error| Error::Yaml(error.to_string()))?, notes })
+    Ok(Export { yaml, notes })
 }
 
 #[cfg(test)]
@@ -136,7 +186,9 @@ mod tests {
 
     fn exported(mut all: Vec<Value>) -> (Vec<Value>, Vec<String>) {
         all.extend(["shop", "other"].map(|name| object("Namespace", name, json!({}))));
-        let Export { yaml, notes } = render(all, Some("shop")).unwrap();
+        let saved = |object: &Value| SavedObject { plural: String::new(), object: object.clone() };
+        let Export { yaml, notes } =
+            render(select(all.iter().map(saved).collect(), Some("shop")).unwrap(), &all).unwrap();
         (apimachinery::decode::decode_yaml_documents(&yaml).unwrap(), notes)
     }
 
@@ -157,7 +209,16 @@ mod tests {
         let namespace = object("Namespace", "shop", json!({}));
         let quota = object("ResourceQuota", "quota", json!({}));
         assert_eq!(objects, [namespace, bare("Service", "web"), bare("Pod", "bare"), quota]);
-        assert!(matches!(render(Vec::new(), Some("shop")), Err(Error::NoNamespace(_))));
+        assert!(matches!(select(Vec::new(), Some("shop")), Err(Error::NoNamespace(_))));
+    }
+
+    #[test]
+    fn an_operators_secret_returns_without_the_uid_of_its_old_owner() {
+        let owner = json!({"apiVersion": "example.com/v1", "kind": "Database", "uid": "old", "controller": true});
+        let (objects, notes) =
+            exported(vec![object("Secret", "db", json!({"metadata": {"ownerReferences": [owner]}}))]);
+        assert_eq!(objects[1], object("Secret", "db", json!({})));
+        assert!(notes[0].contains("Secret shop/db loses its owner"), "{notes:?}");
     }
 
     #[test]

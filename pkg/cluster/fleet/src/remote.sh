@@ -167,12 +167,19 @@ set_aside() {
     if [ -e "$1/server" ]; then
         # The lock of the store, which a server that was started by hand would hold.
         flock -n "$1/server/db/LOCK" true || fail "a process still uses $1/server"
-        [ "$(stat -c %d "$1")" = "$(stat -c %d "$1/server/db")" ] ||
-            fail "$1/server/db is on another file system; mount that at the data directory"
         # With this mark, no later run lets the machine begin a cluster of its own.
         put "$pending" joining
         chmod 700 "$1/server"
-        mv -T "$1/server" "$1/server-old-$(date +%s)"
+        if mountpoint -q "$1/server" || mountpoint -q "$1/server/db"; then
+            # A mount point stays in its place. The server takes the emptied directory for an interrupted join.
+            cp -aT "$1/server" "$1/server-old-$(date +%s)" || fail "cannot copy $1/server"
+            sync -f "$1"
+            rm -f "$1/server/db/FORMAT"
+            put "$1/server/joining" ""
+            find "$1/server" ! -type d ! -name joining ! -name LOCK -delete
+        else
+            mv -T "$1/server" "$1/server-old-$(date +%s)"
+        fi
     fi
     newest_aside "$1"
 }

@@ -17,7 +17,7 @@ fn contents(object: &Value) -> Value {
         // It fails only for a patch that is no object.
         let _ = apimachinery::patch::merge_patch(&mut contents, &patch);
     }
-    export::remove_assigned(&mut contents, false);
+    export::remove_assigned(&mut contents);
     match object.kind() {
         // Those of other kinds are mostly the notes of controllers.
         "Ingress" => contents["annotations"] = contents["metadata"]["annotations"].take(),

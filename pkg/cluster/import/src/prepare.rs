@@ -44,7 +44,7 @@ fn remove(parent: &mut Value, names: &[&str]) {
 impl ObjectPreparation<'_> {
     pub fn prepare(&self, resource: &ResourceType, original: &Value) -> ImportedObject {
         let mut body = original.clone();
-        export::remove_assigned(&mut body, resource.is_custom);
+        export::remove_assigned(&mut body);
         match original.kind() {
             // Without the subresource, the status is a field like all others.
             _ if resource.is_custom && !resource.has_status && !original["status"].is_null() => {

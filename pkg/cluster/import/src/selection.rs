@@ -1,9 +1,10 @@
-//! The objects that an import leaves out: those that the new cluster makes itself, and the parts of k3s.
+//! The objects that an import leaves out: those of [`export::omission`], and the parts of k3s.
 
 use std::collections::HashSet;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
+use export::controller_of;
 use serde_json::Value;
 
 use crate::inventory::{Inventory, ResourceType, group_of};
@@ -18,9 +19,6 @@ const PACKAGED_RELEASES: [&str; 2] = ["traefik", "traefik-crd"];
 const K3S_GROUPS: [&str; 3] = ["k3s.cattle.io", "helm.cattle.io", "upgrade.cattle.io"];
 const OWN_CONFIG_MAPS: &str = "cluster-dns cluster-info extension-apiserver-authentication k3s-etcd-snapshots kubeadm-config \
     kube-apiserver-legacy-service-account-token-tracking kube-proxy kubelet-config local-path-config coredns";
-/// Kubernetes' own controllers make the objects of these owners again.
-const RECREATING: [&str; 9] =
-    ["CronJob", "DaemonSet", "Deployment", "Endpoints", "Job", "Node", "Pod", "ReplicaSet", "ReplicationController"];
 const DATA_KINDS: [&str; 5] = ["Namespace", "PersistentVolume", "PersistentVolumeClaim", "Secret", "StorageClass"];
 
 pub fn annotation<'a>(object: &'a Value, key: &str) -> &'a str {
@@ -29,10 +27,6 @@ pub fn annotation<'a>(object: &'a Value, key: &str) -> &'a str {
 
 pub fn label<'a>(object: &'a Value, key: &str) -> &'a str {
     text(&object["metadata"]["labels"][key])
-}
-
-pub fn controller_of(object: &Value) -> Option<&Value> {
-    object.array_at("metadata/ownerReferences").iter().find(|owner| owner["controller"] == true)
 }
 
 fn has_word(words: &str, word: &str) -> bool {
@@ -78,7 +72,8 @@ impl<'a> ObjectSelection<'a> {
 
     pub fn is_imported(&self, resource: &ResourceType, object: &Value) -> bool {
         let namespace = self.inventory.get("namespaces", "", object.namespace());
-        if object.is_deleting() || namespace.is_some_and(Value::is_deleting) || is_made_again(object) {
+        let omission = export::omission(object, || self.inventory.get("services", object.namespace(), object.name()));
+        if object.is_deleting() || namespace.is_some_and(Value::is_deleting) || omission.is_some() {
             return false;
         }
         match (group_of(&resource.api_version), object.kind()) {
@@ -92,56 +87,26 @@ impl<'a> ObjectSelection<'a> {
             // That of the packaged Traefik has its certificates.
             ("", "PersistentVolumeClaim") => true,
             _ if resource.is_custom => !self.is_packaged(object),
-            _ => !self.is_packaged(object) && !export::is_finished(object) && !self.is_of_control_plane(object),
+            _ => !self.is_packaged(object) && !self.is_of_old_cluster(object),
         }
     }
 
-    fn is_of_control_plane(&self, object: &Value) -> bool {
-        let (namespace, name) = (object.namespace(), object.name());
-        let is_system = [SYSTEM, "kube-public"].contains(&namespace);
-        let is_marked = label(object, "kubernetes.io/bootstrapping") == "rbac-defaults"
-            || annotation(object, "apf.kubernetes.io/autoupdate-spec") == "true"
-            || !label(object, "kube-aggregator.kubernetes.io/automanaged").is_empty();
-        is_marked
-            || match object.kind() {
-                "ConfigMap" => name == "kube-root-ca.crt" || (is_system && has_word(OWN_CONFIG_MAPS, name)),
-                "Secret" => {
-                    let is_of_k3s = name == "k3s-serving" || name.ends_with(".node-password.k3s");
-                    is_system && (is_of_k3s || object["type"] == "bootstrap.kubernetes.io/token")
-                }
-                "ServiceAccount" => {
-                    is_system
-                        && self.inventory.get("clusterrolebindings", "", &format!("system:controller:{name}")).is_some()
-                }
-                "Service" | "Endpoints" | "EndpointSlice" if (namespace, name) == ("default", "kubernetes") => true,
-                "Endpoints" => self
-                    .inventory
-                    .get("services", namespace, name)
-                    .is_none_or(|service| service["spec"]["selector"].is_object()),
-                "EndpointSlice" => {
-                    label(object, "endpointslice.kubernetes.io/managed-by").ends_with("controller.k8s.io")
-                }
-                "PriorityClass" => name.starts_with("system-"),
-                "ServiceCIDR" => name == "kubernetes",
-                "ClusterTrustBundle" => object.str_at("spec/signerName").starts_with("kubernetes.io/"),
-                "ControllerRevision" | "CSIStorageCapacity" | "LeaseCandidate" => true,
-                kind => export::is_transient(kind),
+    /// Whether the object describes the old cluster, or lets machines join it.
+    fn is_of_old_cluster(&self, object: &Value) -> bool {
+        let name = object.name();
+        match object.kind() {
+            _ if ![SYSTEM, "kube-public"].contains(&object.namespace()) => false,
+            "ConfigMap" => has_word(OWN_CONFIG_MAPS, name),
+            "Secret" => {
+                let is_of_k3s = name == "k3s-serving" || name.ends_with(".node-password.k3s");
+                is_of_k3s || object["type"] == "bootstrap.kubernetes.io/token"
             }
+            "ServiceAccount" => {
+                self.inventory.get("clusterrolebindings", "", &format!("system:controller:{name}")).is_some()
+            }
+            _ => false,
+        }
     }
-}
-
-/// The objects of an operator's custom resource come along: they may hold a password that it has made up.
-fn is_made_again(object: &Value) -> bool {
-    let is_recreating = |owner: &Value| {
-        ["v1", "apps/v1", "batch/v1"].contains(&text(&owner["apiVersion"]))
-            && RECREATING.contains(&text(&owner["kind"]))
-    };
-    let owners = object.array_at("metadata/ownerReferences");
-    owners.iter().any(|owner| owner["kind"] == "Node" || owner["kind"] == "Pod")
-        || controller_of(object).is_some_and(|owner| {
-            object.kind() == "Pod"
-                || (is_recreating(owner) && !DATA_KINDS.contains(&object.kind()) && object.kind() != "ConfigMap")
-        })
 }
 
 /// Whether Git cannot have the object. With the record of a release, Flux would take its chart for installed.

@@ -6,13 +6,14 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, text};
 use client::ObjectKey;
+use export::controller_of;
 use futures::future::LocalBoxFuture;
 use serde_json::Value;
 
 use crate::cluster::{Awaited, ClusterApi, describe, wait_for};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::inventory::{Inventory, ResourceType};
-use crate::selection::{ObjectSelection, SYSTEM_PATH, controller_of};
+use crate::selection::{ObjectSelection, SYSTEM_PATH};
 use crate::volumes::{self, claims_of, is_ready, pod_spec};
 use crate::{managers, switch};
 

@@ -46,7 +46,7 @@ impl JoiningServer {
         token: &str,
         request_keys: impl Future<Output = Result<ServerAdmission, join::Error>>,
     ) -> Result<Self, StartError> {
-        if directory.path().exists() && !directory.is_joining() {
+        if directory.has_files() && !directory.is_joining() {
             return Err(StartError::ForeignKeys(directory.path().to_owned()));
         }
         let ServerAdmission { ca_pem, keys, request_membership } = request_keys.await?;

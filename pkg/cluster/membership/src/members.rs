@@ -54,7 +54,7 @@ impl Members {
     pub fn admit(&self, request: &KeysRequest, known: &JoiningServerInfo) -> Result<SharedKeys, Error> {
         if !self.listens {
             return Err(Error::Refused(format!(
-                "this server does not accept others: its --peer-port {} was in use when it started",
+                "this server does not accept others: it is a rehearsal, or its --peer-port {} was in use when it started",
                 self.peer_port
             )));
         }

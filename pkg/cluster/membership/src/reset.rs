@@ -22,6 +22,7 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// Checks at a normal start what an earlier reset or restore has left in the data directory. `own` are this server's
 /// settings.
 pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> Result<(), StartError> {
+    backup::mounted::resume(data_dir)?;
     if let Some(new) = restore::half_done(data_dir) {
         return Err(StartError::InterruptedRestore(new));
     }

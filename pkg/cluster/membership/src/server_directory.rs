@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use backup::mounted;
 use component_base::durable;
 use component_base::task::spawn_blocking;
 use raft::offline::{owner, read};
@@ -31,9 +32,14 @@ impl ServerDirectory {
         self.0.join(MARK)
     }
 
+    /// An empty disk for the store does not count.
+    pub(crate) fn has_files(&self) -> bool {
+        self.0.exists() && !mounted::is_vacant(&self.0)
+    }
+
     /// Whether this server belongs to a cluster.
     pub fn has_joined(&self) -> bool {
-        self.0.join("db").exists() && !self.is_joining()
+        self.has_files() && self.0.join("db").exists() && !self.is_joining()
     }
 
     /// Whether a join is in progress, or was interrupted.
@@ -78,7 +84,8 @@ impl ServerDirectory {
     /// Removes everything that a join has written.
     pub(crate) fn clear(&self) -> std::io::Result<()> {
         for path in [&self.0, &self.draft()] {
-            match std::fs::remove_dir_all(path) {
+            let removed = if mounted::has_mount(path) { mounted::vacate(path) } else { std::fs::remove_dir_all(path) };
+            match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -101,7 +108,8 @@ impl ServerDirectory {
         std::fs::create_dir_all(&draft).map_err(|cause| StartError::file(&draft, cause))?;
         durable::write_private(&draft.join(MARK), b"")?;
         fill(&draft)?;
-        durable::rename(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
+        let put = if mounted::has_mount(&self.0) { mounted::replace } else { durable::rename };
+        put(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
     }
 }
 

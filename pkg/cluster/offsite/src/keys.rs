@@ -73,6 +73,11 @@ impl RecoveryKey {
         keys.map(Self).ok_or_else(|| Error::Key("not a secret key of age (AGE-SECRET-KEY-1…)".to_owned()))
     }
 
+    /// The public parts, for which a server encrypts.
+    pub fn recipients(&self) -> Vec<AgeRecipient> {
+        self.0.iter().map(|key| AgeRecipient(key.to_public())).collect()
+    }
+
     /// Whether a file with this beginning needs a recovery key.
     pub fn is_needed_for(start: &[u8]) -> bool {
         start.starts_with(MAGIC)

@@ -28,6 +28,7 @@ pub mod lines;
 pub mod moment;
 mod objects;
 mod retention;
+pub mod search;
 mod segments;
 mod settings;
 mod signals;

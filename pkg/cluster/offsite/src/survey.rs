@@ -110,6 +110,11 @@ fn traces<'a>(snapshots: &'a [RemoteSnapshot], logs: &BTreeMap<u64, Log>) -> BTr
 }
 
 impl BucketSurvey {
+    /// Whether a cluster has used the log archive.
+    pub fn has_log(&self, cluster: u64) -> bool {
+        self.logs.contains_key(&cluster)
+    }
+
     /// The snapshots of a cluster, newest first.
     pub(crate) fn snapshots_of(&self, cluster: u64) -> Vec<&RemoteSnapshot> {
         let mut own: Vec<_> = self.snapshots.iter().filter(|one| one.header().cluster == Some(cluster)).collect();

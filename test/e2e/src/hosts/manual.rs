@@ -296,8 +296,7 @@ fn declare_off(manual: &Manual, hosts: &[Host]) -> anyhow::Result<()> {
 fn backup(manual: &Manual, hosts: &mut [Host]) -> anyhow::Result<()> {
     const PAGE: &str = "docs/backup.md";
     let server = &hosts[0];
-    manual.follow(server, (PAGE, "Save", 0), &[])?;
-    let listed = manual.follow(server, (PAGE, "Save", 1), &[])?;
+    let listed = manual.follow(server, (PAGE, "Save", 0), &[])?;
     let name =
         listed.split_whitespace().find(|word| word.starts_with("on-demand-")).context("no snapshot is listed")?;
     manual.follow(server, (PAGE, "Health of the store", 0), &[])?;

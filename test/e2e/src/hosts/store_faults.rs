@@ -20,7 +20,7 @@ pub fn heal() -> anyhow::Result<()> {
         step("a label changes no membership", || unlabelled(hosts))?;
         step("a follower with a rolled-back disk catches up", || rolled_back(hosts))?;
         step("a server with a full disk hands over, restarts and heals", || full_disk(hosts))?;
-        step("a reset and a restore leave a mounted store alone", || mounted(&mut hosts[0]))
+        step("a resync, a reset and a restore replace a mounted store", || mounted(hosts))
     })
 }
 
@@ -85,9 +85,27 @@ fn full_disk(hosts: &mut [Host]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn mounted(host: &mut Host) -> anyhow::Result<()> {
-    host.coracle("snapshot save")?;
-    host.kill()?;
-    let restore = format!("snapshot restore {}", shell(host, "ls /var/lib/coracle/snapshots/on-demand-*")?.trim());
-    ["server --cluster-reset", &restore].iter().try_for_each(|line| refused(host, line, &["db is a mount point"]))
+fn mounted(hosts: &mut [Host]) -> anyhow::Result<()> {
+    let k = hosts[1].kubectl()?;
+    k.run("delete configmaps --all")?;
+    let saved = hosts[0].coracle("snapshot save")?;
+    k.run("create configmap later")?;
+    hosts[1].coracle("server remove server-1")?;
+    hosts[0].kill()?;
+    let join = format!("server --server https://{}:6443 --token {} --resync", hosts[1].address, hosts[1].token()?);
+    hosts[0].launch(&join)?;
+    super::wait_members(&hosts[1], 3)?;
+    all_ready(&hosts[1])?;
+
+    let restore = format!("snapshot restore {}", saved.split(' ').next().unwrap_or_default());
+    for (line, has_later) in [("server --cluster-reset", true), (&restore, false)] {
+        for host in &mut *hosts {
+            host.kill()?;
+        }
+        hosts[0].coracle(line)?;
+        hosts[0].launch("server")?;
+        let names = hosts[0].kubectl()?.until_ok("get configmaps -o name")?;
+        ensure!(names.contains("later") == has_later, "after {line}, the cluster has {names}");
+    }
+    shell(&hosts[0], &format!("mountpoint {SERVER}/db && ls {SERVER}-old-*/db/FORMAT")).map(drop)
 }

@@ -35,8 +35,8 @@ pub fn followed() -> anyhow::Result<()> {
         hosts[home].switch_off()?;
         step("start from the standby copy", || reader.promote(&hosts[other], &hosts[home].name))?;
         step("the machine returns", || reader.bring_back(hosts, home, other))?;
-        let snapshot = step("back up", || reader.back_up(hosts))?;
-        step("delete and restore the application", || reader.restore(&hosts[0], &snapshot))?;
+        step("back up", || reader.back_up(hosts))?;
+        step("delete and restore the application", || reader.restore(&hosts[0]))?;
         step("uninstall", || hosts.iter().try_for_each(|host| reader.follow(host, "Clean up", 0, &[]).map(drop)))?;
         reader.manual.finish(|page| page == TUTORIAL)
     })
@@ -132,8 +132,7 @@ impl Reader {
         self.until_served(&hosts[home], ("3. Lose a machine", 4), BOTH_NOTES)
     }
 
-    /// Returns the path of the snapshot.
-    fn back_up(&self, hosts: &[Host]) -> anyhow::Result<String> {
+    fn back_up(&self, hosts: &[Host]) -> anyhow::Result<()> {
         const STEP: &str = "5. Back up";
         let line = self.follow(&hosts[0], STEP, 0, &[])?;
         let recipient = line.split_whitespace().last().context("no public key is printed")?;
@@ -151,17 +150,17 @@ impl Reader {
         for host in hosts {
             self.follow(host, STEP, 1, &words)?;
         }
-        let saved = self.follow(&hosts[0], STEP, 2, &[])?;
+        self.follow(&hosts[0], STEP, 2, &[])?;
         self.follow(&hosts[0], STEP, 3, &[])?;
         let drill = self.follow(&hosts[0], STEP, 4, &[])?;
         ensure!(drill.contains("A restore would work."), "{drill}");
-        saved.split_whitespace().next().map(str::to_owned).context("no snapshot is named")
+        Ok(())
     }
 
-    fn restore(&self, server: &Host, snapshot: &str) -> anyhow::Result<()> {
+    fn restore(&self, server: &Host) -> anyhow::Result<()> {
         const STEP: &str = "6. Restore";
         self.follow(server, STEP, 0, &[])?;
-        self.follow(server, STEP, 1, &[("SNAPSHOT", snapshot)])?;
+        self.follow(server, STEP, 1, &[])?;
         self.until_served(server, (STEP, 2), BOTH_NOTES)
     }
 }

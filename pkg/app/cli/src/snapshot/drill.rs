@@ -91,13 +91,14 @@ async fn restore_and_check(
     }
     let kept = options.keep.clone();
     let work = move || {
+        let objects = backup::lineage::count_objects(&archive.state);
         let restore = |directory: &Path| backup::drill::restore_and_open((&path, archive), replaces, directory, now);
         let state = match kept {
             Some(directory) => restore(&directory)?,
             None => restore(tempfile::tempdir().context("cannot create a scratch directory (TMPDIR)")?.path())?,
         };
         let volumes = VolumeDrill::of(|resource| export::objects_of(&state, keys.clone(), resource));
-        anyhow::Ok((backup::lineage::count_objects(&state), export::unreadable(&state, keys), volumes))
+        anyhow::Ok((objects, export::unreadable(&state, keys), volumes))
     };
     let (objects, unreadable, volumes) = spawn_blocking(work).await??;
     if futures::poll!(&mut signal).is_ready() {
@@ -118,7 +119,7 @@ async fn restore_and_check(
         return Ok(());
     }
     tokio::select! {
-        outcome = volumes.run(&place, &options.source, &mut report.volumes, &mut report.notes) => outcome,
+        outcome = volumes.run(&header, &place, &options.source, &mut report.volumes, &mut report.notes) => outcome,
         _ = signal => bail!("cancelled"),
     }
 }
@@ -132,12 +133,15 @@ fn print(report: &DrillReport, kept: Option<&Path>) {
     if report.ok {
         println!("Restored {result}.");
         println!("The store opens, all objects parse, and all Secrets decrypt. A restore would work.");
+        if report.volumes.is_empty() {
+            println!("This concerns only the objects: the drill has read no backup of a volume.");
+        }
     } else {
         println!("The drill failed. It could read {result}.");
     }
     report.volumes.iter().for_each(|volume| println!("{volume}"));
     if let Some(directory) = kept {
         println!("The data is in {}. It has the cluster's keys.", directory.display());
-        println!("Start a server on it only without the etcd-s3 settings, or it begins a second line in the bucket.");
+        println!("A server on it is a rehearsal: it only reads the bucket, and knows none of the old Nodes.");
     }
 }

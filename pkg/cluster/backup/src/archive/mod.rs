@@ -68,6 +68,7 @@ pub struct SnapshotContents {
 }
 
 /// A snapshot that was read.
+#[derive(Clone)]
 pub struct Archive {
     pub header: SnapshotHeader,
     /// Secret.

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)] // A failed expectation is what a test is for.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::time::Instant;
 
 use bytes::Bytes;

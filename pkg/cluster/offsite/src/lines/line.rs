@@ -92,7 +92,7 @@ impl BackupLine {
 
     /// Whether this line took over from `other`, and `other` has not gone on since. `are_related` says that they have a
     /// common ancestor.
-    pub(super) fn ends(&self, other: &Self, are_related: bool) -> bool {
+    pub(crate) fn ends(&self, other: &Self, are_related: bool) -> bool {
         if self.id == other.id || other.earlier.contains(&self.id.0) {
             return false;
         }

@@ -1,0 +1,252 @@
+//! The recovery of the whole cluster: its store, if that has to be replaced, and then the data of its claims.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use backup::lineage::ReplacedCluster;
+use backup::restore::{self, cluster_in};
+use backup::{Archive, rehearsal};
+use client::Cached as _;
+use component_base::clock::{Clock as _, SystemClock};
+use config::NetworkOptions;
+use k8s_openapi::api::core::v1::Node;
+use membership::reset::describe_aside;
+
+use super::data::{self, DataPlan};
+use super::journal::RecoveryJournal;
+use super::machines::{self, OtherServers};
+use super::request::{RecoveryRequest, RunningCluster};
+use super::service::{self, LocalServer};
+use super::{facts, promise, states};
+use crate::restore::unusual_settings;
+use crate::snapshot::source::SnapshotSource;
+
+const AGAIN: &str = "the recovery is not complete, and the same command goes on from here";
+
+/// Gives each claim of a running cluster that lacks its data the newest source.
+pub async fn fill(request: &RecoveryRequest, running: &RunningCluster) -> anyhow::Result<()> {
+    let plan = DataPlan::of_cluster(request, running, &data::new_id()).await?;
+    if plan.is_empty() && !running.is_rehearsal {
+        refuse_beside_other_line(request, running).await?;
+    }
+    ask_and_run(request, running, plan).await
+}
+
+/// An installation starts an empty cluster, in which nothing is missing.
+async fn refuse_beside_other_line(request: &RecoveryRequest, running: &RunningCluster) -> anyhow::Result<()> {
+    let Some(bucket) = &request.bucket else { return Ok(()) };
+    if let Some(other) = bucket.survey().await?.lines.current().iter().find(|line| line.id.0 != running.id) {
+        bail!(
+            "this cluster has no volumes, and the bucket has another one; `--line {}` replaces this one with it",
+            other.id
+        );
+    }
+    Ok(())
+}
+
+async fn ask_and_run(request: &RecoveryRequest, running: &RunningCluster, plan: DataPlan) -> anyhow::Result<()> {
+    plan.print(request);
+    if !plan.has_work() {
+        plan.check_refusals()?;
+        println!("No claim lacks its data.");
+        return Ok(());
+    }
+
+    if request.confirm()? { plan.run(request, running).await } else { plan.check_refusals() }
+}
+
+/// Replaces this machine's store, and goes on with [`complete`].
+pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> anyhow::Result<()> {
+    let data_dir = request.data_dir();
+    let replaced = cluster_in(data_dir).ok().flatten();
+    ensure!(
+        old.as_ref().is_none_or(|old| Some(old.id) == replaced),
+        "{} has no store of the cluster of --kubeconfig; run this as root on one of its servers",
+        data_dir.display()
+    );
+    let server = LocalServer::find(request)?;
+    server.check_settings()?;
+    server.check_can_stop()?;
+
+    let mut found = states::named(request).await?;
+    let keys = request.secret_keys(&found.archive)?;
+    if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
+        bail!("{key} cannot be decrypted; if the servers had --secrets-encryption-key-file, give it here too");
+    }
+    let nodes: Vec<Node> = states::objects(&found.archive, &keys, "nodes")?;
+    let others = OtherServers::find(request, &server, if request.options.rehearsal { &[] } else { &nodes }).await?;
+    if old.is_none() && !request.options.dry_run {
+        restore::refuse_others(&others.members).context("only a --rehearsal may run beside the old cluster")?;
+    }
+
+    let plan = DataPlan::of_state(
+        request,
+        &facts::of_state(request, &found.archive, &keys, &server.setting("node-name")).await?,
+    );
+    let settings = missing_settings(request, &server, &found.archive).await?;
+    let mut journal = RecoveryJournal {
+        id: data::new_id(),
+        goal: request.goal(),
+        replaced,
+        restored: None,
+        was_blank: service::is_blank(data_dir),
+        old_nodes: Some(nodes.iter().map(|node| node.name().to_owned()).collect()),
+        promised: plan.promised.clone(),
+    };
+
+    println!("This machine's server gets {}. Later changes of objects are lost.", states::describe(&found));
+    if !settings.is_empty() {
+        println!("{} gets {}.", server.drop_in().display(), Vec::from_iter(settings.keys().cloned()).join(", "));
+    }
+    others.print_fate(old.is_some());
+    print_rest(request, &server, &journal);
+    plan.print_refusals();
+    if !request.confirm()? {
+        return plan.check_refusals();
+    }
+
+    journal.save(request)?;
+    if let Some(old) = &old {
+        others.hand_over(old, &server, &found.archive).await.context(AGAIN)?;
+    }
+    server.stop().await.context(AGAIN)?;
+    found.replaces = ended_lines(request, found.replaces.take(), replaced).await;
+    journal.restored = replace_store(request, &server, &settings, found).context(AGAIN)?;
+    complete(request, &server, journal).await.context(AGAIN)
+}
+
+/// This machine's `old` cluster has written to the bucket since the plan, and would otherwise count as a second line.
+async fn ended_lines(
+    request: &RecoveryRequest,
+    planned: Option<Vec<ReplacedCluster>>,
+    old: Option<u64>,
+) -> Option<Vec<ReplacedCluster>> {
+    let (Some(bucket), Some(cluster)) = (&request.bucket, old) else { return planned };
+    let mut ended = planned?;
+    // Without an answer, the restored server looks for itself.
+    let survey = bucket.survey().await.ok()?;
+
+    ended.retain(|line| line.cluster != cluster);
+    let line = survey.lines.all().iter().find(|line| line.id.0 == cluster);
+    ended.extend(line.map(|line| ReplacedCluster { cluster, revision: line.revision }));
+    Some(ended)
+}
+
+/// Returns the ID of the new cluster.
+fn replace_store(
+    request: &RecoveryRequest,
+    server: &LocalServer,
+    settings: &BTreeMap<String, String>,
+    SnapshotSource { path, archive, replaces }: SnapshotSource,
+) -> anyhow::Result<Option<u64>> {
+    let data_dir = request.data_dir();
+    if request.options.rehearsal {
+        rehearsal::mark(data_dir)?;
+    }
+    server.add_settings(settings)?;
+    server::successor::forget(data_dir)?;
+
+    let restored = restore::restore((&path, archive), replaces, data_dir, SystemClock.wall().as_secs(), &mut drop)?;
+    println!("Restored {} objects{}.", restored.objects, describe_aside(restored.aside.as_ref()));
+    Ok(restored.owner.cluster)
+}
+
+/// The part of the plan that follows the restore of the store.
+fn print_rest(request: &RecoveryRequest, server: &LocalServer, journal: &RecoveryJournal) {
+    let own = server.setting("node-name");
+    let others = Vec::from_iter(journal.old_nodes.iter().flatten().filter(|name| **name != own).cloned());
+    if request.options.rehearsal {
+        println!("This is a rehearsal: the server only reads the bucket, and knows no other machine. The pods do run.");
+    } else if journal.was_blank && !others.is_empty() {
+        println!("These Nodes count as off and are deleted, unless they answer: {}.", others.join(", "));
+    }
+
+    promise::print(&journal.promised, !journal.was_blank);
+    promise::warn_of_exceptions(&journal.promised, request.time());
+    match request.time() {
+        _ if journal.promised.is_empty() || request.options.rehearsal => {}
+        Some(_) => {
+            println!("The data that a backup replaces is set aside.")
+        }
+        None => println!("If a node still has newer data, the claim gets that instead."),
+    }
+}
+
+/// The keys that the server lacks to go on as the cluster of `archive`.
+async fn missing_settings(
+    request: &RecoveryRequest,
+    server: &LocalServer,
+    archive: &Archive,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut wanted = BTreeMap::new();
+    let mut unusual = unusual_settings(&archive.header.settings);
+    if let Some(Ok(service_cidr)) = unusual.get("--service-cidr").map(|text| text.parse()) {
+        let implied = NetworkOptions { service_cidr, ..NetworkOptions::default() }.dns_addresses().to_string();
+        unusual.retain(|flag, value| flag != "--cluster-dns" || *value != implied);
+    }
+    for (flag, value) in &archive.header.settings {
+        let key = flag.trim_start_matches('-');
+        if unusual.contains_key(flag) || !server.setting(key).is_empty() {
+            wanted.insert(key.to_owned(), value.clone());
+        }
+    }
+    if let Some(file) = &request.options.secrets_encryption_key_file {
+        wanted.insert("secrets-encryption-key-file".to_owned(), std::path::absolute(file)?.display().to_string());
+    }
+
+    if let Some(bucket) = &request.bucket {
+        let mut of_bucket = request.options.source.bucket.as_settings();
+        // Without a recipient, this is not the old configuration. The backups go on as the bucket shows them.
+        if server.setting("snapshot-recipient").is_empty() {
+            let recipients = request.options.source.recovery_key()?.recipients();
+            of_bucket
+                .push(("snapshot-recipient", Vec::from_iter(recipients.iter().map(ToString::to_string)).join(",")));
+            if bucket.survey().await?.has_log(archive.header.cluster.unwrap_or_default()) {
+                of_bucket.push(("log-archive", true.to_string()));
+            }
+            if !request.backup_place().repositories().await?.is_empty() {
+                of_bucket.push(("volume-backups", true.to_string()));
+            }
+        }
+        wanted.extend(of_bucket.into_iter().map(|(key, value)| (key.to_owned(), value)));
+    }
+
+    wanted.retain(|key, value| server.setting(key) != *value);
+    Ok(wanted)
+}
+
+/// Goes on after an interruption.
+pub async fn resume(request: &RecoveryRequest, journal: RecoveryJournal) -> anyhow::Result<()> {
+    println!("An earlier run has restored the store.");
+    if journal.old_nodes.is_none()
+        && let Ok(running) = request.connect().await
+    {
+        let plan = DataPlan::of_cluster(request, &running, &journal.id).await?;
+        ask_and_run(request, &running, plan).await?;
+        return if request.options.dry_run { Ok(()) } else { journal.end(request) };
+    }
+
+    let server = LocalServer::find(request)?;
+    print_rest(request, &server, &journal);
+    if request.confirm()? { complete(request, &server, journal).await.context(AGAIN) } else { Ok(()) }
+}
+
+/// Starts the restored server, and gives the claims the promised data.
+async fn complete(request: &RecoveryRequest, server: &LocalServer, mut journal: RecoveryJournal) -> anyhow::Result<()> {
+    journal.save(request)?;
+    let running = server.start(request, journal.was_blank).await?;
+    ensure!(Some(running.id) == journal.restored, "--kubeconfig names another cluster than the restored one");
+
+    let old_nodes = journal.old_nodes.take().unwrap_or_default();
+    machines::gather(request, &running, server, &old_nodes, journal.was_blank).await?;
+    journal.save(request)?;
+
+    let plan = DataPlan::of_cluster(request, &running, &journal.id).await?;
+    plan.print_refusals();
+    plan.check_keeps(&journal.promised, request.time())?;
+    plan.run(request, &running).await?;
+
+    journal.end(request)?;
+    println!("The {} is complete.", if running.is_rehearsal { "rehearsal" } else { "recovery" });
+    Ok(())
+}

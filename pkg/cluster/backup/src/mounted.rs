@@ -1,0 +1,162 @@
+//! Replaces the contents of a server's directory that cannot be renamed, because it or its `db` is a mount point.
+//!
+//! The new directory first gets the name `NAME.ready`. From then on the replacement counts: after a crash, the next start
+//! of the server, restore or reset copies it again.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::Path;
+
+use component_base::durable;
+use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
+
+use crate::Error;
+
+/// The store's lock stays in its place, so that it keeps servers out during a replacement.
+const LOCK: &str = "LOCK";
+const LOST_AND_FOUND: &str = "lost+found";
+
+fn is_mount(directory: &Path) -> bool {
+    let status = statx(CWD, directory, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
+    match status.ok().filter(|status| status.stx_attributes_mask.contains(StatxAttributes::MOUNT_ROOT)) {
+        Some(status) => status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT),
+        // Linux before 5.8.
+        None => {
+            let device = |path: &Path| fs::symlink_metadata(path).ok().map(|metadata| metadata.dev());
+            device(directory) != device(&directory.join(".."))
+        }
+    }
+}
+
+pub fn has_mount(directory: &Path) -> bool {
+    is_mount(directory) || is_mount(&directory.join("db"))
+}
+
+/// Whether the directory exists only for a mount point without data.
+pub fn is_vacant(directory: &Path) -> bool {
+    fn has_no_files(directory: &Path) -> bool {
+        let is_empty = |entry: fs::DirEntry| entry.file_name() == LOCK || has_no_files(&entry.path());
+        fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))
+    }
+    has_mount(directory) && has_no_files(directory)
+}
+
+/// The store takes a new file system for another program's directory, because of its empty `lost+found`.
+pub(crate) fn prepare_new_disk(db: &Path) -> io::Result<()> {
+    let found = db.join(LOST_AND_FOUND);
+    if is_vacant(db) && found.exists() { fs::remove_dir(found) } else { Ok(()) }
+}
+
+/// Gives `current` the contents of `new`, which must be on disk, and removes `new`.
+pub fn replace(new: &Path, current: &Path) -> io::Result<()> {
+    durable::rename(new, &current.with_extension("ready"))?;
+    finish(current)
+}
+
+/// Removes everything but the mount points.
+pub fn vacate(current: &Path) -> io::Result<()> {
+    fs::create_dir(current.with_extension("ready"))?;
+    durable::sync(current.parent().unwrap_or(current))?;
+    finish(current)
+}
+
+/// Completes a replacement that was interrupted.
+pub fn resume(data_dir: &Path) -> Result<(), Error> {
+    let db = data_dir.join("server/db");
+    for current in [&db, &data_dir.join("server")] {
+        if !current.with_extension("ready").exists() {
+            continue;
+        }
+
+        let lock = File::open(db.join(LOCK)).ok();
+        if lock.as_ref().is_some_and(|lock| lock.try_lock().is_err()) {
+            return Err(raft::OpenError::Locked { path: db.clone(), owner: "another process".to_owned() }.into());
+        }
+        finish(current).map_err(Error::io(current))?;
+    }
+    Ok(())
+}
+
+fn finish(current: &Path) -> io::Result<()> {
+    let ready = current.with_extension("ready");
+    clear(current)?;
+    copy_tree(&ready, current)?;
+
+    // A directory that is half removed must not be copied again.
+    let used = current.with_extension("used");
+    remove_tree(&used)?;
+    durable::rename(&ready, &used)?;
+    remove_tree(&used)
+}
+
+pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
+    }
+}
+
+fn clear(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        match (entry.file_name().to_str(), entry.file_type()?.is_dir()) {
+            (Some(LOCK), _) => {}
+            (Some("db"), true) => clear(&entry.path())?,
+            (_, true) => fs::remove_dir_all(entry.path())?,
+            (_, false) => fs::remove_file(entry.path())?,
+        }
+    }
+    durable::sync(directory)
+}
+
+/// The copy is on disk afterwards.
+pub(crate) fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        let target = to.join(entry.file_name());
+        if kind.is_dir() {
+            copy_tree(&entry.path(), &target)?;
+        } else if kind.is_symlink() {
+            std::os::unix::fs::symlink(fs::read_link(entry.path())?, &target)?;
+        } else if kind.is_file() && entry.file_name() != LOCK {
+            fs::copy(entry.path(), &target)?;
+            durable::sync(&target)?;
+        }
+    }
+    durable::sync(to)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mount_point_is_recognized() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(!has_mount(root.path()) && !has_mount(&root.path().join("missing")));
+        assert!(has_mount(Path::new("/proc")));
+    }
+
+    #[test]
+    fn an_interrupted_replacement_is_completed_under_the_lock() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        for file in ["server/db/LOCK", "server/db/old", "server/db/half", "server.ready/db/half", "server.used/x"] {
+            fs::create_dir_all(at(file).parent().unwrap()).unwrap();
+            fs::write(at(file), file).unwrap();
+        }
+
+        let lock = File::open(at("server/db/LOCK")).unwrap();
+        lock.lock().unwrap();
+        assert!(resume(root.path()).is_err() && at("server/db/old").exists());
+
+        lock.unlock().unwrap();
+        resume(root.path()).unwrap();
+        assert_eq!(fs::read_to_string(at("server/db/half")).unwrap(), "server.ready/db/half");
+        assert!(!at("server/db/old").exists());
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
+    }
+}
