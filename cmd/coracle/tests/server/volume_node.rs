@@ -1,5 +1,5 @@
 //! A node without pods that only runs jobs on volumes. As a kubelet does, it starts the program's worker for each job
-//! and passes its messages on. All paths of volumes lie below one directory.
+//! and passes its messages on. All paths of volumes lie below one directory. Like version 0.3.0, it reports no inventory.
 
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -25,16 +25,21 @@ impl VolumeNode {
     pub fn start(authority: &CertificateAuthority, root: PathBuf) -> Self {
         let sans = Sans { hostnames: Vec::new(), ips: vec![Ipv4Addr::LOCALHOST.into()] };
         let identity = pki::TlsIdentity::new(&authority.issue_server("node", &[], &sans).unwrap()).unwrap();
-        let tls = Arc::new(pki::tls::api_server_config(&identity).unwrap());
+        let mut tls = pki::tls::api_server_config(&identity).unwrap();
+        tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let tls = Arc::new(tls);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let node = Self { port: listener.local_addr().unwrap().port(), root: root.clone() };
 
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let stream = StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream);
-                if let Err(error) = answer(&mut BufReader::new(stream), &root) {
-                    eprintln!("a request to the node has failed: {error}");
-                }
+                let root = root.clone();
+                std::thread::spawn(move || {
+                    if let Err(error) = answer(&mut BufReader::new(stream), &root) {
+                        eprintln!("a request to the node has failed: {error}");
+                    }
+                });
             }
         });
         node
@@ -64,7 +69,10 @@ fn answer(server: &mut BufReader<impl Read + Write>, root: &Path) -> io::Result<
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") && server.read_line(&mut head)? > 0 {}
     if !head.starts_with(&format!("POST {PATH} ")) {
-        return Err(io::Error::other(format!("it is no job: {head}")));
+        let not_found = "HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 18\r\n\r\n404 page not found";
+        server.get_mut().write_all(not_found.as_bytes())?;
+        // An unread body would reset the connection.
+        return io::copy(server, &mut io::sink()).map(drop);
     }
     write!(server.get_mut(), "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: {PROTOCOL}\r\n\r\n")?;
 

@@ -95,6 +95,7 @@ pub fn start(
     config.cluster_domain = node.network.cluster_domain.clone();
     config.pod_network = to.policies.map(|gate| Arc::new(PolicyGate(gate)) as Arc<dyn PodNetwork>);
     config.permits = Some(crate::permits::settings(&node.options, to.tls.for_guard.clone()));
+    config.ask_cluster = Some(crate::permits::ask_cluster);
     config.server = Some(kubelet::config::HttpsServerConfig {
         address: node.bind_address,
         port: node.options.kubelet_port,

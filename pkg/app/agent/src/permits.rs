@@ -1,4 +1,4 @@
-//! The node's settings for permits, and the start of the guard's process.
+//! The node's settings for permits, its questions about the cluster, and the start of the guard's process.
 
 use std::path::PathBuf;
 
@@ -8,6 +8,7 @@ use client::{Client, raw};
 use config::NodeOptions;
 use futures::future::BoxFuture;
 use join::protocol::ClusterInfoResponse;
+use kubelet::followed_cluster::ClusterIdentity;
 use kubelet::permits::{GuardAccess, PermitSettings};
 
 pub fn settings(options: &NodeOptions, access: GuardAccess) -> PermitSettings {
@@ -24,6 +25,16 @@ fn count_voters(client: Client) -> BoxFuture<'static, kube::Result<Option<usize>
     Box::pin(async move {
         let text = raw::get(&client, CONFIG_PATH).await?;
         Ok(apimachinery::json::from_str::<ClusterInfoResponse>(&text).map_err(kube::Error::SerdeError)?.voters)
+    })
+}
+
+pub fn ask_cluster(client: Client) -> BoxFuture<'static, kube::Result<Option<ClusterIdentity>>> {
+    Box::pin(async move {
+        let Some(ClusterInfoResponse { lineage, .. }) = raw::get_object(&client, CONFIG_PATH).await? else {
+            return Ok(None);
+        };
+        let is_restored = !lineage.earlier.is_empty();
+        Ok(lineage.cluster.map(|id| ClusterIdentity { id: format!("{id:016x}"), is_restored }))
     })
 }
 

@@ -12,7 +12,7 @@ use crate::filter::{self, NetworkFence};
 use crate::messages::{CoveredPodStatus, FencingOrder, GuardVerdict};
 use crate::mounts::{FileSystems, has_devices};
 use crate::processes;
-use crate::reader::now;
+use crate::reader::{Renewal, now};
 use crate::watchdog::{self, Watchdog};
 
 #[derive(Debug, thiserror::Error)]
@@ -110,9 +110,12 @@ impl CoveredPods {
         self.state.pods.iter().any(|(uid, pod)| !pod.is_permitted(self.is_ending) && !self.stopped.contains(uid))
     }
 
-    pub fn renew(&mut self, read: Permit) {
-        self.state.pods.values_mut().for_each(|pod| pod.permit.renew(&read));
-        self.read = Some(read);
+    /// A restored record may have the same ID and lack a pod. The cluster may then start that pod's predecessor.
+    pub fn renew(&mut self, read: Renewal) {
+        for (_, pod) in self.state.pods.iter_mut().filter(|(uid, _)| read.pods.contains(uid)) {
+            pod.permit.renew(&read.permit);
+        }
+        self.read = Some(read.permit);
     }
 
     /// The permit that a pod of this record would get now.

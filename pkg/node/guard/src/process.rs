@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use failover::permit::protocol::{FEED_EVERY, Permit};
+use failover::permit::protocol::FEED_EVERY;
 use rustix::mm::{MlockAllFlags, mlockall};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
@@ -46,7 +46,7 @@ fn protect() {
 
 struct Guard<'a> {
     pods: CoveredPods,
-    permits: mpsc::Receiver<Permit>,
+    permits: mpsc::Receiver<reader::Renewal>,
     hurry: &'a Notify,
 }
 

@@ -35,6 +35,13 @@ enum Error {
     Slow,
 }
 
+/// The result of a read that has found the record granted.
+pub struct Renewal {
+    pub permit: Permit,
+    /// The UIDs of the pods in the record.
+    pub pods: Vec<String>,
+}
+
 #[derive(Clone)]
 struct PermitReader {
     client: Client,
@@ -53,12 +60,13 @@ impl PermitReader {
     }
 
     /// The request names no `resourceVersion`, so only a server that a quorum confirms answers it.
-    async fn read(self) -> Result<Option<Permit>, Error> {
+    async fn read(self) -> Result<Option<Renewal>, Error> {
         let nodes: Api<Node> = Api::all(self.client);
         let sent = now();
         let node =
             tokio::time::timeout(READ_LIMIT, nodes.get_metadata(&self.node)).await.map_err(|_| Error::Slow)??;
-        Ok(PermitRecord::of(&node.metadata).and_then(|record| Permit::from_read(&record, sent)))
+        let Some(record) = PermitRecord::of(&node.metadata) else { return Ok(None) };
+        Ok(Permit::from_read(&record, sent).map(|permit| Renewal { permit, pods: record.pods.into_keys().collect() }))
     }
 }
 
@@ -83,7 +91,7 @@ impl ServerConnections {
 }
 
 /// Asks the server that answered first last time, and all of them if none did. `hurry` asks for a read now.
-pub async fn run(directory: &Directory, permits: mpsc::Sender<Permit>, hurry: &Notify) {
+pub async fn run(directory: &Directory, permits: mpsc::Sender<Renewal>, hurry: &Notify) {
     let mut reads = FuturesUnordered::new();
     let mut connections = ServerConnections::default();
     let mut answered: Option<String> = None;

@@ -114,6 +114,8 @@ pub struct Config {
     pub pod_network: Option<Arc<dyn PodNetwork>>,
     /// Needs `client`. `None` lets all pods run without permits.
     pub permits: Option<crate::permits::PermitSettings>,
+    /// Needs `client`. Without it, the node follows no cluster with an ID.
+    pub ask_cluster: Option<crate::followed_cluster::AskCluster>,
 }
 
 /// The kubelet's own HTTPS server.
@@ -210,6 +212,7 @@ impl Config {
             node_shutdown: None,
             pod_network: None,
             permits: None,
+            ask_cluster: None,
         }
     }
 

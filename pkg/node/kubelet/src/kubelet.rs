@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cgroups::CgroupManager;
 use crate::config::Config;
 use crate::cpu_manager::CpuManager;
+use crate::followed_cluster::FollowedCluster;
 use crate::lookup_error::LookupError;
 use crate::permits::PermitManager;
 use crate::pleg::Pleg;
@@ -42,6 +43,7 @@ use crate::recent::RuntimeResponseCache;
 use crate::resize::PodAllocations;
 use crate::status::manager::StatusManager;
 use crate::userns::{self, UserNamespaceError, UserNamespaces};
+use crate::volume_disks::VolumeDisks;
 use crate::worker_handle::WorkerHandle;
 
 /// Everything that the workers, the server and the node's loops share.
@@ -61,6 +63,8 @@ pub struct Kubelet {
     pub permits: Option<PermitManager>,
     pub pressure: Mutex<PressureHistory>,
     pub volumes: volumes::Plugins,
+    pub volume_disks: VolumeDisks,
+    pub cluster: FollowedCluster,
     pub csi: CsiHost,
     pub devices: Arc<DeviceManager>,
     pub claims: Arc<ClaimManager>,

@@ -17,6 +17,7 @@ mod cpu_manager;
 mod dns;
 mod drain;
 mod eviction;
+pub mod followed_cluster;
 mod gc;
 mod hooks;
 mod kubelet;
@@ -47,6 +48,8 @@ mod status;
 mod sysctls;
 mod thresholds;
 mod userns;
+mod volume_data;
+mod volume_disks;
 mod volume_jobs;
 mod worker;
 mod worker_handle;
@@ -194,6 +197,8 @@ fn build(
         user_namespaces: userns::UserNamespaces::new(directories),
         answers: recent::RuntimeResponseCache::default(),
         volumes,
+        volume_disks: volume_disks::VolumeDisks::open(&config.root_dir),
+        cluster: followed_cluster::FollowedCluster::new(config.client.clone().zip(config.ask_cluster)),
         csi,
         devices: Arc::new(devices::DeviceManager::open(&config.root_dir)),
         claims: Arc::new(claims::ClaimManager::open(&config.root_dir, config.client.clone())),
@@ -322,6 +327,7 @@ fn start_sources(kubelet: &Arc<kubelet::Kubelet>) {
         return;
     };
     start_loop("kubelet-node", kubelet, node::run);
+    start_loop("kubelet-volume-data", kubelet, volume_data::announce::run);
     if kubelet.permits.is_some() {
         start_loop("kubelet-permits", kubelet, permit_sync::run);
     }

@@ -5,6 +5,7 @@ mod error;
 #[cfg(test)]
 mod hung_runtime_tests;
 mod kill;
+mod leaving_volumes;
 mod lifecycle;
 mod permit;
 mod resize;

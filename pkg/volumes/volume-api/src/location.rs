@@ -7,12 +7,17 @@
 //! | `_copies/VOLUME/copy` | The unpacked copy, which may become the volume |
 //! | `_copies/_stage-PURPOSE` | Copies of the files that pods are writing to, while a backup or a standby copy runs |
 //! | `_set-aside/VOLUME-ID` | A directory that was the volume |
+//! | `_stamps` | A file for each of these directories, which says whose data it has |
 //!
 //! No namespace begins with an underscore, so no `pathPattern` leads to these names.
 
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+
+pub const COPIES: &str = "_copies";
+pub const SET_ASIDE: &str = "_set-aside";
+pub const STAMPS: &str = "_stamps";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeLocation {
@@ -42,7 +47,7 @@ impl VolumeLocation {
 
     /// The parent of all volumes' copies.
     pub fn all_copies(&self) -> PathBuf {
-        self.root.join("_copies")
+        self.root.join(COPIES)
     }
 
     pub fn copies(&self) -> PathBuf {
@@ -58,13 +63,26 @@ impl VolumeLocation {
     }
 
     pub fn set_aside(&self, id: &str) -> PathBuf {
-        self.root.join("_set-aside").join(format!("{}-{}", self.volume, id.replace('/', "-")))
+        self.root.join(SET_ASIDE).join(format!("{}-{}", self.volume, id.replace('/', "-")))
     }
 
     /// The directories between the root and the volume, and the volume's name in the last of them.
     pub fn split(&self) -> (&Path, &Path) {
         (self.directory.parent().unwrap_or(Path::new("")), Path::new(self.directory.file_name().unwrap_or_default()))
     }
+}
+
+/// Splits the path of a volume into the node's directory and the volume's own, as the provisioner has joined them.
+pub fn split<'a>(path: &'a str, namespace: &str, claim: &str) -> Option<(&'a str, &'a str)> {
+    let own = format!("/{namespace}/{claim}");
+    let is_whole = |at: &usize| matches!(path.as_bytes().get(at + own.len()), None | Some(b'/'));
+    let at = match path.rsplit_once('/') {
+        Some((parent, name)) if name.starts_with("pvc-") && name.ends_with(&format!("_{namespace}_{claim}")) => {
+            parent.len()
+        }
+        _ => path.match_indices(&own).map(|(at, _)| at).filter(is_whole).last()?,
+    };
+    (at > 0).then(|| (&path[..at], &path[at + 1..]))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Decides which directory has the path of a volume. Directories are only renamed, and each function can be repeated after
 //! a crash at any point.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -11,40 +11,51 @@ use jiff::Timestamp;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, RenameFlags};
 use rustix::io::Errno;
 use volume_api::location::VolumeLocation;
+use volume_api::stamp::DataStamp;
 
 use crate::directory::{create_private_directory, lock_directory, remove_any};
 use crate::error::{AtPath as _, Error, Result, unless_missing};
+use crate::stamps::{DataPlace, emptiness, lock_root, unless_lost};
 use crate::unpack::UnpackedState;
 use crate::walk::{DIRECTORY, NO_LINKS};
 
 /// The place of a volume in its parent directory, which was opened without following a link below the root.
 struct VolumeSlot<'a> {
+    location: &'a VolumeLocation,
     parent: OwnedFd,
     name: &'a Path,
     path: PathBuf,
 }
 
 impl<'a> VolumeSlot<'a> {
-    fn open(location: &'a VolumeLocation) -> Result<Self> {
+    fn open(location: &'a VolumeLocation, creates: bool) -> io::Result<Self> {
         let (between, name) = location.split();
-        let open = || -> io::Result<OwnedFd> {
+        if creates {
             create_private_directory(&location.root)?;
-            let mut parent = rustix::fs::open(&location.root, DIRECTORY, Mode::empty())?;
-            for part in between {
-                match rustix::fs::mkdirat(&parent, part, Mode::from_raw_mode(0o755)) {
-                    Err(Errno::EXIST) => {}
-                    made => made.and_then(|()| rustix::fs::fsync(&parent))?,
-                }
-                parent = rustix::fs::openat2(&parent, part, DIRECTORY, Mode::empty(), NO_LINKS)?;
+        }
+
+        let mut parent = rustix::fs::open(&location.root, DIRECTORY, Mode::empty())?;
+        for part in between {
+            if creates {
+                make_directory(&parent, part.as_ref(), 0o755)?;
             }
-            Ok(parent)
-        };
-        Ok(Self { parent: open().at("open the parent of", &location.path())?, name, path: location.path() })
+            parent = rustix::fs::openat2(&parent, part, DIRECTORY, Mode::empty(), NO_LINKS)?;
+        }
+        Ok(Self { location, parent, name, path: location.path() })
+    }
+
+    fn create(location: &'a VolumeLocation) -> Result<Self> {
+        Self::open(location, true).at("open the parent of", &location.path())
+    }
+
+    /// `None` if the parent is missing, or its disk is dead.
+    fn find(location: &'a VolumeLocation) -> Result<Option<Self>> {
+        unless_lost(Self::open(location, false)).at("open the parent of", &location.path())
     }
 
     fn kind(&self) -> Result<Option<FileType>> {
         let stat = rustix::fs::statat(&self.parent, self.name, AtFlags::SYMLINK_NOFOLLOW).map_err(io::Error::from);
-        Ok(unless_missing(stat).at("read", &self.path)?.map(|stat| FileType::from_raw_mode(stat.st_mode)))
+        Ok(unless_lost(stat).at("read", &self.path)?.map(|stat| FileType::from_raw_mode(stat.st_mode)))
     }
 
     /// A symbolic link or another file is the work of a person, and nothing here touches it.
@@ -69,13 +80,17 @@ impl<'a> VolumeSlot<'a> {
     }
 
     /// Swaps the directory for a file at one stroke. A `hostPath` volume would otherwise get a new, empty directory.
-    fn move_to(&self, aside: &Path) -> Result<()> {
+    fn move_to(&self, node: &str, id: &str) -> Result<()> {
+        let live = DataPlace::live(self.location);
+        let place = DataPlace::set_aside(self.location, id);
+        let aside = &place.directory;
         let text = format!("This volume has left the node. Its directory was renamed to {}\n", aside.display());
         let swap = || -> io::Result<()> {
             create_private_directory(aside.parent().unwrap_or(aside))?;
+            live.pass_to(&place, node)?;
             // People move volumes away from full disks, so the text is optional.
             if durable::write_private(aside, text.as_bytes()).is_err() {
-                fs::File::create(aside)?;
+                File::create(aside)?;
             }
             match rustix::fs::renameat_with(&self.parent, self.name, CWD, aside, RenameFlags::EXCHANGE) {
                 // The file system cannot swap.
@@ -86,56 +101,149 @@ impl<'a> VolumeSlot<'a> {
                 }
                 swapped => swapped?,
             }
-            self.sync_with(aside)
+            self.sync_with(aside)?;
+            live.forget()
         };
         swap().at("set aside", &self.path)
     }
 
-    /// Gives `from` the volume's path. Sets a directory there aside.
-    fn take(&self, from: &Path, displaced: &Path) -> Result<()> {
-        if self.has_directory()? {
-            self.move_to(displaced)?;
+    /// Sets a directory in the slot aside under `id`. If that is taken, a number goes in front: the end has a meaning.
+    fn vacate(&self, node: &str, id: &str) -> Result<()> {
+        if !self.has_directory()? {
+            return Ok(());
         }
+        let mut free = id.to_owned();
+        let mut number = 1;
+        while self.location.set_aside(&free).is_dir() {
+            number += 1;
+            free = format!("{number}-{id}");
+        }
+        self.move_to(node, &free)
+    }
+
+    /// Gives `from` the path of the vacant slot.
+    fn take(&self, from: &Path) -> Result<()> {
         self.remove_placeholder()?;
         rustix::fs::renameat(CWD, from, &self.parent, self.name).at("rename", from)?;
         self.sync_with(from).at("sync", &self.path)
     }
 }
 
+/// Leaves an existing directory as it is, and fails for any other file.
+fn make_directory(parent: &OwnedFd, name: &Path, mode: u32) -> io::Result<()> {
+    let mode = Mode::from_raw_mode(mode);
+    let open = || rustix::fs::openat2(parent, name, DIRECTORY, Mode::empty(), NO_LINKS);
+    match rustix::fs::mkdirat(parent, name, mode) {
+        Err(Errno::EXIST) => return Ok(open().map(drop)?),
+        made => made?,
+    }
+    // The umask may have removed permissions.
+    rustix::fs::fchmod(open()?, mode)?;
+    Ok(rustix::fs::fsync(parent)?)
+}
+
+fn lock(location: &VolumeLocation) -> Result<Option<File>> {
+    lock_root(&location.root).at("lock", &location.root)
+}
+
+/// Creates the volume's directory, writable for everyone.
+pub fn create_directory(location: &VolumeLocation) -> Result<()> {
+    let slot = VolumeSlot::create(location)?;
+    make_directory(&slot.parent, slot.name, 0o777).at("create", &slot.path)
+}
+
+/// Removes the file that says that the volume has left.
+pub fn remove_placeholder(location: &VolumeLocation) -> Result<()> {
+    VolumeSlot::find(location)?.map_or(Ok(()), |slot| slot.remove_placeholder())
+}
+
 pub(crate) fn has_data(location: &VolumeLocation) -> Result<bool> {
-    let path = location.path();
-    Ok(VolumeSlot::open(location)?.has_directory()? && fs::read_dir(&path).at("read", &path)?.next().is_some())
+    let Some(slot) = VolumeSlot::find(location)? else { return Ok(false) };
+    Ok(slot.has_directory()? && emptiness(&slot.path).at("read", &slot.path)? == Some(false))
+}
+
+pub(crate) fn stamp(location: &VolumeLocation, node: &str, stamp: &DataStamp, creates: bool) -> Result<()> {
+    let _root = lock(location)?;
+    let live = DataPlace::live(location);
+    if !live.directory.is_dir() {
+        if !creates {
+            return Err(Error::NoDirectory(live.directory));
+        }
+        live.forget().at("remove", &live.file)?;
+        remove_placeholder(location)?;
+        create_directory(location)?;
+    }
+    live.write(&live.directory, node, Some(stamp), Timestamp::now()).at("write", &live.file)
+}
+
+/// Notes that the node's repository has a complete standby copy of this instant.
+pub(crate) fn stamp_copy(location: &VolumeLocation, node: &str, stamp: &DataStamp, time: Timestamp) -> Result<()> {
+    let _root = lock(location)?;
+    let copy = DataPlace::copy(location);
+    copy.write(&copy.directory, node, Some(stamp), time).at("write", &copy.file)
+}
+
+/// The instant of the standby copy that the node reports.
+pub(crate) fn stamped_copy(location: &VolumeLocation) -> Result<Option<Timestamp>> {
+    let copy = DataPlace::copy(location);
+    Ok(copy.read().at("read", &copy.file)?.map(|file| file.time))
 }
 
 /// Returns the new path, unless the volume has no directory here. Running pods keep their mounts; no other can get one.
-pub(crate) fn set_aside(location: &VolumeLocation, id: &str) -> Result<Option<PathBuf>> {
+pub(crate) fn set_aside(location: &VolumeLocation, node: &str, id: &str) -> Result<Option<PathBuf>> {
+    let _root = lock(location)?;
     let aside = location.set_aside(id);
-    let slot = VolumeSlot::open(location)?;
-    if !aside.is_dir() && slot.has_directory()? {
-        slot.move_to(&aside)?;
+    if !aside.is_dir()
+        && let Some(slot) = VolumeSlot::find(location)?
+        && slot.has_directory()?
+        // The kernel may still know a directory of a dead disk.
+        && emptiness(&slot.path).at("read", &slot.path)?.is_some()
+    {
+        slot.move_to(node, id)?;
     }
     aside.is_dir().then(|| aside.canonicalize().at("read", &aside)).transpose()
 }
 
-pub(crate) fn put_back(location: &VolumeLocation, id: &str) -> Result<()> {
-    let aside = location.set_aside(id);
-    if aside.is_dir() {
-        return VolumeSlot::open(location)?.take(&aside, &location.set_aside(&format!("{id}-undone")));
+pub(crate) fn put_back(location: &VolumeLocation, node: &str, id: &str) -> Result<()> {
+    let _root = lock(location)?;
+    let live = DataPlace::live(location);
+    let aside = DataPlace::set_aside(location, id);
+    if aside.directory.is_dir() {
+        let slot = VolumeSlot::create(location)?;
+        slot.vacate(node, &format!("{id}-undone"))?;
+        aside.pass_to(&live, node).at("write", &live.file)?;
+        slot.take(&aside.directory)?;
+    } else {
+        // The placeholder of a swap that did not happen.
+        unless_missing(fs::remove_file(&aside.directory)).at("remove", &aside.directory)?;
     }
-    // The placeholder of a swap that did not happen.
-    unless_missing(fs::remove_file(&aside)).map(drop).at("remove", &aside)
+    live.take_back(&aside).at("remove", &aside.file)
 }
 
 /// Returns whether a directory was set aside under `id`.
-pub(crate) fn activate(location: &VolumeLocation, id: &str, time: Timestamp) -> Result<bool> {
-    let _lock = lock_directory(&location.copies()).at("open", &location.copies())?;
-    let slot = VolumeSlot::open(location)?;
+pub(crate) fn activate(
+    location: &VolumeLocation,
+    node: &str,
+    id: &str,
+    time: Timestamp,
+    stamp: Option<&DataStamp>,
+) -> Result<bool> {
+    let _copies = lock_directory(&location.copies()).at("open", &location.copies())?;
+    let _root = lock(location)?;
+    let slot = VolumeSlot::create(location)?;
+    let live = DataPlace::live(location);
+    let stamp_as_live = |directory: &Path| live.write(directory, node, stamp, Timestamp::now()).at("write", &live.file);
+
     // Tells a repetition that the directory in the slot is this copy.
     let mark = location.copies().join("activated");
     if UnpackedState::read(location).complete == Some(time) {
         durable::write_private(&mark, id.as_bytes()).map_err(|error| error.cause).at("write", &mark)?;
-        slot.take(&location.unpacked(), &location.set_aside(id))?;
-    } else if !fs::read(&mark).is_ok_and(|marked| marked == id.as_bytes()) || !slot.has_directory()? {
+        slot.vacate(node, id)?;
+        stamp_as_live(&location.unpacked())?;
+        slot.take(&location.unpacked())?;
+    } else if fs::read(&mark).is_ok_and(|marked| marked == id.as_bytes()) && slot.has_directory()? {
+        stamp_as_live(&slot.path)?;
+    } else {
         return Err(Error::NoCopy(time));
     }
     Ok(location.set_aside(id).is_dir())
@@ -144,12 +252,22 @@ pub(crate) fn activate(location: &VolumeLocation, id: &str, time: Timestamp) -> 
 pub(crate) fn remove_copies(location: &VolumeLocation) -> Result<()> {
     let copies = location.copies();
     // First, so that a half-removed directory never counts as whole.
-    let forgotten = remove_any(&copies.join("copy.json"));
+    let forgotten = remove_any(&copies.join("copy.json")).and_then(|()| DataPlace::copy(location).forget());
     forgotten.and_then(|()| remove_any(&copies)).at("remove", &copies)
 }
 
 pub(crate) fn remove_set_aside(location: &VolumeLocation, id: &str) -> Result<()> {
-    let aside = location.set_aside(id);
-    remove_any(&aside).at("remove", &aside)?;
-    VolumeSlot::open(location)?.remove_placeholder()
+    let aside = DataPlace::set_aside(location, id);
+    let name = aside.directory.file_name().unwrap_or_default().to_string_lossy();
+    let hidden = aside.directory.with_file_name(format!(".{name}"));
+    let remove = || {
+        let root = lock_root(&location.root)?;
+        // No report lists a half-removed directory under this name. If the disk is too full for it, the old one has to do.
+        let _ = durable::rename(&aside.directory, &hidden);
+        aside.forget()?;
+        drop(root);
+        remove_any(&hidden).and_then(|()| remove_any(&aside.directory))
+    };
+    remove().at("remove", &aside.directory)?;
+    remove_placeholder(location)
 }

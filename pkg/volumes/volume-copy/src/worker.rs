@@ -24,6 +24,8 @@ use crate::{freezer, staging, switch, unpack};
 
 /// The name of the command.
 pub const COMMAND: &str = "volume-worker";
+/// The variable with the name of the worker's node.
+pub const NODE_VARIABLE: &str = "VOLUME_WORKER_NODE";
 /// The first failed report ends the worker of a kubelet that has died.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Directories nest up to 2,048 levels.
@@ -80,6 +82,7 @@ fn restrict(limits: CopyLimits) -> io::Result<()> {
 
 pub(crate) fn run(task: &Task, mut context: JobContext<'_>) -> Result<JobOutcome> {
     staging::remove_abandoned_stages(task);
+    let node = &std::env::var(NODE_VARIABLE).unwrap_or_default();
     let found = match task {
         Task::Save(task) => {
             if matches!(task.purpose, SavePurpose::Move { set_aside: Some(_) }) {
@@ -88,16 +91,17 @@ pub(crate) fn run(task: &Task, mut context: JobContext<'_>) -> Result<JobOutcome
             return save::save(task, &context);
         }
         Task::Serve(_) => return Err(Error::InvalidJob("it has no connection to serve")),
-        Task::Unpack(task) => unpack(task, &context).map(|()| true),
+        Task::Unpack(task) => return unpack(task, node, &context),
         Task::Inspect(location) => switch::has_data(location),
         Task::SetAside { location, id, claim } => {
-            let directory = switch::set_aside(location, id)?;
+            let directory = switch::set_aside(location, node, id)?;
             let found = directory.is_some();
             context.meter.begin("waiting for the pods to end", 0);
             (context.kubelet)(KubeletCall::WaitUntilUnused { claim: claim.clone(), directory }).map(|_| found)
         }
-        Task::PutBack { location, id } => switch::put_back(location, id).map(|()| true),
-        Task::Activate { location, id, time } => switch::activate(location, id, *time),
+        Task::PutBack { location, id } => switch::put_back(location, node, id).map(|()| true),
+        Task::Stamp { location, stamp, creates } => switch::stamp(location, node, stamp, *creates).map(|()| true),
+        Task::Activate { location, id, time, stamp } => switch::activate(location, node, id, *time, stamp.as_ref()),
         Task::RemoveCopies(location) => switch::remove_copies(location).map(|()| true),
         Task::RemoveSetAside { location, id } => switch::remove_set_aside(location, id).map(|()| true),
     };
@@ -113,20 +117,27 @@ fn open_own(location: &VolumeLocation) -> Result<Option<VolumeRepository>> {
     VolumeRepository::open(own_files([location]), &location.volume, &Password::of_nodes())
 }
 
-fn unpack(task: &UnpackTask, context: &JobContext<'_>) -> Result<()> {
+fn unpack(task: &UnpackTask, node: &str, context: &JobContext<'_>) -> Result<JobOutcome> {
     let repository = match &task.backup {
         Some((name, password)) => VolumeRepository::open(context.files.clone(), name, password)?,
         None => open_own(&task.location)?,
     };
     let meter = if task.is_urgent { context.meter.unlimited() } else { context.meter.clone() };
-    unpack::unpack(task, &repository.ok_or(Error::NoCopy(task.time))?, &meter)
+    let warnings = unpack::unpack(task, &repository.ok_or(Error::NoCopy(task.time))?, &meter)?;
+
+    if let (Some(stamp), None) = (&task.stamp, &task.backup) {
+        switch::stamp_copy(&task.location, node, stamp, task.time)?;
+    }
+    Ok(JobOutcome { found: true, warnings, ..JobOutcome::default() })
 }
 
 fn serve(repositories: &[ServedRepository], channel: &KubeletChannel) -> Result<JobOutcome> {
     for ServedRepository { location, keep } in repositories {
         let Some(keep) = keep else { continue };
         if let Some(repository) = open_own(location)? {
-            repository.keep_only(keep)?;
+            // A restored cluster does not know the copy that this node reports.
+            let kept: Vec<_> = keep.iter().copied().chain(switch::stamped_copy(location)?).collect();
+            repository.keep_only(&kept)?;
         }
     }
     let files = own_files(repositories.iter().map(|served| &served.location));

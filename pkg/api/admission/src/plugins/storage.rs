@@ -1,5 +1,5 @@
-//! StorageObjectInUseProtection: volumes and claims are not removed while in use, and the deletion of a Node warns about its
-//! local volumes. PersistentVolumeClaimResize: a claim may only grow if its class allows it.
+//! StorageObjectInUseProtection: volumes and claims are not removed while in use, and the drain or deletion of a Node warns
+//! about its local volumes. PersistentVolumeClaimResize: a claim may only grow if its class allows it.
 
 use std::sync::Arc;
 
@@ -12,21 +12,49 @@ use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 /// The number of volumes that a warning names.
 const NAMED_MAX: usize = 20;
+/// Annotations of a local volume: its node, and the settings of its standby copy.
+const VOLUME_NODE: &str = "local.path.provisioner/selected-node";
+const STANDBY: &str = "coracle.io/standby";
 
 pub struct StorageObjectInUseProtection(pub Arc<dyn ObjectReader>);
 
 impl StorageObjectInUseProtection {
     /// The volumes of the provisioner `rancher.io/local-path` on a node, by their claims if they have any.
     fn volumes_on(&self, node: &str) -> Vec<String> {
-        let is_there = |volume: &&Arc<Value>| {
-            volume.annotations().and_then(|all| all.get("local.path.provisioner/selected-node")?.as_str()) == Some(node)
-        };
+        let is_there =
+            |volume: &&Arc<Value>| volume.annotations().and_then(|all| all.get(VOLUME_NODE)?.as_str()) == Some(node);
         let name = |volume: &Arc<Value>| match volume.str_at("spec/claimRef/name") {
             "" => volume.name().to_owned(),
             claim => format!("{}/{claim}", volume.str_at("spec/claimRef/namespace")),
         };
         let volumes = self.0.list_containing(&GroupResource::new("", "persistentvolumes"), &format!("\"{node}\""));
         volumes.iter().filter(is_there).map(name).collect()
+    }
+
+    /// The warning for a pod that is evicted from a cordoned node, and whose local volumes stay there.
+    fn drain_warning(&self, namespace: &str, name: &str) -> Option<String> {
+        let get =
+            |resource, namespace: &str, name: &str| self.0.get(&GroupResource::new("", resource), namespace, name);
+        let pod = get("pods", namespace, name)?;
+        let node = pod.str_at("spec/nodeName");
+        let stays = |claim: &&str| {
+            let volume = get("persistentvolumeclaims", namespace, claim)
+                .and_then(|claim| get("persistentvolumes", "", claim.str_at("spec/volumeName")));
+            let annotations = volume.as_ref().and_then(|volume| volume.annotations());
+            annotations.is_some_and(|all| all.contains_key(VOLUME_NODE) && !all.contains_key(STANDBY))
+        };
+
+        let volumes = pod.array_at("spec/volumes").iter();
+        let claims: Vec<&str> =
+            volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str()).filter(stays).collect();
+        if claims.is_empty() || get("nodes", "", node)?["spec"]["unschedulable"] != true {
+            return None;
+        }
+        Some(format!(
+            "the data of pod {namespace}/{name} stays on node {node}; its successor waits until you uncordon the node, \
+             or run `coracle volume move -n {namespace} {} --to NODE`",
+            claims.join(" ")
+        ))
     }
 }
 
@@ -53,6 +81,11 @@ impl Plugin for StorageObjectInUseProtection {
     }
 
     fn validate(&self, a: &Attributes<'_>, _: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
+        if a.is_sub("", "pods", "eviction")
+            && let Some(warning) = self.drain_warning(a.namespace, a.name)
+        {
+            (a.warn)(warning);
+        }
         if a.operation != Operation::Delete || !a.is("", "nodes") {
             return Ok(());
         }
@@ -153,6 +186,26 @@ mod tests {
         };
         assert!(warnings("a")[0].starts_with("node a still holds the local volumes of shop/db;"));
         assert!(warnings("c").is_empty());
+    }
+
+    #[test]
+    fn a_drain_warns_about_a_local_volume_without_a_standby_copy() {
+        for (annotations, is_cordoned, warns) in [
+            (json!({VOLUME_NODE: "a"}), true, true),
+            (json!({VOLUME_NODE: "a"}), false, false),
+            (json!({VOLUME_NODE: "a", STANDBY: "{}"}), true, false),
+            (json!({}), true, false),
+        ] {
+            let metadata = json!({"namespace": "shop", "name": "db"});
+            let volumes = json!([{"persistentVolumeClaim": {"claimName": "db"}}]);
+            let plugin = StorageObjectInUseProtection(World::new([
+                json!({"kind": "Node", "metadata": {"name": "a"}, "spec": {"unschedulable": is_cordoned}}),
+                json!({"kind": "Pod", "metadata": metadata, "spec": {"nodeName": "a", "volumes": volumes}}),
+                json!({"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": {"volumeName": "v"}}),
+                json!({"kind": "PersistentVolume", "metadata": {"name": "v", "annotations": annotations}}),
+            ]));
+            assert_eq!(plugin.drain_warning("shop", "db").is_some(), warns, "{annotations} {is_cordoned}");
+        }
     }
 
     #[test]

@@ -51,11 +51,27 @@ fn permit(record: &str, seconds: u32) -> Permit {
         .unwrap()
 }
 
+fn renewal(record: &str, pod: &str) -> Renewal {
+    Renewal { permit: permit(record, 600), pods: vec![pod.into()] }
+}
+
+#[tokio::test]
+async fn a_record_renews_only_the_permits_of_its_pods() {
+    let mut bench = Bench::new();
+    bench.pods.renew(renewal("first", "other"));
+    assert_eq!(bench.cover(FencingMethod::Network).await, GuardVerdict::Yes);
+    bench.pod().permit = permit("first", 0);
+    for (listed, is_permitted) in [("other", false), ("uid", true)] {
+        bench.pods.renew(renewal("first", listed));
+        assert_eq!(bench.pods.status()["uid"].is_permitted, is_permitted);
+    }
+}
+
 #[tokio::test]
 async fn a_successor_stops_the_pod_whose_permit_has_ended() {
     let mut bench = Bench::new();
     assert_eq!(bench.cover(FencingMethod::Network).await, GuardVerdict::NoPermit);
-    bench.pods.renew(permit("first", 600));
+    bench.pods.renew(renewal("first", "uid"));
     assert_eq!(bench.cover(FencingMethod::Network).await, GuardVerdict::Yes);
     assert!(matches!(bench.pods.allow("uid", true).await, Err(Error::NoSandbox)));
     let mut child = bench.run_pod();
@@ -65,7 +81,7 @@ async fn a_successor_stops_the_pod_whose_permit_has_ended() {
     assert!(child.try_wait().unwrap().is_none());
 
     bench.pod().permit = permit("first", 0);
-    bench.pods.renew(permit("second", 600));
+    bench.pods.renew(renewal("second", "uid"));
     bench.pods.tend().await;
     assert!(!child.wait().unwrap().success());
     assert_eq!(bench.pods.allow("uid", false).await.unwrap(), GuardVerdict::NoPermit);
@@ -77,7 +93,7 @@ async fn a_successor_stops_the_pod_whose_permit_has_ended() {
 #[tokio::test]
 async fn without_a_watchdog_a_pod_that_needs_one_is_refused() {
     let mut bench = Bench::new();
-    bench.pods.renew(permit("first", 600));
+    bench.pods.renew(renewal("first", "uid"));
     assert!(matches!(bench.cover(FencingMethod::Watchdog).await, GuardVerdict::Refused(PermitRefusal::NoWatchdog(_))));
     assert!(bench.pods.is_idle());
 }
@@ -85,7 +101,7 @@ async fn without_a_watchdog_a_pod_that_needs_one_is_refused() {
 #[tokio::test]
 async fn a_start_or_a_volume_keeps_a_pod_without_processes_overdue() {
     let mut bench = Bench::new();
-    bench.pods.renew(permit("first", 600));
+    bench.pods.renew(renewal("first", "uid"));
     bench.cover(FencingMethod::Network).await;
     let device = bench.dir.path().join("devices/csi/disk");
     let pod = bench.pod();

@@ -76,6 +76,8 @@ pub enum FailedStep {
     NodeAffinity,
     MountOptions,
     NewMounter,
+    /// The directory of a local volume has missing or outdated data. Upstream has no such step.
+    DataCheck,
     /// The volume is not attached to the node yet.
     WaitForAttach,
     /// The node cannot take more volumes of the driver, although its CSINode said so.
@@ -97,6 +99,7 @@ impl FailedStep {
         match self {
             Self::NodeAffinity => "MountVolume.NodeAffinity check",
             Self::MountOptions => "MountVolume.MountOptionSupport check",
+            Self::DataCheck => "MountVolume.Data check",
             Self::NewMounter => "MountVolume.NewMounter initialization",
             Self::WaitForAttach | Self::AttachmentLimit | Self::Attach => "MountVolume.WaitForAttach",
             Self::MountDevice => "MountVolume.MountDevice",

@@ -28,7 +28,9 @@ impl VolumePlugin for HostPath {
     async fn set_up(&self, request: &SetUpRequest<'_>) -> Result<MountedVolume, VolumeFailure> {
         let source = request.spec.host_path().cloned().unwrap_or_default();
         let path = PathBuf::from(&source.path);
-        request.threads.run(move || check(&source)).await?;
+        if !request.pass_gate(request.made.is_some()).await? {
+            request.threads.run(move || check(&source)).await?;
+        }
         Ok(MountedVolume { path, read_only: request.spec.is_read_only(), renew_at: None })
     }
 }

@@ -89,7 +89,9 @@ impl VolumePlugin for LocalPlugin {
             return Ok(made);
         }
         let grown = growth::size(request.spec).filter(|_| !made.read_only);
-        if grown.is_none() && is_mounted(&made.path) {
+        if !is_mounted(&made.path) {
+            request.pass_gate(false).await?;
+        } else if grown.is_none() {
             return Ok(made);
         }
         let place = from.clone();

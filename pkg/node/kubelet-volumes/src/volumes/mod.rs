@@ -39,8 +39,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use kubelet_base::checkpoint::PodObjectCheckpoint;
 use kubelet_base::events::KubeletEventRecorder;
 use kubelet_base::fields::NodeResources;
@@ -76,8 +77,18 @@ pub struct SetUpContext<'a> {
     pub resources: &'a NodeResources,
     /// `None` until the server has sent the Node.
     pub node: &'a (dyn Fn() -> Option<NodeView> + Sync),
+    pub gate: &'a dyn MountGate,
     pub pod_ips: &'a [String],
     pub host_ips: &'a [String],
+}
+
+/// Decides whether the directory of a `local` or `hostPath` volume has the right data for the pod.
+pub trait MountGate: Sync {
+    /// Nobody may create the directory of such a volume.
+    fn guards(&self, volume: &PersistentVolume) -> bool;
+
+    /// `was_admitted`: the pod has got the volume before.
+    fn admit<'a>(&'a self, volume: &'a PersistentVolume, was_admitted: bool) -> BoxFuture<'a, Result<(), VolumeError>>;
 }
 
 /// A volume that is ready for containers.
@@ -99,6 +110,18 @@ pub struct SetUpRequest<'a> {
     /// The result of the previous call, if there is one since the kubelet's start and nothing has failed since.
     pub made: Option<&'a MountedVolume>,
     pub threads: &'a pod::BlockingThreads,
+}
+
+impl SetUpRequest<'_> {
+    /// Returns false if the gate does not guard this volume.
+    async fn pass_gate(&self, was_admitted: bool) -> Result<bool, VolumeFailure> {
+        let gate = self.context.gate;
+        let Some(bound) = self.spec.persistent.as_ref().filter(|bound| gate.guards(&bound.volume)) else {
+            return Ok(false);
+        };
+        gate.admit(&bound.volume, was_admitted).await.map_err(VolumeFailure::at(FailedStep::DataCheck))?;
+        Ok(true)
+    }
 }
 
 /// A pod's volume as found on disk.

@@ -155,7 +155,13 @@ impl PodVolumes {
                     }
                     self.made.insert(volume.name.clone(), made);
                 }
-                Err(trouble) => drop(volume_errors.insert(volume.name.as_str(), trouble)),
+                Err(trouble) => {
+                    // The runtime would create a missing `hostPath` for the next container.
+                    if matches!(&trouble, VolumeNotReady::Failed(message) if message.step == FailedStep::DataCheck) {
+                        self.made.remove(&volume.name);
+                    }
+                    volume_errors.insert(volume.name.as_str(), trouble);
+                }
             }
         }
         if volume_errors.is_empty() {

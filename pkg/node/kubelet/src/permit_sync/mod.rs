@@ -2,6 +2,7 @@
 //! [`upkeep`] is the loop around it. A node without pods that ask for a permit starts no guard and writes nothing.
 
 mod arrange;
+mod restored;
 mod upkeep;
 
 pub use self::upkeep::run;

@@ -13,6 +13,7 @@ use kubelet_base::warn_once;
 use tokio::sync::Notify;
 
 use super::arrange::write;
+use super::restored::wait_ahead;
 use crate::kubelet::Kubelet;
 use crate::permits::{Error, PermitManager};
 
@@ -47,6 +48,7 @@ pub async fn run(kubelet: Arc<Kubelet>) {
     });
     tokio::join!(
         permits.guard.watch(),
+        wait_ahead(&kubelet, permits, node),
         inform_guard(&kubelet, permits, informers),
         wake_workers(&kubelet, permits, &changed),
         keep_tidy(&kubelet, permits, pods, &changed),

@@ -1,10 +1,7 @@
-//! Manages directories that serve as volumes: `PUT` creates one, `DELETE` removes it with its contents. The provisioner of
-//! local volumes calls this through the API server's proxy. (local-path-provisioner runs a pod for each directory
-//! instead.)
+//! Creates and removes the directories that serve as volumes.
 //!
-//! `/localVolumes/<directory>?path=<parent>`: the directory has the provisioner's name for the volume. Both requests are
-//! idempotent. A directory that is mounted anywhere on the machine is not removed. Removal renames the directory at once and
-//! then deletes it in the background, one directory at a time; interrupted removals continue at the next start.
+//! A directory that is mounted anywhere on the machine is not removed. Removal renames the directory at once and then
+//! deletes it in the background, one directory at a time; interrupted removals continue at the next start.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -14,20 +11,17 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
-use axum::response::Response;
 use component_base::task::spawn_blocking;
-use http::{Method, StatusCode};
 use kubelet_volumes::volumes::mount_table::{is_mounted_anywhere, remove_tree};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use tokio::sync::Semaphore;
+use volume_api::location::VolumeLocation;
 
-use super::context::ServerContext;
-use super::query::QueryParameters;
-use super::responses::text;
+use crate::followed_cluster::ClusterError;
 use crate::kubelet::Kubelet;
 
 /// A directory of the kubelet with one file for each directory that is being removed.
-const RECORDS: &str = "local-volumes";
+pub const RECORDS: &str = "local-volumes";
 /// The prefix of directories that are being removed.
 const REMOVED: &str = ".removed-";
 const PATH_MAX: usize = 1024;
@@ -38,13 +32,25 @@ static REMOVAL: Semaphore = Semaphore::const_new(1);
 
 /// The reason why a request is refused.
 #[derive(Debug, thiserror::Error)]
-enum LocalVolumeError {
+pub enum LocalVolumeError {
     #[error("{0:?} is not an absolute path of a directory for volumes")]
     Parent(String),
     #[error("{0:?} is not the name of a volume's directory")]
     Name(String),
     #[error("{} is still mounted on this node", .0.display())]
     Mounted(PathBuf),
+    #[error("the node's own cluster still has the volume {0}")]
+    Wanted(String),
+    #[error("the data has changed since the node reported it")]
+    Changed,
+    #[error("the request cannot be read: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("the node cannot ask its server for the volume: {0}")]
+    Server(#[from] kube::Error),
+    #[error(transparent)]
+    Copy(#[from] volume_copy::Error),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -53,33 +59,6 @@ impl From<rustix::io::Errno> for LocalVolumeError {
     fn from(error: rustix::io::Errno) -> Self {
         Self::Io(error.into())
     }
-}
-
-pub async fn serve(context: &ServerContext, method: &Method, directory: &[&str], query: &QueryParameters) -> Response {
-    let parent = query.get("path").unwrap_or_default();
-    let place = match VolumeDirectory::new(parent, directory) {
-        Ok(place) => place,
-        Err(refusal) => return answer(Err(refusal)),
-    };
-    let records = context.kubelet.config.root_dir.join(RECORDS);
-    let removes = *method == Method::DELETE;
-    let work = move || if removes { place.retire(&records) } else { place.make().map(|()| None) };
-    let outcome = spawn_blocking(work).await;
-    let outcome = outcome.unwrap_or_else(|error| Err(io::Error::other(error).into()));
-    if let Ok(Some(record)) = &outcome {
-        context.kubelet.shutdown.spawn(finish(record.clone()));
-    }
-    answer(outcome.map(drop))
-}
-
-fn answer(outcome: Result<(), LocalVolumeError>) -> Response {
-    let Err(refusal) = outcome else { return text(StatusCode::OK, "ok") };
-    let status = match refusal {
-        LocalVolumeError::Parent(_) | LocalVolumeError::Name(_) => StatusCode::BAD_REQUEST,
-        LocalVolumeError::Mounted(_) => StatusCode::CONFLICT,
-        LocalVolumeError::Io(_) => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    text(status, &refusal.to_string())
 }
 
 /// Continues the removals that an earlier run did not finish.
@@ -91,7 +70,7 @@ pub fn resume(kubelet: &Arc<Kubelet>) {
 }
 
 /// Deletes the directory that a record names, and then the record.
-async fn finish(record: PathBuf) {
+pub async fn finish(record: PathBuf) {
     let Ok(turn) = REMOVAL.acquire().await else { return };
     let name = record.display().to_string();
     let outcome = spawn_blocking(move || clear(&record)).await;
@@ -112,10 +91,10 @@ fn clear(record: &Path) -> io::Result<()> {
 }
 
 /// The location of a volume's directory, which may not exist yet.
-#[derive(Debug, PartialEq, Eq)]
-struct VolumeDirectory {
-    parent: PathBuf,
-    directory: PathBuf,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeDirectory {
+    pub parent: PathBuf,
+    pub directory: PathBuf,
 }
 
 /// Accepts `pvc-<UID>_<namespace>_<claim>`, and `<namespace>/<claim>` with optional subdirectories.
@@ -140,7 +119,7 @@ fn is_volume_name(directory: &[&str]) -> bool {
 }
 
 impl VolumeDirectory {
-    fn new(parent: &str, directory: &[&str]) -> Result<Self, LocalVolumeError> {
+    pub fn new(parent: &str, directory: &[&str]) -> Result<Self, LocalVolumeError> {
         let is_absolute =
             Path::new(parent).components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
         // Whitespace and backslashes are escaped in the kernel's mount tables, which are searched for this path.
@@ -160,31 +139,17 @@ impl VolumeDirectory {
     }
 
     /// Creates the directory, writable for everyone. An existing one is not changed.
-    fn make(&self) -> Result<(), LocalVolumeError> {
-        // Only root may access the parent directories.
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.parent)?;
-        let mut at = open_parent(&self.parent)?;
-        let last = self.directory.components().count() - 1;
-        for (index, part) in self.directory.iter().enumerate() {
-            let name = Path::new(part);
-            let mode = if index == last { 0o777 } else { 0o755 };
-            let is_new = match rustix::fs::mkdirat(&at, name, Mode::from_raw_mode(mode)) {
-                Ok(()) => true,
-                Err(rustix::io::Errno::EXIST) => false,
-                Err(error) => return Err(error.into()),
-            };
-            at = open_below(&at, name)?;
-            if is_new {
-                // The process' umask may have removed permissions.
-                rustix::fs::fchmod(&at, Mode::from_raw_mode(mode))?;
-            }
-        }
-        Ok(())
+    pub fn make(&self) -> Result<(), LocalVolumeError> {
+        Ok(volume_copy::holdings::create_directory(&self.location(""))?)
+    }
+
+    pub fn location(&self, volume: &str) -> VolumeLocation {
+        VolumeLocation { volume: volume.to_owned(), root: self.parent.clone(), directory: self.directory.clone() }
     }
 
     /// Renames the directory so that nobody can find it any more. Returns the record of the pending removal, if the directory
     /// existed.
-    fn retire(&self, records: &Path) -> Result<Option<PathBuf>, LocalVolumeError> {
+    pub fn retire(&self, records: &Path) -> Result<Option<PathBuf>, LocalVolumeError> {
         let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
         let (Some(above), Some(name)) = (self.directory.parent(), self.directory.file_name().map(Path::new)) else {
             return Ok(None);
@@ -307,7 +272,7 @@ mod tests {
         symlink(&other, parent.join(VOLUME)).unwrap();
         for directory in [[VOLUME].as_slice(), &["default", "data"]] {
             let place = VolumeDirectory::new(parent.to_str().unwrap(), directory).unwrap();
-            assert!(matches!(place.make(), Err(LocalVolumeError::Io(_))), "{directory:?}");
+            assert!(matches!(place.make(), Err(LocalVolumeError::Copy(_))), "{directory:?}");
             assert!(matches!(place.retire(&records), Err(LocalVolumeError::Io(_))), "{directory:?}");
         }
         assert!(other.join("data").exists());

@@ -23,6 +23,7 @@ mod stream;
 mod tunnel;
 mod upgrade;
 mod volume_jobs;
+mod volume_requests;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Path, Request, State};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, any, get, post, put};
+use bytes::Bytes;
 use http::{Method, StatusCode, Uri};
 use tower::ServiceExt as _;
 
 use super::context::ServerContext;
 use super::query::{ContainerPath, QueryParameters};
 use super::responses::{json, metrics, text};
-use super::{cadvisor, configz, local_volumes, logs, node_logs, node_metrics, running_pods, stream};
+use super::{cadvisor, configz, logs, node_logs, node_metrics, running_pods, stream, volume_requests};
 
 type ServerState = State<Arc<ServerContext>>;
 
@@ -39,6 +40,7 @@ fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<ServerContext>>)> 
         (&["/run/{namespace}/{pod}/{container}", "/run/{namespace}/{pod}/{uid}/{container}"], post(stream::run)),
         (&["/portForward/{namespace}/{pod}", "/portForward/{namespace}/{pod}/{uid}"], any(stream::port_forward)),
         (&["/localVolumes", "/localVolumes/{*directory}"], put(local_volume).delete(local_volume)),
+        (&[volume_api::inventory::PATH], post(volume_inventory).delete(prune_volume)),
     ]
 }
 
@@ -77,7 +79,15 @@ async fn container_log(state: ServerState, Path(path): Path<ContainerPath>, quer
 }
 
 async fn local_volume(state: ServerState, method: Method, uri: Uri, query: QueryParameters) -> Response {
-    local_volumes::serve(&state, &method, &tail(&uri), &query).await
+    volume_requests::provisioner(&state.kubelet, &method, &tail(&uri), &query).await.into_response()
+}
+
+async fn volume_inventory(state: ServerState, body: Bytes) -> Response {
+    volume_requests::inventory(&state.kubelet, &body).await.into_response()
+}
+
+async fn prune_volume(state: ServerState, body: Bytes) -> Response {
+    volume_requests::remove(&state, &body).await.into_response()
 }
 
 async fn resource_metrics(state: ServerState) -> Response {

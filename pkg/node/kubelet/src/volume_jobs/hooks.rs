@@ -15,7 +15,6 @@ use crate::kubelet::Kubelet;
 /// The reason of the Event.
 pub const FAILED: &str = "BackupHookFailed";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-/// The other backups of the node wait meanwhile.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// The message goes into the volume's record and the claim's condition.
 const MESSAGE_CHARACTERS_MAX: usize = 500;

@@ -13,17 +13,19 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use component_base::task::spawn_blocking;
+use kubelet_base::warn_once;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
-use volume_api::job::Job;
+use volume_api::job::{Job, KubeletCall, Progress, RUNNING_HOOKS, Task};
 use volume_api::wire::{JobMessage, PING_INTERVAL, SILENCE_MAX};
 
 use self::pods::JobPods;
 pub use self::pods::thaw_leftovers;
 use crate::kubelet::Kubelet;
+use crate::volume_data::gate;
 
 #[derive(Clone, Default, PartialEq)]
 struct RunningJob {
@@ -58,6 +60,14 @@ impl VolumeJobs {
         let Some(Ok(Ok(JobMessage::Start(job)))) = first else {
             return tracing::warn!("a server has sent no job on volumes that this version understands");
         };
+        if let Some(sender) = &job.cluster
+            && let Err(error) = self.kubelet.cluster.check(sender).await
+        {
+            // Without a result the server tries again, and after a restore the node may follow it by then.
+            warn_once!((), error, "refusing a job on volumes");
+            return;
+        }
+
         let own = RunningJob { cancel: self.kubelet.shutdown.token().child_token(), ended: CancellationToken::new() };
         let _ended = own.ended.clone().drop_guard();
         let earlier: Vec<RunningJob> = {
@@ -72,9 +82,25 @@ impl VolumeJobs {
         if let Err(error) = self.supervise(job, from_server, to_server, &own.cancel).await {
             tracing::debug!(%error, "a job on volumes has lost its server");
         }
+        self.note_changes(&task).await;
         // A killed worker leaves its stage, and this may be the node's last job. Nothing waits for the removal.
         spawn_blocking(move || volume_copy::remove_abandoned_stages(&task));
         self.slots.lock().retain(|_, job| *job != own);
+    }
+
+    pub fn works_on(&self, volume: &str) -> bool {
+        self.slots.lock().contains_key(volume)
+    }
+
+    /// The task may have brought data to this node, and a pod may wait for it.
+    async fn note_changes(&self, task: &Task) {
+        if !matches!(task, Task::Unpack(_) | Task::Stamp { .. } | Task::Activate { .. } | Task::PutBack { .. }) {
+            return;
+        }
+        for location in task.locations().into_iter().filter(|location| location.is_valid()) {
+            self.kubelet.volume_disks.remember(&location.root).await;
+            gate::wake_pods(&self.kubelet, &location.volume);
+        }
     }
 
     async fn supervise(
@@ -84,7 +110,7 @@ impl VolumeJobs {
         mut to_server: impl AsyncWrite + Unpin,
         cancel: &CancellationToken,
     ) -> io::Result<()> {
-        let (mut worker, socket) = match start_worker() {
+        let (mut worker, socket) = match start_worker(&self.kubelet.config.node_name) {
             Ok(started) => started,
             Err(error) => {
                 return JobMessage::Done(Err(format!("cannot start a worker: {error}"))).write(&mut to_server).await;
@@ -107,13 +133,14 @@ impl VolumeJobs {
     }
 }
 
-fn start_worker() -> io::Result<(Child, UnixStream)> {
+fn start_worker(node: &str) -> io::Result<(Child, UnixStream)> {
     let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     // The file of this program may have been replaced by another version.
     let mut command = Command::new("/proc/self/exe");
     // With one time zone, every node writes the same trees. The environment may have the keys of the bucket.
     command.arg0("coracle").arg(volume_copy::worker::COMMAND).env_clear().env("TZ", "UTC0");
+    command.env(volume_copy::worker::NODE_VARIABLE, node);
     let child =
         command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).process_group(0).kill_on_drop(true).spawn()?;
     Ok((child, UnixStream::from_std(ours)?))
@@ -139,6 +166,11 @@ async fn relay(
         loop {
             match JobMessage::read(&mut from_worker).await.map_err(|_| JobEnd::Worker)? {
                 JobMessage::Call(call) => {
+                    if matches!(call, KubeletCall::RunPreHooks(_) | KubeletCall::RunPostHooks) {
+                        // The server starts the node's next backup meanwhile.
+                        let progress = Progress { activity: RUNNING_HOOKS.into(), ..Progress::default() };
+                        tell_server(JobMessage::Progress(progress)).await?;
+                    }
                     let reply = pods.answer(call).await.map_err(|error| error.to_string());
                     tell_worker(JobMessage::CallReply(reply)).await?;
                 }

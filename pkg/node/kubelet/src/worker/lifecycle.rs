@@ -157,6 +157,10 @@ impl PodWorker {
             // Only a finalizer of somebody else still holds the pod.
             return self.wait_gone().await;
         }
+        self.wait_for_leaving_volumes(pod).await;
+        if self.desired.lock().gone {
+            return true;
+        }
         crate::status::manager::confirm_deletion(client, pod).await && {
             if pod.metadata.finalizers.as_ref().is_some_and(|f| !f.is_empty()) { self.wait_gone().await } else { true }
         }

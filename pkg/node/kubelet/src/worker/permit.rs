@@ -97,6 +97,10 @@ impl PodWorker {
             return Ok(false);
         }
         let wish = self.wish(pod).await?;
+        let would_start = wish.is_some() && !self.permit.is_unlisted && self.runtime.ready_sandbox().is_none();
+        if would_start && self.waits_after_restore(permits, pod).await {
+            return Ok(false);
+        }
         if permits.is_arranged(&kubelet, pod, &wish) {
             self.permit.is_unlisted = !matches!(wish, Some(Ok(_)));
         } else if kubelet.node.as_ref().is_some_and(client::Informer::is_synced) {
@@ -109,6 +113,22 @@ impl PodWorker {
             self.ask_guard(pod, Request::Prepare).await?;
         }
         Ok(status.is_permitted)
+    }
+
+    async fn waits_after_restore(&mut self, permits: &PermitManager, pod: &Pod) -> bool {
+        match permits.wait_after_restore(&self.kubelet).await {
+            Ok(None) => return false,
+            Ok(Some(left)) => {
+                let text = "The cluster was restored. The pod waits until the permits from before that have ended";
+                self.kubelet.events.pod(pod, Normal, "PermitDelayed", text);
+                self.wake_in(left);
+            }
+            Err(error) => {
+                warn_once!(pod.uid(), error, pod = pod.describe(), "cannot arrange the pod's permit, retrying");
+                self.wake_in(RETRY);
+            }
+        }
+        true
     }
 
     /// Whether another pod of this name still runs here, as after a restore or a forced deletion.

@@ -22,6 +22,7 @@ use crate::actions::{ContainerToKill, KillReason, PodActions, compute_pod_action
 use crate::admission;
 use crate::runtime::container_config::container_hash;
 use crate::runtime::sandbox;
+use crate::volume_data::gate::PodGate;
 
 impl PodWorker {
     /// Observes, plans, acts, and observes again.
@@ -163,6 +164,7 @@ impl PodWorker {
             given: given.as_ref(),
             resources: &kubelet.node_resources(),
             node: &node,
+            gate: &PodGate { kubelet: &kubelet, uid: pod.uid(), is_running: self.runtime.ready_sandbox().is_some() },
             pod_ips: &pod_ips,
             host_ips: &host_ips,
         };

@@ -5,7 +5,9 @@ use client::{Api, Cached as _, EventType};
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::api::PostParams;
-use volume_api::volume::{HOSTNAME, NODE};
+use volume_api::inventory::KEPT;
+use volume_api::stamp::{DataStamp, DataVersion};
+use volume_api::volume::{HOSTNAME, LocalVolume, NODE, VolumeError};
 use volume_binding::{ReclaimPolicy, Volume, VolumePhase};
 
 use super::volume::{FINALIZER, split, split_taken_over};
@@ -93,8 +95,28 @@ impl LocalPathProvisioner {
             // A request would time out; the node's return triggers another sync.
             return Err(format!("node {node} is not ready"));
         }
-        let asked = directories::ask(&self.context.client, Method::DELETE, &node, parent, directory).await;
-        asked.map_err(|refusal| refusal.text)
+
+        let stamp = self.newest_known(live).map_err(|error| error.to_string())?;
+        let asked = directories::ask(&self.context.client, Method::DELETE, &node, parent, directory, stamp.as_ref());
+        if asked.await.map_err(|refusal| refusal.text)? == KEPT {
+            let text = format!(
+                "Node {node} keeps {path}, because it has newer data, or that of another claim; see `coracle volume ls`"
+            );
+            self.context.recorder.event(&reference(live), EventType::Warning, "VolumeDataKept", &text);
+        }
+        Ok(())
+    }
+
+    /// The newest stamp that the volume's directory can have by this cluster's knowledge.
+    fn newest_known(&self, live: &PersistentVolume) -> Result<Option<DataStamp>, VolumeError> {
+        let Some(cluster) = &self.cluster else { return Ok(None) };
+        // Old versions of local-path-provisioner name the node only in the affinity.
+        let mut object = live.clone();
+        object.metadata.annotations.get_or_insert_default().entry(NODE.to_owned()).or_default();
+
+        let volume = LocalVolume::of(object)?;
+        let version = DataVersion::after(&volume.record.version, cluster, volume.epoch());
+        Ok(Some(DataStamp { writes_lost: None, restored: None, ..volume.stamp(version) }))
     }
 
     /// The node's directory in which this volume would be created today.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::{Client, percent_encode};
 use http::{Method, Request};
+use volume_api::stamp::DataStamp;
 
 use crate::skeleton::message;
 
@@ -18,21 +19,28 @@ pub struct NodeRefusal {
     pub is_final: bool,
 }
 
-/// `PUT` creates the directory, `DELETE` removes it with its contents. Both are idempotent.
+/// `PUT` creates the directory, `DELETE` removes it with its contents. Both are idempotent. `stamp` tells the node what
+/// this cluster knows of the volume. Returns the node's answer.
 pub async fn ask(
     client: &Client,
     method: Method,
     node: &str,
     parent: &str,
     directory: &str,
-) -> Result<(), NodeRefusal> {
+    stamp: Option<&DataStamp>,
+) -> Result<String, NodeRefusal> {
     let mut path = format!("/api/v1/nodes/{node}/proxy/localVolumes/{directory}?path=");
     percent_encode(parent, &mut path);
     let failed = |text: String, is_final| NodeRefusal { text, is_final };
+    if let Some(stamp) = stamp {
+        path.push_str("&stamp=");
+        percent_encode(&serde_json::to_string(stamp).map_err(|error| failed(error.to_string(), true))?, &mut path);
+    }
+
     let request = Request::builder().method(method).uri(path).body(Vec::new());
     let request = request.map_err(|error| failed(error.to_string(), true))?;
     match tokio::time::timeout(PATIENCE, client::request::<()>(client, request).text()).await {
-        Ok(Ok(_)) => Ok(()),
+        Ok(Ok(answer)) => Ok(answer),
         Ok(Err(error)) => {
             let is_final = matches!(&error, kube::Error::Api(status) if status.code == 400);
             Err(failed(message(&error), is_final))

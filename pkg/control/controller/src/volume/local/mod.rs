@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 use volume_binding::{Claim, ReclaimPolicy, Volume, VolumePhase};
 
 use self::config::PathConfigError;
-pub(super) use self::volume::location;
 use crate::node::is_ready;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
@@ -58,6 +57,8 @@ enum ProvisionerKey {
 
 struct LocalPathProvisioner {
     context: ControllerContext,
+    /// The cluster's ID. Controllers in a process of their own know none, and stamp no directory.
+    cluster: Option<String>,
     claims: Store<Claim>,
     volumes: Store<Volume>,
     classes: Store<StorageClass>,
@@ -69,7 +70,7 @@ struct LocalPathProvisioner {
     queue: WorkQueue<ProvisionerKey>,
 }
 
-pub async fn run(context: ControllerContext, storage: LocalStorage) -> Result<(), Error> {
+pub async fn run(context: ControllerContext, storage: LocalStorage, cluster: Option<String>) -> Result<(), Error> {
     let path = match storage {
         LocalStorage::Enabled { path } => path,
         LocalStorage::Disabled => {
@@ -99,6 +100,7 @@ pub async fn run(context: ControllerContext, storage: LocalStorage) -> Result<()
     nodes.synced().await;
     settings.synced().await;
     let provisioner = Arc::new(LocalPathProvisioner {
+        cluster,
         claims: claims.store(),
         volumes: volumes.store(),
         classes: classes.store(),

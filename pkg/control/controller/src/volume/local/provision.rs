@@ -7,6 +7,10 @@ use http::Method;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::PostParams;
+use volume_api::inventory::STAMPED;
+use volume_api::record::Beginning;
+use volume_api::stamp::DataVersion;
+use volume_api::volume::LocalVolume;
 use volume_binding::{Claim, SELECTED_NODE, waits_for_consumer};
 
 use super::{LocalPathProvisioner, PROVISIONER, directories, volume};
@@ -47,7 +51,8 @@ fn check(claim: &PersistentVolumeClaim, class: &StorageClass) -> Result<(), Stri
     if spec.access_modes.iter().flatten().any(|mode| mode != "ReadWriteOnce" && mode != "ReadWriteOncePod") {
         return Err("NodePath only supports ReadWriteOnce and ReadWriteOncePod (1.22+) access modes".to_owned());
     }
-    let known = [["nodePath", "pathPattern"].as_slice(), &volume_api::standby::PARAMETERS].concat();
+    let known =
+        [["nodePath", "pathPattern", volume::RESTORE_ON_CREATE].as_slice(), &volume_api::standby::PARAMETERS].concat();
     match class.parameters.iter().flatten().find(|(key, _)| !known.contains(&key.as_str())) {
         Some((key, _)) => Err(format!("StorageClass parameter {key:?} is not supported by the packaged provisioner")),
         None => Ok(()),
@@ -124,9 +129,21 @@ impl LocalPathProvisioner {
             config.path(claim.class_name(), host, parameter("nodePath"), name).map_err(ProvisionError::of_the_node)?;
         let directory = volume::directory(name, &live.metadata, parameter("pathPattern"))?;
         let object = volume::object(name, &format!("{parent}/{directory}"), &node, live, class)?;
-        let made = directories::ask(&self.context.client, Method::PUT, host, parent, &directory).await;
-        made.map_err(|refusal| ProvisionError { text: refusal.text, is_of_the_node: !refusal.is_final })?;
-        Ok(object)
+        let mut volume = LocalVolume::of(object)?;
+        if volume::restores_on_create(class)? {
+            volume.record.beginning = Beginning::AwaitsRestore;
+            return Ok(volume.to_object()?);
+        }
+
+        let stamp = self.cluster.as_ref().map(|cluster| volume.stamp(DataVersion::after([], cluster, 0)));
+        let made = directories::ask(&self.context.client, Method::PUT, host, parent, &directory, stamp.as_ref()).await;
+        let answer =
+            made.map_err(|refusal| ProvisionError { text: refusal.text, is_of_the_node: !refusal.is_final })?;
+        if let Some(stamp) = stamp {
+            volume.record.beginning = Beginning::Unchecked;
+            volume.record.version = (answer == STAMPED).then_some(stamp.version);
+        }
+        Ok(volume.to_object()?)
     }
 }
 

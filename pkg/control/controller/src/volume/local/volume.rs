@@ -8,15 +8,18 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kube::api::ObjectMeta;
 use serde_json::json;
-use volume_api::location::VolumeLocation;
+pub use volume_api::location::split;
 use volume_api::standby::{StandbySettings, StandbySettingsError};
-use volume_api::volume::{LocalVolume, NODE, affinity_to};
+use volume_api::volume::{NODE, affinity_to};
 use volume_binding::PROVISIONED_BY;
 
 use super::PROVISIONER;
 
 /// Keeps the volume until its directory is removed, even if somebody deletes the object first.
 pub const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
+
+/// With this parameter of a class, a new claim gets the backup of an earlier claim of its name.
+pub const RESTORE_ON_CREATE: &str = "restoreOnCreate";
 
 /// Why a claim and its class describe no volume.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +38,8 @@ pub enum LocalVolumeError {
     UnknownField(String),
     #[error("{0:?} is not a recognised volume type")]
     UnknownType(String),
+    #[error("{RESTORE_ON_CREATE} is {0:?}, but must be \"true\" or \"false\"")]
+    RestoreOnCreate(String),
     #[error(transparent)]
     Standby(#[from] StandbySettingsError),
     #[error(transparent)]
@@ -91,6 +96,11 @@ fn value<'a>(field: &str, volume: &'a str, claim: &'a ObjectMeta) -> Result<&'a 
     }
 }
 
+pub fn restores_on_create(class: &StorageClass) -> Result<bool, LocalVolumeError> {
+    let Some(text) = class.parameters.as_ref().and_then(|all| all.get(RESTORE_ON_CREATE)) else { return Ok(false) };
+    text.parse().map_err(|_| LocalVolumeError::RestoreOnCreate(text.clone()))
+}
+
 /// The PersistentVolume of a directory, for the claim it was created for.
 pub fn object(
     name: &str,
@@ -102,11 +112,12 @@ pub fn object(
     let annotation = |metadata: &ObjectMeta, key: &str| metadata.annotations.as_ref()?.get(key).cloned();
     let kind = annotation(&claim.metadata, "volumeType").or(annotation(&class.metadata, "defaultVolumeType"));
     let standby = class.parameters.as_ref().map(StandbySettings::annotation_for).transpose()?.flatten();
-    // With `local`, a pod never starts on an empty directory in place of a lost one.
-    let kind = kind.unwrap_or_else(|| if standby.is_some() { "local" } else { "hostPath" }.to_owned());
+    let kind = kind.unwrap_or_else(|| "local".to_owned());
+    // A kubelet of version 0.3.0 would create the directory before the restore does.
+    let host_path_type = if restores_on_create(class)? { "Directory" } else { "DirectoryOrCreate" };
     let (field, source) = match kind.to_lowercase().as_str() {
         "local" => ("local", json!({ "path": path })),
-        "hostpath" => ("hostPath", json!({ "path": path, "type": "DirectoryOrCreate" })),
+        "hostpath" => ("hostPath", json!({ "path": path, "type": host_path_type })),
         _ => return Err(LocalVolumeError::UnknownType(kind)),
     };
     let node_name = node.metadata.name.as_deref().unwrap_or("");
@@ -130,27 +141,6 @@ pub fn object(
         volume["metadata"]["annotations"][STANDBY] = settings.into();
     }
     Ok(typed(&volume)?)
-}
-
-/// The place of a volume's directory on any node.
-pub fn location(volume: &LocalVolume) -> VolumeLocation {
-    let path = volume.path.trim_end_matches('/');
-    let known = split(path, &volume.claim.namespace, &volume.claim.name);
-    let (root, directory) = known.or_else(|| path.rsplit_once('/')).unwrap_or_default();
-    VolumeLocation { volume: volume.name.clone(), root: root.into(), directory: directory.into() }
-}
-
-/// Splits the path of a volume into the node's directory and the volume's own, as created by [`directory`].
-pub fn split<'a>(path: &'a str, namespace: &str, claim: &str) -> Option<(&'a str, &'a str)> {
-    let own = format!("/{namespace}/{claim}");
-    let is_whole = |at: &usize| matches!(path.as_bytes().get(at + own.len()), None | Some(b'/'));
-    let at = match path.rsplit_once('/') {
-        Some((parent, name)) if name.starts_with("pvc-") && name.ends_with(&format!("_{namespace}_{claim}")) => {
-            parent.len()
-        }
-        _ => path.match_indices(&own).map(|(at, _)| at).filter(is_whole).last()?,
-    };
-    (at > 0).then(|| (&path[..at], &path[at + 1..]))
 }
 
 /// Like [`split`], for a volume that was created for another claim than its last one. Its directory is either named after
@@ -220,7 +210,7 @@ mod tests {
         let object = |claim: &PersistentVolumeClaim, class: &StorageClass| {
             object("pvc-1", "/s/x", &node, claim, class).map(|volume| serde_json::to_value(volume).unwrap())
         };
-        let made = object(&claim(), &class(json!({}), "Delete")).unwrap();
+        let made = object(&claim(), &class(json!({ "defaultVolumeType": "hostPath" }), "Delete")).unwrap();
         assert_eq!(made["spec"]["hostPath"], json!({ "path": "/s/x", "type": "DirectoryOrCreate" }));
         assert_eq!(made["spec"]["capacity"]["storage"], "2Gi");
         assert_eq!(made["spec"]["claimRef"]["uid"], "1");
@@ -228,7 +218,7 @@ mod tests {
         assert_eq!(affinity["values"], json!(["host"]));
         assert_eq!(made["metadata"]["annotations"], json!({ NODE: "n", PROVISIONED_BY: PROVISIONER }));
         assert_eq!(made["metadata"]["finalizers"], json!([FINALIZER]));
-        let kept = object(&claim(), &class(json!({ "defaultVolumeType": "local" }), "Retain")).unwrap();
+        let kept = object(&claim(), &class(json!({}), "Retain")).unwrap();
         assert_eq!((&kept["spec"]["local"], &kept["metadata"]["finalizers"]), (&json!({ "path": "/s/x" }), &json!([])));
         let mut odd = claim();
         odd.metadata.annotations.get_or_insert_default().insert("volumeType".into(), "nfs".into());

@@ -1,0 +1,116 @@
+//! Lets a pod mount a volume of the provisioner only if its directory has the data that the cluster expects.
+
+use std::io;
+
+use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kubelet_base::warn_once;
+use kubelet_volumes::volumes::{MountGate, VolumeError};
+use volume_api::gate::{MountRefusal, check_new_mount, check_presence};
+use volume_api::inventory::HeldData;
+use volume_api::volume::{self, LocalVolume};
+use volume_copy::holdings;
+
+use crate::followed_cluster::ClusterError;
+use crate::kubelet::Kubelet;
+
+#[derive(Debug, thiserror::Error)]
+enum GateError {
+    #[error(transparent)]
+    Refused(#[from] MountRefusal),
+    #[error(transparent)]
+    Record(#[from] volume::VolumeError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("cannot read the volume's directory: {0}")]
+    Disk(#[from] io::Error),
+}
+
+/// The gate for the volumes of one pod.
+pub struct PodGate<'a> {
+    pub kubelet: &'a Kubelet,
+    pub uid: &'a str,
+    pub is_running: bool,
+}
+
+impl PodGate<'_> {
+    async fn check(&self, object: &PersistentVolume, is_new: bool) -> Result<(), GateError> {
+        let volume = match LocalVolume::of(object.clone()) {
+            Err(volume::VolumeError::NotLocal(_)) => return Ok(()),
+            volume => volume?,
+        };
+        let held = self.read_directory(&volume).await?;
+        if !is_new {
+            check_presence(&volume, held.as_ref())?;
+            return Ok(());
+        }
+
+        // After a boot without a server, the node runs the pods that it had.
+        let has_server = self.kubelet.bound.as_ref().is_some_and(client::Informer::is_synced);
+        let cluster = if has_server { self.kubelet.cluster.id().await? } else { None };
+        check_new_mount(&volume, held.as_ref(), &self.kubelet.config.node_name, cluster.as_deref())?;
+        self.kubelet.volume_disks.grown.notify_one();
+        Ok(())
+    }
+
+    /// Also ties the stamp to this node and directory again, after a person has copied or moved the disk.
+    async fn read_directory(&self, volume: &LocalVolume) -> io::Result<Option<HeldData>> {
+        let location = volume.location();
+        let root = location.root.clone();
+        if location.is_valid() {
+            self.kubelet.volume_disks.remember(&root).await;
+        }
+
+        let node = self.kubelet.config.node_name.clone();
+        let belongs_here = volume.node == node;
+        let reading = self.kubelet.volume_disks.on_root(&root, move || {
+            let Some(found) = holdings::live(&location)? else { return Ok(None) };
+            if belongs_here
+                && found.node.as_ref() != Some(&node)
+                && let Some(stamp) = &found.held.stamp
+                && let Err(error) = holdings::write_stamp(&location, &node, stamp)
+            {
+                warn_once!((), error, volume = location.volume, "cannot renew the stamp of a volume");
+            }
+            Ok(Some(found.held))
+        });
+        reading.await
+    }
+
+    /// A new refusal makes the controller look at the disks.
+    fn note(&self, volume: &PersistentVolume, refusal: Option<&String>) {
+        let disks = &self.kubelet.volume_disks;
+        let key = (self.uid.to_owned(), volume.metadata.name.clone().unwrap_or_default());
+        let mut refusals = disks.refusals.lock();
+        let before = refusals.remove(&key);
+        refusals.retain(|(uid, _), _| self.kubelet.has_worker(uid));
+
+        if let Some(refusal) = refusal {
+            refusals.insert(key, refusal.clone());
+            if before.as_ref() != Some(refusal) {
+                disks.changed.notify_one();
+            }
+        }
+    }
+}
+
+impl MountGate for PodGate<'_> {
+    fn guards(&self, volume: &PersistentVolume) -> bool {
+        volume::node_of(volume).is_some()
+    }
+
+    fn admit<'a>(&'a self, volume: &'a PersistentVolume, was_admitted: bool) -> BoxFuture<'a, Result<(), VolumeError>> {
+        Box::pin(async move {
+            let verdict = self.check(volume, !was_admitted && !self.is_running).await.map_err(|why| why.to_string());
+            self.note(volume, verdict.as_ref().err());
+            verdict.map_err(VolumeError::Refused)
+        })
+    }
+}
+
+/// Lets the pods that wait for this volume try again.
+pub fn wake_pods(kubelet: &Kubelet, volume: &str) {
+    for (uid, _) in kubelet.volume_disks.refusals.lock().keys().filter(|(_, name)| name == volume) {
+        kubelet.notify(uid);
+    }
+}

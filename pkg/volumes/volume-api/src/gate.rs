@@ -1,0 +1,109 @@
+//! The rules by which a kubelet gives a directory to a pod.
+
+use crate::inventory::HeldData;
+use crate::record::{Beginning, DataFault};
+use crate::volume::LocalVolume;
+
+#[derive(Debug, thiserror::Error)]
+pub enum MountRefusal {
+    #[error("the volume waits for the data of its backup")]
+    AwaitsRestore,
+    #[error("the volume waits until its directory is put back after a failed operation")]
+    AwaitsPutBack,
+    #[error("path {0:?} does not exist, or is no directory; see `coracle volume ls`")]
+    NoDirectory(String),
+    #[error("the directory {0} was created anew and is empty; see `coracle volume ls`")]
+    Blank(String),
+    #[error("the cluster has found the volume's data missing on this node; see `coracle volume ls`")]
+    FoundMissing,
+    #[error("the cluster was restored, and has not yet compared this directory with those of the other nodes")]
+    Unconfirmed,
+    #[error(
+        "the directory has the data of epoch {found}, but the volume is at epoch {wanted}; see `coracle volume ls`"
+    )]
+    OtherEpoch { found: u64, wanted: u64 },
+}
+
+/// Even the next container of a running pod needs this.
+pub fn check_presence<'a>(volume: &LocalVolume, held: Option<&'a HeldData>) -> Result<&'a HeldData, MountRefusal> {
+    let held = held.ok_or_else(|| MountRefusal::NoDirectory(volume.path.clone()))?;
+    if held.stamp.is_none() && held.is_empty && volume.record.version.is_some() {
+        return Err(MountRefusal::Blank(volume.path.clone()));
+    }
+    Ok(held)
+}
+
+/// `held` is the directory on `node`. `cluster` is `None` after a boot without a server.
+pub fn check_new_mount(
+    volume: &LocalVolume,
+    held: Option<&HeldData>,
+    node: &str,
+    cluster: Option<&str>,
+) -> Result<(), MountRefusal> {
+    let record = &volume.record;
+    if record.beginning == Beginning::AwaitsRestore {
+        return Err(MountRefusal::AwaitsRestore);
+    }
+    if record.put_back.is_some() {
+        return Err(MountRefusal::AwaitsPutBack);
+    }
+
+    if let Some(stamp) = &check_presence(volume, held)?.stamp {
+        let found = stamp.version.epoch;
+        let wanted = record.version.as_ref().map_or(found, |version| version.epoch);
+        let belongs_here = volume.node == node && !volume.is_closed();
+        if found < wanted || found > wanted && !belongs_here {
+            return Err(MountRefusal::OtherEpoch { found, wanted });
+        }
+        if cluster.is_some_and(|cluster| cluster != stamp.version.cluster) {
+            return Err(MountRefusal::Unconfirmed);
+        }
+    }
+    if record.fault == Some(DataFault::Missing) { Err(MountRefusal::FoundMissing) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::inventory::DataRole;
+    use crate::stamp::{DataStamp, DataVersion};
+
+    #[test]
+    fn a_pod_gets_only_the_data_that_the_cluster_expects() {
+        let directory = |version: Option<DataVersion>, is_empty| {
+            let stamp = version.map(|version| DataStamp { version, ..DataStamp::default() });
+            Some(HeldData { location: Default::default(), role: DataRole::Live, stamp, is_empty })
+        };
+        let stamped = |cluster, epoch| directory(Some(DataVersion::after([], cluster, epoch)), true);
+        let second = || json!({"version": {"cluster": "c", "epoch": 2}});
+        for (record, held, node, cluster, expected) in [
+            (second(), stamped("c", 2), "a", Some("c"), "Ok"),
+            (second(), stamped("c", 4), "a", Some("c"), "Ok"),
+            (second(), stamped("c", 4), "b", Some("c"), "OtherEpoch"),
+            (second(), stamped("c", 0), "a", Some("c"), "OtherEpoch"),
+            (second(), stamped("c", 2), "a", Some("restored"), "Unconfirmed"),
+            (json!({}), stamped("c", 2), "a", Some("restored"), "Unconfirmed"),
+            (second(), stamped("c", 2), "a", None, "Ok"),
+            (json!({}), None, "a", Some("c"), "NoDirectory"),
+            (second(), directory(None, true), "a", Some("c"), "Blank"),
+            (second(), directory(None, false), "a", Some("c"), "Ok"),
+            (json!({}), directory(None, true), "a", Some("c"), "Ok"),
+            (json!({"fault": "Missing"}), stamped("c", 2), "a", Some("c"), "FoundMissing"),
+            (json!({"putBack": "1"}), stamped("c", 2), "a", Some("c"), "AwaitsPutBack"),
+            (json!({"beginning": "AwaitsRestore"}), None, "a", Some("c"), "AwaitsRestore"),
+        ] {
+            let volume = LocalVolume {
+                name: "v".into(),
+                claim: Default::default(),
+                node: "a".into(),
+                path: "/data/v".into(),
+                record: from_value(record.clone()).unwrap(),
+                object: Default::default(),
+            };
+            let verdict = format!("{:?}", check_new_mount(&volume, held.as_ref(), node, cluster));
+            assert!(verdict.contains(expected), "{record} {held:?}: {verdict}");
+        }
+    }
+}
