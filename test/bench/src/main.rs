@@ -16,6 +16,7 @@ mod compare;
 mod corpus;
 mod definitions;
 mod dev;
+mod drain;
 mod drive;
 mod group;
 mod growth;
@@ -104,6 +105,15 @@ enum Options {
         #[arg(long, default_value = "build/bench-volumes.json")]
         output: PathBuf,
     },
+    /// Measure the outage of PostgreSQL when its node is drained
+    Drain {
+        /// Use a tenth of the data, to try things out
+        #[arg(long)]
+        quick: bool,
+        /// File for the rows, as JSON
+        #[arg(long, default_value = "build/bench-drain.json")]
+        output: PathBuf,
+    },
     /// Compare three members with one, and measure an agent
     Group(GroupOptions),
     /// Measure the failed requests of an application's clients when machines fail or restart
@@ -190,6 +200,7 @@ fn main() -> ExitCode {
         | Options::Dev { .. }
         | Options::Archive { .. }
         | Options::Volumes { .. }
+        | Options::Drain { .. }
         | Options::Churn(_)
         | Options::Growth(_)
         | Options::Group(_)
@@ -203,6 +214,7 @@ fn main() -> ExitCode {
         Options::Dev { output } => run(dev::all, &output),
         Options::Archive { output } => run(archive::all, &output),
         Options::Volumes { quick, output } => run(|report| volumes::all(if quick { 10 } else { 1 }, report), &output),
+        Options::Drain { quick, output } => run(|report| drain::all(if quick { 10 } else { 1 }, report), &output),
         Options::Network { gateway, output } => run(|report| network::all(report, gateway), &output),
         Options::Outage(options) => run(|report| outage::all(&options, report), &options.output),
         Options::Churn(options) => run(|report| churn::all(&options, report), &options.output),

@@ -15,7 +15,7 @@ use crate::hosts::together::{hosts, start, step};
 use crate::kubectl::Kubectl;
 
 /// The log of PostgreSQL has a claim of its own, so only one instant for all claims passes.
-const CLAIMS: [&str; 3] = ["tables", "wal", "sqlite"];
+pub(super) const CLAIMS: [&str; 3] = ["tables", "wal", "sqlite"];
 /// The programs come from the host. `SUFFIX` ends the names of the claims.
 const POD: &str = "
       terminationGracePeriodSeconds: 1
@@ -93,9 +93,13 @@ pub(super) struct Databases {
 
 impl Databases {
     pub fn start(k: &Kubectl, class: &str) -> anyhow::Result<Self> {
+        Self::of_scale(k, class, setting("CORACLE_PGBENCH_SCALE", 2)?)
+    }
+
+    pub fn of_scale(k: &Kubectl, class: &str, scale: usize) -> anyhow::Result<Self> {
         let databases = Self { postgres: Ledger::start()?, sqlite: Ledger::start()? };
         let load = LOAD.replace("POSTGRES", &databases.postgres.address).replace("SQLITE", &databases.sqlite.address);
-        let pod = pod(&load.replace("SCALE", &setting("CORACLE_PGBENCH_SCALE", 2)?.to_string()), "");
+        let pod = pod(&load.replace("SCALE", &scale.to_string()), "");
         k.run("create namespace shop")?;
         k.apply(&format!(
             "apiVersion: apps/v1\nkind: StatefulSet\nmetadata: {{name: db, namespace: shop}}\nspec:\n  selector: {{matchLabels: {{app: db}}}}\n  \
@@ -104,6 +108,16 @@ impl Databases {
         ))?;
         let is_alive = databases.postgres.until_alive().and_then(|()| databases.sqlite.until_alive());
         is_alive.with_context(|| k.run("-n shop logs db-0 --tail=20").unwrap_or_default()).map(|()| databases)
+    }
+
+    /// Fails if the running PostgreSQL finds damage, or lacks an acknowledged commit.
+    pub fn check_postgres(&self, k: &Kubectl) -> anyhow::Result<()> {
+        let acknowledged = self.postgres.before(Timestamp::now());
+        let count = format!("./psql -Atc \"select count(*) from ledger where n <= {acknowledged}\"");
+        let said =
+            k.run(&format!("-n shop exec db-0 -- sh -c 'cd /usr/lib/postgresql/*/bin; ./pg_amcheck && {count}'"))?;
+        ensure!(said.trim() == acknowledged.to_string(), "it has {said} of {acknowledged} commits");
+        Ok(())
     }
 
     /// Takes a backup, restores it under other names, and returns what is wrong with each database.
