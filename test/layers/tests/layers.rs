@@ -32,7 +32,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (2, &["scheduler-config"]),
     (3, &["reachability", "volume-api"]),
-    (4, &["gateway-proxy", "volume-copy"]),
+    (4, &["gateway-proxy", "volume-copy", "volume-plan"]),
     (4, &["fleet", "offsite", "rotation", "membership", "kubelet-volumes", "kubelet-devices", "kubelet-images"]),
     (
         5,

@@ -329,8 +329,9 @@ fn all(config: &Config) -> Vec<ControllerDescriptor> {
         }));
     }
     let storage = config.local_storage.clone();
+    let cluster = config.volume_copies.as_ref().map(|settings| settings.cluster.clone());
     all.push(ControllerDescriptor::new("local-path-provisioner", volume::local::NAME, move |context| {
-        volume::local::run(context, storage.clone())
+        volume::local::run(context, storage.clone(), cluster.clone())
     }));
     if let Some(settings) = config.volume_copies.clone() {
         let run = move |context| volume::copies::run(context, settings.clone());

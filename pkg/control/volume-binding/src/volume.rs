@@ -3,7 +3,6 @@
 use apimachinery::node_selector::NodeSelector;
 use client::{ObjectKey, ObjectReference};
 use compact_str::CompactString;
-use failover::storage::STANDBY;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -11,7 +10,7 @@ use serde_json::Value;
 use crate::claim::Claim;
 use crate::in_tree::{InTree, SourceOwner};
 use crate::wire::{AccessModes, Map, Metadata, StorageAmounts};
-use crate::{BOUND_BY_CONTROLLER, COPIES, PROVISIONED_BY};
+use crate::{BOUND_BY_CONTROLLER, PROVISIONED_BY};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 pub enum VolumePhase {
@@ -113,8 +112,6 @@ pub struct Volume {
     /// Whether another provisioner than its creator is now responsible for it.
     pub is_migrated: bool,
     pub is_bound_by_controller: bool,
-    /// Whether it has a standby copy, or a record of backups and moves.
-    pub has_copies: bool,
     pub phase: VolumePhase,
 }
 
@@ -252,7 +249,6 @@ impl From<WireVolume> for Volume {
             provisioner: metadata.annotation(PROVISIONED_BY).cloned().unwrap_or_default(),
             is_migrated: metadata.annotation("pv.kubernetes.io/migrated-to").is_some_and(|to| !to.is_empty()),
             is_bound_by_controller: metadata.annotation(BOUND_BY_CONTROLLER).is_some(),
-            has_copies: [COPIES, STANDBY].iter().any(|key| metadata.annotation(key).is_some()),
             phase: status.phase,
             labels,
             finalizers: metadata.finalizers.unwrap_or_default().into(),

@@ -1,16 +1,9 @@
-//! Moves, restores and promotions. Each unpacks a copy on a node, and then makes that copy the volume.
-//!
-//! The record has the step, so a new leader goes on where the old one crashed. No pod can use the copy before the last
-//! write, so every step can be rolled back. No step deletes or changes the original.
-
-use std::time::Duration;
+//! The requests of version 0.3.0 for moves, restores and promotions, which stand in the record of each of their volumes.
+//! The controller turns them into VolumeOperations. A command writes one only while a server of that version leads.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::VolumeNodeAffinity;
 use serde::{Deserialize, Serialize};
-
-/// How long an operation waits for the request on a volume that belongs to it.
-pub const REQUEST_PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -111,14 +104,6 @@ pub enum OperationResult {
     HasData,
 }
 
-/// How far another volume of the operation has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PartnerState {
-    Level,
-    Behind,
-    Failed,
-}
-
 impl Operation {
     pub fn new(id: String, kind: OperationKind, to: &str, time: Timestamp) -> Self {
         Self {
@@ -149,47 +134,5 @@ impl Operation {
     pub fn among(mut self, all: &[String], own: &str) -> Self {
         self.with = all.iter().filter(|name| *name != own).cloned().collect();
         self
-    }
-
-    /// Judges the record of another volume.
-    pub fn partner(&self, theirs: Option<&Self>, outcome: Option<&OperationOutcome>, now: Timestamp) -> PartnerState {
-        let is_overdue = self.copied_at.is_some_and(|at| now.duration_since(at).unsigned_abs() >= REQUEST_PATIENCE);
-        match (theirs.filter(|theirs| theirs.id == self.id), outcome.filter(|outcome| outcome.id == self.id)) {
-            (Some(theirs), _) if theirs.step == OperationStep::RollingBack => PartnerState::Failed,
-            (Some(theirs), _) if theirs.step >= self.step => PartnerState::Level,
-            (Some(_), _) => PartnerState::Behind,
-            (None, Some(outcome)) if outcome.result == OperationResult::Done => PartnerState::Level,
-            (None, None) if !is_overdue => PartnerState::Behind,
-            (None, _) => PartnerState::Failed,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::OperationStep::*;
-    use super::*;
-
-    #[test]
-    fn the_volumes_of_a_pod_arrive_together_or_not_at_all() {
-        let now = Timestamp::UNIX_EPOCH;
-        let at = |id: &str, step| Operation {
-            step,
-            copied_at: Some(now),
-            ..Operation::new(id.into(), OperationKind::Move, "b", now)
-        };
-        let ended = |id: &str, result| OperationOutcome { id: id.into(), time: now, result, message: String::new() };
-        for (own, theirs, outcome, expected) in [
-            (Copied, Some(at("1", Copying)), None, PartnerState::Behind),
-            (Copied, Some(at("1", Stopping)), None, PartnerState::Level),
-            (Activated, Some(at("1", Activating)), None, PartnerState::Behind),
-            (Activated, Some(at("1", RollingBack)), None, PartnerState::Failed),
-            (Activated, None, Some(ended("1", OperationResult::Done)), PartnerState::Level),
-            (Copied, None, Some(ended("1", OperationResult::HasData)), PartnerState::Failed),
-            (Copied, Some(at("2", Activated)), Some(ended("0", OperationResult::Done)), PartnerState::Behind),
-        ] {
-            assert_eq!(at("1", own).partner(theirs.as_ref(), outcome.as_ref(), now), expected, "{own:?} {theirs:?}");
-        }
-        assert_eq!(at("1", Copied).partner(None, None, now + REQUEST_PATIENCE), PartnerState::Failed);
     }
 }

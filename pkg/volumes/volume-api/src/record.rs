@@ -1,5 +1,5 @@
-//! The JSON in the annotation `coracle.io/copies` of a PersistentVolume. The command writes requests into it, and the
-//! controller everything else. Each write fails if the volume has changed since it was read.
+//! The JSON in the annotation `coracle.io/copies` of a PersistentVolume. It has the results of copies and of the last
+//! comparison with the disks. Each write fails if the volume has changed since it was read.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -8,11 +8,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use serde::{Deserialize, Serialize};
 
-use crate::job::{CopyMethod, Progress};
+pub use crate::copy_state::{CompleteCopy, CopyFailure, CopyState};
+use crate::job::Progress;
 use crate::location::VolumeLocation;
 use crate::operation::{Operation, OperationOutcome};
+use crate::stamp::DataVersion;
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -32,11 +34,12 @@ pub struct VolumeRecord {
     /// The node that gets the next standby copy.
     #[serde(skip_serializing_if = "is_default")]
     pub standby_node: Option<String>,
+    /// The request of a command of version 0.3.0, and the answer for which it waits.
     #[serde(skip_serializing_if = "is_default")]
     pub operation: Option<Operation>,
     #[serde(skip_serializing_if = "is_default")]
     pub outcome: Option<OperationOutcome>,
-    /// Of the running operation or backup.
+    /// Of the running backup.
     #[serde(skip_serializing_if = "is_default")]
     pub progress: Option<Progress>,
     #[serde(skip_serializing_if = "is_default")]
@@ -49,58 +52,73 @@ pub struct VolumeRecord {
     pub copies_on: BTreeSet<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub old_directories: Vec<OldDirectory>,
-    /// The ID of an operation that was rolled back while the volume's node was lost. That node may have set the directory
-    /// aside, and puts it back when it returns.
+    /// The ID of an operation that was rolled back. The volume's node may still have the directory set aside under it.
     #[serde(skip_serializing_if = "is_default")]
     pub put_back: Option<String>,
     /// When the directory of the last copy was created, if its file system knows that.
     #[serde(skip_serializing_if = "is_default")]
     pub directory_born: Option<Timestamp>,
-}
-
-/// Backups, or standby copies.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct CopyState {
-    /// When the last attempt began, by the controller's clock.
-    pub attempted: Option<Timestamp>,
-    pub last: Option<CompleteCopy>,
-    pub failure: Option<CopyFailure>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct CompleteCopy {
-    /// The copy has every write that ended before this time, by the clock of the volume's node.
-    pub time: Timestamp,
-    pub method: CopyMethod,
-    pub pause_millis: u64,
-    pub bytes: u64,
-    /// The node of a standby copy.
+    /// The version of the volume's directory. `None` until the controller has compared a volume of 0.3.0 with the disks.
     #[serde(skip_serializing_if = "is_default")]
-    pub node: String,
-    /// Other volumes that were copied at the same instant.
+    pub version: Option<DataVersion>,
+    /// The result of the last comparison with the disks.
     #[serde(skip_serializing_if = "is_default")]
-    pub with: Vec<String>,
+    pub fault: Option<DataFault>,
+    /// These nodes have not reported since the store was restored, and may have newer data.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unheard: BTreeSet<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub beginning: Beginning,
+    /// The versions of operations that were rolled back. A copy may still have such a stamp, until the original outranks it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub undone: Vec<DataVersion>,
+    /// Describes the last replacement of the data that a person has asked for.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restored: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct CopyFailure {
-    pub time: Timestamp,
-    /// The number of failures in a row.
-    pub count: u32,
-    pub message: String,
-}
-
-impl CopyState {
-    pub fn succeed(&mut self, attempted: Timestamp, copy: CompleteCopy) {
-        *self = Self { attempted: Some(attempted), last: Some(copy), failure: None };
+impl VolumeRecord {
+    /// Drops the facts about a directory that is no longer the volume.
+    pub fn forget_directory(&mut self) {
+        self.loss = None;
+        self.directory_born = None;
+        self.standby = CopyState::default();
     }
 
-    pub fn fail(&mut self, now: Timestamp, message: &str) {
-        let count = self.failure.as_ref().map_or(1, |failure| failure.count.saturating_add(1));
-        self.failure = Some(CopyFailure { time: now, count, message: message.to_owned() });
+    /// The newest backup shows other data than the volume, so the volume needs a new one.
+    pub fn forget_backup(&mut self) {
+        self.backup = CopyState { is_expected: self.backup.is_expected, ..CopyState::default() };
     }
+
+    /// The original of a move may go only while the volume continues its data.
+    pub fn keep_old_directories(&mut self) {
+        for old in &mut self.old_directories {
+            old.remove_at = None;
+        }
+    }
+}
+
+/// The disks contradict the record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataFault {
+    /// The volume's node has no directory, or an outdated one.
+    Missing,
+    /// These other nodes have a directory that may have writes of its own.
+    Doubled(BTreeSet<String>),
+}
+
+/// The relation of a new volume to the backups of earlier claims of the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Beginning {
+    /// There were none, the volume continues them, or a person has declined them.
+    #[default]
+    Settled,
+    /// The volume began empty, and the controller has not looked for backups yet.
+    Unchecked,
+    /// The class has `restoreOnCreate`, so the volume has no directory yet.
+    AwaitsRestore,
+    /// The volume began empty, although this other one has a backup.
+    Blank { volume: String, time: Timestamp },
 }
 
 /// The node of a volume with a standby copy is lost.
@@ -109,6 +127,9 @@ pub struct NodeLoss {
     pub since: Timestamp,
     /// The UIDs of the volume's pods at that time, if each of them had a permit. Otherwise empty.
     pub permits: Vec<String>,
+    /// The volume had no pod on the node at that time.
+    #[serde(default, rename = "wasUnused")]
+    pub was_unused: bool,
 }
 
 /// A directory that was the volume.
@@ -134,4 +155,11 @@ pub struct BackupDescription {
     pub claim: PersistentVolumeClaim,
     /// The names of the other claims of the same instant.
     pub with: Vec<String>,
+    /// The namespace's other bound local volumes at that time. `None` in backups of version 0.3.0.
+    #[serde(default)]
+    pub neighbours: Option<Vec<String>>,
+    #[serde(default)]
+    pub version: Option<DataVersion>,
+    #[serde(default)]
+    pub beginning: Beginning,
 }

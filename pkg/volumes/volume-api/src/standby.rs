@@ -8,7 +8,7 @@ use apimachinery::json;
 use jiff::Timestamp;
 use sorting::CollectTree as _;
 
-use crate::record::{CompleteCopy, NodeLoss};
+use crate::record::NodeLoss;
 
 /// Parameters of a StorageClass. Its volumes get them as JSON in the annotation [`failover::storage::STANDBY`].
 pub const INTERVAL: &str = "standbyInterval";
@@ -102,6 +102,8 @@ pub enum PromotionObstacle {
     NoPermit,
     #[error("the copy is older than {MAX_LOSS} allows")]
     TooOld,
+    #[error("the cluster was restored, and not all nodes have reported since")]
+    Restored,
     /// These two pass by themselves.
     #[error("its delay has not passed")]
     Delay(Duration),
@@ -122,19 +124,13 @@ impl StandbySettings {
         let between = |from, to: Timestamp| Duration::try_from(to.duration_since(from)).unwrap_or_default();
         let left = automatic.after.saturating_sub(between(loss.since, now));
         match () {
-            () if loss.permits.is_empty() => Err(PromotionObstacle::NoPermit),
+            () if loss.permits.is_empty() && !loss.was_unused => Err(PromotionObstacle::NoPermit),
             () if between(time, loss.since) > automatic.max_loss => Err(PromotionObstacle::TooOld),
             () if !left.is_zero() => Err(PromotionObstacle::Delay(left)),
             () if !is_fenced => Err(PromotionObstacle::Running),
             () => Ok(()),
         }
     }
-}
-
-/// The newest instant of which all these volumes have a copy. A crash may have left one record a copy behind; the others
-/// keep that instant until all records are newer.
-pub fn common_instant<'a>(copies: impl IntoIterator<Item = &'a CompleteCopy>) -> Option<Timestamp> {
-    copies.into_iter().map(|copy| copy.time).min()
 }
 
 #[cfg(test)]
@@ -166,7 +162,7 @@ mod tests {
         let at = |minute: i64| Timestamp::from_second(minute * 60).unwrap();
         let automatic = StandbySettings::parse(AUTOMATIC).unwrap();
         let manual = StandbySettings { automatic: None, ..automatic };
-        let permitted = NodeLoss { since: at(100), permits: vec!["uid".into()] };
+        let permitted = NodeLoss { since: at(100), permits: vec!["uid".into()], was_unused: false };
         let unpermitted = NodeLoss { permits: Vec::new(), ..permitted.clone() };
         for (settings, copy, loss, is_fenced, now, expected) in [
             (automatic, 90, &permitted, true, 105, Ok(())),

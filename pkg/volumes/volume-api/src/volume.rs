@@ -8,15 +8,18 @@ use client::{Api, ObjectKey, ObjectReference};
 use failover::storage::STANDBY;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, VolumeNodeAffinity,
+    Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, PersistentVolumeClaim,
+    VolumeNodeAffinity,
 };
 use kube::api::PostParams;
 use volume_binding::{COPIES, LOCAL_PATH, PROVISIONED_BY};
 
 use crate::files::RepositoryName;
-use crate::job::ClaimName;
-use crate::operation::OperationStep;
-use crate::record::{CompleteCopy, VolumeRecord};
+use crate::job::{ClaimName, VolumeToSave};
+use crate::keys::Password;
+use crate::location::{self, VolumeLocation};
+use crate::record::VolumeRecord;
+use crate::stamp::{DataStamp, DataVersion};
 use crate::standby::{StandbySettings, StandbySettingsError};
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -24,6 +27,12 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 pub const NODE: &str = "local.path.provisioner/selected-node";
 /// Rises with each change of the volume's affinity; the API server allows no change without that.
 pub const EPOCH: &str = "coracle.io/epoch";
+/// Names the VolumeOperation that has reserved the volume, as `NAMESPACE/NAME`.
+pub const OPERATION: &str = "coracle.io/operation";
+/// On a claim: `frozen`, `live` or `none`.
+pub const BACKUP_CHOICE: &str = "coracle.io/backup";
+/// Keeps a volume until its operation has ended, and its copies on other nodes are removed.
+const FINALIZER: &str = "coracle.io/volume-copies";
 /// No node has this label.
 const MOVING: &str = "coracle.io/volume-is-moving";
 /// How often [`update`] tries again after a conflict.
@@ -136,6 +145,11 @@ impl LocalVolume {
         self.has_phase("Bound")
     }
 
+    /// Whether its claim is gone, or it never had one.
+    pub fn is_released(&self) -> bool {
+        self.has_phase("Released") || self.claim.name.is_empty()
+    }
+
     pub fn deletes_its_data(&self) -> bool {
         self.object.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete")
     }
@@ -160,22 +174,6 @@ impl LocalVolume {
             && theirs.with.contains(&self.name)
     }
 
-    /// Turns the operation round. Returns false if there is none.
-    pub fn roll_back(&mut self, why: Option<&str>) -> bool {
-        let Some(operation) = &mut self.record.operation else { return false };
-        if operation.step != OperationStep::RollingBack {
-            operation.may_be_active = operation.step >= OperationStep::Activating;
-            operation.step = OperationStep::RollingBack;
-            operation.failure = why.map(str::to_owned).or(operation.failure.take());
-        }
-        true
-    }
-
-    /// The standby copy, if it shows a later instant.
-    pub fn standby_after(&self, time: Timestamp) -> Option<&CompleteCopy> {
-        self.record.standby.last.as_ref().filter(|copy| copy.time > time)
-    }
-
     /// Whether the directory of either volume is, or contains, that of the other. A class's `pathPattern` can cause that.
     pub fn shares_directory_with(&self, other: &Self) -> bool {
         let own = Path::new(&self.path);
@@ -187,6 +185,78 @@ impl LocalVolume {
     /// directory is lost, the kubelet creates an empty one, whose copies would push out the good ones.
     pub fn expected_birth(&self) -> Option<Timestamp> {
         self.record.directory_born.filter(|_| self.object.spec.iter().any(|spec| spec.host_path.is_some()))
+    }
+
+    /// The place of the volume's directory on any node.
+    pub fn location(&self) -> VolumeLocation {
+        let path = self.path.trim_end_matches('/');
+        let known = location::split(path, &self.claim.namespace, &self.claim.name);
+        let (root, directory) = known.or_else(|| path.rsplit_once('/')).unwrap_or_default();
+        VolumeLocation { volume: self.name.clone(), root: root.into(), directory: directory.into() }
+    }
+
+    pub fn stamp(&self, version: DataVersion) -> DataStamp {
+        let writes_lost = self.record.writes_lost.clone();
+        let restored = self.record.restored.clone();
+        DataStamp { volume: self.name.clone(), claim: self.claim_name(), version, writes_lost, restored }
+    }
+
+    /// The name of the VolumeOperation that has reserved the volume.
+    pub fn operation(&self) -> Option<&str> {
+        Some(annotation(&self.object, OPERATION)?.split_once('/')?.1)
+    }
+
+    pub fn operation_key(&self) -> Option<ObjectKey> {
+        annotation(&self.object, OPERATION)?.split_once('/').map(|(namespace, name)| ObjectKey::new(namespace, name))
+    }
+
+    pub fn set_operation(&mut self, key: Option<&ObjectKey>) {
+        let annotations = self.object.metadata.annotations.get_or_insert_default();
+        match key {
+            Some(key) => annotations.insert(OPERATION.to_owned(), key.to_string()),
+            None => annotations.remove(OPERATION),
+        };
+    }
+
+    pub fn set_finalizer(&mut self, is_wanted: bool) {
+        let metadata = &mut self.object.metadata;
+        let is_held = metadata.finalizers.iter().flatten().any(|name| name == FINALIZER);
+        if is_wanted && !is_held && metadata.deletion_timestamp.is_none() {
+            metadata.finalizers.get_or_insert_default().push(FINALIZER.to_owned());
+        } else if !is_wanted && is_held {
+            metadata.finalizers.get_or_insert_default().retain(|name| name != FINALIZER);
+        }
+    }
+
+    /// Whether no node matches the volume.
+    pub fn is_closed(&self) -> bool {
+        self.affinity() == Some(&affinity_to_no_node())
+    }
+
+    /// Whether this cluster has compared the volume with the disks. A node of version 0.3.0 offers nothing to compare.
+    pub fn is_confirmed_by(&self, cluster: &str) -> bool {
+        self.record.version.as_ref().is_none_or(|version| version.cluster == cluster)
+    }
+
+    /// The volume as it is sent to another node.
+    pub fn to_send(&self) -> VolumeToSave {
+        VolumeToSave {
+            location: self.location(),
+            claim: self.claim_name(),
+            repository: self.name.clone(),
+            password: Password::of_nodes(),
+            description: String::new(),
+            born: self.expected_birth(),
+        }
+    }
+
+    /// Any editor can write a claim's `volumeName`, so the volume must name the claim too.
+    pub fn belongs_to(&self, claim: &PersistentVolumeClaim) -> bool {
+        let Some(owner) = self.object.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()) else { return false };
+        let named = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
+        (&owner.namespace, &owner.name) == (&claim.metadata.namespace, &claim.metadata.name)
+            && (owner.uid.is_none() || owner.uid == claim.metadata.uid)
+            && (named.is_empty() || named == self.name)
     }
 
     pub fn repository(&self) -> RepositoryName {

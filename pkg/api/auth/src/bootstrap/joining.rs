@@ -77,12 +77,22 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
     role(
         "coracle:volume-copy-controller",
         &[
-            ("get,update", "", "persistentvolumes", ""),
-            ("get", "", "persistentvolumeclaims", ""),
+            ("create,get,list,update", "", "persistentvolumes,persistentvolumeclaims", ""),
+            // Nodes report their directories.
+            ("create", "", "nodes/proxy", ""),
+            ("list", "", "nodes,pods", ""),
+            ("list", "apps", "deployments,statefulsets", ""),
+            ("create,patch", "apiextensions.k8s.io", "customresourcedefinitions", "volumeoperations.coracle.io"),
+            ("create,delete,get,list,update", "coracle.io", "volumeoperations,volumeoperations/status", ""),
             ("patch", "", "persistentvolumeclaims/status,pods/status", ""),
             ("delete", "", "pods", ""),
             EVENTS,
         ],
+    ),
+    // An administrator binds it in a namespace. It is no part of `edit`, because it reaches the backups of deleted claims.
+    role(
+        "coracle:volume-operator",
+        &[("create,delete,get,list,patch,update,watch", "coracle.io", "volumeoperations", "")],
     ),
 ];
 

@@ -39,6 +39,8 @@ struct NodeGraphState {
 struct VolumeLinks {
     claim: Target,
     secrets: Vec<Key>,
+    /// The node with the directory of a local volume. It reads the volume before it deletes that directory.
+    holder: Option<String>,
 }
 
 impl NodeGraph {
@@ -97,7 +99,9 @@ impl NodeGraph {
         for secret in &secrets {
             state.secret_volumes.entry(secret.clone()).or_default().insert(volume.name().to_owned());
         }
-        state.volumes.insert(volume.name().to_owned(), VolumeLinks { claim, secrets });
+        let holder = volume.annotations().and_then(|all| all.get("local.path.provisioner/selected-node")?.as_str());
+        let links = VolumeLinks { claim, secrets, holder: holder.map(str::to_owned) };
+        state.volumes.insert(volume.name().to_owned(), links);
     }
 
     pub fn delete_volume(&self, name: &str) {
@@ -130,7 +134,7 @@ impl NodeGraph {
         }
     }
 
-    /// Returns true if a pod on `node` needs the object.
+    /// Returns true if a pod on `node` needs the object, or if the object belongs to that node.
     pub fn reaches(&self, node: &str, kind: VertexKind, namespace: &str, name: &str) -> bool {
         let state = self.0.read();
         let key = || (namespace.to_owned(), name.to_owned());
@@ -139,7 +143,10 @@ impl NodeGraph {
                 state.owned.get(&(kind, name.to_owned())).is_some_and(|owner| owner == node)
             }
             VertexKind::Pod => state.pods.get(&key()).is_some_and(|of| of == node),
-            VertexKind::Volume => state.volumes.get(name).is_some_and(|v| state.needs(node, &v.claim)),
+            VertexKind::Volume => state
+                .volumes
+                .get(name)
+                .is_some_and(|v| v.holder.as_deref() == Some(node) || state.needs(node, &v.claim)),
             VertexKind::Secret => {
                 let target = (kind, namespace.to_owned(), name.to_owned());
                 if state.needs(node, &target) {
@@ -217,6 +224,15 @@ mod tests {
         let name = pod.name().to_owned();
         let node = pod.str_at("spec/nodeName").to_owned();
         graph.upsert_pod(("ns", &name), &node, move || pod);
+    }
+
+    #[test]
+    fn a_node_reads_its_local_volumes_without_a_pod() {
+        let graph = NodeGraph::default();
+        let metadata = json!({"name": "v", "annotations": {"local.path.provisioner/selected-node": "a"}});
+        graph.upsert_volume(&json!({"metadata": metadata, "spec": {"claimRef": {"namespace": "ns", "name": "c"}}}));
+        assert_eq!(["a", "b"].map(|node| graph.reaches(node, VertexKind::Volume, "", "v")), [true, false]);
+        assert!(!graph.reaches("a", VertexKind::Claim, "ns", "c"));
     }
 
     #[test]

@@ -45,8 +45,7 @@ pub fn failed(message: impl ToString) -> StepError {
 /// Whether a job that was started for `then` still fits `now`.
 pub fn is_same_intent(then: &LocalVolume, now: &LocalVolume) -> bool {
     let intent = |volume: &LocalVolume| {
-        let operation = volume.record.operation.as_ref().map(|operation| (operation.id.clone(), operation.step));
-        (volume.object.metadata.uid.clone(), volume.epoch(), volume.is_ending(), operation)
+        (volume.object.metadata.uid.clone(), volume.epoch(), volume.is_ending(), volume.operation_key())
     };
     intent(then) == intent(now)
 }
@@ -82,13 +81,21 @@ impl VolumeCopyController {
     }
 
     pub(super) async fn run_job(&self, job: NodeJob<'_>) -> Result<JobOutcome, StepError> {
+        self.run_watched(job, watch::Sender::default()).await
+    }
+
+    pub(super) async fn run_watched(
+        &self,
+        job: NodeJob<'_>,
+        progress: watch::Sender<Progress>,
+    ) -> Result<JobOutcome, StepError> {
         let NodeJob { volumes, node, task, files, reports } = job;
         let mut nodes = vec![node.to_owned()];
         if let FileRoute::Node(second, _) = &files {
             nodes.push(second.node.clone());
         }
         let dispatch = JobDispatch { node: self.reachable(node)?, task, files };
-        let (progress, seen) = watch::channel(Progress::default());
+        let seen = progress.subscribe();
         tokio::select! {
             biased;
             end = self.until_pointless(volumes, &nodes) => Err(end),
@@ -97,7 +104,7 @@ impl VolumeCopyController {
         }
     }
 
-    async fn until_pointless(&self, volumes: &[LocalVolume], nodes: &[String]) -> StepError {
+    pub(super) async fn until_pointless(&self, volumes: &[LocalVolume], nodes: &[String]) -> StepError {
         let mut changes = self.changes.subscribe();
         let is_outdated = |then: &LocalVolume| {
             let is_newer = |now: &LocalVolume| is_older(then.object.resource_version(), now.object.resource_version());

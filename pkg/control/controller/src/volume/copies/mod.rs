@@ -1,47 +1,60 @@
 //! Backs up local volumes, keeps their standby copies, and moves, restores and promotes them.
 //!
-//! Nodes do the copying, in jobs. All state is in each volume's record (see [`volume_api::record`]), so a new leader goes
-//! on where the old one stopped. Until a volume needs it, this controller has no cache and no worker.
-//! Start reading at [`operation`].
+//! [`volume_plan`] decides, and nodes do the copying, in jobs. All state is in VolumeOperations, in each volume's record and on the
+//! nodes' disks, so a new leader goes on where the old one stopped. Until the cluster has a local volume, this controller has
+//! no worker. Start reading at [`operations`] and [`upkeep`].
 
 mod backup;
+mod backup_times;
+mod effects;
+mod facts;
 mod group;
 mod jobs;
 mod metrics;
-mod operation;
-mod promotion;
+mod operations;
 mod standby;
+mod surveys;
 mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Api, Cached as _, EventType, Index, ObjectChange, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, EventType, Index, Informer, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use compact_str::CompactString;
+use component_base::backoff::Backoff;
 use failover::permit::PermitRecord;
 use failover::suspicion::is_lost;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use volume_api::catalogue::BackupReader;
+use volume_api::inventory;
 use volume_api::job::JobTransport;
+use volume_api::placement::VolumePlacement;
+use volume_api::record::Beginning;
+use volume_api::retention::Retention;
 use volume_api::volume::{self, LocalVolume, VolumeError};
-use volume_binding::{Claim, Volume};
+use volume_api::volume_operation::VolumeOperation;
+use volume_binding::{Claim, LOCAL_PATH, Volume};
 
 use crate::pod::SlimPod;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error};
 
 pub const NAME: &str = "volume-copy-controller";
-/// The jobs that run at a time in the whole cluster. Each node has one backup and one standby copy at a time.
-const BACKUP_WORKERS: usize = 2;
-const STANDBY_WORKERS: usize = 4;
-const COPYING_WORKERS: usize = 2;
-/// Pods wait for these steps, so no long copy may delay them.
-const SWITCH_WORKERS: usize = 16;
-const UPKEEP_WORKERS: usize = 4;
+/// The syncs that run at a time in each queue. Most of their time is waiting for a node.
+const WORKERS: usize = 32;
+const BEGINNING_WORKERS: usize = 2;
+const DEFINITION_RETRY_FIRST: Duration = Duration::from_secs(1);
+const DEFINITION_RETRY_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
 pub struct VolumeCopySettings {
+    /// The ID of the cluster, which each restore of the store changes.
+    pub cluster: String,
     pub transport: Arc<dyn JobTransport>,
+    pub reader: Arc<dyn BackupReader>,
+    pub placement: Arc<dyn VolumePlacement>,
     /// `None` turns backups off.
     pub backups: Option<BackupSchedule>,
 }
@@ -50,18 +63,17 @@ pub struct VolumeCopySettings {
 pub struct BackupSchedule {
     /// Returns the next time after the given one. Without one, backups run only on request.
     pub next_time: Arc<dyn Fn(Timestamp) -> Option<Timestamp> + Send + Sync>,
-    /// 0 keeps all.
-    pub retention: usize,
+    pub retention: Retention,
 }
 
 struct CopyQueues {
     /// By node.
-    backups: WorkQueue<CompactString>,
     standby: WorkQueue<CompactString>,
+    surveys: WorkQueue<CompactString>,
     /// By volume.
-    copying: WorkQueue<CompactString>,
-    switches: WorkQueue<CompactString>,
     upkeep: WorkQueue<CompactString>,
+    beginnings: WorkQueue<CompactString>,
+    operations: WorkQueue<ObjectKey>,
 }
 
 struct VolumeCopyController {
@@ -71,10 +83,16 @@ struct VolumeCopyController {
     volumes_by_node: Index<PersistentVolume>,
     nodes: Store<Node>,
     claims: Store<Claim>,
+    pods: Store<SlimPod>,
     pods_by_claim: Index<SlimPod>,
-    /// Wakes the running jobs when a volume, a node or a pod has changed.
+    operations: Store<VolumeOperation>,
+    /// Wakes the running jobs when a volume, a node, a pod or an operation has changed.
     changes: watch::Sender<()>,
     queues: CopyQueues,
+    backups: backup::BackupQueue,
+    surveys: surveys::NodeSurveys,
+    /// The node of each long copy that runs.
+    long_copies: Mutex<Vec<String>>,
     metrics: metrics::CopyMetrics,
 }
 
@@ -88,20 +106,34 @@ impl From<VolumeError> for Error {
 }
 
 pub async fn run(context: ControllerContext, settings: VolumeCopySettings) -> Result<(), Error> {
+    // A webhook may refuse the definition for a long time, and backups do not need it.
+    let mut defined = effects::define_operations(&context.client).await;
+    let defining = async {
+        let mut backoff = Backoff::new(DEFINITION_RETRY_FIRST, DEFINITION_RETRY_MAX);
+        while let Err(error) = &defined {
+            tracing::warn!(%error, "cannot define the kind VolumeOperation, retrying");
+            backoff.wait().await;
+            defined = effects::define_operations(&context.client).await;
+        }
+        std::future::pending().await
+    };
+
+    tokio::select! {
+        outcome = run_workers(context.clone(), settings) => outcome,
+        never = defining => never,
+    }
+}
+
+async fn run_workers(context: ControllerContext, settings: VolumeCopySettings) -> Result<(), Error> {
     let informers = &context.informers;
+    let operations = informers.get::<VolumeOperation>(WatchScope::all());
     if settings.backups.is_some() {
         // Early, so that the next snapshot of the cluster has it.
         volume_api::keys::get_or_create(&context.client).await?;
-    } else {
-        // The binder has this cache anyway.
-        let mut changes = informers.get::<Volume>(WatchScope::all()).subscribe();
-        loop {
-            let Some(Some(change)) = context.shutdown.race(changes.next()).await else { return Ok(()) };
-            if change.new.is_some_and(|volume| volume.has_copies) {
-                break;
-            }
-        }
+    } else if context.shutdown.race(until_needed(&context, &operations)).await.is_none() {
+        return Ok(());
     }
+
     let volumes = informers.get::<PersistentVolume>(WatchScope::all());
     let nodes = informers.get::<Node>(WatchScope::all());
     let claims = informers.get::<Claim>(WatchScope::all());
@@ -117,12 +149,17 @@ pub async fn run(context: ControllerContext, settings: VolumeCopySettings) -> Re
         pods_by_claim: super::pods_by_claim(&pods.store()),
         changes: watch::Sender::new(()),
         queues: CopyQueues {
-            backups: WorkQueue::new("volume_backup"),
             standby: WorkQueue::new("volume_standby"),
-            copying: WorkQueue::new("volume_copying"),
-            switches: WorkQueue::new("volume_switch"),
+            surveys: WorkQueue::new("volume_survey"),
             upkeep: WorkQueue::new("volume_upkeep"),
+            beginnings: WorkQueue::new("volume_beginning"),
+            operations: WorkQueue::new("volume_operation"),
         },
+        pods: pods.store(),
+        operations: operations.store(),
+        backups: backup::BackupQueue::default(),
+        surveys: surveys::NodeSurveys::new(),
+        long_copies: Mutex::default(),
         metrics: metrics::CopyMetrics::default(),
     });
     let mut tasks = ControllerTasks::new();
@@ -130,17 +167,32 @@ pub async fn run(context: ControllerContext, settings: VolumeCopySettings) -> Re
     tasks.feed_with(&nodes, &controller, VolumeCopyController::on_node);
     tasks.feed_with(&claims, &controller, |c, change| c.on_claim(change.new.as_deref()));
     tasks.feed_with(&pods, &controller, VolumeCopyController::on_pod);
+    tasks.feed_with(&operations, &controller, VolumeCopyController::on_operation);
     start_workers(&mut tasks, &controller);
     tasks.run(&context).await
 }
 
+async fn until_needed(context: &ControllerContext, operations: &Informer<VolumeOperation>) {
+    // The binder has this cache anyway.
+    let mut volumes = context.informers.get::<Volume>(WatchScope::all()).subscribe();
+    let mut operations = operations.subscribe();
+    let first_volume = async {
+        while volumes.next().await.is_some_and(|change| change.new.is_none_or(|it| it.provisioner != LOCAL_PATH)) {}
+    };
+    tokio::select! {
+        () = first_volume => {}
+        _ = operations.next() => {}
+    }
+}
+
 fn start_workers(tasks: &mut ControllerTasks, c: &Arc<VolumeCopyController>) {
-    let CopyQueues { backups, standby, copying, switches, upkeep } = &c.queues;
-    tasks.work_with(NAME, backups, BACKUP_WORKERS, c, |c, node| async move { c.sync_backups(&node).await });
-    tasks.work_with(NAME, standby, STANDBY_WORKERS, c, |c, node| async move { c.sync_standby(&node).await });
-    tasks.work_with(NAME, copying, COPYING_WORKERS, c, |c, name| async move { c.sync_operation(&name, true).await });
-    tasks.work_with(NAME, switches, SWITCH_WORKERS, c, |c, name| async move { c.sync_operation(&name, false).await });
-    tasks.work_with(NAME, upkeep, UPKEEP_WORKERS, c, |c, name| async move { c.sync_upkeep(&name).await });
+    let CopyQueues { standby, surveys, upkeep, beginnings, operations } = &c.queues;
+    backup::start_workers(tasks, c);
+    tasks.work_with(NAME, standby, WORKERS, c, |c, node| async move { c.sync_standby(&node).await });
+    tasks.work_with(NAME, surveys, WORKERS, c, |c, node| async move { c.sync_survey(&node).await });
+    tasks.work_with(NAME, upkeep, WORKERS, c, |c, name| async move { c.sync_upkeep(&name).await });
+    tasks.work_with(NAME, beginnings, BEGINNING_WORKERS, c, |c, name| async move { c.sync_beginning(&name).await });
+    tasks.work_with(NAME, operations, WORKERS, c, |c, key| async move { c.sync_operation(&key).await });
 }
 
 impl VolumeCopyController {
@@ -153,44 +205,85 @@ impl VolumeCopyController {
     }
 
     fn enqueue(&self, volume: &LocalVolume) {
-        let record = &volume.record;
         self.queues.upkeep.add(volume.name.as_str().into());
-        if self.settings.backups.is_some() || record.backup_request.is_some() {
-            self.queues.backups.add(volume.node.as_str().into());
+        self.backups.add(&volume.name);
+        self.enqueue_operations(Some(&volume.claim.namespace));
+        if volume.record.beginning == Beginning::Unchecked && volume.is_bound() {
+            self.queues.beginnings.add(volume.name.as_str().into());
         }
         if volume.standby_settings().is_some() {
             self.queues.standby.add(volume.node.as_str().into());
         }
-        if let Some(operation) = &record.operation {
-            let own = if operation::is_long(operation) { &self.queues.copying } else { &self.queues.switches };
-            own.add(volume.name.as_str().into());
-            operation.with.iter().for_each(|name| self.queues.switches.add(name.into()));
+
+        // One volume decides about the promotion or the move of all that share a pod.
+        if volume.standby_settings().is_some() || volume.record.operation.is_some() {
+            for name in self.partners_of(volume) {
+                self.queues.upkeep.add(name.into());
+            }
         }
-        // One volume decides about the promotion of all that were copied together.
-        record.standby.last.iter().flat_map(|copy| &copy.with).for_each(|name| self.queues.upkeep.add(name.into()));
     }
 
-    /// Only a node's loss, its return and the end of its permits matter.
     fn on_node(&self, change: &ObjectChange<Node>) {
-        let state =
-            |node: &Option<Arc<Node>>| node.as_ref().map(|it| is_lost(it).then(|| PermitRecord::of(&it.metadata)));
-        if state(&change.old) != state(&change.new) {
+        let disks = |node: &Arc<Node>| {
+            let info = node.status.as_ref().and_then(|status| status.node_info.clone());
+            let token = node.metadata.annotations.as_ref().and_then(|all| all.get(inventory::CHANGED).cloned());
+            (node.metadata.uid.clone(), is_lost(node), info, token)
+        };
+        if change.old.as_ref().map(disks) != change.new.as_ref().map(disks) || self.surveys.is_silent(&change.key.name)
+        {
+            self.queues.surveys.add(change.key.name.clone());
+        }
+
+        // A node's loss, its return, the end of its permits and a drain.
+        let state = |node: &Arc<Node>| {
+            (
+                is_lost(node).then(|| PermitRecord::of(&node.metadata)),
+                node.spec.as_ref().and_then(|it| it.unschedulable),
+            )
+        };
+        if change.old.as_ref().map(state) != change.new.as_ref().map(state) {
             self.changes.send_replace(());
-            self.volumes.list().iter().filter_map(|it| self.cached(it.name())).for_each(|volume| self.enqueue(&volume));
+            for volume in self.volumes.list().iter().filter_map(|it| self.cached(it.name())) {
+                self.enqueue(&volume);
+            }
         }
     }
 
     fn on_claim(&self, claim: Option<&Claim>) {
         if let Some(claim) = claim.filter(|claim| !claim.volume.is_empty()) {
             self.queues.upkeep.add(claim.volume.clone());
+            self.backups.add(&claim.volume);
         }
     }
 
     fn on_pod(&self, change: &ObjectChange<SlimPod>) {
         let Some(pod) = change.latest().filter(|pod| !pod.claims.is_empty()) else { return };
         self.changes.send_replace(());
-        if !pod.node_name.is_empty() && self.reachable(&pod.node_name).is_err() {
-            pod.claims.iter().for_each(|claim| self.on_claim(self.claims.get(&pod.namespace, &claim.name).as_deref()));
+
+        let state = |pod: &Arc<SlimPod>| {
+            (pod.uid.clone(), pod.node_name.clone(), pod.phase.clone(), pod.is_deleting(), pod.is_ready())
+        };
+        if change.old.as_ref().map(state) != change.new.as_ref().map(state) {
+            for claim in &pod.claims {
+                self.on_claim(self.claims.get(&pod.namespace, &claim.name).as_deref());
+            }
+        }
+    }
+
+    fn on_operation(&self, change: &ObjectChange<VolumeOperation>) {
+        self.changes.send_replace(());
+        self.queues.operations.add(change.key.clone());
+
+        // Its volumes may need an answer, a release or another attempt.
+        let Some(ended) = change.latest().filter(|it| change.new.is_none() || it.status.step.has_ended()) else {
+            return;
+        };
+        for name in ended.spec.claims.iter().chain(&ended.spec.new_claim) {
+            let claim = self.claims.get(&change.key.namespace, name);
+            self.queues.upkeep.add(claim.map_or(name.into(), |claim| claim.volume.clone()));
+        }
+        for plan in &ended.status.claims {
+            self.queues.upkeep.add(plan.volume.as_str().into());
         }
     }
 

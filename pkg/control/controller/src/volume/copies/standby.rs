@@ -5,38 +5,18 @@ use std::time::Duration;
 use client::Cached as _;
 use client::EventType::Warning;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
-use volume_api::job::{
-    CopyMethod, FileRoute, JobOutcome, SavePurpose, SaveTask, ServedRepository, Task, UnpackTask, VolumeToSave,
-};
-use volume_api::keys::Password;
+use volume_api::job::{CopyMethod, FileRoute, JobOutcome, SavePurpose, SaveTask, ServedRepository, Task, UnpackTask};
 use volume_api::record::CompleteCopy;
-use volume_api::volume::{LocalVolume, repels_pods};
+use volume_api::volume::LocalVolume;
+use volume_plan::upkeep;
 
 use super::VolumeCopyController;
 use super::group::{self, NextCopy};
 use super::jobs::{NodeJob, StepError, failed, is_same_intent};
-use crate::skeleton::SyncResult;
-use crate::volume::local::location;
+use crate::skeleton::{Error, SyncResult};
 
-/// On a claim: the node for its standby copy.
-const CHOSEN_NODE: &str = "coracle.io/standby-node";
-/// After this many failures in a row, another node takes the place of a lost one. That is a few minutes.
-const FAILURES_BEFORE_CHANGE: u32 = 5;
 /// For settings that cannot be read.
 const INTERVAL_FALLBACK: Duration = Duration::from_secs(300);
-
-/// A volume as it is sent to another node.
-pub fn to_node(volume: &LocalVolume) -> VolumeToSave {
-    VolumeToSave {
-        location: location(volume),
-        claim: volume.claim_name(),
-        repository: volume.name.clone(),
-        password: Password::of_nodes(),
-        description: String::new(),
-        born: volume.expected_birth(),
-    }
-}
 
 impl VolumeCopyController {
     fn standby_due(&self, volume: &LocalVolume) -> Option<Timestamp> {
@@ -84,7 +64,7 @@ impl VolumeCopyController {
     async fn send_standby(&self, node: &str, volumes: &[LocalVolume]) -> Result<(String, JobOutcome), StepError> {
         volumes.iter().filter_map(LocalVolume::standby_settings).try_for_each(|it| it.map(drop).map_err(failed))?;
         self.reachable(node)?;
-        let target = self.standby_node(node, volumes).await?;
+        let target = self.standby_node(volumes).await?;
         for volume in volumes {
             let choose = |volume: &mut LocalVolume| {
                 volume.record.standby_node = Some(target.clone());
@@ -95,63 +75,43 @@ impl VolumeCopyController {
         // A promotion takes the oldest of these instants for all volumes.
         let keep: Vec<Timestamp> =
             volumes.iter().filter_map(|it| Some(it.record.standby.last.as_ref()?.time)).collect();
-        let served = volumes.iter().map(|it| ServedRepository { location: location(it), keep: Some(keep.clone()) });
+        let served = volumes.iter().map(|it| ServedRepository { location: it.location(), keep: Some(keep.clone()) });
         let files = FileRoute::Node(self.reachable(&target)?, served.collect());
         let save = SaveTask {
             purpose: SavePurpose::Standby,
             method: CopyMethod::Frozen,
-            volumes: volumes.iter().map(to_node).collect(),
+            volumes: volumes.iter().map(LocalVolume::to_send).collect(),
         };
         let outcome = self.run_job(NodeJob { volumes, node, task: Task::Save(save), files, reports: None }).await?;
         for volume in volumes {
             let unpack = UnpackTask {
-                location: location(volume),
-                backup: None,
+                location: volume.location(),
                 time: outcome.time,
-                verifies: false,
-                is_urgent: false,
+                stamp: volume.record.version.clone().map(|version| volume.stamp(version)),
+                ..UnpackTask::default()
             };
             self.run_job(NodeJob { volumes, ..NodeJob::plain(volume, &target, Task::Unpack(unpack)) }).await?;
         }
         Ok((target, outcome))
     }
 
-    /// One node for all volumes of a pod. It stays the same while it works.
-    async fn standby_node(&self, own: &str, volumes: &[LocalVolume]) -> Result<String, StepError> {
-        for volume in volumes {
-            let claim = self.claim_of(volume).await?;
-            let chosen = claim.and_then(|claim| claim.metadata.annotations?.remove(CHOSEN_NODE));
-            // After a promotion, the volume itself is there.
-            if let Some(chosen) = chosen.filter(|chosen| chosen != own) {
-                return Ok(chosen);
-            }
+    /// Fails unless the disks confirm that the volumes have their newest data.
+    async fn standby_node(&self, volumes: &[LocalVolume]) -> Result<String, StepError> {
+        let mut facts = self.facts_of(volumes.to_vec()).await?;
+        self.add_reports(&mut facts, false).await?;
+        if facts
+            .awaited_node()
+            .is_some_and(|node| volumes.iter().any(|it| it.node == *node || it.record.standby_node.is_none()))
+        {
+            return Err(Error::Wait("the nodes have to report").into());
         }
-        let present = volumes.iter().find_map(|volume| {
-            let node = volume
-                .record
-                .standby_node
-                .as_ref()
-                .filter(|node| *node != own && self.nodes.get("", node).is_some())?;
-            let failures = volume.record.standby.failure.as_ref().map_or(0, |failure| failure.count);
-            (failures < FAILURES_BEFORE_CHANGE || self.reachable(node).is_ok()).then(|| node.clone())
-        });
-        let no_node = || failed("no other node can take the copy; add one, or bring a lost one back");
-        let best = self.least_used_node(own);
-        // A promotion on a cordoned node would leave the pod without a place.
-        let repels = |name: &String| self.nodes.get("", name).is_some_and(|node| repels_pods(&node));
-        let has_better =
-            |node: &String| self.reachable(node).is_ok() && repels(node) && best.iter().any(|it| !repels(it));
-        present.filter(|node| !has_better(node)).or(best).ok_or_else(no_node)
-    }
 
-    fn least_used_node(&self, own: &str) -> Option<String> {
+        for volume in volumes {
+            upkeep::may_copy(&facts, volume).map_err(failed)?;
+            self.add_misfits(&mut facts, &volume.claim, volume.claim.clone()).await?;
+        }
         let taken: Vec<String> =
             self.volumes.list().iter().filter_map(|it| self.cached(it.name())?.record.standby_node).collect();
-        let nodes = self.nodes.list();
-        let others = nodes.iter().filter(|node| node.name() != own && self.reachable(node.name()).is_ok());
-        let rank = |node: &Node| {
-            (repels_pods(node), taken.iter().filter(|name| *name == node.name()).count(), node.name().to_owned())
-        };
-        others.map(|node| rank(node)).min().map(|(.., name)| name)
+        upkeep::standby_node(&facts, volumes, &taken).map_err(failed)
     }
 }

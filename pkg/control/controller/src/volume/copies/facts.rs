@@ -1,0 +1,191 @@
+//! Gathers the facts for a plan.
+
+use client::{Cached as _, ObjectKey};
+use volume_api::job::Task;
+use volume_api::keys;
+use volume_api::volume::LocalVolume;
+use volume_api::volume_operation::{OperationAction, OperationStep, VolumeOperation};
+use volume_plan::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts, observe, operation};
+
+use super::VolumeCopyController;
+use super::jobs::{NodeJob, StepError};
+use crate::pod::SlimPod;
+use crate::skeleton::Error;
+
+/// `None` for a pod that has finished, unless a drain still waits for its volumes. That one no longer counts as on its node.
+fn user_of(pod: &SlimPod) -> Option<ClaimUser> {
+    let is_evicted = pod.is_deleting() && pod.conditions.iter().any(|it| it.reason == "EvictionByEvictionAPI");
+    if pod.is_finished() && !is_evicted {
+        return None;
+    }
+
+    let facts = PodFacts {
+        key: ObjectKey::of(pod),
+        uid: pod.uid.to_string(),
+        node: if pod.is_finished() { String::new() } else { pod.node_name.to_string() },
+        has_started: pod.phase != "Pending" || pod.containers.iter().any(|it| it.running || it.terminated.is_some()),
+        has_controller: pod.controller().is_some(),
+        is_deleting: pod.is_deleting(),
+        is_evicted,
+        asks_for_permit: pod.asks_for_permit(),
+    };
+    let claims = pod.claims.iter().map(|claim| claim.name.to_string()).collect();
+    Some(ClaimUser { namespace: pod.namespace.to_string(), claims, pod: Some(facts) })
+}
+
+impl VolumeCopyController {
+    /// These volumes with their claims and pods, and all nodes without their reports.
+    pub(super) async fn facts_of(&self, volumes: Vec<LocalVolume>) -> Result<ClusterFacts, Error> {
+        let mut facts = ClusterFacts {
+            now: self.context.now(),
+            cluster: self.settings.cluster.clone(),
+            is_starting: self.surveys.is_starting(),
+            ..ClusterFacts::default()
+        };
+        for volume in volumes.iter().filter(|volume| !volume.claim.name.is_empty()) {
+            facts.claims.extend(self.claim_of(volume).await?);
+            let pods = self.pods_by_claim.get(&volume.claim.to_string());
+            for user in pods.iter().filter_map(|pod| user_of(pod)) {
+                if facts.users.iter().all(|known| known.pod != user.pod) {
+                    facts.users.push(user);
+                }
+            }
+        }
+
+        for node in self.nodes.list() {
+            facts.nodes.insert(node.name().to_owned(), NodeFacts::of(&node, NodeReport::Silent));
+        }
+        Ok(ClusterFacts { volumes, ..facts })
+    }
+
+    /// The names of the volumes that share a pod, a standby copy or a request with this one.
+    pub(super) fn partners_of(&self, volume: &LocalVolume) -> Vec<String> {
+        let record = &volume.record;
+        let copied = record.standby.last.iter().flat_map(|copy| &copy.with);
+        let mut names: Vec<String> = copied.chain(record.operation.iter().flat_map(|it| &it.with)).cloned().collect();
+        for pod in self.pods_by_claim.get(&volume.claim.to_string()) {
+            let claims = pod.claims.iter().filter_map(|claim| self.claims.get(&pod.namespace, &claim.name));
+            names.extend(claims.map(|claim| claim.volume.to_string()));
+        }
+
+        names.retain(|name| *name != volume.name && !name.is_empty());
+        sorting::Sort::sort_stable(&mut names[..]);
+        names.dedup();
+        names
+    }
+
+    pub(super) async fn facts_for_operation(&self, operation: &VolumeOperation) -> Result<ClusterFacts, StepError> {
+        let step = operation.status.step;
+        let mut volumes = Vec::new();
+        for plan in operation.status.claims.iter().filter(|plan| !plan.volume.is_empty() && !step.has_ended()) {
+            volumes.extend(self.live(&plan.volume).await?);
+        }
+        let mut facts = self.facts_of(volumes).await?;
+        if step > OperationStep::Copying || operation::is_cancelled(operation) {
+            return Ok(facts);
+        }
+
+        let is_planning = operation::is_planning(operation);
+        if is_planning {
+            let reading = observe::read_objects(&self.context.client, Some(operation.namespace()), &mut facts);
+            reading.await.map_err(Error::from)?;
+        }
+        if operation.spec.action == OperationAction::Backup {
+            return Ok(facts);
+        }
+
+        self.add_reports(&mut facts, is_planning).await?;
+        let restores = matches!(operation.spec.action, OperationAction::Restore | OperationAction::Recover);
+        if step == OperationStep::Planning {
+            self.add_choices(&mut facts, operation, restores).await?;
+        } else if is_planning && operation::lacks_objects(&facts, operation) {
+            let claims = claims_of(&facts, operation);
+            self.add_backups(&mut facts, &claims).await?;
+        }
+        if restores {
+            self.add_blank_volumes(&mut facts, operation).await?;
+        }
+        Ok(facts)
+    }
+
+    /// The backups and the nodes from which a plan chooses.
+    async fn add_choices(
+        &self,
+        facts: &mut ClusterFacts,
+        operation: &VolumeOperation,
+        restores: bool,
+    ) -> Result<(), StepError> {
+        let mut claims = claims_of(facts, operation);
+        if restores {
+            self.add_backups(facts, &claims).await?;
+
+            // The backups name further claims of the same instants.
+            let mut further = Vec::new();
+            for name in facts.backups.entries.iter().flat_map(|entry| &entry.description.with) {
+                let claim = ObjectKey::new(operation.namespace(), name);
+                if !claims.contains(&claim) && !further.contains(&claim) {
+                    further.push(claim);
+                }
+            }
+            self.add_backups(facts, &further).await?;
+            claims = claims_of(facts, operation);
+        }
+
+        for claim in claims {
+            let target =
+                operation.spec.new_claim.as_ref().map_or(claim.clone(), |it| ObjectKey::new(&claim.namespace, it));
+            self.add_misfits(facts, &claim, target).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn add_backups(&self, facts: &mut ClusterFacts, claims: &[ObjectKey]) -> Result<(), StepError> {
+        if claims.is_empty() {
+            return Ok(());
+        }
+
+        let secret = keys::get_or_create(&self.context.client).await.map_err(Error::from)?;
+        let listing = self.settings.reader.list(claims, &secret).await?;
+        facts.backups.entries.extend(listing.entries);
+        facts.backups.unreadable.extend(listing.unreadable);
+        Ok(())
+    }
+
+    /// `target` gets the data of `claim`. They differ if a restore creates a new claim.
+    pub(super) async fn add_misfits(
+        &self,
+        facts: &mut ClusterFacts,
+        claim: &ObjectKey,
+        target: ObjectKey,
+    ) -> Result<(), Error> {
+        // A released volume is known by its own name, or by that of its deleted claim.
+        let named = facts.volume(&claim.name);
+        let volume = facts.volume_of(claim).or(named).or_else(|| facts.volumes.iter().find(|it| it.claim == *claim));
+        let backups = facts.backups.entries.iter().filter(|entry| entry.repository.claim == *claim);
+        let described = backups.max_by_key(|entry| entry.time).map(|entry| &entry.description.volume);
+        let class = facts.claim(&target).and_then(|claim| claim.spec.as_ref()?.storage_class_name.as_deref());
+        let class =
+            class.or_else(|| volume.map(|it| &it.object).or(described)?.spec.as_ref()?.storage_class_name.as_deref());
+
+        let misfits =
+            self.settings.placement.misfits(&target.namespace, &target.name, class.unwrap_or_default()).await?;
+        facts.misfits.insert(named.map_or(target, |volume| volume.claim.clone()), misfits);
+        Ok(())
+    }
+
+    async fn add_blank_volumes(&self, facts: &mut ClusterFacts, operation: &VolumeOperation) -> Result<(), StepError> {
+        let new = operation.spec.new_claim.iter().map(|name| ObjectKey::new(operation.namespace(), name));
+        for claim in claims_of(facts, operation).into_iter().chain(new) {
+            let Some(volume) = facts.volume_of(&claim).filter(|it| facts.is_unsupported(&it.node)) else { continue };
+            if !self.run_job(NodeJob::plain(volume, &volume.node, Task::Inspect(volume.location()))).await?.found {
+                facts.blank.insert(volume.name.clone());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn claims_of(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<ObjectKey> {
+    let names = volume_plan::with_partners(facts, operation.namespace(), &operation.spec).concat();
+    names.iter().map(|name| ObjectKey::new(operation.namespace(), name)).collect()
+}

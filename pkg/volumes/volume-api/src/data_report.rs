@@ -1,0 +1,83 @@
+//! The conditions and problems that follow from the comparison of a volume with the disks and with earlier backups.
+
+use apimachinery::time::format;
+use jiff::Timestamp;
+
+use crate::record::{Beginning, DataFault};
+use crate::volume::LocalVolume;
+
+const DATA_IN_DOUBT: &str = "DataInDoubt";
+const BACKUP_AVAILABLE: &str = "BackupAvailable";
+const RESTORED: &str = "Restored";
+/// The types of [`conditions`].
+pub const CONDITIONS: [&str; 3] = [DATA_IN_DOUBT, BACKUP_AVAILABLE, RESTORED];
+
+fn arguments(volume: &LocalVolume) -> String {
+    format!("-n {} {}", volume.claim.namespace, volume.claim.name)
+}
+
+fn list<'a>(nodes: impl Iterator<Item = &'a String>) -> String {
+    nodes.map(String::as_str).collect::<Vec<_>>().join(" and ")
+}
+
+/// The reason and the text of the record's fault.
+pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
+    let node = &volume.node;
+    Some(match volume.record.fault.as_ref()? {
+        DataFault::Missing => {
+            ("VolumeMissing", format!("its data is missing on {node}; `coracle recover` takes its newest copy"))
+        }
+        DataFault::Doubled(rivals) => {
+            let nodes = list([node].into_iter().chain(rivals.iter().filter(|rival| *rival != node)));
+            let text = format!(
+                "it has two versions, in {} on {nodes}; take one with `coracle volume choose {} --node NODE`",
+                volume.path,
+                arguments(volume)
+            );
+            ("VolumeHasTwoVersions", text)
+        }
+    })
+}
+
+fn doubt(volume: &LocalVolume) -> Option<(&'static str, String)> {
+    let record = &volume.record;
+    if record.beginning == Beginning::AwaitsRestore {
+        let text = format!("it waits for its backup; see `kubectl get volumeoperations -n {}`", volume.claim.namespace);
+        return Some(("AwaitsRestore", text));
+    }
+    if record.fault.is_some() || record.unheard.is_empty() {
+        return fault(volume);
+    }
+
+    let text = format!(
+        "{} may have newer data, and did not report after the cluster's restore; start or delete such nodes, or run \
+         `coracle volume acknowledge {}`",
+        list(record.unheard.iter()),
+        arguments(volume)
+    );
+    Some(("NodesNotHeard", text))
+}
+
+/// The text for a claim that began empty, although an earlier claim of its name has a backup.
+pub fn earlier_backup(volume: &LocalVolume) -> Option<String> {
+    let Beginning::Blank { volume: earlier, time } = &volume.record.beginning else { return None };
+    let backup =
+        if *time == Timestamp::UNIX_EPOCH { "that does not open".to_owned() } else { format!("of {}", format(*time)) };
+    let claim = arguments(volume);
+    Some(format!(
+        "it began empty, and an earlier claim of this name has a backup {backup}; take that with \
+         `coracle volume restore {claim} --replace --from-volume {earlier}`, or run `coracle volume acknowledge {claim}`"
+    ))
+}
+
+/// The type, the reason and the message of each condition that is true.
+pub fn conditions(volume: &LocalVolume) -> Vec<(&'static str, &'static str, String)> {
+    let doubt = doubt(volume).map(|(reason, text)| (DATA_IN_DOUBT, reason, text));
+    let earlier = earlier_backup(volume).map(|text| (BACKUP_AVAILABLE, "BeganEmpty", text));
+    let restored = volume.record.restored.clone().map(|text| (RESTORED, "DataReplaced", text));
+    [doubt, earlier, restored].into_iter().flatten().collect()
+}
+
+pub fn problems(volume: &LocalVolume) -> Vec<String> {
+    doubt(volume).into_iter().map(|(_, text)| text).collect()
+}

@@ -1,0 +1,209 @@
+//! Compares a volume's record with the nodes' reports. A restore of the store rewinds the record, so the disks decide.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use sorting::CollectTree as _;
+use volume_api::inventory::{DataRole, HeldData};
+use volume_api::record::{DataFault, VolumeRecord};
+use volume_api::stamp::{DataStamp, DataVersion};
+use volume_api::volume::LocalVolume;
+
+use crate::facts::ClusterFacts;
+
+/// The ID of a directory that is set aside begins with the time.
+pub(crate) const ID_FORMAT: &str = "%Y%m%dT%H%M%SZ";
+/// Ends the ID of a directory that a rollback has set aside. No pod has used it.
+pub(crate) const UNDONE: &str = "-undone";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DataVerdict {
+    /// The volume's node has the newest directory.
+    Present,
+    /// The volume's node has not reported.
+    Unknown,
+    /// No node that has reported has the newest directory.
+    Missing,
+    /// This other node has the newest directory.
+    Elsewhere(String),
+    /// These nodes have directories that may have writes of their own.
+    Doubled(BTreeSet<String>),
+}
+
+pub(crate) fn version_of(held: &HeldData) -> Option<&DataVersion> {
+    held.stamp.as_ref().map(|stamp| &stamp.version)
+}
+
+fn has_replaced(newer: &DataVersion, older: &DataVersion) -> bool {
+    newer.covers(older) && newer.epoch > older.epoch
+}
+
+/// The directory that has the volume's path on a node.
+pub fn directory_on<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume, node: &str) -> Option<&'a HeldData> {
+    directories(facts, volume).find(|(holder, _)| *holder == node).map(|(_, held)| held)
+}
+
+pub(crate) fn directories<'a>(
+    facts: &'a ClusterFacts,
+    volume: &'a LocalVolume,
+) -> impl Iterator<Item = (&'a str, &'a HeldData)> {
+    facts.held(&volume.name).filter(|(_, held)| held.role == DataRole::Live)
+}
+
+/// Whether an operation made the directory, and was then rolled back.
+pub(crate) fn is_undone(volume: &LocalVolume, held: &HeldData) -> bool {
+    matches!(&held.role, DataRole::SetAside { id, .. } if id.ends_with(UNDONE))
+        || version_of(held).is_some_and(|version| volume.record.undone.contains(version))
+}
+
+/// The newest stamp that continues the record's version. A copy or an old directory counts too, because it proves that its
+/// version was in use.
+pub(crate) fn newest_stamp<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<&'a DataStamp> {
+    let own = directory_on(facts, volume, &volume.node);
+    let recorded = volume.record.version.as_ref();
+    // Version 0.3.0 moves volumes without stamps, so those on other disks prove nothing.
+    if recorded.is_none() && (own.is_some_and(|own| own.stamp.is_none()) || facts.is_unsupported(&volume.node)) {
+        return None;
+    }
+
+    // Of two rivals, the one that pods use comes first and stays.
+    let all = own.into_iter().chain(facts.held(&volume.name).map(|(_, held)| held));
+    let mut newest: Option<&DataStamp> = None;
+    for stamp in all.filter(|held| !is_undone(volume, held)).filter_map(|held| held.stamp.as_ref()) {
+        let known = newest.map(|newest| &newest.version).or(recorded);
+        if known.is_none_or(|known| stamp.version.covers(known) && stamp.version != *known) {
+            newest = Some(stamp);
+        }
+    }
+    newest
+}
+
+/// The version that the volume's directory should have.
+pub fn known_version<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<&'a DataVersion> {
+    newest_stamp(facts, volume).map(|stamp| &stamp.version).or(volume.record.version.as_ref())
+}
+
+/// Whether a decision has replaced the directory.
+pub(crate) fn is_outdated(facts: &ClusterFacts, volume: &LocalVolume, node: &str, held: &HeldData) -> bool {
+    let known = known_version(facts, volume);
+    match (version_of(held), known) {
+        (Some(version), Some(known)) => is_undone(volume, held) || has_replaced(known, version),
+        _ if node == volume.node => is_undone(volume, held) || held.is_empty && known.is_some(),
+        _ => {
+            let is_listed = volume.record.old_directories.iter().any(|old| old.node == node && !old.is_set_aside);
+            is_listed || is_undone(volume, held) || held.is_empty && held.stamp.is_none()
+        }
+    }
+}
+
+/// An operation passes through all verdicts, so this means nothing while one has the volume.
+pub fn verdict(facts: &ClusterFacts, volume: &LocalVolume) -> DataVerdict {
+    let known = known_version(facts, volume);
+    let is_known = |node: &str, held| match (version_of(held), known) {
+        (Some(version), Some(known)) => version.is_same_data(known),
+        (None, Some(_)) => node == volume.node,
+        (_, None) => true,
+    };
+    let current: Vec<_> =
+        directories(facts, volume).filter(|(node, held)| !is_outdated(facts, volume, node, held)).collect();
+
+    // A rival does not vanish when its node stops answering.
+    let mut rivals = BTreeSet::new();
+    if let Some(DataFault::Doubled(nodes)) = &volume.record.fault {
+        rivals.extend(nodes.iter().filter(|node| facts.is_silent(node)).cloned());
+    }
+
+    let may_have_it = facts.is_silent(&volume.node) || facts.is_unsupported(&volume.node);
+    let epoch = volume.record.version.as_ref().map_or(volume.epoch(), |version| version.epoch);
+    let has_left = volume.record.fault == Some(DataFault::Missing) || known.is_some_and(|it| it.epoch > epoch);
+    match current[..] {
+        _ if !rivals.is_empty() => {}
+        [] if facts.has_reported(&volume.node) => return DataVerdict::Missing,
+        [] => return DataVerdict::Unknown,
+        [(node, held)] if is_known(node, held) && node == volume.node => return DataVerdict::Present,
+        [(node, held)] if is_known(node, held) && (has_left || !may_have_it) => {
+            return DataVerdict::Elsewhere(node.to_owned());
+        }
+        _ => {}
+    }
+
+    let others = current.iter().filter(|(node, held)| *node != volume.node || !is_known(node, held));
+    rivals.extend(others.map(|(node, _)| (*node).to_owned()));
+    DataVerdict::Doubled(rivals)
+}
+
+/// The nodes that may have newer data than a restored cluster knows of.
+pub(crate) fn unheard(facts: &ClusterFacts, volume: &LocalVolume) -> BTreeSet<String> {
+    let is_restored = known_version(facts, volume).is_some_and(|known| known.cluster != facts.cluster);
+    let is_unheard = |node: &&String| facts.is_silent(node) && (is_restored || volume.record.unheard.contains(*node));
+    facts.nodes.keys().filter(is_unheard).cloned().collect_tree()
+}
+
+/// The node and the instant of the newest standby copy. The record speaks for a node that has not reported.
+pub fn standby_copy<'a>(facts: &'a ClusterFacts, volume: &'a LocalVolume) -> Option<(&'a str, Timestamp)> {
+    let known = known_version(facts, volume);
+    // After a restore of the store, the record may name the standby node as the volume's.
+    let has_own =
+        directory_on(facts, volume, &volume.node).is_some_and(|own| !is_outdated(facts, volume, &volume.node, own));
+    let is_apart = |node: &str| node != volume.node || !has_own;
+    let stamped = facts.held(&volume.name).filter_map(|(node, held)| match held.role {
+        DataRole::Copy { time } if is_apart(node) && known?.continues(version_of(held)?) => Some((node, time)),
+        _ => None,
+    });
+
+    // A copy of version 0.3.0 has no stamp.
+    let has_repository = |held: &HeldData| matches!(held.role, DataRole::Copy { .. }) && held.stamp.is_none();
+    let recorded = volume.record.standby.last.as_ref().filter(|copy| match facts.has_reported(&copy.node) {
+        true => facts.held(&volume.name).any(|(node, held)| node == copy.node && has_repository(held)),
+        false => facts.nodes.contains_key(&copy.node),
+    });
+    stamped.chain(recorded.map(|copy| (copy.node.as_str(), copy.time))).max_by_key(|(_, time)| *time)
+}
+
+/// The data of volumes that the cluster does not have, each with the name of its node.
+pub fn orphans(facts: &ClusterFacts) -> Vec<(&str, &HeldData)> {
+    // A person can give a directory to a volume of another name.
+    let is_used = |node: &str, held: &HeldData| {
+        let has_path = |volume: &LocalVolume| volume.node == node && volume.location().path() == held.location.path();
+        held.role == DataRole::Live && facts.volumes.iter().any(has_path)
+    };
+    facts
+        .all_held()
+        .filter(|(node, held)| facts.volume(&held.location.volume).is_none() && !is_used(node, held))
+        .collect()
+}
+
+/// Tells the record of the operations that a restore of the store has made it forget.
+pub(crate) fn learn_version(facts: &ClusterFacts, volume: &LocalVolume, record: &mut VolumeRecord) {
+    record.unheard = unheard(facts, volume);
+    let Some(stamp) = newest_stamp(facts, volume) else { return };
+
+    if record.version.as_ref().map_or(volume.epoch(), |version| version.epoch) < stamp.version.epoch {
+        record.writes_lost = stamp.writes_lost.clone().or(record.writes_lost.take());
+        record.restored = stamp.restored.clone().or(record.restored.take());
+        if !record.version.as_ref().is_some_and(|recorded| stamp.version.continues(recorded)) {
+            record.forget_backup();
+        }
+        record.fault.get_or_insert(DataFault::Missing);
+        record.forget_directory();
+        record.keep_old_directories();
+    }
+    record.version = Some(stamp.version.clone());
+}
+
+/// A standby copy on another node whose writes no directory has, with its instant. The volume got other data while that node was
+/// away, or a person has passed the copy over.
+pub(crate) fn stranded_copy<'a>(
+    facts: &'a ClusterFacts,
+    volume: &'a LocalVolume,
+    node: &str,
+) -> Option<(&'a DataStamp, Timestamp)> {
+    let (stamp, time) = facts.held(&volume.name).find_map(|(holder, held)| match held.role {
+        DataRole::Copy { time } if holder == node && node != volume.node => Some((held.stamp.as_ref()?, time)),
+        _ => None,
+    })?;
+
+    let directories = facts.held(&volume.name).filter(|(_, held)| !matches!(held.role, DataRole::Copy { .. }));
+    let mut versions = directories.filter_map(|(_, held)| version_of(held)).chain([known_version(facts, volume)?]);
+    (!versions.any(|version| version.continues(&stamp.version))).then_some((stamp, time))
+}

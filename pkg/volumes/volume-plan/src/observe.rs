@@ -1,0 +1,148 @@
+//! Reads the facts from the API.
+
+use client::{Api, Cached as _, Client, ObjectKey};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use jiff::Timestamp;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec};
+use kube::api::ListParams;
+use volume_api::inventory::{self, InventoryError, InventoryRequest};
+use volume_api::volume::LocalVolume;
+
+use crate::facts::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts};
+
+/// The number of nodes that are asked at a time.
+const PARALLEL_REPORTS: usize = 64;
+
+/// Reads all volumes and the reports of all nodes, and the claims and their users in one namespace or in all.
+/// The cluster's ID is that which the nodes follow.
+pub fn read<'a>(client: &'a Client, namespace: Option<&'a str>) -> BoxFuture<'a, kube::Result<ClusterFacts>> {
+    Box::pin(async move {
+        let mut facts = ClusterFacts { now: Timestamp::now(), ..ClusterFacts::default() };
+        read_objects(client, namespace, &mut facts).await?;
+
+        for node in Api::<Node>::all(client.clone()).list(&ListParams::default()).await? {
+            facts.nodes.insert(node.name().to_owned(), NodeFacts::of(&node, NodeReport::Silent));
+        }
+
+        let reachable = facts.nodes.keys().filter(|node| facts.is_reachable(node)).cloned().collect();
+        read_reports(client, reachable, true, &mut facts).await;
+        Ok(facts)
+    })
+}
+
+fn scoped<K>(client: &Client, namespace: Option<&str>) -> Api<K>
+where
+    K: kube::Resource<Scope = NamespaceResourceScope, DynamicType = ()>,
+{
+    namespace.map_or_else(|| Api::all(client.clone()), |namespace| Api::namespaced(client.clone(), namespace))
+}
+
+/// Fills in the volumes, the claims and their users.
+pub fn read_objects<'a>(
+    client: &'a Client,
+    namespace: Option<&'a str>,
+    facts: &'a mut ClusterFacts,
+) -> BoxFuture<'a, kube::Result<()>> {
+    Box::pin(async move {
+        let all = ListParams::default();
+        facts.claims = scoped(client, namespace).list(&all).await?.items;
+        let volumes = Api::<PersistentVolume>::all(client.clone()).list(&all).await?;
+        facts.volumes = volumes.into_iter().filter_map(|object| LocalVolume::of(object).ok()).collect();
+
+        let active = ListParams::default().fields("status.phase!=Succeeded,status.phase!=Failed");
+        let pods = scoped(client, namespace).list(&active).await?.items;
+        let sets = scoped(client, namespace).list(&all).await?.items;
+        let deployments = scoped(client, namespace).list(&all).await?.items;
+        facts.users = users(&facts.claims, &pods, &sets, &deployments);
+        Ok(())
+    })
+}
+
+/// Asks these nodes for the data of the facts' volumes. A node that follows another cluster counts as silent.
+pub fn read_reports<'a>(
+    client: &'a Client,
+    nodes: Vec<String>,
+    with_others: bool,
+    facts: &'a mut ClusterFacts,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let volumes = facts.volumes.iter().map(LocalVolume::location).filter(|it| it.is_valid()).collect();
+        let request = &InventoryRequest { volumes, with_others };
+        let ask = |node: String| async move { (inventory::read(client, &node, request).await, node) }.boxed();
+        let asking: Vec<_> = nodes.into_iter().map(ask).collect();
+        let mut answers = futures::stream::iter(asking).buffer_unordered(PARALLEL_REPORTS).boxed();
+
+        while let Some((answer, node)) = answers.next().await {
+            if let (Ok(inventory), true) = (&answer, facts.cluster.is_empty()) {
+                facts.cluster = inventory.cluster.clone().unwrap_or_default();
+            }
+            let Some(node) = facts.nodes.get_mut(&node) else { continue };
+            node.report = match answer {
+                Ok(inventory) if inventory.cluster.iter().all(|id| *id == facts.cluster) => {
+                    NodeReport::Held(inventory.held)
+                }
+                Err(InventoryError::Unsupported) => NodeReport::Unsupported,
+                _ => NodeReport::Silent,
+            };
+        }
+    })
+}
+
+fn named_claims(spec: Option<&PodSpec>) -> Vec<String> {
+    let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone())).collect()
+}
+
+/// The pods must not have finished.
+pub fn users(
+    claims: &[PersistentVolumeClaim],
+    pods: &[Pod],
+    sets: &[StatefulSet],
+    deployments: &[Deployment],
+) -> Vec<ClaimUser> {
+    let mut users: Vec<_> = pods.iter().map(pod_user).collect();
+    users.extend(sets.iter().flat_map(|set| set_users(set, claims)));
+    for deployment in deployments {
+        let claims = named_claims(deployment.spec.template.spec.as_ref());
+        users.push(ClaimUser { namespace: deployment.namespace().to_owned(), claims, pod: None });
+    }
+
+    users.retain(|user| !user.claims.is_empty());
+    users
+}
+
+/// Leaves out evictions and permits, which only the controller's upkeep needs.
+fn pod_user(pod: &Pod) -> ClaimUser {
+    let facts = PodFacts {
+        key: ObjectKey::of(pod),
+        uid: pod.metadata.uid.clone().unwrap_or_default(),
+        node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()).unwrap_or_default(),
+        has_started: pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some()),
+        has_controller: pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true)),
+        is_deleting: pod.metadata.deletion_timestamp.is_some(),
+        ..PodFacts::default()
+    };
+    ClaimUser { namespace: pod.namespace().to_owned(), claims: named_claims(pod.spec.as_ref()), pod: Some(facts) }
+}
+
+/// One user for each ordinal that has a claim, even while the set is scaled down.
+fn set_users(set: &StatefulSet, claims: &[PersistentVolumeClaim]) -> Vec<ClaimUser> {
+    let spec = &set.spec;
+    let user = |claims| ClaimUser { namespace: set.namespace().to_owned(), claims, pod: None };
+    let shared = named_claims(spec.template.spec.as_ref());
+    let prefixes: Vec<_> =
+        spec.volume_claim_templates.iter().flatten().map(|it| format!("{}-{}-", it.name(), set.name())).collect();
+
+    let mut by_ordinal = std::collections::BTreeMap::<u32, Vec<String>>::new();
+    for claim in claims.iter().filter(|claim| claim.namespace() == set.namespace()) {
+        if let Some(ordinal) = prefixes.iter().find_map(|prefix| claim.name().strip_prefix(prefix)?.parse().ok()) {
+            // One shared claim is enough to connect the ordinal with all of them.
+            let own = by_ordinal.entry(ordinal).or_insert_with(|| shared.iter().take(1).cloned().collect());
+            own.push(claim.name().to_owned());
+        }
+    }
+    by_ordinal.into_values().chain([shared]).map(user).collect()
+}

@@ -1,0 +1,307 @@
+//! The last writes of an operation.
+
+use std::time::Duration;
+
+use apimachinery::time::format;
+use client::{Cached as _, EventType, ObjectKey};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::VolumeNodeAffinity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use volume_api::files::RepositoryName;
+use volume_api::job::Task;
+use volume_api::operation::{OperationOutcome, OperationResult};
+use volume_api::record::{Beginning, OldDirectory};
+use volume_api::volume::LocalVolume;
+use volume_api::volume_operation::{
+    ClaimPlan, DataSource, FINALIZER, OperationAction, OperationStatus, OperationStep, VolumeOperation,
+};
+
+use super::{advance, reserved};
+use crate::disks::UNDONE;
+use crate::effect::Effect;
+use crate::facts::ClusterFacts;
+
+/// How long the original of a move stays.
+const ORIGINAL_KEPT: Duration = Duration::from_secs(24 * 3600);
+
+/// A directory that is still to be set aside, and then stays.
+pub fn old_directory(volume: &LocalVolume, node: &str, id: String) -> OldDirectory {
+    OldDirectory {
+        node: node.to_owned(),
+        path: volume.location().set_aside(&id),
+        id,
+        is_set_aside: false,
+        remove_at: None,
+    }
+}
+
+pub fn describe(facts: &ClusterFacts, operation: &VolumeOperation, plan: &ClaimPlan) -> String {
+    let (from, to) = (&plan.state.from, &plan.node);
+    let aside =
+        facts.volume(&plan.volume).map(|volume| volume.location().set_aside(&operation.status.id)).unwrap_or_default();
+    let mut text = match (&plan.source, operation.spec.action) {
+        (DataSource::Moved, _) => {
+            return format!("Moved from {from} to {to}. The original stays in {} for a day", aside.display());
+        }
+        (DataSource::Unchanged, _) if plan.rebinds => {
+            format!("Bound again to the retained volume {} on {to}", plan.volume)
+        }
+        (DataSource::Unchanged, OperationAction::Restore) if operation.spec.replace => {
+            "it has no backup, and stays as it is".to_owned()
+        }
+        (DataSource::Unchanged, OperationAction::Restore) => {
+            "the volume has data, and stays as it is; --replace sets that aside, and --as creates a new claim"
+                .to_owned()
+        }
+        (DataSource::Unchanged, _) => format!("it is on {to} already"),
+        (DataSource::Backup { time, .. }, _) => format!("Restored on {to} from the backup of {}", format(*time)),
+        _ if plan.state.writes_lost.is_some() => plan.state.writes_lost.clone().unwrap_or_default(),
+        (DataSource::Empty, _) if !plan.has_work() => "it has no backup, and gets an empty volume".to_owned(),
+        (DataSource::Empty, _) => format!("Started on {to} with an empty directory"),
+        _ => format!("Uses its directory on {to}"),
+    };
+
+    if plan.state.has_set_aside {
+        text += &format!(". The replaced data is in {} on {from}", aside.display());
+    }
+    if !plan.state.warnings.is_empty() {
+        text += &format!(". Warning: {}", plan.state.warnings.join("; "));
+    }
+    text
+}
+
+pub fn arrive(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
+    let mut status = operation.status.clone();
+    let mut effects = Vec::new();
+    for plan in &mut status.claims {
+        plan.message = describe(facts, operation, plan);
+        let Some(volume) = reserved(facts, operation, plan) else { continue };
+
+        // A scheduler with an old cache may have bound further pods, which would wait for ever.
+        let strays = facts.pods_of(volume).into_iter().filter(|pod| !pod.node.is_empty() && pod.node != plan.node);
+        effects.extend(strays.filter(|pod| !pod.is_deleting).cloned().map(Effect::DeletePod));
+        effects.push(Effect::change(volume, |volume| record_arrival(facts, volume, &status.id, plan)));
+    }
+
+    effects.extend(complete(facts, operation, &status));
+    effects
+}
+
+/// From this write on, pods use the new data.
+pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, plan: &ClaimPlan) {
+    let to = &plan.node;
+    let from = std::mem::replace(&mut volume.node, to.clone());
+    release(facts, volume, None);
+    record_outcome(facts, volume, id, OperationResult::Done, &plan.message);
+
+    let mut old =
+        OldDirectory { is_set_aside: plan.state.has_set_aside, ..old_directory(volume, &from, id.to_owned()) };
+    if plan.source == DataSource::Moved {
+        old.remove_at = facts.now.checked_add(ORIGINAL_KEPT).ok();
+    }
+    if plan.source != DataSource::Moved && plan.state.version.since == plan.state.version.epoch {
+        record_other_data(volume, plan);
+    }
+
+    let record = &mut volume.record;
+    // The activation has set aside any directory that was waiting for that.
+    record.old_directories.retain(|old| old.is_set_aside || old.node != *to);
+    if old.is_set_aside || from != *to {
+        record.old_directories.push(old);
+    }
+
+    let standby = record.standby.last.take().filter(|copy| plan.source == DataSource::Moved && copy.node != *to);
+    record.forget_directory();
+    record.standby.last = standby;
+    record.version = Some(plan.state.version.clone());
+    record.undone.clear();
+    record.put_back = None;
+    record.fault = None;
+    record.standby_node.take_if(|node| node == to);
+    if let Some(failure) = &mut record.backup.failure {
+        // The cause may have been the old node.
+        failure.count = 1;
+    }
+}
+
+/// The volume does not continue the directory that it had.
+fn record_other_data(volume: &mut LocalVolume, plan: &ClaimPlan) {
+    let record = &mut volume.record;
+    record.keep_old_directories();
+    record.writes_lost = plan.state.writes_lost.clone().or(record.writes_lost.take());
+    if plan.state.restored.is_some() || !plan.state.warnings.is_empty() {
+        record.restored = Some(format!("{:.2000}", plan.message));
+    }
+
+    let is_of_another_volume = match &plan.source {
+        DataSource::Backup { repository, .. } => {
+            RepositoryName::parse(repository).is_some_and(|it| it.volume != volume.name)
+        }
+        _ => false,
+    };
+    if is_of_another_volume || record.beginning == Beginning::AwaitsRestore {
+        record.beginning = Beginning::Settled;
+    }
+
+    let recorded = record.backup.last.as_ref().map(|last| last.time);
+    if is_of_another_volume || plan.state.has_later_backup || recorded > plan.source.time() {
+        record.forget_backup();
+    }
+}
+
+/// Ends the reservation, and lets pods come to the volume's node.
+pub fn release(facts: &ClusterFacts, volume: &mut LocalVolume, affinity: Option<&VolumeNodeAffinity>) {
+    volume.set_operation(None);
+    volume.record.progress = None;
+    if let (Some(affinity), true) =
+        (affinity.or(facts.nodes.get(&volume.node).map(|node| &node.affinity)), volume.is_closed())
+    {
+        volume.set_affinity(affinity.clone());
+    }
+}
+
+/// Commands of version 0.3.0 wait for this.
+pub fn record_outcome(
+    facts: &ClusterFacts,
+    volume: &mut LocalVolume,
+    id: &str,
+    result: OperationResult,
+    message: &str,
+) {
+    volume.record.operation.take_if(|request| request.id == id);
+    volume.record.outcome =
+        Some(OperationOutcome { id: id.to_owned(), time: facts.now, result, message: format!("{message:.2000}") });
+}
+
+pub fn roll_back(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
+    let status = &operation.status;
+    let mut effects = Vec::new();
+    for plan in &status.claims {
+        let Some(volume) = reserved(facts, operation, plan) else { continue };
+        if volume.is_closed()
+            && plan.state.has_directory
+            && plan.state.jobs_done == 0
+            && facts.is_reachable(&volume.node)
+        {
+            let task = Task::PutBack { location: volume.location(), id: status.id.clone() };
+            return vec![Effect::job(volume, &volume.node, task)];
+        }
+        effects
+            .push(Effect::change(volume, |volume| record_rollback(facts, volume, &status.id, plan, &status.message)));
+    }
+
+    effects.extend(fail(facts, operation, &status.message));
+    effects
+}
+
+/// The upkeep finishes the rollback, because the nodes may be lost now.
+pub fn record_rollback(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, plan: &ClaimPlan, why: &str) {
+    if volume.is_closed() && plan.state.has_directory {
+        volume.record.put_back.get_or_insert_with(|| id.to_owned());
+    }
+
+    // A directory that existed before is no mere copy. If it has got its new stamp, the volume follows it.
+    let is_copy = !matches!(plan.source, DataSource::Directory | DataSource::SetAside { .. });
+    if plan.state.may_be_active && is_copy {
+        volume.record.undone.push(plan.state.version.clone());
+        if plan.node != volume.node {
+            let unused = old_directory(volume, &plan.node, format!("{id}{UNDONE}"));
+            volume.record.old_directories.push(unused);
+        }
+    }
+
+    release(facts, volume, plan.state.affinity.as_ref());
+    record_outcome(facts, volume, id, OperationResult::Failed, &failure_of(plan, why));
+}
+
+fn failure_of(plan: &ClaimPlan, why: &str) -> String {
+    if plan.is_new {
+        format!("{why}. The new claim has no data; repeat the restore, or delete the claim")
+    } else if plan.has_work() {
+        format!("{why}. The volume stays on {} as it was", plan.state.from)
+    } else {
+        why.to_owned()
+    }
+}
+
+pub fn fail(facts: &ClusterFacts, operation: &VolumeOperation, why: &str) -> Vec<Effect> {
+    let mut status = advance(&operation.status, OperationStep::Failed);
+    why.clone_into(&mut status.message);
+    let is_rolled_back = operation.status.step == OperationStep::RollingBack && status.cluster == facts.cluster;
+    for plan in &mut status.claims {
+        plan.message = if is_rolled_back { failure_of(plan, why) } else { why.to_owned() };
+    }
+
+    let subjects =
+        operation.spec.claims.iter().map(|claim| (claim.clone(), EventType::Warning, why.to_owned())).collect();
+    end(facts, operation, status, subjects)
+}
+
+pub fn complete(facts: &ClusterFacts, operation: &VolumeOperation, status: &OperationStatus) -> Vec<Effect> {
+    let mut status = advance(status, OperationStep::Complete);
+    let lines: Vec<_> = status.claims.iter().map(|plan| format!("{}: {:.1000}", plan.claim, plan.message)).collect();
+    status.message = lines.join(". ");
+
+    let kind = |plan: &ClaimPlan| if plan.state.writes_lost.is_some() { EventType::Warning } else { EventType::Normal };
+    let changed = status.claims.iter().filter(|plan| plan.has_work() || plan.rebinds);
+    let subjects = changed.map(|plan| (plan.claim.clone(), kind(plan), plan.message.clone())).collect();
+    end(facts, operation, status, subjects)
+}
+
+/// Writes the last status, and an Event for each of these claims.
+fn end(
+    facts: &ClusterFacts,
+    operation: &VolumeOperation,
+    mut status: Box<OperationStatus>,
+    claims: Vec<(String, EventType, String)>,
+) -> Vec<Effect> {
+    let [success, failure] = match operation.spec.action {
+        OperationAction::Backup => ["BackedUp", "BackupFailed"],
+        OperationAction::Move => ["VolumeMoved", "VolumeMoveFailed"],
+        OperationAction::Restore | OperationAction::Recover => ["VolumeRestored", "VolumeRestoreFailed"],
+        OperationAction::Promote => ["VolumePromoted", "VolumePromotionFailed"],
+        OperationAction::Choose => ["VolumeChosen", "VolumeChoiceFailed"],
+    };
+    let (type_, reason) =
+        if status.step == OperationStep::Complete { ("Complete", success) } else { ("Failed", failure) };
+    status.conditions = vec![Condition {
+        type_: type_.to_owned(),
+        status: "True".to_owned(),
+        reason: reason.to_owned(),
+        message: format!("{:.1000}", status.message),
+        last_transition_time: Time(facts.now),
+        observed_generation: None,
+    }];
+
+    let mut effects = vec![Effect::WriteStatus(status)];
+    for (name, kind, text) in claims {
+        if let Some(claim) = facts.claim(&ObjectKey::new(operation.namespace(), &name)) {
+            effects.push(Effect::Event { subject: Box::new(client::recorder::reference(claim)), kind, reason, text });
+        }
+    }
+    effects
+}
+
+/// The rest of a delay that began with the end of the operation. `None` once it has passed.
+pub fn time_left(operation: &VolumeOperation, delay: Duration, now: Timestamp) -> Option<Duration> {
+    let ended = operation.status.conditions.first()?.last_transition_time.0;
+    delay.checked_sub(now.duration_since(ended).unsigned_abs()).filter(|left| !left.is_zero())
+}
+
+/// Lets go of an operation that has ended.
+pub fn expire(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
+    let mut freed = Box::new(operation.clone());
+    if let Some(finalizers) = freed.metadata.finalizers.as_mut().filter(|all| all.iter().any(|name| name == FINALIZER))
+    {
+        finalizers.retain(|name| name != FINALIZER);
+        return vec![Effect::WriteOperation(freed)];
+    }
+
+    match operation.spec.ttl_seconds_after_finished {
+        Some(seconds) if operation.metadata.deletion_timestamp.is_none() => {
+            let left = time_left(operation, Duration::from_secs(seconds.into()), facts.now);
+            vec![left.map_or(Effect::DeleteOperation(freed), Effect::Wait)]
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,278 @@
+//! Plans restores and recoveries. A restore takes backups, and a recovery the newest source of any kind.
+
+use client::ObjectKey;
+use jiff::Timestamp;
+use volume_api::copy_rules::wants_backups;
+use volume_api::inventory::DataRole;
+use volume_api::record::Beginning;
+use volume_api::volume::LocalVolume;
+use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec};
+
+use super::target::{self, RestoreTarget};
+use super::{Refusal, backups, common_standby, nodes, settled_verdict};
+use crate::disks::{self, DataVerdict};
+use crate::facts::ClusterFacts;
+
+/// The options of one claim.
+struct ClaimOptions {
+    key: ObjectKey,
+    /// Its source works on any node, unless it is `Unchanged` or `Directory`. Its node is the preferred one.
+    plan: ClaimPlan,
+    /// Better sources, each on one node.
+    local: Vec<(String, DataSource)>,
+}
+
+pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSpec) -> Result<Vec<ClaimPlan>, Refusal> {
+    let mut spec = spec.clone();
+    let mut all = Vec::new();
+    for claim in claims {
+        let options = options_of(facts, claim, &spec)?;
+        // The partners follow the named claim to the instant of its volume.
+        if spec.from_volume.is_some() && all.is_empty() {
+            spec.time = options.plan.source.time().or(spec.time);
+        }
+        all.push(options);
+    }
+
+    let is_filled = |it: &&ClaimOptions| it.plan.has_work() && it.plan.source != DataSource::Directory;
+    let Some(filled) = all.iter().find(is_filled) else {
+        return Ok(all.into_iter().map(|options| options.plan).collect());
+    };
+    let is_ahead = |it: &&ClaimOptions| {
+        let shares_instant =
+            backups::candidates(facts, &it.key, &spec).iter().any(|it| Some(it.time) == filled.plan.source.time());
+        it.plan.source == DataSource::Unchanged && shares_instant
+    };
+    if let (Some(ahead), OperationAction::Restore, false) = (all.iter().find(is_ahead), spec.action, spec.alone) {
+        return Err(Refusal::Split(ahead.key.clone(), filled.key.clone()));
+    }
+
+    let node = choose_node(facts, &all, &filled.plan.node, &spec)?;
+    all.into_iter().map(|options| place(facts, options, &node)).collect()
+}
+
+fn choose_node(facts: &ClusterFacts, all: &[ClaimOptions], old: &str, spec: &OperationSpec) -> Result<String, Refusal> {
+    let claims: Vec<_> = all.iter().map(|options| options.key.clone()).collect();
+    let with_source = |source| all.iter().find(|it| it.plan.source == source).map(|it| it.plan.node.as_str());
+    let newest = all.iter().flat_map(|options| &options.local).max_by_key(|(_, source)| source.time());
+    let given = with_source(DataSource::Directory)
+        .or(newest.map(|(node, _)| node.as_str()))
+        .or(with_source(DataSource::Unchanged));
+
+    let node = match (spec.node.as_deref(), given) {
+        (Some(node), _) => {
+            // A selector may still name the lost machine, so only the class can refuse a person's choice.
+            if nodes::is_forbidden(facts, &claims, node) {
+                nodes::require_fit(facts, &claims, node)?;
+            }
+            node
+        }
+        (None, Some(node)) => node,
+        (None, None) if facts.is_reachable(old) && !nodes::is_forbidden(facts, &claims, old) => old,
+        (None, None) => nodes::successor(facts, &claims, old)?,
+    };
+    nodes::require_reachable(facts, node).map(|()| node.to_owned())
+}
+
+fn place(facts: &ClusterFacts, options: ClaimOptions, node: &str) -> Result<ClaimPlan, Refusal> {
+    let ClaimOptions { key, mut plan, local } = options;
+    let best = local.iter().filter(|(holder, _)| holder == node).max_by_key(|(_, source)| source.time());
+    let standby = local.iter().find(|(_, source)| matches!(source, DataSource::Standby { .. }));
+    match (&plan.source, best, standby) {
+        (DataSource::Directory, ..) => return Ok(plan),
+        (DataSource::Unchanged, ..) if plan.node != node => plan.source = DataSource::Moved,
+        (_, Some((_, source)), _) => plan.source = source.clone(),
+        (_, None, Some((holder, _))) => return Err(Refusal::NewerStandby(key, holder.clone())),
+        (DataSource::Empty, ..) if plan.has_work() && facts.is_unsupported(node) => {
+            return Err(Refusal::NodeTooOld(node.to_owned()));
+        }
+        _ => {}
+    }
+    Ok(ClaimPlan { node: node.to_owned(), ..plan })
+}
+
+fn no_backup(claim: &ObjectKey, spec: &OperationSpec) -> Refusal {
+    if spec.time.is_some() { Refusal::NoBackupInTime(claim.clone()) } else { Refusal::NoBackup(claim.clone()) }
+}
+
+fn options_of(facts: &ClusterFacts, original: &ObjectKey, spec: &OperationSpec) -> Result<ClaimOptions, Refusal> {
+    let key =
+        spec.new_claim.as_ref().map_or_else(|| original.clone(), |name| ObjectKey::new(&original.namespace, name));
+    let target = target::find(facts, &key, spec)?;
+    let mut plan = ClaimPlan { claim: key.name.to_string(), ..ClaimPlan::default() };
+    let mut local = Vec::new();
+
+    match target {
+        RestoreTarget::Bound(volume) | RestoreTarget::Retained(volume) => {
+            plan.rebinds = matches!(target, RestoreTarget::Retained(_));
+            plan.volume.clone_from(&volume.name);
+            plan.node.clone_from(&volume.node);
+            match settled_verdict(facts, volume)? {
+                // A restore that has failed leaves a volume that never had data.
+                _ if spec.new_claim.is_some() && !spec.replace && volume.record.version.is_some() => {
+                    return Err(Refusal::NameTaken(key));
+                }
+                DataVerdict::Doubled(_) => return Err(Refusal::Doubled(key)),
+                DataVerdict::Elsewhere(_) if spec.replace => return Err(Refusal::Unsettled(key)),
+                DataVerdict::Elsewhere(node) => (plan.source, plan.node) = (DataSource::Directory, node),
+                DataVerdict::Present => plan.source = replacement(facts, volume, original, spec)?,
+                DataVerdict::Missing | DataVerdict::Unknown => {
+                    (plan.source, local) = refill(facts, volume, original, spec)?
+                }
+            }
+        }
+        RestoreTarget::Orphan(node, held) => {
+            let volume = held.location.volume.clone();
+            plan = ClaimPlan { volume, node: node.to_owned(), source: DataSource::Directory, is_new: true, ..plan };
+        }
+        RestoreTarget::New(name) => match backups::choose(facts, original, spec)? {
+            Some(backup) => {
+                let source = DataSource::Backup { repository: backup.repository.to_string(), time: backup.time };
+                plan = ClaimPlan {
+                    volume: name.to_owned(),
+                    node: backup.description.node.clone(),
+                    source,
+                    is_new: true,
+                    ..plan
+                };
+            }
+            // The provisioner gives the claim its volume.
+            None if spec.action == OperationAction::Recover && name.is_empty() && spec.new_claim.is_none() => {
+                plan.source = DataSource::Empty;
+            }
+            None => return Err(no_backup(original, spec)),
+        },
+    }
+    Ok(ClaimOptions { key, plan, local })
+}
+
+/// The backup that goes into an existing volume.
+fn backup_for(
+    facts: &ClusterFacts,
+    volume: &LocalVolume,
+    original: &ObjectKey,
+    spec: &OperationSpec,
+) -> Result<Option<DataSource>, Refusal> {
+    let Some(backup) = backups::choose(facts, original, spec)? else { return Ok(None) };
+    let is_open = spec.time.is_none() && spec.from_volume.is_none() && spec.new_claim.is_none();
+    if let Some(other) = facts.volume(&backup.repository.volume).filter(|other| other.name != volume.name)
+        && is_open
+        && target::is_retained(facts, other)
+        && disks::verdict(facts, other) == DataVerdict::Present
+    {
+        return Err(Refusal::Retained(original.clone(), other.name.clone()));
+    }
+    Ok(Some(DataSource::Backup { repository: backup.repository.to_string(), time: backup.time }))
+}
+
+pub(crate) fn is_empty(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
+    facts.blank.contains(&volume.name) || disks::directory_on(facts, volume, &volume.node).is_some_and(|it| it.is_empty)
+}
+
+/// The source for a volume that has its directory.
+fn replacement(
+    facts: &ClusterFacts,
+    volume: &LocalVolume,
+    original: &ObjectKey,
+    spec: &OperationSpec,
+) -> Result<DataSource, Refusal> {
+    let is_restore = spec.action == OperationAction::Restore;
+    let earlier = match &volume.record.beginning {
+        Beginning::Unchecked if !facts.backups.entries.is_empty() => {
+            return Err(Refusal::Unsettled(volume.claim.clone()));
+        }
+        Beginning::Blank { volume, .. } => Some(volume),
+        _ => None,
+    };
+
+    let is_filled = spec.replace || is_empty(facts, volume) && (is_restore || earlier.is_some());
+    if !is_filled {
+        return match earlier {
+            _ if spec.new_claim.is_some() => Err(Refusal::NameTaken(volume.claim.clone())),
+            Some(earlier) => Err(Refusal::BeganBlank(volume.claim.clone(), earlier.clone())),
+            None => Ok(DataSource::Unchanged),
+        };
+    }
+
+    // The volume is not lost, so its own backups have no precedence over those of an earlier one.
+    let restore = OperationSpec { action: OperationAction::Restore, ..spec.clone() };
+    match backup_for(facts, volume, original, &restore)? {
+        Some(backup) => Ok(backup),
+        None if is_restore && spec.claims.iter().any(|name| *name == original.name) => Err(no_backup(original, spec)),
+        None => Ok(DataSource::Unchanged),
+    }
+}
+
+pub(crate) fn has_opted_out(facts: &ClusterFacts, volume: &LocalVolume) -> bool {
+    facts.claim_of(volume).is_some_and(|claim| !wants_backups(claim))
+}
+
+/// The sources for a volume whose directory is missing or out of reach, as [`ClaimOptions`] has them.
+fn refill(
+    facts: &ClusterFacts,
+    volume: &LocalVolume,
+    original: &ObjectKey,
+    spec: &OperationSpec,
+) -> Result<(DataSource, Vec<(String, DataSource)>), Refusal> {
+    let claim = || volume.claim.clone();
+    let mut away = disks::unheard(facts, volume).into_iter().chain([volume.node.clone()]);
+    if let (Some(node), false) = (away.rfind(|node| facts.is_lost(node)), spec.replace || spec.machine_is_off) {
+        return Err(Refusal::MayReturn(claim(), node));
+    }
+
+    let is_restore = spec.action == OperationAction::Restore;
+    let is_in_time = |time: Timestamp| spec.time.is_none_or(|limit| time <= limit);
+    let standby = common_standby(facts, volume);
+    let (backup, trouble) = match backup_for(facts, volume, original, spec) {
+        Ok(backup) => (backup, None),
+        Err(refusal) => (None, Some(refusal)),
+    };
+    let backup_time = backup.as_ref().and_then(DataSource::time);
+
+    let mut local =
+        if is_restore { Vec::new() } else { old_directories(facts, volume, backup.is_none() && standby.is_none()) };
+    local.retain(|(_, source)| source.time().is_none_or(|time| Some(time) > backup_time && is_in_time(time)));
+    match standby.filter(|(_, time)| Some(*time) > backup_time) {
+        Some((node, time)) if !is_restore && is_in_time(time) && facts.is_reachable(node) => {
+            local.push((node.to_owned(), DataSource::Standby { time }));
+        }
+        Some((node, _)) if !spec.replace && facts.is_reachable(node) => {
+            return Err(Refusal::NewerStandby(claim(), node.to_owned()));
+        }
+        Some((node, _)) if !spec.replace => return Err(Refusal::CopyOutOfReach(claim(), node.to_owned())),
+        _ => {}
+    }
+
+    // A wrong bucket or key must not end in an empty volume.
+    let recorded = volume.record.backup.last.as_ref().map(|copy| copy.time);
+    let has_newer = local.iter().any(|(_, source)| source.time() > recorded);
+    let expects_backup = is_restore || recorded.is_some() || spec.time.is_some() || spec.from_volume.is_some();
+    match (backup, trouble) {
+        (Some(backup), _) => Ok((backup, local)),
+        (None, Some(refusal)) if !has_newer => Err(refusal),
+        (None, None) if expects_backup && !has_newer && !has_opted_out(facts, volume) => Err(no_backup(original, spec)),
+        (None, _) => Ok((DataSource::Empty, local)),
+    }
+}
+
+/// The earlier directories of a volume. Only a move sets its directory aside at the moment of the last write; all others may be
+/// much older than their time, and count only as a last resort.
+fn old_directories(facts: &ClusterFacts, volume: &LocalVolume, is_last_resort: bool) -> Vec<(String, DataSource)> {
+    let known = disks::known_version(facts, volume);
+    let mut found = Vec::new();
+    for (node, held) in facts.held(&volume.name).filter(|(_, held)| !held.is_empty) {
+        match &held.role {
+            DataRole::SetAside { id, time } => {
+                let is_original =
+                    volume.record.old_directories.iter().any(|old| old.id == *id && old.remove_at.is_some());
+                let is_continued = disks::version_of(held).zip(known).is_some_and(|(own, known)| known.continues(own));
+                if is_original || is_continued && !disks::is_undone(volume, held) || is_last_resort {
+                    found.push((node.to_owned(), DataSource::SetAside { id: id.clone(), time: *time }));
+                }
+            }
+            DataRole::Live if is_last_resort => found.push((node.to_owned(), DataSource::Directory)),
+            _ => {}
+        }
+    }
+    found
+}

@@ -1,0 +1,56 @@
+//! Plays seeded histories of one application with two claims against the real plans, the real mount gate, and the real rules for
+//! lines and retention. The store, the disks, the jobs and the bucket are simulated. [`rules`] judges.
+//!
+//! `MODEL_SEEDS=1-10000` chooses the seeds, and `MODEL_TRACE=1` prints each step.
+
+#![allow(clippy::disallowed_methods, clippy::unwrap_used)]
+
+mod cases;
+mod controller;
+mod copies;
+mod history;
+mod kubernetes;
+mod machine;
+mod rules;
+mod world;
+
+use std::collections::BTreeSet;
+
+use world::{PlantedBug, Rule, World};
+
+const CI_SEEDS: u64 = 300;
+
+#[test]
+fn no_history_loses_data_silently() {
+    let seeds = std::env::var("MODEL_SEEDS").unwrap_or(format!("1-{CI_SEEDS}"));
+    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
+    let seeds = first.parse::<u64>().unwrap()..=last.parse().unwrap();
+    let mut failures = Vec::new();
+    let mut seen = BTreeSet::new();
+    for seed in seeds.clone() {
+        let world = World::new(seed, None).play();
+        failures.extend(world.broken.first().map(|(rule, text)| format!("MODEL_SEEDS={seed}: {rule:?}: {text}")));
+        seen.extend(world.seen);
+    }
+    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
+
+    if seeds.count() as u64 >= CI_SEEDS {
+        let operations = ["VolumeMoved", "VolumeMoveFailed", "VolumePromoted", "VolumeRestored", "VolumeChosen"];
+        let findings = ["VolumeMissing", "VolumeHasTwoVersions", "VolumeSetAside", "green"];
+        for reason in operations.into_iter().chain(findings) {
+            assert!(seen.contains(reason), "no history has come to {reason}");
+        }
+    }
+}
+
+#[test]
+fn each_rule_finds_a_planted_bug() {
+    for (bug, rule) in [
+        (PlantedBug::OverlooksCopies, Rule::NewestDataStays),
+        (PlantedBug::MountsAnything, Rule::ClaimTellsOfOlderData),
+        (PlantedBug::IgnoresLines, Rule::GreenIsRecoverable),
+    ] {
+        let breaks = |seed| World::new(seed, Some(bug)).play().broken.iter().any(|(broken, _)| *broken == rule);
+        assert!((1..=CI_SEEDS).any(breaks), "{rule:?} holds in spite of {bug:?}");
+    }
+}
