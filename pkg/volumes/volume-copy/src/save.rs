@@ -89,7 +89,12 @@ pub(crate) fn save(task: &SaveTask, context: &JobContext<'_>) -> Result<JobOutco
         SavePurpose::Standby => "standby",
         SavePurpose::Move { .. } => "move",
     };
-    let stage = Stage::new(first.all_copies().join(format!("_stage-{purpose}-{}", first.volume)))?;
+    let is_move = matches!(task.purpose, SavePurpose::Move { .. });
+    let stage = if is_move && Stage::lacks_room(&first.root) {
+        Stage::in_memory()?
+    } else {
+        Stage::new(first.all_copies().join(format!("_stage-{purpose}-{}", first.volume)))?
+    };
 
     let begun = Timestamp::now();
     let policy = policy_of(&task.purpose);

@@ -18,6 +18,8 @@ use crate::error::{AtPath as _, Result};
 const BLOCK_BYTES: usize = 128 << 10;
 /// Differences are written in pieces of this size.
 const PIECE_BYTES: usize = 16 << 10;
+/// Enough for the list of a few hundred thousand files.
+const ROOM_MIN: u64 = 64 << 20;
 
 /// Dropping it removes the copies.
 pub(crate) struct Stage {
@@ -30,6 +32,16 @@ impl Stage {
         let stage = Self { _lock: lock_directory(&path).at("create", &path)?, path };
         stage.clear().at("clear", &stage.path)?;
         Ok(stage)
+    }
+
+    pub fn lacks_room(root: &Path) -> bool {
+        rustix::fs::statvfs(root).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < ROOM_MIN)
+    }
+
+    /// For a move away from a full disk. A move stages only its list of files.
+    pub fn in_memory() -> Result<Self> {
+        let memory = Path::new("/dev/shm");
+        Self::new(tempfile::TempDir::with_prefix_in("coracle-stage-", memory).at("write to", memory)?.keep())
     }
 
     fn clear(&self) -> io::Result<()> {
