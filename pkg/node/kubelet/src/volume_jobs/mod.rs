@@ -198,3 +198,25 @@ async fn relay(
         ended = pings => never(ended),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::worker::tests::Bench;
+
+    #[tokio::test]
+    async fn a_job_of_another_cluster_neither_runs_nor_ends_an_earlier_one() {
+        let bench = Bench::new();
+        let jobs = VolumeJobs::new(bench.kubelet.clone());
+        let task = Task::RemoveCopies(Default::default());
+        let earlier = RunningJob::default();
+        earlier.ended.cancel();
+        jobs.slots.lock().insert(task.slots().remove(0), earlier.clone());
+
+        let (mut server, node) = tokio::io::duplex(4096);
+        let job = Job { task, limits: Default::default(), cluster: Some("spare".into()) };
+        JobMessage::Start(job).write(&mut server).await.unwrap();
+        jobs.run(node).await;
+        assert!(JobMessage::read(&mut server).await.is_err() && !earlier.cancel.is_cancelled());
+    }
+}
