@@ -74,6 +74,10 @@ pub enum Refusal {
 
     #[error("{0} has no backup; see `coracle volume backups`")]
     NoBackup(ObjectKey),
+    #[error(
+        "node {1} has the data of {0}, but no backup describes the claim; create the claim without its pod, and repeat this"
+    )]
+    Undescribed(ObjectKey, String),
     #[error("{0} has no backup up to that time; see `coracle volume backups`")]
     NoBackupInTime(ObjectKey),
     #[error("the backups of {0} cannot be read: {1}")]

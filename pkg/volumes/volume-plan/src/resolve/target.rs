@@ -66,12 +66,14 @@ fn surviving<'a>(
         let name = &held.location.volume;
         let is_of_claim =
             held.stamp.as_ref().is_some_and(|it| ObjectKey::new(&it.claim.namespace, &it.claim.name) == *key);
-        // Only a backup or the claim itself can describe the new volume.
-        let is_described = newest.map_or(facts.claim(key).is_some(), |newest| newest.repository.volume == *name);
-        held.role == DataRole::Live && is_of_claim && is_wanted(name) && is_described && spec.time.is_none()
+        let is_last = newest.is_none_or(|newest| newest.repository.volume == *name);
+        held.role == DataRole::Live && is_of_claim && is_wanted(name) && is_last && spec.time.is_none()
     };
     let orphans = disks::orphans(facts).into_iter().filter(|(_, held)| is_candidate(held));
     if let Some((node, held)) = orphans.max_by_key(|(_, held)| disks::version_of(held).map(|version| version.epoch)) {
+        if newest.is_none() && facts.claim(key).is_none() {
+            return Err(Refusal::Undescribed(key.clone(), node.to_owned()));
+        }
         return Ok(Some(RestoreTarget::Orphan(node, held)));
     }
 
