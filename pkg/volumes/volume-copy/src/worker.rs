@@ -52,7 +52,11 @@ pub fn main() -> io::Result<()> {
                 run(task, JobContext { files: channel.clone(), kubelet: &kubelet, meter, hot_for: save::HOT_FOR })
             }
         };
-        channel.send(JobMessage::Done(outcome.map_err(|error| error.to_string())))
+        match channel.send(JobMessage::Done(outcome.map_err(|error| error.to_string()))) {
+            // The kubelet hangs up to end a job that serves repositories.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            sent => sent,
+        }
     })?;
     working.join().unwrap_or_else(|_| freezer::thaw_and_exit(101))
 }
