@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::running::{CONFIG, Server, coracle, get, until};
+use crate::running::{CONFIG, NO_AGENT, NO_SCHEDULER, Server, coracle, get, until};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -127,7 +127,8 @@ async fn a_drill_changes_nothing_and_a_second_line_is_reported() {
 async fn a_deleted_namespace_returns_with_the_owners_of_its_objects() {
     const SHOP: &str = "/api/v1/namespaces/shop";
     let machine = Machine::with("volume-backups: true\n");
-    let (_server, client) = machine.start(&machine.path().join("data")).await;
+    let mut server = Server::start_with(machine.path(), &machine.path().join("data"), &[NO_AGENT, NO_SCHEDULER]);
+    let client = server.client(machine.path()).await;
     let post = async |path: &str, metadata: Value| {
         client::raw::send(&client, "POST", path, &json!({"metadata": metadata})).await.unwrap()
     };

@@ -40,6 +40,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("backups_stay_restorable", super::volumes::upkeep::stay_restorable),
     ("one_command_recovers", super::volumes::recovery::recovered),
     ("volume_commands_work_during_an_upgrade", super::volumes::upgrade::commands_work),
+    ("a_recovery_keeps_a_survivor", super::volumes::recovery::with_a_survivor),
     ("volumes_survive_kills", super::volumes::kills::survived),
     ("databases_survive_their_backups", super::volumes::databases::backed_up),
     ("dev_clusters_run_in_podman", super::dev::scenario::in_podman),

@@ -32,6 +32,7 @@ pub fn new_id() -> String {
 /// A claim in the state from which a namespace returns.
 pub struct SavedClaim {
     pub key: ObjectKey,
+    pub had_volume: bool,
     /// The claim is gone, and its volume is not.
     pub is_retained: bool,
 }
@@ -68,6 +69,10 @@ impl DataPlan {
     ) -> anyhow::Result<Self> {
         let keys = Vec::from_iter(claims.iter().map(|claim| claim.key.clone()));
         let mut plan = Self::observe(request, &running.client, id, Some(namespace), &keys).await?;
+
+        // A claim that still waited for its volume has nothing to lose.
+        let had_volume = |row: &PromisedData| claims.iter().any(|it| it.had_volume && it.key.to_string() == row.claim);
+        plan.promised.retain(|row| !row.node.is_empty() || had_volume(row));
 
         // A volume that no operation concerns, such as one of a CSI driver, is bound again with the objects.
         for row in plan.promised.iter_mut().filter(|row| row.source == DataSource::Empty && row.node.is_empty()) {

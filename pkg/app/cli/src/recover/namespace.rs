@@ -114,6 +114,7 @@ fn claims_among(saved: &[SavedObject], objects: &ObjectRecovery) -> Vec<SavedCla
     let claims = saved.iter().map(|it| &it.object).filter(|it| built_in_kind(it) == "PersistentVolumeClaim");
     let describe = |claim: &Value| SavedClaim {
         key: ObjectKey::new(claim.namespace(), claim.name()),
+        had_volume: !claim.str_at("spec/volumeName").is_empty(),
         is_retained: objects.retained.contains(claim.name()),
     };
     claims.map(describe).collect()

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
-use super::{claims, refused, standby_class, time};
+use super::{claims, directory, refused, standby_class, time};
 use crate::host::EVICTION;
 use crate::hosts::scenarios::explained;
 use crate::hosts::together::{hosts, start, step};
@@ -88,6 +88,48 @@ pub fn recovered() -> anyhow::Result<()> {
         let blank = Host::start("blank", 1)?;
         blank.write("etc/config.yaml", &format!("{only_bucket}node-name: {old_name}\n"))?;
         step("a blank machine with an old name brings everything back", || admin.everything(&blank))
+    })
+}
+
+/// An agent loses a directory, and later outlives the only server.
+pub fn with_a_survivor() -> anyhow::Result<()> {
+    let all = hosts(1, 1)?;
+    let (key, recipient) = s3::recovery_key("survivor.key")?;
+    let admin = Administrator { bucket: bucket::Server::start(GATEWAY.parse()?)?, key };
+    let settings = admin.bucket.settings("one");
+    explained(all, |hosts| {
+        hosts[0].write("etc/config.yaml", &format!("{settings}{recipient}\nvolume-backups: true\n"))?;
+        start(hosts, 1, "")?;
+        let k = hosts[0].kubectl()?;
+        k.run("cordon server-1")?;
+        k.run("create namespace shop")?;
+        k.apply(&(APPLICATION.replace("SCRIPT", ONE_FILE) + &claims(&["data"], "local-path")))?;
+        inside(&hosts[0], "shop", "[ -s /data/db ] && echo saved >/data/db")?;
+        hosts[0].coracle("volume backup -A")?;
+
+        step("a lost directory returns in the running cluster", || {
+            std::fs::remove_dir_all(directory(hosts, "data")?)?;
+            admin.recover(&hosts[0], "--yes")?;
+            ensure!(inside(&hosts[0], "shop", "cat /data/db")? == "saved", "the pod has other data");
+            Ok(())
+        })?;
+
+        inside(&hosts[0], "shop", "echo newer >/data/db")?;
+        hosts[0].coracle("snapshot save")?;
+        hosts[0].switch_off()?;
+        step("the agent keeps its newer data", || {
+            let blank = Host::start("new-name", 1)?;
+            blank.write("etc/config.yaml", &EVICTION.trim_start_matches('-').replacen('=', ": ", 1))?;
+            let flags = Vec::from_iter(
+                settings.lines().map(|line| format!("--{}", line.replacen(": ", "=", 1).replace('\'', ""))),
+            );
+            admin.recover(&blank, &format!("{} --yes", flags.join(" ")))?;
+
+            let nodes = blank.kubectl()?.run("get nodes -o jsonpath={.items[*].metadata.name}")?;
+            ensure!(nodes == "agent-1 new-name", "the nodes are {nodes}");
+            ensure!(inside(&blank, "shop", "cat /data/db")? == "newer", "the backup has replaced newer data");
+            crate::hosts::wait_members(&blank, 1)
+        })
     })
 }
 
