@@ -32,6 +32,7 @@ const CASES: &[(&str, Case)] = &[
     ("copies and moves keep to suitable nodes", suitable_nodes),
     ("a person chooses one of two versions", two_versions),
     ("a copy takes over from a lost disk", lost_disk),
+    ("a person accepts an empty directory", accepted_loss),
 ];
 
 pub fn chosen_right() -> anyhow::Result<()> {
@@ -246,6 +247,13 @@ fn two_versions(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn lose_directory(hosts: &[Host], app: &Application<'_>) -> anyhow::Result<()> {
+    let row = app.row()?;
+    let agent = &hosts[3];
+    let away = agent.path(&format!("/var/lib/coracle/lost-{}", text(&row["volume"])));
+    Ok(fs::rename(agent.path(text(&row["path"])), away)?)
+}
+
 fn lost_disk(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "disk", "local-path", &["data"])?;
     app.volume("backup data-db-0")?;
@@ -255,14 +263,7 @@ fn lost_disk(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     app.volume("standby data-db-0 --interval 10s")?;
     eventually(|| time(&app.row()?["standby"]["time"]))?;
 
-    let lose_directory = || {
-        let row = app.row()?;
-        for host in hosts.iter().filter(|host| row["node"] == host.name) {
-            fs::rename(host.path(text(&row["path"])), host.path("/var/lib/coracle/lost"))?;
-        }
-        anyhow::Ok(())
-    };
-    lose_directory()?;
+    lose_directory(hosts, &app)?;
     ensure!(app.row()?["state"] == "missing", "{}", app.row()?);
     refused(&hosts[0], "status", &["disk/data-db-0", "missing"])?;
     let old = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
@@ -270,12 +271,17 @@ fn lost_disk(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     ensure!(old.join("db").exists(), "old data of a missing volume was deleted");
 
     app.refused("restore data-db-0", &["standby copy"])?;
+    app.refused("acknowledge data-db-0", &["standby copy"])?;
     app.volume("promote data-db-0")?;
     app.expect("precious")?;
     app.volume("acknowledge data-db-0")?;
+    app.delete()
+}
 
-    app.volume("standby data-db-0 --off")?;
-    lose_directory()?;
+fn accepted_loss(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
+    let app = Application::start(hosts, "cache", "local-path", &["data"])?;
+    app.write("expendable")?;
+    lose_directory(hosts, &app)?;
     app.volume("acknowledge data-db-0")?;
     app.expect("blank")?;
     app.delete()
