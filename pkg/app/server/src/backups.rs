@@ -13,12 +13,16 @@ use crate::snapshots::SnapshotApi;
 
 /// Runs the archiver until `archive_stop`, and the others until `shutdown`. `client` writes Events about failures on the Node.
 pub fn start(
-    SnapshotApi(keeper, offsite): SnapshotApi,
+    SnapshotApi(keeper, offsite, auditor): SnapshotApi,
     options: &ServerOptions,
     client: Client,
     shutdown: &Shutdown,
     archive_stop: &Shutdown,
 ) {
+    if options.volumes.volume_backups {
+        auditor.get_or_init(|| client.clone());
+    }
+
     let recorder = Recorder::new(client, "coracle", keeper.node(), shutdown);
     let node = ObjectReference {
         kind: Some("Node".to_owned()),

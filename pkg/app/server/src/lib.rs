@@ -9,6 +9,7 @@ mod admit_servers;
 pub mod api_only;
 mod api_server;
 mod authentication;
+mod backup_audit;
 mod backup_home;
 mod backups;
 mod clients;
@@ -84,7 +85,7 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
         store_metrics::register_all(&storage);
         let members = storage.member_ids().len();
         warn_if_even(storage.voter_ids().len());
-        let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite);
+        let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite, Default::default());
         let keys = KeysApi {
             rotations: keys::rotations(&context, storage.clone()),
             admin: Arc::default(),

@@ -1,6 +1,6 @@
 //! This server's snapshots over the API, for `coracle snapshot`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use admin_api::snapshots::{
@@ -16,7 +16,9 @@ use component_base::task::{Returning, spawn_returning};
 use futures::{StreamExt as _, stream};
 use offsite::OffsiteTarget;
 use storage::Storage;
+use volume_relay::BackupPlace;
 
+use crate::backup_audit;
 use crate::context::ServerContext;
 
 /// How often a client that waits for a snapshot gets its progress.
@@ -35,9 +37,9 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
     })
 }
 
-/// The API of snapshots.
+/// The API of snapshots. It gets a client once the API server runs, if it is to check the backups of volumes too.
 #[derive(Clone)]
-pub struct SnapshotApi(pub SnapshotKeeper, pub Option<OffsiteTarget>);
+pub struct SnapshotApi(pub SnapshotKeeper, pub Option<OffsiteTarget>, pub Arc<OnceLock<client::Client>>);
 
 fn api_error(error: backup::Error) -> ApiError {
     match error {
@@ -60,13 +62,31 @@ impl SnapshotService for SnapshotApi {
     }
 
     async fn check(&self) -> Option<BackupCheck> {
-        Some(self.1.as_ref()?.check(&self.0).await)
+        let Self(keeper, offsite, auditor) = self;
+        let check = match offsite {
+            Some(offsite) => Some(offsite.check(keeper).await),
+            None => None,
+        };
+        let Some(admin) = auditor.get() else { return check };
+        if check.as_ref().is_some_and(|check| !check.problems.is_empty()) {
+            return check;
+        }
+
+        let place = BackupPlace::new(offsite.clone().map(Into::into), keeper.directory().to_owned());
+        let problems = backup_audit::problems(admin, keeper, &place).await;
+        if problems.is_empty() {
+            return check;
+        }
+
+        let checked_at = apimachinery::time::format(k8s_openapi::jiff::Timestamp::now());
+        let of_directory = BackupCheck { checked_at, location: place.location(""), ..BackupCheck::default() };
+        Some(BackupCheck { problems, ..check.unwrap_or(of_directory) })
     }
 
     async fn save(&self, request: SaveRequest) -> ApiResult<Progress> {
         directory::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
-        let Self(keeper, offsite) = self.clone();
+        let Self(keeper, offsite, _) = self.clone();
         let saving = Arc::<SaveHandle>::default();
         let watched = saving.clone();
         let task = spawn_returning(async move {

@@ -75,7 +75,8 @@ impl S3Settings {
             Some(_) => return Err(Error::Settings(format!("the endpoint {endpoint} does not begin with {scheme}://"))),
         };
         let host = url.parse::<http::Uri>().ok().and_then(|url| url.host().map(str::to_owned));
-        let Some(host) = host.filter(|host| !host.is_empty()) else {
+        // The library parses it in both ways, and panics if the second fails.
+        let Some(host) = host.filter(|host| !host.is_empty() && url::Url::parse(&url).is_ok()) else {
             return Err(Error::Settings(format!("the endpoint {endpoint:?} is no host")));
         };
         if !self.is_virtual_hosted() {
@@ -139,6 +140,7 @@ mod tests {
         assert_eq!(open("s3.test:9000", "b", "k").as_deref(), Ok("s3://b/a/b/x"));
         assert_eq!(open("https://s3.test/", "b", "k").as_deref(), Ok("s3://b/a/b/x"));
         assert!(open("http://s3.test", "b", "k").unwrap_err().contains("https://"));
+        assert!(open("'192.0.2.1:9000'", "b", "k").is_err() && open("192.0.2.300", "b", "k").is_err());
         assert!(open("s3 test", "b", "k").is_err() && open("s3.test", "b/c", "k").is_err());
         assert!(open("s3.test", "b", "k\n").unwrap_err().contains("access key"));
     }

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use crate::files::RepositoryName;
 use crate::job::JobError;
+pub use crate::lines::BackupOrigin;
 use crate::record::BackupDescription;
 
 #[derive(Clone, Debug)]
@@ -17,17 +18,6 @@ pub struct BackupEntry {
     /// A check has found that some of its data is lost.
     pub is_damaged: bool,
     pub description: BackupDescription,
-}
-
-/// The line of a backup, as seen from this cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BackupOrigin {
-    /// This cluster, or one that it has replaced.
-    Own,
-    /// An unrelated cluster. A new cluster that Git has rebuilt has only such backups.
-    Foreign,
-    /// A copy of this cluster that ran beside it, or a line that a person has dropped. No plan takes it.
-    Dropped,
 }
 
 #[derive(Clone, Debug, Default)]

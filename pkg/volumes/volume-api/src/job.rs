@@ -11,6 +11,7 @@ use crate::keys::Password;
 use crate::lines::LineView;
 use crate::location::VolumeLocation;
 use crate::retention::Retention;
+pub use crate::stamp::ClaimName;
 use crate::stamp::DataStamp;
 
 /// The kubelet's path for jobs, and the protocol to which a request there upgrades.
@@ -101,12 +102,6 @@ impl Task {
         };
         self.locations().into_iter().map(|location| format!("{purpose}{}", location.volume)).collect()
     }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClaimName {
-    pub namespace: String,
-    pub name: String,
 }
 
 /// Copies volumes into their repositories.

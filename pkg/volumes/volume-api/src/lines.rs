@@ -11,12 +11,21 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sorting::CollectTree as _;
 
-use crate::catalogue::BackupOrigin;
-
 /// A copy of a cluster looks like its successor until the original writes again.
 const PROBATION: SignedDuration = SignedDuration::from_hours(24);
 /// The label's key in the description of a backup.
 const LABEL: &str = "label";
+
+/// The line of a backup, as seen from this cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupOrigin {
+    /// This cluster, or one that it has replaced.
+    Own,
+    /// An unrelated cluster. A new cluster that Git has rebuilt has only such backups.
+    Foreign,
+    /// A copy of this cluster that ran beside it, or a line that a person has dropped. No plan takes it.
+    Dropped,
+}
 
 /// A cluster between two restores. IDs have the form that `coracle snapshot lines` prints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

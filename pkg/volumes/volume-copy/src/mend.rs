@@ -58,6 +58,20 @@ pub(crate) fn for_reading(raw: &RawRepository) -> Result<RawRepository> {
     Ok(shadowed)
 }
 
+/// Whether there are packs, and each one in the index has its size. It reads no pack.
+pub(crate) fn has_all_packs(raw: &RawRepository) -> Result<bool> {
+    let indexes = raw.list(FileKind::Index)?;
+    let sizes = raw.list(FileKind::Pack)?;
+    for id in indexes.keys() {
+        // A restore does without a damaged index.
+        let index: IndexDocument = raw.read(FileKind::Index, id)?.and_then(|it| raw.parse(&it)).unwrap_or_default();
+        if index.packs.iter().any(|pack| sizes.get(&pack.id) != Some(&pack.expected_size())) {
+            return Ok(false);
+        }
+    }
+    Ok(!sizes.is_empty())
+}
+
 struct IndexMender<'a> {
     raw: &'a RawRepository,
     /// `None` reads no pack back, and changes none.

@@ -255,6 +255,12 @@ impl VolumeRepository {
         Ok(StoredCopies { readable: snapshots.into_iter().map(copy).collect(), unreadable })
     }
 
+    /// A quick check by listings: whether a copy of this time or a later one exists, and no pack is missing.
+    pub fn has_files_for(&self, time: Timestamp) -> Result<bool> {
+        let has_copy = self.snapshots()?.iter().any(|it| it.time.timestamp() >= time && !it.tags.contains(DAMAGED));
+        Ok(has_copy && mend::has_all_packs(self.raw())?)
+    }
+
     pub(crate) fn snapshot(&self, time: Timestamp) -> Result<SnapshotFile> {
         self.snapshots()?.into_iter().find(|snapshot| snapshot.time.timestamp() == time).ok_or(Error::NoCopy(time))
     }

@@ -50,6 +50,38 @@ pub fn stay_restorable() -> anyhow::Result<()> {
     })
 }
 
+pub fn follow_the_schedule() -> anyhow::Result<()> {
+    explained(hosts(1, 0)?, |hosts| {
+        hosts[0].write("etc/config.yaml", &CONFIG.replace("1000h", "3s"))?;
+        start(hosts, 1, "")?;
+        let k = hosts[0].kubectl()?;
+        let app = Application::start(hosts, "shop", "local-path", &["data"])?;
+        app.volume("backup data-db-0")?;
+        for _ in 0..2 {
+            next_copy(&app, "backup")?;
+        }
+
+        let hook = "pre.hook.backup.velero.io";
+        let command = json!(["sh", "-c", "touch /waiting; sleep 3600"]);
+        k.run(&format!("-n shop annotate pod db-0 {hook}/timeout=1h '{hook}/command={command}'"))?;
+        eventually(|| k.run("-n shop exec db-0 -- ls /waiting"))?;
+        let all = backups(&app)?;
+        ensure!(
+            all.iter().map(|it| text(&it["kind"])).eq(["requested", "scheduled"]),
+            "the retention has left {all:?}"
+        );
+
+        let metrics = k.run("get --raw /metrics")?;
+        let deadline = metrics.lines().find(|line| line.starts_with("coracle_volume_backup_deadline_seconds{"));
+        let deadline = deadline.and_then(|line| line.rsplit(' ').next()).context("the deadline has no metric")?;
+        let left = Timestamp::from_second(deadline.parse::<i64>()? + 1)?.duration_since(Timestamp::now());
+        hosts[0].coracle("status")?;
+        // Only time makes a backup overdue.
+        std::thread::sleep(left.try_into().unwrap_or_default());
+        refused(&hosts[0], "status", &["shop/data-db-0", "overdue", "hooks"])
+    })
+}
+
 /// The repository of an application's first claim.
 struct Repository {
     path: PathBuf,
@@ -136,6 +168,7 @@ fn damage(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     let oldest = repository.find("snapshots")?;
 
     fs::remove_file(repository.find(PHOTO)?)?;
+    refused(&hosts[0], "status", &["damaged/data-db-0", "missing or damaged"])?;
     app.volume("backup data-db-0")?;
     until_event(k, "BackupDamageFound")?;
 
@@ -205,11 +238,11 @@ fn slow_hook(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     quick.delete()
 }
 
-/// Waits for a standby copy that begins from now on, and returns it.
-fn next_copy(app: &Application<'_>) -> anyhow::Result<Value> {
+/// Waits for a `backup` or a `standby` copy that begins from now on, and returns it.
+fn next_copy(app: &Application<'_>, kind: &str) -> anyhow::Result<Value> {
     let now = Timestamp::now();
     eventually(|| {
-        let copy = app.row()?["standby"].clone();
+        let copy = app.row()?[kind].clone();
         ensure!(time(&copy["time"])? > now, "the last copy is {copy}");
         Ok(copy)
     })
@@ -248,7 +281,7 @@ fn pending_claim(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}).to_string())?;
 
     own.volume("backup data-db-0")?;
-    for copy in [next_copy(&own)?, own.row()?["backup"].clone()] {
+    for copy in [next_copy(&own, "standby")?, own.row()?["backup"].clone()] {
         ensure!(copy["with"].is_null(), "the other namespace's volume was copied too: {copy}");
     }
     own.delete()?;
