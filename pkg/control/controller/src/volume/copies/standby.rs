@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use volume_api::job::{CopyMethod, FileRoute, JobOutcome, SavePurpose, SaveTask, ServedRepository, Task, UnpackTask};
 use volume_api::record::CompleteCopy;
 use volume_api::volume::LocalVolume;
-use volume_plan::upkeep;
+use volume_plan::{ClusterFacts, upkeep};
 
 use super::VolumeCopyController;
 use super::group::{self, NextCopy};
@@ -64,7 +64,11 @@ impl VolumeCopyController {
     async fn send_standby(&self, node: &str, volumes: &[LocalVolume]) -> Result<(String, JobOutcome), StepError> {
         volumes.iter().filter_map(LocalVolume::standby_settings).try_for_each(|it| it.map(drop).map_err(failed))?;
         self.reachable(node)?;
-        let target = self.standby_node(volumes).await?;
+        let mut facts = self.facts_of(volumes.to_vec()).await?;
+        self.add_reports(&mut facts, false).await?;
+        // The record of a volume on a node of version 0.3.0 loses its version, so no later copy would renew a stamp.
+        let has_stamps = !facts.is_unsupported(node);
+        let target = self.standby_node(facts, volumes).await?;
         for volume in volumes {
             let choose = |volume: &mut LocalVolume| {
                 volume.record.standby_node = Some(target.clone());
@@ -84,10 +88,11 @@ impl VolumeCopyController {
         };
         let outcome = self.run_job(NodeJob { volumes, node, task: Task::Save(save), files, reports: None }).await?;
         for volume in volumes {
+            let version = if has_stamps { volume.record.version.clone() } else { None };
             let unpack = UnpackTask {
                 location: volume.location(),
                 time: outcome.time,
-                stamp: volume.record.version.clone().map(|version| volume.stamp(version)),
+                stamp: version.map(|version| volume.stamp(version)),
                 ..UnpackTask::default()
             };
             self.run_job(NodeJob { volumes, ..NodeJob::plain(volume, &target, Task::Unpack(unpack)) }).await?;
@@ -96,9 +101,7 @@ impl VolumeCopyController {
     }
 
     /// Fails unless the disks confirm that the volumes have their newest data.
-    async fn standby_node(&self, volumes: &[LocalVolume]) -> Result<String, StepError> {
-        let mut facts = self.facts_of(volumes.to_vec()).await?;
-        self.add_reports(&mut facts, false).await?;
+    async fn standby_node(&self, mut facts: ClusterFacts, volumes: &[LocalVolume]) -> Result<String, StepError> {
         if facts
             .awaited_node()
             .is_some_and(|node| volumes.iter().any(|it| it.node == *node || it.record.standby_node.is_none()))
