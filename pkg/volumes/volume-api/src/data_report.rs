@@ -42,7 +42,11 @@ pub fn fault(volume: &LocalVolume) -> Option<(&'static str, String)> {
 fn doubt(volume: &LocalVolume) -> Option<(&'static str, String)> {
     let record = &volume.record;
     if record.beginning == Beginning::AwaitsRestore {
-        let text = format!("it waits for its backup; see `kubectl get volumeoperations -n {}`", volume.claim.namespace);
+        let text = format!(
+            "it waits for its backup; see `kubectl get volumeoperations -n {}`, or start it empty with `coracle volume acknowledge {}`",
+            volume.claim.namespace,
+            arguments(volume)
+        );
         return Some(("AwaitsRestore", text));
     }
     if record.fault.is_some() || record.unheard.is_empty() {

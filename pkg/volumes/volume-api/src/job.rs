@@ -21,6 +21,9 @@ pub const PROTOCOL: &str = "coracle-volume-job.v1";
 pub const RUNNING_HOOKS: &str = "running the hooks of the pods";
 /// The start of a backup's warning that is not about damage.
 pub const PRUNE_FAILED: &str = "cannot delete old backups";
+/// A failure with one of these phrases has found damage in a repository.
+pub const DAMAGED: &str = "the copy is damaged";
+pub const LOST_DATA: &str = "has lost data of";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Job {

@@ -61,6 +61,9 @@ pub struct VolumeRecord {
     /// The version of the volume's directory. `None` until the controller has compared a volume of 0.3.0 with the disks.
     #[serde(skip_serializing_if = "is_default")]
     pub version: Option<DataVersion>,
+    /// When the directory got that version. Older backups of other data belong to a history that the claim has left.
+    #[serde(skip_serializing_if = "is_default")]
+    pub version_time: Option<Timestamp>,
     /// The result of the last comparison with the disks.
     #[serde(skip_serializing_if = "is_default")]
     pub fault: Option<DataFault>,

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::job::ClaimName;
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClaimName {
+    pub namespace: String,
+    pub name: String,
+}
 
 /// Orders the directories of one volume. Within a cluster, the higher epoch is newer. A restore of the store rewinds the
 /// epoch and changes the cluster's ID, so a version also lists the epochs of earlier clusters that it continues.

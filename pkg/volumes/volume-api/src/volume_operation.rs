@@ -250,7 +250,7 @@ pub struct ClaimState {
     pub writes_lost: Option<String>,
     /// The same for the condition `Restored`.
     pub restored: Option<String>,
-    /// The files that a salvage has left out.
+    /// Damaged backups that the plan has skipped, or the files that a salvage has left out.
     pub warnings: Vec<String>,
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use rustic_core::RusticError;
 use volume_api::files::FileError;
+use volume_api::job::{DAMAGED, LOST_DATA};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -29,13 +30,13 @@ pub enum Error {
     WrongPassword(String),
     #[error("the repository has no copy of {0}")]
     NoCopy(Timestamp),
-    #[error("the copy is damaged: {0}")]
+    #[error("{DAMAGED}: {0}")]
     Damaged(String),
-    #[error("the copy has lost data of {}", name_some(.0))]
+    #[error("the copy {LOST_DATA} {}", name_some(.0))]
     LostFiles(Vec<PathBuf>),
-    #[error("the backup has lost data of {}; restore an earlier one with --time, or the other files with --salvage", name_some(.0))]
+    #[error("the backup {LOST_DATA} {}; `coracle volume restore` takes an earlier one with --time, or the other files with --salvage", name_some(.0))]
     PartlyLost(Vec<PathBuf>),
-    #[error("the copy is damaged: its list of files is lost")]
+    #[error("{DAMAGED}: its list of files is lost")]
     NoListOfFiles,
     #[error("the repository had damaged data; the next attempt stores it again")]
     DamageFound,

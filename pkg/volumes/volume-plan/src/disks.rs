@@ -188,6 +188,9 @@ pub(crate) fn learn_version(facts: &ClusterFacts, volume: &LocalVolume, record: 
         record.forget_directory();
         record.keep_old_directories();
     }
+    if stamp.version.cluster == facts.cluster {
+        record.version_time = Some(facts.now);
+    }
     record.version = Some(stamp.version.clone());
 }
 

@@ -91,6 +91,17 @@ pub fn read_reports<'a>(
     })
 }
 
+/// The claims that the workloads of a namespace would give to one pod.
+pub fn read_workloads<'a>(client: &'a Client, namespace: &'a str) -> BoxFuture<'a, kube::Result<Vec<ClaimUser>>> {
+    Box::pin(async move {
+        let all = ListParams::default();
+        let claims = scoped(client, Some(namespace)).list(&all).await?.items;
+        let sets = scoped(client, Some(namespace)).list(&all).await?.items;
+        let deployments = scoped(client, Some(namespace)).list(&all).await?.items;
+        Ok(users(&claims, &[], &sets, &deployments))
+    })
+}
+
 fn named_claims(spec: Option<&PodSpec>) -> Vec<String> {
     let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone())).collect()

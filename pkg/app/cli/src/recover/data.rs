@@ -181,7 +181,7 @@ impl DataPlan {
         for refusal in &self.refusals {
             let hint = match refusal {
                 Refusal::SeveralVolumes { .. } => " in `coracle volume restore`, or give --to here",
-                Refusal::Unreadable(..) => "; --recovery-key opens those of another key",
+                Refusal::Unreadable(_, why) if why.contains("key") => "; --recovery-key opens those of another key",
                 _ => "",
             };
             eprintln!("cannot recover: {}{hint}", printable(&refusal.to_string()));

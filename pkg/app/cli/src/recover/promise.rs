@@ -30,7 +30,8 @@ impl PromisedData {
             DataSource::Standby { time } => format!("the standby copy of {} on {node}", format(*time)),
             DataSource::SetAside { time, .. } => format!("the directory that {node} set aside at {}", format(*time)),
             _ if node.is_empty() => "its volume".to_owned(),
-            DataSource::Unchanged | DataSource::Moved | DataSource::Directory => format!("its directory on {node}"),
+            DataSource::Moved => format!("its directory, which moves to {node}"),
+            DataSource::Unchanged | DataSource::Directory => format!("its directory on {node}"),
         }
     }
 

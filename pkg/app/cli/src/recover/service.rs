@@ -124,8 +124,11 @@ impl LocalServer {
     }
 
     pub fn check_can_stop(&self) -> anyhow::Result<()> {
+        // The first process of a development node is this program too, and ends with its server.
+        let is_init =
+            matches!((fs::read_link("/proc/1/exe"), std::env::current_exe()), (Ok(init), Ok(own)) if init == own);
         ensure!(
-            self.process() != Some(Pid::INIT),
+            self.process().is_none_or(|process| process != Pid::INIT && !is_init),
             "this container would end with its server; stop it, and run this in a new one with the same volumes"
         );
         Ok(())

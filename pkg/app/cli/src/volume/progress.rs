@@ -8,7 +8,9 @@ use client::{Cached as _, ObjectKey};
 use indicatif::{HumanBytes, ProgressBar};
 use volume_api::job::Progress;
 use volume_api::volume::LocalVolume;
-use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationStatus, OperationStep, VolumeOperation};
+use volume_api::volume_operation::{
+    ClaimPlan, DataSource, OperationAction, OperationStatus, OperationStep, VolumeOperation,
+};
 
 use crate::output::printable;
 
@@ -95,7 +97,8 @@ pub struct Tally {
 impl Tally {
     pub fn add(&mut self, claim: &ObjectKey, result: Result<String, String>) {
         let (Ok(message) | Err(message)) = &result;
-        let line = printable(&format!("{claim}: {message}"));
+        let names_claim = message.starts_with(&format!("{claim} "));
+        let line = printable(&if names_claim { message.clone() } else { format!("{claim}: {message}") });
         if result.is_ok() {
             self.successes += 1;
             println!("{line}");

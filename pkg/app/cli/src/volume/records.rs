@@ -14,7 +14,9 @@ use volume_api::operation::Operation;
 use volume_api::record::Beginning;
 use volume_api::standby::{INTERVAL, PARAMETERS, StandbySettings, StandbySettingsError};
 use volume_api::volume::{self, LocalVolume};
+use volume_api::volume_operation::OperationSpec;
 use volume_plan::disks::{self, DataVerdict};
+use volume_plan::{ClusterFacts, observe};
 
 use super::cluster::{VolumeCluster, explain};
 use super::progress::Tally;
@@ -111,6 +113,18 @@ pub async fn standby(cluster: &VolumeCluster, options: &StandbyOptions) -> anyho
     for (claim, name) in options.claims.iter().zip(named(cluster, &options.claims)?) {
         tally.add(&cluster.key(claim), volume::update(&cluster.client, &name, change).await?);
     }
+
+    let mut facts = ClusterFacts::default();
+    observe::read_objects(&cluster.client, Some(cluster.namespace()), &mut facts).await.map_err(explain)?;
+    let spec = OperationSpec { claims: options.claims.clone(), ..OperationSpec::default() };
+    for group in volume_plan::with_partners(&facts, cluster.namespace(), &spec) {
+        let lacks_copy =
+            |name: &String| facts.volume_of(&cluster.key(name)).is_some_and(|it| it.standby_settings().is_none());
+        let (without, with): (Vec<_>, Vec<_>) = group.into_iter().partition(lacks_copy);
+        if !with.is_empty() && !without.is_empty() {
+            eprintln!("warning: a promotion or a drain also needs standby copies of {}", without.join(" and "));
+        }
+    }
     tally.finish()
 }
 
@@ -120,7 +134,7 @@ fn clear(volume: &mut LocalVolume) -> Vec<String> {
     let record = &mut volume.record;
     let mut lines: Vec<_> = record.writes_lost.take().into_iter().chain(record.restored.take()).collect();
     for old in record.old_directories.extract_if(.., |old| old.is_set_aside && old.remove_at.is_none()) {
-        lines.push(format!("{} on {} stays until you remove it", old.path.display(), old.node));
+        lines.push(format!("{} on {} stays until `coracle volume prune`", old.path.display(), old.node));
     }
     for node in std::mem::take(&mut record.unheard) {
         lines.push(format!("{node} has not reported, and may have newer data"));

@@ -114,6 +114,7 @@ pub fn record_arrival(facts: &ClusterFacts, volume: &mut LocalVolume, id: &str, 
     record.forget_directory();
     record.standby.last = standby;
     record.version = Some(plan.state.version.clone());
+    record.version_time = Some(facts.now);
     record.undone.clear();
     record.put_back = None;
     record.fault = None;
@@ -144,7 +145,8 @@ fn record_other_data(volume: &mut LocalVolume, plan: &ClaimPlan) {
     }
 
     let recorded = record.backup.last.as_ref().map(|last| last.time);
-    if is_of_another_volume || plan.state.has_later_backup || recorded > plan.source.time() {
+    let is_old_directory = matches!(plan.source, DataSource::SetAside { .. });
+    if is_of_another_volume || is_old_directory || plan.state.has_later_backup || recorded > plan.source.time() {
         record.forget_backup();
     }
 }
@@ -242,7 +244,8 @@ pub fn complete(facts: &ClusterFacts, operation: &VolumeOperation, status: &Oper
     let lines: Vec<_> = status.claims.iter().map(|plan| format!("{}: {:.1000}", plan.claim, plan.message)).collect();
     status.message = lines.join(". ");
 
-    let kind = |plan: &ClaimPlan| if plan.state.writes_lost.is_some() { EventType::Warning } else { EventType::Normal };
+    let has_loss = |plan: &ClaimPlan| plan.state.writes_lost.is_some() || !plan.state.warnings.is_empty();
+    let kind = |plan: &ClaimPlan| if has_loss(plan) { EventType::Warning } else { EventType::Normal };
     let changed = status.claims.iter().filter(|plan| plan.has_work() || plan.rebinds);
     let subjects = changed.map(|plan| (plan.claim.clone(), kind(plan), plan.message.clone())).collect();
     end(facts, operation, status, subjects)

@@ -16,7 +16,7 @@ use crate::disks::{self, DataVerdict};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;
 use crate::objects::{self, volume_name};
-use crate::resolve::{backups, may_touch, recovery, resolve};
+use crate::resolve::{Refusal, backups, may_touch, recovery, resolve};
 
 pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
     let status = OperationStatus { cluster: facts.cluster.clone(), ..operation.status.clone() };
@@ -27,6 +27,13 @@ pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
         }
         Err(refusal) => return endings::fail(facts, operation, &refusal.to_string()),
     };
+
+    // The plan of a namespace's recovery lists such a claim, because the command creates it afterwards.
+    let key = |plan: &ClaimPlan| ObjectKey::new(operation.namespace(), &plan.claim);
+    let is_unknown = |plan: &ClaimPlan| plan.volume.is_empty() && !plan.is_new && facts.claim(&key(plan)).is_none();
+    if let (Some(first), true) = (claims.first(), claims.iter().all(is_unknown)) {
+        return endings::fail(facts, operation, &Refusal::NoBackup(key(first)).to_string());
+    }
 
     let uid = operation.metadata.uid.as_deref().unwrap_or_default();
     let mut status = advance(&OperationStatus { claims, ..status }, OperationStep::Preparing);
@@ -44,6 +51,9 @@ pub fn plan(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
         }
         if plan.has_work() {
             plan.state = first_state(facts, operation, plan);
+            let prefix = format!("claim {}: ", key(plan));
+            let skipped = facts.backups.warnings.iter().filter_map(|text| text.strip_prefix(&prefix));
+            plan.state.warnings = skipped.take(1).map(str::to_owned).collect();
             plan.state.restored =
                 is_restored(facts, operation, plan).then(|| endings::describe(facts, operation, plan));
         }

@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use sorting::Sort as _;
 use volume_api::catalogue::{BackupEntry, BackupOrigin};
 use volume_api::record::Beginning;
+use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::{OperationAction, OperationSpec};
 
 use super::Refusal;
@@ -59,6 +60,16 @@ fn passed_over<'a>(facts: &'a ClusterFacts, entry: &'a BackupEntry) -> Option<&'
     }
 }
 
+/// After a restore of the store, a claim can go on with an earlier volume or directory. The backups between are not of its data.
+fn is_left_behind(volume: &LocalVolume, entry: &BackupEntry) -> bool {
+    let record = &volume.record;
+    let Some(last) = &record.backup.last else { return false };
+    let versions = record.version.as_ref().zip(entry.description.version.as_ref());
+    let is_continued =
+        entry.repository.volume == volume.name && versions.is_none_or(|(own, saved)| own.continues(saved));
+    !is_continued && entry.time > last.time && Some(entry.time) < record.version_time
+}
+
 /// `None` if the claim has no backup.
 pub fn choose<'a>(
     facts: &'a ClusterFacts,
@@ -70,6 +81,9 @@ pub fn choose<'a>(
     let every = candidates(facts, claim, spec);
     let mut all = every.clone();
     prefer(&mut all, &|entry| entry.origin == BackupOrigin::Own);
+    if is_open && let Some(volume) = facts.volume_of(claim) {
+        prefer(&mut all, &|entry| !is_left_behind(volume, entry));
+    }
     if !spec.salvage {
         prefer(&mut all, &|entry| !entry.is_damaged);
         prefer(&mut all, &|entry| is_whole(facts, entry));

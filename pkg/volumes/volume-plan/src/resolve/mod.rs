@@ -148,7 +148,10 @@ fn promote_group(facts: &ClusterFacts, volumes: &[&LocalVolume]) -> Result<Vec<C
         }
     }
     if !is_any_lost {
-        return Err(Refusal::NotLost(first.claim.clone(), first.node.clone()));
+        return Err(match first.standby_settings() {
+            Some(_) => Refusal::NotLost(first.claim.clone(), first.node.clone()),
+            None => Refusal::NoStandby(first.claim.clone()),
+        });
     }
 
     let (to, _) = common_standby(facts, first).ok_or_else(|| Refusal::NoStandby(first.claim.clone()))?;

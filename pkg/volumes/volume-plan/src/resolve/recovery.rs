@@ -38,17 +38,35 @@ pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSp
     let Some(filled) = all.iter().find(is_filled) else {
         return Ok(all.into_iter().map(|options| options.plan).collect());
     };
-    let is_ahead = |it: &&ClaimOptions| {
-        let shares_instant =
-            backups::candidates(facts, &it.key, &spec).iter().any(|it| Some(it.time) == filled.plan.source.time());
-        it.plan.source == DataSource::Unchanged && shares_instant
-    };
-    if let (Some(ahead), OperationAction::Restore, false) = (all.iter().find(is_ahead), spec.action, spec.alone) {
-        return Err(Refusal::Split(ahead.key.clone(), filled.key.clone()));
-    }
 
     let node = choose_node(facts, &all, &filled.plan.node, &spec)?;
-    all.into_iter().map(|options| place(facts, options, &node)).collect()
+    let plans = all.into_iter().map(|options| place(facts, options, &node)).collect::<Result<Vec<_>, _>>()?;
+    if !spec.alone {
+        require_one_instant(facts, claims, &plans)?;
+    }
+    Ok(plans)
+}
+
+/// Fails if one claim would go back to an instant, and another of that instant would keep its later data.
+fn require_one_instant(facts: &ClusterFacts, claims: &[ObjectKey], plans: &[ClaimPlan]) -> Result<(), Refusal> {
+    let has_copy = |claim: &ObjectKey, time| {
+        let standby = facts.volume_of(claim).and_then(|volume| common_standby(facts, volume));
+        standby.is_some_and(|copy| copy.1 == time)
+            || facts.backups.entries.iter().any(|entry| entry.repository.claim == *claim && entry.time == time)
+    };
+    let stays =
+        |plan: &ClaimPlan| matches!(plan.source, DataSource::Unchanged | DataSource::Moved | DataSource::Directory);
+
+    for (claim, plan) in claims.iter().zip(plans) {
+        let Some(time) = plan.source.time() else { continue };
+        if let Some((ahead, _)) = claims.iter().zip(plans).find(|(other, plan)| stays(plan) && has_copy(other, time)) {
+            return Err(match plan.source {
+                DataSource::Standby { .. } => Refusal::SplitStandby(ahead.clone(), claim.clone()),
+                _ => Refusal::Split(ahead.clone(), claim.clone()),
+            });
+        }
+    }
+    Ok(())
 }
 
 fn choose_node(facts: &ClusterFacts, all: &[ClaimOptions], old: &str, spec: &OperationSpec) -> Result<String, Refusal> {
@@ -92,6 +110,9 @@ fn place(facts: &ClusterFacts, options: ClaimOptions, node: &str) -> Result<Clai
 }
 
 fn no_backup(claim: &ObjectKey, spec: &OperationSpec) -> Refusal {
+    if let Some(volume) = backups::wanted_volume(claim, spec) {
+        return Refusal::NoBackupOfVolume(claim.clone(), volume.to_owned());
+    }
     if spec.time.is_some() { Refusal::NoBackupInTime(claim.clone()) } else { Refusal::NoBackup(claim.clone()) }
 }
 
@@ -241,6 +262,13 @@ fn refill(
         }
         Some((node, _)) if !spec.replace => return Err(Refusal::CopyOutOfReach(claim(), node.to_owned())),
         _ => {}
+    }
+
+    // A disk has returned after a restore in its place, and may have more than the backup.
+    let own = disks::directory_on(facts, volume, &volume.node);
+    let has_returned = own.is_some_and(|own| !own.is_empty && !disks::is_undone(volume, own));
+    if has_returned && !is_restore && !spec.replace && local.is_empty() {
+        return Err(Refusal::EarlierDirectory(claim(), volume.node.clone()));
     }
 
     // A wrong bucket or key must not end in an empty volume.

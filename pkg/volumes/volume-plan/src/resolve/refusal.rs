@@ -57,6 +57,10 @@ pub enum Refusal {
     Missing(ObjectKey, String),
     #[error("{0} has two versions; see `coracle volume ls`, and take one with `coracle volume choose`")]
     Doubled(ObjectKey),
+    #[error(
+        "node {1} has an earlier directory of {0}, which may be newer than the backup; take it with `coracle volume choose`, or the backup with `coracle volume restore`"
+    )]
+    EarlierDirectory(ObjectKey, String),
     #[error("node {1} has no version of {0} to choose")]
     NoDirectory(ObjectKey, String),
     #[error("{0} has no standby copy; `coracle recover` takes a backup")]
@@ -80,6 +84,8 @@ pub enum Refusal {
     Undescribed(ObjectKey, String),
     #[error("{0} has no backup up to that time; see `coracle volume backups`")]
     NoBackupInTime(ObjectKey),
+    #[error("{0} has no such backup of a volume {1}; see `coracle volume backups`")]
+    NoBackupOfVolume(ObjectKey, String),
     #[error("the backups of {0} cannot be read: {1}")]
     Unreadable(ObjectKey, String),
     #[error("{claim} has had unrelated volumes, first {} and then {}; choose with --from-volume or --time", .volumes[0], .volumes[1])]
@@ -91,9 +97,13 @@ pub enum Refusal {
     )]
     Retained(ObjectKey, String),
     #[error(
-        "{0} has data of a later instant than the backup of {1}, and they share a pod; --replace restores both, and --alone only the named claims"
+        "{0} has data of a later instant than the backup of {1}, and they share a pod; `coracle volume restore` takes both back with --replace, or one with --alone"
     )]
     Split(ObjectKey, ObjectKey),
+    #[error(
+        "{0} has data of a later instant than the standby copy of {1}, and they share a pod; `coracle volume promote` takes both back"
+    )]
+    SplitStandby(ObjectKey, ObjectKey),
 }
 
 impl Refusal {

@@ -77,6 +77,7 @@ fn stamp(facts: &ClusterFacts, volume: &LocalVolume, verdict: &DataVerdict) -> O
     }
     let done = Effect::change(volume, |volume| {
         volume.record.version = Some(stamp.version.clone());
+        volume.record.version_time = Some(facts.now);
         volume.record.undone.clear();
         volume.record.put_back = None;
     });

@@ -145,6 +145,32 @@ fn the_claims_of_a_workload_stay_together() {
 }
 
 #[test]
+fn a_recovery_mixes_no_instants() {
+    let log = ObjectKey::new(NAMESPACE, "log");
+    for (class, refusal) in [(PLAIN, Refusal::Split(log.clone(), data())), (COPIED, Refusal::SplitStandby(log, data()))]
+    {
+        let mut world = running(class);
+        let name = world.first().name;
+        world.machine("a").remove(&name, None);
+        assert_eq!(world.plan(&spec(OperationAction::Recover)), Err(refusal));
+    }
+}
+
+#[test]
+fn a_recovery_names_a_disk_that_has_returned() {
+    let mut world = running(PLAIN);
+    let writes = world.writes();
+    let disk = std::mem::take(world.machine("a"));
+    world.recover();
+    world.settle();
+
+    *world.machine("a") = disk;
+    assert_eq!(world.plan(&spec(OperationAction::Recover)), Err(Refusal::EarlierDirectory(data(), "a".into())));
+    world.request(OperationAction::Choose, |spec| spec.node = Some("a".into()));
+    world.assert_runs_on("a", &writes);
+}
+
+#[test]
 fn a_claim_reaches_no_volume_of_another_namespace() {
     let world = running(PLAIN);
     let mut facts = world.facts();

@@ -178,12 +178,16 @@ fn damage(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     app.volume("restore data-db-0 --as proof")?;
 
     flip_a_bit(&repository.find(PHOTO)?)?;
-    app.refused("restore data-db-0 --replace", &["damaged/data-db-0", "\"/photo\"", "--salvage"])?;
     let said = app.volume("restore data-db-0 --as rest --salvage")?;
     ensure!(said.contains("\"/photo\""), "the salvage does not name the lost file: {said}");
 
-    app.volume("backup data-db-0 --verify")?;
+    // A restore that finds damage brings a backup that heals it.
+    let condition = "-n damaged get pvc data-db-0 -o jsonpath={.status.conditions[0].lastProbeTime}";
+    let before = k.run(condition)?;
+    app.refused("restore data-db-0 --replace", &["damaged/data-db-0", "\"/photo\"", "--salvage"])?;
+    k.until(condition, |time| time.trim() > before.trim())?;
     repository.restic("check --read-data")?;
+    app.volume("backup data-db-0 --verify")?;
     repository.restic("prune")?;
     app.volume("backup data-db-0")?;
     app.write("mistake")?;

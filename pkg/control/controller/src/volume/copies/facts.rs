@@ -147,6 +147,7 @@ impl VolumeCopyController {
         let secret = keys::get_or_create(&self.context.client).await.map_err(Error::from)?;
         let listing = self.settings.reader.list(claims, &secret).await?;
         facts.backups.entries.extend(listing.entries);
+        facts.backups.warnings.extend(listing.warnings);
         facts.backups.unreadable.extend(listing.unreadable);
         Ok(())
     }

@@ -11,6 +11,8 @@ use volume_api::copy_rules::{CopyObstacle, backup_choice};
 use volume_api::job::{CopyMethod, JobOutcome};
 use volume_api::record::{CompleteCopy, CopyState};
 use volume_api::volume::{BACKUP_CHOICE, LocalVolume};
+use volume_api::volume_operation::OperationStep;
+use volume_plan::observe;
 
 use super::VolumeCopyController;
 use crate::skeleton::Error;
@@ -88,17 +90,28 @@ impl VolumeCopyController {
         let mut visited = 0;
         while let Some(volume) = group.get(visited) {
             visited += 1;
-            for name in self.volumes_beside(volume) {
+            for name in self.volumes_beside(volume).await? {
                 if group.iter().all(|known| known.name != name) {
-                    group.extend(self.live(&name).await?.filter(|it| it.is_bound() && it.node == node));
+                    let other = self.live(&name).await?;
+                    if other.as_ref().is_some_and(|other| self.is_arriving(other)) {
+                        return Err(Error::Wait("another volume of the pod is about to arrive"));
+                    }
+                    group.extend(other.filter(|it| it.is_bound() && it.node == node));
                 }
             }
         }
         Ok(group)
     }
 
-    /// The local volumes of a volume's pods. Any editor can write a claim's `volumeName`, so each must name its claim.
-    fn volumes_beside(&self, volume: &LocalVolume) -> Vec<String> {
+    /// An operation releases its volumes one after the other.
+    fn is_arriving(&self, volume: &LocalVolume) -> bool {
+        let operation = volume.operation_key().and_then(|key| self.operations.get_key(&key));
+        operation.is_some_and(|operation| operation.status.step >= OperationStep::Activating)
+    }
+
+    /// The local volumes of a volume's pods, or else of its workload.
+    /// Any editor can write a claim's `volumeName`, so each must name its claim.
+    async fn volumes_beside(&self, volume: &LocalVolume) -> Result<Vec<String>, Error> {
         let volume_of = |name: &str| {
             let claim = self.claims.get(&volume.claim.namespace, name)?;
             let other = self.cached(&claim.volume)?;
@@ -107,7 +120,15 @@ impl VolumeCopyController {
                 other.claim == ObjectKey::new(&claim.namespace, name) && uid.is_none_or(|it| claim.uid == it);
             is_named.then_some(other.name)
         };
-        self.pods_of(volume).iter().flat_map(|pod| &pod.claims).filter_map(|claim| volume_of(&claim.name)).collect()
+
+        let pods = self.pods_of(volume);
+        if !pods.is_empty() {
+            return Ok(pods.iter().flat_map(|pod| &pod.claims).filter_map(|claim| volume_of(&claim.name)).collect());
+        }
+
+        let mut users = observe::read_workloads(&self.context.client, &volume.claim.namespace).await?;
+        users.retain(|user| user.claims.iter().any(|name| *name == volume.claim.name));
+        Ok(users.iter().flat_map(|user| &user.claims).filter_map(|name| volume_of(name)).collect())
     }
 
     /// The cache has no annotations.

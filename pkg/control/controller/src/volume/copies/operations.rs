@@ -6,9 +6,10 @@ use std::time::Duration;
 use client::{Cached as _, ObjectKey};
 use kube::api::PostParams;
 use tokio::sync::watch;
-use volume_api::job::{JobOutcome, Progress};
+use volume_api::files::RepositoryName;
+use volume_api::job::{DAMAGED, JobError, JobOutcome, LOST_DATA, Progress};
 use volume_api::volume_operation::{OperationStatus, VolumeOperation};
-use volume_plan::{Effect, PlannedJob, operation};
+use volume_plan::{Effect, JobFiles, PlannedJob, operation};
 
 use super::VolumeCopyController;
 use super::jobs::{StepError, failed};
@@ -139,11 +140,34 @@ impl VolumeCopyController {
         }
 
         let (progress, seen) = watch::channel(Progress::default());
-        tokio::select! {
+        let outcome = tokio::select! {
             outcome = self.run_planned(job, progress) => outcome.map(Some),
             () = self.until_cancelled(object) => Err(StepError::Outdated),
             never = self.show_progress(object, seen) => match never {},
+        };
+        if let (JobFiles::Backup(repository), Err(StepError::Job(JobError::Failed(why)))) = (&job.files, &outcome)
+            && [DAMAGED, LOST_DATA].iter().any(|phrase| why.contains(phrase))
+        {
+            self.report_damage(repository).await?;
         }
+        outcome
+    }
+
+    /// If the backup's volume still exists, its status fails until a backup has checked everything and stored the lost parts again.
+    async fn report_damage(&self, repository: &RepositoryName) -> Result<(), Error> {
+        if self
+            .cached(&repository.volume)
+            .is_none_or(|it| it.claim != repository.claim || !it.record.backup.is_expected)
+        {
+            return Ok(());
+        }
+
+        let now = self.context.now();
+        self.update(&repository.volume, |volume| {
+            volume.record.backup.fail(now, "a restore has found damage");
+            volume.record.backup.reads_all = true;
+        })
+        .await
     }
 
     async fn until_cancelled(&self, then: &VolumeOperation) {
