@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use rand::Rng as _;
 use volume_api::inventory::DataRole;
 use volume_api::job::{JobError, JobOutcome, SavePurpose, Task};
+use volume_api::placement::Misfit;
 use volume_api::record::Beginning;
 use volume_api::volume::{LocalVolume, affinity_to};
 use volume_api::volume_operation::{OperationAction, OperationStep, VolumeOperation};
@@ -28,7 +29,10 @@ impl World {
         let store = &self.store;
         let user =
             ClaimUser { namespace: NAMESPACE.into(), claims: CLAIMS.map(String::from).into(), pod: store.pod.clone() };
+        let cordoned = Misfit { is_forbidden: false, reason: "it is cordoned".into() };
+        let misfits = store.cordoned.iter().map(|node| (node.clone(), cordoned.clone())).collect();
         ClusterFacts {
+            misfits: [(ObjectKey::new(NAMESPACE, CLAIMS[0]), misfits)].into(),
             now: self.now,
             cluster: store.line.id.clone(),
             is_starting: self.now < self.controller_started + Duration::from_secs(60),
