@@ -115,7 +115,10 @@ async fn delete_with(
 fn delete_volume(place: &VolumeDirectory, known: &DataStamp, records: &Path) -> Result<Deletion> {
     let location = place.location(&known.volume);
     let stamp = holdings::live(&location)?.and_then(|found| found.held.stamp);
-    if stamp.is_some_and(|stamp| stamp.claim != known.claim || stamp.version.epoch > known.version.epoch) {
+    // The stamp lags behind a change of the claim. Only a restored cluster can have missed one.
+    let has_later_claim =
+        |stamp: &DataStamp| stamp.claim != known.claim && stamp.version.cluster != known.version.cluster;
+    if stamp.is_some_and(|stamp| has_later_claim(&stamp) || stamp.version.epoch > known.version.epoch) {
         return Ok(Deletion::Kept);
     }
     delete_unless_shared(place, &location, records)
@@ -249,10 +252,12 @@ mod tests {
     #[test]
     fn a_deletion_spares_data_that_its_sender_does_not_know() {
         let (disk, place) = created();
-        for known in [stamp("v", "db", 0), stamp("v", "other", 2), stamp("sharing", "db", 2)] {
+        let mut restored = stamp("v", "other", 2);
+        restored.version.cluster = "restored".into();
+        for known in [stamp("v", "db", 0), restored, stamp("sharing", "db", 2)] {
             assert_eq!(delete_volume(&place, &known, disk.path()).unwrap(), Deletion::Kept, "{known:?}");
         }
-        assert!(matches!(delete_volume(&place, &stamp("v", "db", 2), disk.path()), Ok(Deletion::Begun(Some(_)))));
+        assert!(matches!(delete_volume(&place, &stamp("v", "other", 2), disk.path()), Ok(Deletion::Begun(Some(_)))));
         assert!(!holdings::has_traces(&place.location("v")).unwrap());
     }
 
