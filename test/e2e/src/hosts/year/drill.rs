@@ -39,17 +39,19 @@ impl Year<'_> {
         // The cluster may run a release without that command.
         let program = if spare.coracle("snapshot drill --help").is_ok() { binary() } else { built_binary() };
         let drill = format!("{} snapshot drill --recovery-key={} --keep={KEPT} -o json", program.display(), self.key);
-        let run = || -> anyhow::Result<(u64, Value)> {
+        let run = |flags: &str| -> anyhow::Result<(u64, Value)> {
             spare.run(&format!("rm -rf {KEPT}"))?;
-            let result: Value = serde_json::from_str(&spare.run(&drill)?)?;
+            let result: Value = serde_json::from_str(&spare.run(&format!("{drill}{flags}"))?)?;
             Ok((result["revision"].as_u64().context("the drill names no revision")?, result))
         };
         let wanted = self.ledger.revision;
-        eventually(|| match run() {
+        // An earlier moment may have a new claim, which has no backup yet.
+        eventually(|| match run(" --skip-volumes") {
             Ok((revision, result)) if revision < wanted => bail!("revision {wanted} is not archived: {result}"),
             // No drill may fail.
-            outcome => Ok(outcome.map(|(_, result)| result)),
-        })?
+            outcome => Ok(outcome),
+        })??;
+        Ok(run("")?.1)
     }
 
     pub(super) fn export_latest(&self) -> anyhow::Result<String> {
