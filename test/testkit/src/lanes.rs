@@ -30,7 +30,10 @@ pub fn run_child(command: &mut Command) -> anyhow::Result<TestNotes> {
     let _stdin = child.stdin.take();
     let output = child.wait_with_output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success(), "{}\n{}", output.status, text.trim_end());
+    // Logs come before the error in the output, and an excerpt of a report may have only the first lines.
+    let error = text.lines().rev().find_map(|line| line.strip_prefix("error: "));
+    let cause = error.map_or_else(|| output.status.to_string(), str::to_owned);
+    ensure!(output.status.success(), "{cause}\n{}", text.trim_end());
     Ok(TestNotes::from_output(&text))
 }
 
@@ -55,6 +58,7 @@ mod tests {
         assert_eq!(notes.skipped, ["btrfs"]);
         assert_eq!(notes.summary.unwrap(), "3 pods");
         assert_eq!(run("echo why; exit 1").unwrap_err().to_string(), "exit status: 1\nwhy");
+        assert!(run("echo log; echo error: why; exit 1").unwrap_err().to_string().starts_with("why\nlog"));
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub fn in_podman() -> anyhow::Result<()> {
 fn run(laptop: &Laptop) -> anyhow::Result<()> {
     laptop.host.write("etc/kubeconfig", OWN_KUBECONFIG)?;
     laptop.host.write("etc/project/hello", "from the host")?;
+    // A client of an earlier step could get this port, and the second cluster would then take another one.
+    laptop.sh("echo 40080 >/proc/sys/net/ipv4/ip_local_reserved_ports")?;
     let before = laptop.sh(STATE)?;
     let processes = laptop.host.processes();
     let used = || {
