@@ -13,11 +13,12 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
 use sorting::CollectTree as _;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::batch::{self, Answer, ProposalBatches};
 use crate::config::Config;
+use crate::discovery::AddressHints;
 use crate::errors::{ProposeError, not_sent};
 use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;
@@ -46,8 +47,9 @@ pub(crate) struct MemberCore {
     pub(crate) log: LogStore,
     pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) links: Option<Arc<PeerLinks>>,
-    /// This member's address, if it has changed since the start.
-    pub(crate) moved_to: tokio::sync::watch::Sender<Option<String>>,
+    /// This member's present address; empty if it has no peers.
+    pub(crate) address: watch::Sender<String>,
+    pub(crate) hints: AddressHints,
     batches: Arc<ProposalBatches>,
     /// In units of [`PERMIT_BYTES`].
     pub(crate) proposals: Arc<Semaphore>,
@@ -106,7 +108,8 @@ impl MemberCore {
     ) -> Arc<Self> {
         Arc::new(Self {
             store: machine.store().clone(),
-            moved_to: Default::default(),
+            address: watch::Sender::new(config.peers.as_ref().map(|peers| peers.advertise.clone()).unwrap_or_default()),
+            hints: AddressHints::default(),
             raft,
             machine,
             log,

@@ -20,7 +20,7 @@ pub enum ProposeError {
     #[error("{0}")]
     NoSpace(String),
     /// Another member leads.
-    #[error("this member is not the store's leader{}", leader.as_ref().map(|leader| format!(", {leader} does")).unwrap_or_default())]
+    #[error("this member is not the store's leader{}", leader.as_ref().map(|leader| format!(" ({leader})")).unwrap_or_default())]
     NotLeader {
         /// The leader, or why none is known.
         leader: Option<String>,

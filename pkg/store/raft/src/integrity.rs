@@ -98,7 +98,7 @@ impl MemberCore {
             disk_problem: self.log.problem().or_else(|| self.machine.problem()),
             unready: self.unready.lock().clone(),
             version: Some(self.version.clone()),
-            warnings: self.warnings.lock().clone(),
+            warnings: self.unannounced_move().into_iter().chain(self.warnings.lock().clone()).collect(),
             behind: false,
         }
     }

@@ -26,7 +26,7 @@ impl IntegrityReport {
 
     /// A description of what is wrong with this member.
     pub fn problem(&self) -> Option<String> {
-        const REMEDY: &str = "remove it with `coracle server remove` and let it join again with an empty directory";
+        const REMEDY: &str = "remove it with `coracle server remove` and run `coracle machine rejoin` on it";
         if let Some(damaged) = &self.damaged {
             return Some(format!("memory corruption on this server: {damaged}; restart it on a healthy machine"));
         }

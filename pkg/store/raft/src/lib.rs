@@ -33,7 +33,8 @@
 //! - **Connections are made here, not by tonic's transport.** A write may be retried only if the first request was
 //!   certainly not sent; tonic's channel hides that behind a queue. So the generated code uses hyper's HTTP/2 directly,
 //!   with one connection per peer, and another one to send the whole state.
-//! - **Members are identified by a fixed name** in their certificates, not by their address, which may change.
+//! - **Members are identified by a fixed name** in their certificates, not by their address, which may change:
+//!   see `discovery`.
 //! - **Learners are only temporary**: the leader promotes or removes them, so a joiner that died never stays behind,
 //!   even if the leader changes.
 //! - **No lease reads.** A read index costs a round trip, which all concurrent readers share. A lease would be safe
@@ -49,6 +50,7 @@ mod config;
 mod confirm;
 mod core;
 mod directory;
+mod discovery;
 mod disk;
 mod election;
 mod erase;

@@ -85,7 +85,10 @@ impl MemberCore {
             }
         });
         // This member knows of no leader, and its information about the others is outdated.
-        let unknown = |member: Member| Member { leader: false, matched: None, ..member };
+        let unknown = |member: Member| {
+            let address = self.address_in_use(member.id).unwrap_or(member.address);
+            Member { leader: false, matched: None, address, ..member }
+        };
         asked.await.unwrap_or_else(|_| self.members_here().into_iter().map(unknown).collect())
     }
 

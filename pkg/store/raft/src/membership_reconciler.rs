@@ -14,6 +14,7 @@ use sorting::Sort as _;
 use tokio::time::{Instant, timeout};
 
 use crate::core::MemberCore;
+use crate::errors::ProposeError;
 use crate::members::MembershipChange;
 use crate::peer::Member;
 use crate::types::PeerNode;
@@ -48,7 +49,7 @@ impl Default for LearnerTimeouts {
 /// Does the background duties for as long as it is polled. `own` is this member's name and address, if it has peers.
 pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, patience: LearnerTimeouts) {
     let mut metrics = core.raft.server_metrics();
-    let mut moves = core.moved_to.subscribe();
+    let mut moves = core.address.subscribe();
     let mut state = MembershipReconciler {
         core,
         own,
@@ -71,8 +72,8 @@ pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, pati
             state.learners.clear();
             state.joint_since = None;
         }
-        if let Some((own, address)) = state.own.as_mut().zip(moves.borrow_and_update().clone()) {
-            own.address = address;
+        if let Some(own) = &mut state.own {
+            own.address.clone_from(&moves.borrow_and_update());
         }
         let waits = state.announce().await;
         let others = state.core.nodes().len() > 1;
@@ -211,7 +212,8 @@ impl MembershipReconciler {
         // The leader cannot reach this member before it knows the address, so this member has to find the leader.
         match self.core.change_anywhere(change).await {
             Ok(()) => tracing::info!(name, address, "announced the address"),
-            // Most likely an election is in progress.
+            // Most likely an election is in progress. The search for the others warns if they stay away.
+            Err(ProposeError::NotLeader { .. }) => tracing::debug!(name, address, "found no leader for the address"),
             Err(error) => tracing::info!(%error, name, address, "cannot announce the address yet"),
         }
         true

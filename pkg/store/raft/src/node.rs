@@ -18,6 +18,7 @@ use crate::complete::complete;
 use crate::config::{Config, Statistics};
 use crate::core::MemberCore;
 use crate::directory::{DataDirectory, OpenError, unlikely_twice};
+use crate::discovery::keep_searching;
 use crate::disk::{Disk, RealDisk};
 use crate::election::run_timers;
 use crate::errors::ProposeError;
@@ -430,7 +431,12 @@ impl Node {
 
     /// Announces another address of this member to the group.
     pub fn move_to(&self, address: String) {
-        self.core.moved_to.send_replace(Some(address));
+        self.core.address.send_replace(address);
+    }
+
+    /// Sets further machines on which this member looks for missing ones. IPv6 addresses are in brackets.
+    pub fn search_at(&self, hosts: Vec<String>) {
+        self.core.hints.set_hosts(hosts);
     }
 
     /// Closes the log if it cannot write. Never returns.
@@ -475,7 +481,8 @@ impl Node {
         let timers = spawn(run_timers(self.core.clone()));
         let checkpoints = spawn(keep_checkpointing(self.core.clone()));
         let history = spawn(keep_history_small(self.core.clone()));
-        self.tasks.lock().extend([care, watch, timers, checkpoints, history]);
+        let search = spawn(keep_searching(self.core.clone()));
+        self.tasks.lock().extend([care, watch, timers, checkpoints, history, search]);
     }
 }
 

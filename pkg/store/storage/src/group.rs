@@ -138,6 +138,11 @@ impl Storage {
         self.node().move_to(address);
     }
 
+    /// Sets further machines on which this server looks for missing ones. IPv6 addresses are in brackets.
+    pub fn search_at(&self, hosts: Vec<String>) {
+        self.node().search_at(hosts);
+    }
+
     /// Like [`Self::add_member`], for a server that never gets a vote.
     pub async fn add_non_voting(&self, id: u64, name: &str, address: &str) -> Result<(), StorageError> {
         self.node().add_non_voting(id, name, address).await.map_err(changed)

@@ -111,14 +111,40 @@ impl PeerLinks {
         Arc::new(Self { dial, tls: TlsConnector::from(Arc::new(tls)), identity, timeouts, links: Mutex::default() })
     }
 
-    /// The link to a member at an address. If the address has changed, this is a new link.
-    pub(crate) fn get(self: &Arc<Self>, id: u64, address: &str) -> Arc<PeerLink> {
+    /// The link to a member with this address in the membership. If that has changed, this is a new link.
+    pub(crate) fn get(self: &Arc<Self>, id: u64, listed: &str) -> Arc<PeerLink> {
         let mut links = self.links.lock();
-        if let Some(link) = links.get(&id).filter(|link| link.address == address) {
+        if let Some(link) = links.get(&id).filter(|link| link.listed == listed) {
             return link.clone();
         }
-        let link = PeerLink {
+
+        let link = self.new_link(id, listed, listed);
+        links.insert(id, link.clone());
+        link
+    }
+
+    /// Leads a member's link to `address` until the membership changes its address. Returns whether that is news.
+    pub(crate) fn redirect(self: &Arc<Self>, id: u64, address: &str) -> bool {
+        let mut links = self.links.lock();
+        let Some(link) = links.get_mut(&id).filter(|link| link.address != address) else { return false };
+        *link = self.new_link(id, &link.listed, address);
+        true
+    }
+
+    /// Asks who listens at `address`, and tells it this member's `own` one.
+    pub(crate) async fn locate(self: &Arc<Self>, address: &str, own: &str) -> io::Result<proto::LocateReply> {
+        let link = self.new_link(0, address, address);
+        let request = link.request(proto::LocateRequest { address: own.to_owned() });
+        let mut client = link.bulk_client().await?;
+
+        let reply = timeout(self.timeouts.limits.election_timeout_max, client.locate(request)).await?;
+        reply.map(Response::into_inner).map_err(|status| failed(&status.message()))
+    }
+
+    fn new_link(self: &Arc<Self>, id: u64, listed: &str, address: &str) -> Arc<PeerLink> {
+        Arc::new(PeerLink {
             id,
+            listed: listed.to_owned(),
             address: address.to_owned(),
             links: self.clone(),
             writes: Arc::default(),
@@ -127,10 +153,7 @@ impl PeerLinks {
             read_indexes: PeerQuestions::default(),
             state: Arc::default(),
             failing: AtomicBool::new(false),
-        };
-        let link = Arc::new(link);
-        links.insert(id, link.clone());
-        link
+        })
     }
 
     /// The link to a member, whatever its address.
@@ -183,7 +206,9 @@ impl PeerLinks {
 /// The connection to one peer.
 pub(crate) struct PeerLink {
     pub(crate) id: u64,
-    pub(super) address: String,
+    /// The peer's address in the membership, and the one that is dialed.
+    listed: String,
+    pub(crate) address: String,
     /// Whether the last attempt to connect failed.
     failing: AtomicBool,
     links: Arc<PeerLinks>,

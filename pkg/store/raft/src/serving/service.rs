@@ -53,14 +53,9 @@ impl PeerService {
     /// Checks that a request is meant for this member, comes from its cluster, and that the sender still belongs to it.
     /// Returns the sender.
     fn admit<T>(&self, request: &Request<T>, what: PeerRequestKind) -> Result<u64, Status> {
-        let number = |key: &str| {
-            let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
-            text.and_then(|text| u64::from_str_radix(text, 16).ok())
-                .ok_or_else(|| Status::invalid_argument(format!("request without {key}")))
-        };
-        let cluster = number(CLUSTER)?;
-        let from = number(FROM)?;
-        let to = number(TO)?;
+        let cluster = number(request, CLUSTER)?;
+        let from = number(request, FROM)?;
+        let to = number(request, TO)?;
         let identity = &self.core.identity;
         if identity.replaces(cluster) {
             let why = "this server was reset or restored, and the other's data is older";
@@ -181,6 +176,13 @@ impl PeerService {
         // Requests are forwarded only once: the sender has to find the leader itself.
         if self.core.leads() { Ok(()) } else { Err(ProposeError::NotLeader { leader: None }) }
     }
+}
+
+/// A number in the metadata of a request.
+fn number<T>(request: &Request<T>, key: &str) -> Result<u64, Status> {
+    let text = request.metadata().get(key).and_then(|value| value.to_str().ok());
+    text.and_then(|text| u64::from_str_radix(text, 16).ok())
+        .ok_or_else(|| Status::invalid_argument(format!("request without {key}")))
 }
 
 /// A refusal with metadata that the sender evaluates.
@@ -359,6 +361,15 @@ impl Peer for PeerService {
             .await
             .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(proto::Message { body }))
+    }
+
+    async fn locate(&self, request: Request<proto::LocateRequest>) -> Result<Response<proto::LocateReply>, Status> {
+        if self.core.identity.cluster() != Some(number(&request, CLUSTER)?) {
+            return Err(Status::permission_denied("this server belongs to another cluster"));
+        }
+
+        let from = number(&request, FROM)?;
+        Ok(Response::new(self.core.answer_search(from, request.into_inner().address)))
     }
 
     async fn members(&self, request: Request<proto::MembersRequest>) -> Result<Response<proto::MembersReply>, Status> {

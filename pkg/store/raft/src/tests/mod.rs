@@ -18,6 +18,7 @@ mod leadership;
 mod left_open;
 mod log;
 mod members;
+mod moves;
 mod net;
 mod offline;
 mod packet_loss;
