@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use crate::checked_node::CheckedNode;
 use crate::conditions::NodeConditionWriter;
-use crate::node::{KubeletTls, LocalNode};
-use crate::{kubelet, network, prepare_host, services};
+use crate::node::{KubeletTlsSource, LocalNode};
+use crate::{address_conflicts, kubelet, network, prepare_host, services};
 
 /// Clients of the node's components, each with its own identity.
 pub struct NodeClients {
@@ -26,7 +26,7 @@ pub fn start(
     node: &LocalNode,
     addresses: watch::Receiver<PerFamily<IpAddr>>,
     clients: NodeClients,
-    tls: KubeletTls,
+    tls: KubeletTlsSource,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
     prepare_host::prepare(node);
@@ -58,18 +58,19 @@ struct AddressedComponents {
     own_node: Informers,
     nodes: Informers,
     policies: Option<network_policy::LocalPodAddresses>,
-    tls: KubeletTls,
+    tls: KubeletTlsSource,
 }
 
 impl AddressedComponents {
     fn start(&self, term: &Shutdown) -> anyhow::Result<()> {
         network::start_pods(&self.node, &self.checked.cni, self.own_node.clone(), term)?;
         services::start_local_addresses(&self.node, self.nodes.clone(), term);
+        address_conflicts::start(&self.node, self.nodes.clone(), self.own_node.client().clone(), term);
         let connections = kubelet::KubeletConnections {
             client: self.own_node.client().clone(),
             policies: self.policies.clone(),
             nodes: self.nodes.clone(),
-            tls: &self.tls,
+            tls: &(self.tls)(&self.node, term)?,
         };
         kubelet::start(self.checked.kubelet.clone(), &self.node, connections, term)
     }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
@@ -14,20 +15,27 @@ use k8s_openapi::api::core::v1::{NodeAddress, Pod};
 use kubelet::config::{CloudProvider, RuntimeChoice};
 use kubelet::containerd::runtimes::LABEL_PREFIX;
 use kubelet::pod_network::PodNetwork;
+use kubelet_base::machine::MachineInfo;
 use kubelet_images::peers::ImagePeers;
 
+use crate::addresses::EarlierAddressFlags;
 use crate::labels::{parse_label, parse_taint};
 use crate::node::{KubeletTls, LocalNode};
 
 /// The settings that the flags alone decide. Fails with all that cannot work on this machine.
-pub fn configure(node: &LocalNode, runtime: RuntimeChoice) -> anyhow::Result<kubelet::Config> {
-    let options = &node.options;
-    let agent = node.data_dir.join("agent");
-    let mut config = kubelet::Config::new(&node.name, agent.join("kubelet"), runtime);
+pub fn configure(
+    name: &str,
+    options: &NodeOptions,
+    data_dir: &Path,
+    runtime: RuntimeChoice,
+) -> anyhow::Result<kubelet::Config> {
+    let agent = data_dir.join("agent");
+    let mut config = kubelet::Config::new(name, agent.join("kubelet"), runtime);
     config.other_addresses = other_addresses(options);
     config.cloud = CloudProvider {
         is_external: options.cloud_provider.is_some(),
-        has_chosen_addresses: options.node_ip.is_some(),
+        has_chosen_addresses: options.node_ip.is_some()
+            || EarlierAddressFlags::read(data_dir, options, None)?.interface(options).is_some(),
         provider_id: options.provider_id.clone(),
     };
     config.images_dir = Some(agent.join("images"));
@@ -46,8 +54,6 @@ pub fn configure(node: &LocalNode, runtime: RuntimeChoice) -> anyhow::Result<kub
         config.resolv_conf =
             kubelet::ResolvConfSource::file(file).with_context(|| format!("--resolv-conf {}", file.display()))?;
     }
-    config.secrets =
-        kubelet::config::SecretStorage { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
     config.max_pods = options.resources.max_pods;
     config.reservations = options.resources.reservations()?;
     config.eviction = options.resources.eviction();
@@ -55,7 +61,7 @@ pub fn configure(node: &LocalNode, runtime: RuntimeChoice) -> anyhow::Result<kub
     config.pod_pids_max = options.containers.pod_pids_max();
     config.prefers_imported_images = options.images.prefer_imported_images;
     config.image_gc = options.images.collection();
-    config.credential_providers = Arc::new(options.images.providers(&node.data_dir)?);
+    config.credential_providers = Arc::new(options.images.providers(data_dir)?);
     config.docker_config_files = kubelet_images::images::docker_config_files(&config.root_dir);
     let unmet = kubelet::preconditions::unmet(&config, options.containers.demands());
     if !unmet.is_empty() {
@@ -89,6 +95,12 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let clients = to.tls.clients.clone();
     let tls = pki::tls::server_config(&to.tls.identity, to.tls.clients.roots().clone())?;
+    config.secrets =
+        kubelet::config::SecretStorage { are_in_memory: true, are_kept: !node.is_disabled("offline-secrets") };
+    if node.is_server && !node.options.resources.has_reservation() {
+        let capacity = MachineInfo::read(&config.root_dir).memory;
+        config.reservations.kube.resources.memory = crate::server_memory::reserve(&node.data_dir, capacity)?;
+    }
     config.client = Some(to.client);
     config.node_ips = node.ips.iter().copied().collect();
     config.cluster_dns = vec![*node.network.dns_addresses().primary()];

@@ -3,6 +3,8 @@
 //!
 //! It must not know the store or the API server. Start reading at [`run`], then [`components`].
 
+pub mod address_conflicts;
+pub mod addresses;
 pub mod checked_node;
 pub mod components;
 mod conditions;
@@ -10,28 +12,42 @@ mod kubelet;
 pub mod labels;
 mod network;
 pub mod node;
+pub mod node_settings;
 pub mod permits;
 mod prepare_host;
+pub mod reconnect;
+mod server_memory;
 mod services;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::ensure;
 use component_base::Shutdown;
+use component_base::task::supervise;
 use config::{AgentOptions, NetworkOptions};
+use families::{Family, PerFamily};
 use futures::future::LocalBoxFuture;
+use host::moves::AddressFollower;
 use host::{identity, memory, requirements, service};
 use join::node::{AgentConfig, JoinedNode};
+use join::redirection::JoinRedirection;
 use tokio::sync::watch;
 
+use crate::addresses::EarlierAddressFlags;
 use crate::checked_node::CheckedNode;
 use crate::components::NodeClients;
-use crate::node::{KubeletTls, LocalNode};
+use crate::node::{KubeletTls, KubeletTlsSource, LocalNode};
 
-pub fn run(options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+pub fn run(mut options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let data_dir = &options.common.data_dir;
         host::k3s_directory::refuse(data_dir)?;
+        let redirection = JoinRedirection::find(data_dir, Some(&options.server))?;
+        if let Some(redirection) = &redirection {
+            options.server.clone_from(&redirection.server);
+            options.token.prefer(redirection.token.as_deref());
+        }
         let mut node = local_node(&options)?;
         let token = options.token.read()?;
         let has_joined = join::node::has_joined(data_dir);
@@ -52,13 +68,15 @@ pub fn run(options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>>
             flannel_backend: options.node.flannel_backend.as_deref(),
         })
         .await?;
+        if let (Some(redirection), true) = (redirection, joined.is_accepted()) {
+            redirection.complete(data_dir)?;
+        }
         let info = &joined.info;
         node.network.adopt(info);
-        node.ips = identity::node_addresses(
-            options.node.node_ip,
-            node.network.cluster_cidr.families(),
-            Some(&options.server),
-        )?;
+        let earlier = EarlierAddressFlags::read(data_dir, &options.node, None)?;
+        earlier.save(data_dir);
+        node.ips =
+            earlier.node_addresses(&options.node, node.network.cluster_cidr.families(), Some(&options.server))?;
         node.options.flannel_backend = Some(info.flannel_backend.clone());
         node.options.images.embedded_registry |= info.embedded_registry;
         node.disable.extend(info.disabled.iter().cloned());
@@ -67,12 +85,8 @@ pub fn run(options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>>
 
         let shutdown = Shutdown::new();
         let servers = joined.connect(&shutdown)?;
-        let (identity, clients) = joined.kubelet_tls(node.ips.iter().copied().collect(), &servers, &shutdown)?;
-        let for_peers = joined.peer_tls();
-        let (certificate, key) = joined.certificate_files();
-        let server = client::balanced::server_address(&options.server)?;
-        let for_guard = ::kubelet::permits::GuardAccess { server, authorities: for_peers.0.clone(), certificate, key };
-        let tls = KubeletTls { identity, clients, for_peers, for_guard };
+        reconnect::start_for_agent(data_dir, joined.servers(), &shutdown);
+        let tls = kubelet_tls(joined, servers.clone(), client::balanced::server_address(&options.server)?);
         let clients = NodeClients {
             kubelet: servers.client("kubelet"),
             proxy: servers.client("kube-proxy"),
@@ -80,7 +94,7 @@ pub fn run(options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>>
             policies: servers.client("network-policy"),
         };
         let machine_shutdown = checked.machine_shutdown();
-        components::start(checked, &node, watch::channel(node.ips).1, clients, tls, &shutdown)?;
+        components::start(checked, &node, follow_addresses(&node, &shutdown), clients, tls, &shutdown)?;
         memory::purge_regularly(&shutdown);
         service::notify("READY=1");
         service::wait_for_signal().await?;
@@ -95,15 +109,51 @@ pub fn run(options: AgentOptions) -> LocalBoxFuture<'static, anyhow::Result<()>>
 fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
     // The servers tell later which network the cluster has.
     let network = NetworkOptions::default();
+    let earlier = EarlierAddressFlags::read(&options.common.data_dir, &options.node, None)?;
     Ok(LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: identity::node_addresses(options.node.node_ip, network.cluster_cidr.families(), None)?,
+        ips: earlier.node_addresses(&options.node, Family::BOTH.into_iter(), None)?,
         data_dir: options.common.data_dir.clone(),
         network,
         options: options.node.clone(),
         bind_address: options.bind_address,
         disable: options.disable.clone(),
+        is_server: false,
         peers: reachability::Peers::default(),
         silent_nodes: reachability::SilentNodes::default(),
     })
+}
+
+/// The cluster signs a certificate for each set of the node's addresses. `server` is the address for the guard.
+fn kubelet_tls(joined: JoinedNode, servers: client::ServerBalancer, server: String) -> KubeletTlsSource {
+    Box::new(move |node, term| {
+        let (identity, clients) = joined.kubelet_tls(node.ips.iter().copied().collect(), &servers, term)?;
+        let for_peers = joined.peer_tls();
+        let (certificate, key) = joined.certificate_files();
+        let authorities = for_peers.0.clone();
+        let for_guard = ::kubelet::permits::GuardAccess { server: server.clone(), authorities, certificate, key };
+        Ok(KubeletTls { identity, clients, for_peers, for_guard })
+    })
+}
+
+fn follow_addresses(node: &LocalNode, shutdown: &Shutdown) -> watch::Receiver<PerFamily<IpAddr>> {
+    let first = node.ips;
+    let (sender, receiver) = watch::channel(first);
+    if addresses::follows_machine(&node.options, node.bind_address) {
+        let ranges = node.network.cluster_cidr;
+        let follow =
+            move || publish_addresses(AddressFollower::new(first, ranges.families().collect()), sender.clone());
+        supervise("node address", shutdown, follow);
+    }
+    receiver
+}
+
+async fn publish_addresses(
+    mut follower: AddressFollower,
+    addresses: watch::Sender<PerFamily<IpAddr>>,
+) -> anyhow::Result<()> {
+    loop {
+        let current = *addresses.borrow();
+        addresses.send_replace(follower.next(current, &|| false).await?);
+    }
 }

@@ -22,6 +22,8 @@ pub struct LocalNode {
     pub bind_address: IpAddr,
     /// Packaged components that are left out.
     pub disable: Vec<String>,
+    /// Whether a server runs in the same process.
+    pub is_server: bool,
     /// The machines that this node cannot reach, once it runs.
     pub peers: reachability::Peers,
     /// The nodes that have not answered it for several seconds. A server reports them.
@@ -37,6 +39,9 @@ pub struct KubeletTls {
     pub for_peers: (pki::Roots, pki::TlsIdentity),
     pub for_guard: kubelet::permits::GuardAccess,
 }
+
+/// Provides the [`KubeletTls`] for the node's present addresses, and keeps it valid until the shutdown.
+pub type KubeletTlsSource = Box<dyn Fn(&LocalNode, &Shutdown) -> anyhow::Result<KubeletTls> + Send + Sync>;
 
 impl LocalNode {
     /// Informers that keep their objects on disk, so that `component` works without a server.

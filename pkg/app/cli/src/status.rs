@@ -1,8 +1,8 @@
-//! `coracle status` and `coracle server remove`: the servers of the cluster.
+//! `coracle status`: the servers of the cluster.
 
-use admin_api::paths::{BACKUP_CHECK_PATH, SERVERS_PATH, STORE_PATH, server_path};
+use admin_api::paths::{BACKUP_CHECK_PATH, SERVERS_PATH, STORE_PATH};
 use admin_api::status::{BackupStatus, ClusterStatus};
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use client::raw;
 use config::joining::AdminOptions;
 use config::store::{StatusOptions, StoreOutputFormat};
@@ -10,8 +10,8 @@ use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::admin;
 use crate::volume::list::{VolumeRow, VolumeSummary};
+use crate::{admin, shared_settings};
 
 #[derive(Serialize)]
 struct StatusWithVolumes<'a> {
@@ -19,6 +19,8 @@ struct StatusWithVolumes<'a> {
     cluster: &'a ClusterStatus,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     volumes: &'a [VolumeRow],
+    #[serde(rename = "settingsDifferences", skip_serializing_if = "Vec::is_empty")]
+    settings: Vec<String>,
 }
 
 /// Prints the servers and their health. Fails if there is any problem.
@@ -32,14 +34,29 @@ pub fn run(options: &StatusOptions) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         // Without a quorum, the list would only wait.
         let volumes = if ready { VolumeSummary::read(admin).await? } else { VolumeSummary::default() };
         report.problems.extend_from_slice(&volumes.problems);
+        let settings = if ready { shared_settings::report(admin).await? } else { Default::default() };
+        report.problems.extend(settings.problems());
         match options.output {
-            StoreOutputFormat::Table => print!("{report}{volumes}"),
+            StoreOutputFormat::Table => {
+                print!("{report}{volumes}");
+                shared_settings::print_differences(&settings);
+            }
             StoreOutputFormat::Json => {
                 println!(
                     "{}",
-                    serde_json::to_string_pretty(&StatusWithVolumes { cluster: &report, volumes: &volumes.rows })?
+                    serde_json::to_string_pretty(&StatusWithVolumes {
+                        cluster: &report,
+                        volumes: &volumes.rows,
+                        settings: settings.differences()
+                    })?
                 );
             }
+        }
+        if let Some(name) = &options.may_stop {
+            for problem in &report.problems {
+                eprintln!("warning: {problem}");
+            }
+            report.problems = report.why_writes_would_pause(name.as_deref()).into_iter().collect();
         }
         if !report.problems.is_empty() {
             bail!("{}", report.problems.join("; "));
@@ -58,19 +75,4 @@ async fn check_backups(admin: &AdminOptions) -> anyhow::Result<Option<BackupStat
         })),
         Ok(check) => Ok(apimachinery::json::from_value::<Option<_>>(&check)?.map(BackupStatus::Checked)),
     }
-}
-
-/// Removes a server from the cluster.
-pub fn remove<'a>(options: &'a AdminOptions, name: &'a str) -> LocalBoxFuture<'a, anyhow::Result<()>> {
-    Box::pin(async move {
-        let client = admin::connect(options).await?;
-        match raw::send(&client, "DELETE", &server_path(name), &Value::Null).await {
-            Ok(_) => {
-                println!("server {name:?} removed; run `coracle kubectl delete node {name}` if its node is gone too");
-                Ok(())
-            }
-            Err(kube::Error::Api(status)) => Err(anyhow!(status.message.clone())),
-            Err(error) => Err(error.into()),
-        }
-    })
 }

@@ -23,6 +23,15 @@ pub(crate) fn parse_certificate_name(text: &str) -> Result<String, String> {
     if text.is_ascii() { Ok(text.to_owned()) } else { Err("a name in a certificate must be ASCII".to_owned()) }
 }
 
+/// Accepts a directory that local volumes can be in.
+pub(crate) fn parse_volume_directory(text: &str) -> Result<String, String> {
+    let path = text.trim_end_matches('/');
+    if !path.starts_with('/') || path.split('/').any(|part| matches!(part, "." | "..")) {
+        return Err("expected an absolute path other than /, without . and ..".to_owned());
+    }
+    Ok(path.to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

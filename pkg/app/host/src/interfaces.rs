@@ -1,8 +1,9 @@
-//! Chooses the address of a machine that has no default route.
+//! Chooses among the addresses of this machine's interfaces.
 
 use std::net::IpAddr;
 
-use families::{Family, HasFamily as _};
+use component_base::task::spawn_blocking;
+use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 
 /// Interfaces whose names start like this lead to containers and virtual machines, not to other nodes.
@@ -11,16 +12,60 @@ const INNER: [&str; 13] =
 
 /// An address of a network interface; `preferred` if an interface has it.
 pub fn address(family: Family, preferred: Option<IpAddr>) -> Option<IpAddr> {
-    // A thread of its own, because the caller may be inside a runtime.
-    let all = std::thread::spawn(|| netlink::block_on(list)).join().ok()?;
-    let all = all.inspect_err(|error| tracing::warn!(%error, "cannot list the addresses of this machine")).ok()?;
-    choose(&all, family, preferred)
+    choose(&list_blocking()?, family, preferred)
 }
 
-/// The addresses of all interfaces that are up, with the interfaces' names.
-async fn list(netlink: &netlink::Netlink) -> Result<Vec<(String, IpNet)>, netlink::Error> {
+/// The addresses of one interface, for each of these families that it has.
+pub fn addresses_of(name: &str, families: impl Iterator<Item = Family>) -> Option<PerFamily<IpAddr>> {
+    let all = list_blocking()?;
+    let mut found = families.filter_map(|family| Some(best_of(&all, name, family)?.addr()));
+    PerFamily::new(found.next()?, found.next())
+}
+
+/// The networks that lead to other machines, with their interfaces.
+pub async fn outer_networks() -> Vec<(String, IpNet)> {
+    let all = spawn_blocking(list_blocking).await.ok().flatten().unwrap_or_default();
+    all.into_iter().filter(|(name, net)| is_outer(name, net)).collect()
+}
+
+/// The first address of an interface that other machines can reach; one with a network if there is any.
+pub(crate) fn best_of(all: &[(String, IpNet)], name: &str, family: Family) -> Option<IpNet> {
+    let own = all.iter().filter(|(own, net)| own == name && net.family() == family && !is_local(net.addr()));
+    own.map(|(_, net)| *net).min_by_key(|net| !has_network(net))
+}
+
+/// An address without a network is usually a virtual one, which moves between machines.
+pub(crate) fn has_network(net: &IpNet) -> bool {
+    net.prefix_len() < net.max_prefix_len()
+}
+
+fn is_outer(name: &str, net: &IpNet) -> bool {
+    has_network(net) && !INNER.iter().any(|inner| name.starts_with(inner))
+}
+
+fn is_local(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_loopback() || address.is_link_local(),
+        IpAddr::V6(address) => address.is_loopback() || address.is_unicast_link_local(),
+    }
+}
+
+fn list_blocking() -> Option<Vec<(String, IpNet)>> {
+    // A thread of its own, because the caller may be inside a runtime.
+    let all = std::thread::spawn(|| netlink::block_on(list)).join().ok()?;
+    all.inspect_err(|error| tracing::warn!(%error, "cannot list the addresses of this machine")).ok()
+}
+
+/// The lasting addresses of all interfaces that are up, with the interfaces' names.
+pub(crate) async fn list(netlink: &netlink::Netlink) -> Result<Vec<(String, IpNet)>, netlink::Error> {
     let mut all = Vec::new();
-    for address in netlink.all_addresses().await? {
+    // The interface of each pod has a link-local IPv6 address.
+    for address in netlink
+        .lasting_addresses()
+        .await?
+        .into_iter()
+        .filter(|address| address.net.addr().is_ipv4() || !is_local(address.net.addr()))
+    {
         let link = netlink.link(address.link).await?;
         all.extend(link.filter(|link| link.up).map(|link| (link.name, address.net)));
     }
@@ -28,15 +73,7 @@ async fn list(netlink: &netlink::Netlink) -> Result<Vec<(String, IpNet)>, netlin
 }
 
 fn choose(all: &[(String, IpNet)], family: Family, preferred: Option<IpAddr>) -> Option<IpAddr> {
-    let is_local = |address: IpAddr| match address {
-        IpAddr::V4(address) => address.is_loopback() || address.is_link_local(),
-        IpAddr::V6(address) => address.is_loopback() || address.is_unicast_link_local(),
-    };
     let mut usable = all.iter().filter(|(_, net)| net.family() == family && !is_local(net.addr()));
-    // An address without a network is usually a virtual one, which moves between machines.
-    let is_outer = |name: &str, net: &IpNet| {
-        net.prefix_len() < net.max_prefix_len() && !INNER.iter().any(|inner| name.starts_with(inner))
-    };
     let chosen = usable.clone().find(|(_, net)| Some(net.addr()) == preferred);
     chosen.or_else(|| usable.find(|(name, net)| is_outer(name, net))).map(|(_, net)| net.addr())
 }

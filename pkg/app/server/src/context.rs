@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
+use agent::addresses::EarlierAddressFlags;
 use agent::node::LocalNode;
 use anyhow::Context as _;
 use client::{Client, Informers};
@@ -16,22 +17,26 @@ use pki::{Pki, Sans};
 use storage::PEER_SERVER_NAME;
 use tokio::sync::watch;
 
+use crate::addresses;
 use crate::authentication::AuthenticationSetup;
 
 pub const TOKEN_FILE: &str = "server/token";
 
 pub struct ServerContext {
+    /// Those of the start. Parts that follow the cluster's settings use [`Self::current_options`].
     pub options: Arc<ServerOptions>,
+    current_options: parking_lot::Mutex<Arc<ServerOptions>>,
+    /// Makes the controllers leave their Lease to another server.
+    pub controllers_pause: Arc<tokio::sync::Notify>,
     pub node_name: String,
     /// The addresses of the node at the start.
     pub first_ips: PerFamily<IpAddr>,
-    /// The addresses of the node, and the one at which other machines reach this server. They follow the machine.
+    /// The addresses of the node, and the one at which other machines reach its API. They follow the machine.
     pub node_ips: watch::Sender<PerFamily<IpAddr>>,
     pub advertised: watch::Sender<IpAddr>,
+    pub earlier_flags: EarlierAddressFlags,
     pub pki: Pki,
     pub certificates: ServerCertificates,
-    /// The names and addresses at which clients may reach the API server.
-    pub api_server_names: pki::PkiOptions,
     pub authentication: AuthenticationSetup,
     /// The token with which other servers join.
     pub token: pki::JoinToken,
@@ -51,6 +56,8 @@ impl ServerContext {
             .with_context(|| format!("cannot create --data-dir {}", data_dir.display()))?;
         std::fs::set_permissions(data_dir, std::fs::Permissions::from_mode(0o700))
             .with_context(|| format!("--data-dir {}", data_dir.display()))?;
+        let earlier_flags = addresses::earlier_flags(&options)?;
+        earlier_flags.save(data_dir);
         let names = server_names(&options, node);
         let api_server = names.api_server.clone();
         let key_file = options.encryption.secrets_encryption_key_file.as_deref();
@@ -71,15 +78,33 @@ impl ServerContext {
             node_name: node.name.clone(),
             first_ips: node.ips,
             node_ips: watch::Sender::new(node.ips),
-            advertised: watch::Sender::new(advertised(&options, node)),
+            advertised: watch::Sender::new(addresses::of_api(&options, &earlier_flags, *node.ips.primary())),
+            earlier_flags,
             pki,
             certificates,
-            api_server_names: api_server,
             authentication,
             token,
             explicit_token: given.is_some(),
+            current_options: Arc::new(options.clone()).into(),
+            controllers_pause: Arc::default(),
             options: Arc::new(options),
         })
+    }
+
+    pub fn current_options(&self) -> Arc<ServerOptions> {
+        self.current_options.lock().clone()
+    }
+
+    pub fn set_current_options(&self, options: ServerOptions) {
+        *self.current_options.lock() = Arc::new(options);
+    }
+
+    /// Issues certificates for the current options and the addresses of `node`.
+    pub fn rename_certificates(&self, node: &LocalNode) -> Result<(), pki::Error> {
+        let mut names = server_names(&self.current_options(), node);
+        // Clients that know the first address find it at once when it returns.
+        names.api_server.ips.extend(self.first_ips.iter().filter(|first| !node.ips.iter().any(|own| own == *first)));
+        self.certificates.rename(names)
     }
 
     /// Writes the token to its file if that has another one.
@@ -103,10 +128,6 @@ pub fn token_issuer(options: &ServerOptions, keys: pki::ServiceKeys) -> auth::to
     let given = &options.authentication.api_audiences;
     let audiences: Vec<&str> = if given.is_empty() { &issuers } else { given }.iter().map(String::as_str).collect();
     auth::token::TokenIssuer::new(keys, &issuers[0], &audiences, Arc::new(SystemClock)).also_known_as(&issuers[1..])
-}
-
-pub fn advertised(options: &ServerOptions, node: &LocalNode) -> IpAddr {
-    options.api.advertise_address.unwrap_or(*node.ips.primary())
 }
 
 pub fn server_names(options: &ServerOptions, node: &LocalNode) -> ServerNames {
@@ -140,7 +161,8 @@ fn encrypt_new_cluster(pki: &Pki) -> Result<(), pki::Error> {
     )
 }
 
-fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::PkiOptions {
+/// The names and addresses at which clients may reach the API server.
+pub fn api_server_names(options: &ServerOptions, node: &LocalNode) -> pki::PkiOptions {
     let domain = &options.network.cluster_domain;
     let mut hostnames: Vec<String> =
         ["localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc"].map(str::to_owned).to_vec();

@@ -1,6 +1,7 @@
 //! The node beside this server.
 
-use agent::node::{KubeletTls, LocalNode};
+use agent::addresses::EarlierAddressFlags;
+use agent::node::{KubeletTls, KubeletTlsSource, LocalNode};
 use client::{Api, Client, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::task::supervise;
@@ -11,37 +12,49 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{Patch, PatchParams};
 
 use crate::context::ServerContext;
-use crate::{kubeconfig, silent_nodes};
+use crate::{addresses, kubeconfig, silent_nodes};
 
 /// Labels a node that also runs the control plane, as k3s does.
 pub const CONTROL_PLANE_LABEL: &str = failover::suspicion::SERVER_LABEL;
 
 /// Whether the flags leave the address of a server with a node to its machine.
 pub fn may_move(options: &ServerOptions) -> bool {
-    let is_chosen = options.node.node_ip.is_some() || !options.api.bind_address.is_unspecified();
-    !is_chosen && !options.disable_agent && options.member.server.is_none()
+    !options.disable_agent && agent::addresses::follows_machine(&options.node, options.api.bind_address)
+}
+
+/// Whether this server, while it is alone, may change its interface or work without a network.
+pub fn may_roam(options: &ServerOptions, earlier: &EarlierAddressFlags) -> bool {
+    may_move(options) && options.member.server.is_none() && earlier.interface(&options.node).is_none()
 }
 
 pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
     let families = options.network.cluster_cidr.families();
-    let ips = identity::node_addresses(options.node.node_ip, families, options.member.server.as_deref())?;
+    let earlier = addresses::earlier_flags(options)?;
+    let ips = earlier.node_addresses(&options.node, families, options.member.server.as_deref())?;
     let is_offline = ips.primary().is_loopback();
     let first = options.network.cluster_cidr.primary().family();
-    Ok(LocalNode {
+    let node = LocalNode {
         name: identity::node_name(options.node.node_name.as_deref())?,
-        ips: if is_offline && may_move(options) { host::moves::or_offline(ips, first) } else { ips },
+        ips: if is_offline && may_roam(options, &earlier) { host::moves::or_offline(ips, first) } else { ips },
         data_dir: options.common.data_dir.clone(),
         network: options.network.clone(),
         options: options.node.clone(),
         bind_address: options.api.bind_address,
         disable: options.disable.clone(),
+        is_server: true,
         peers: reachability::Peers::default(),
         silent_nodes: reachability::SilentNodes::default(),
-    })
+    };
+
+    let is_new_cluster = options.member.server.is_none() && !node.data_dir.join("server/db").exists();
+    if is_new_cluster && !options.disable_agent {
+        agent::address_conflicts::check_new_cluster(&node)?;
+    }
+    Ok(node)
 }
 
 /// The kubelet's certificate is issued here, without a request to the cluster: this server would sign it anyway.
-pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
+pub fn kubelet_tls(context: &ServerContext) -> KubeletTlsSource {
     let certificates = &context.certificates;
     let pki = &context.pki;
     let for_peers = (pki.roots(pki::CaRole::Server), certificates.kubelet_client().clone());
@@ -49,12 +62,13 @@ pub fn kubelet_tls(context: &ServerContext) -> KubeletTls {
     let server = kubeconfig::local_address(&context.options).to_string();
     let for_guard =
         kubelet::permits::GuardAccess { server, authorities: pki.roots(pki::CaRole::Server), certificate, key };
-    KubeletTls {
+    let tls = KubeletTls {
         identity: certificates.kubelet_serving().clone(),
         clients: pki.client_verifier(),
         for_peers,
         for_guard,
-    }
+    };
+    Box::new(move |_, _| Ok(tls.clone()))
 }
 
 /// Keeps the server's role and its report of silent nodes on its Node until shutdown. NodeRestriction forbids nodes to

@@ -1,4 +1,5 @@
-//! A single server follows its machine to other networks, and works without one.
+//! A server follows the addresses of its machine, and looks for other servers that have moved. A single one also follows
+//! its machine to other interfaces, and works without a network.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,45 +7,57 @@ use std::sync::Arc;
 use agent::node::LocalNode;
 use component_base::Shutdown;
 use component_base::task::supervise;
-use host::moves::{self, OFFLINE};
+use config::ServerOptions;
+use host::moves::{self, AddressFollower, OFFLINE};
 use storage::Storage;
 
-use crate::context::{self, ServerContext};
-use crate::local_node;
+use crate::context::ServerContext;
+use crate::{addresses, local_node};
 
 pub fn start(context: &Arc<ServerContext>, node: &LocalNode, storage: &Storage, shutdown: &Shutdown) {
-    if !local_node::may_move(&context.options) {
-        return;
+    let options = &context.options;
+    let configured = configured_hosts(options);
+    let searching = storage.clone();
+    agent::reconnect::follow(&options.common.data_dir, shutdown, move |given| {
+        searching.search_at([given, configured.clone()].concat());
+    });
+
+    if agent::addresses::follows_machine(&options.node, options.api.bind_address) {
+        let context = context.clone();
+        let node = node.clone();
+        let storage = storage.clone();
+        supervise("node address", shutdown, move || follow(context.clone(), node.clone(), storage.clone()));
     }
-    let context = context.clone();
-    let node = node.clone();
-    let storage = storage.clone();
-    supervise("node address", shutdown, move || follow(context.clone(), node.clone(), storage.clone()));
+}
+
+/// The hosts of `--server` and `--vip`.
+fn configured_hosts(options: &ServerOptions) -> Vec<String> {
+    let server = options.member.server.as_deref().and_then(|url| client::balanced::server_address(url).ok());
+    let vip = options.virtual_addresses.vip.map(|vip| SocketAddr::new(vip, 0).to_string());
+    server.iter().chain(&vip).filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned())).collect()
 }
 
 async fn follow(context: Arc<ServerContext>, mut node: LocalNode, storage: Storage) -> anyhow::Result<()> {
     let options = &context.options;
-    let families: Vec<_> = options.network.cluster_cidr.families().collect();
-    let first = context.first_ips;
-    let mut roster = storage.roster();
+    let earlier = &context.earlier_flags;
+    let may_roam = local_node::may_roam(options, earlier);
+    let mut follower = AddressFollower::new(context.first_ips, options.network.cluster_cidr.families().collect());
+
     loop {
         let current = *context.node_ips.borrow();
-        moves::set_offline_address(current).await?;
-        node.ips = moves::next_addresses(first, current, &families).await?;
-        // One of several servers keeps its address: the others know it, and it most likely comes back.
-        if !storage.is_alone() && *current.primary() != OFFLINE {
-            roster.changed().await?;
-            continue;
+        if may_roam {
+            moves::set_offline_address(current).await?;
         }
-        tracing::info!(from = %current, to = %node.ips, "the machine's address has changed; following it");
-        moves::set_offline_address(node.ips).await?;
-        let mut names = context::server_names(options, &node);
-        // Clients that know the first address find it at once when it returns.
-        names.api_server.ips.extend(first.iter());
-        context.certificates.rename(names)?;
-        let advertised = context::advertised(options, &node);
-        storage.move_to(SocketAddr::new(advertised, options.member.peer_port).to_string());
-        context.advertised.send_replace(advertised);
+        node.ips =
+            follower.next(current, &|| may_roam && (storage.is_alone() || *current.primary() == OFFLINE)).await?;
+        if may_roam {
+            moves::set_offline_address(node.ips).await?;
+        }
+
+        context.rename_certificates(&node)?;
+
+        storage.move_to(addresses::of_store(options, earlier, *node.ips.primary()).to_string());
+        context.advertised.send_replace(addresses::of_api(options, earlier, *node.ips.primary()));
         context.node_ips.send_replace(node.ips);
     }
 }

@@ -10,7 +10,7 @@ use storage::{OpenError, PeerConfig, Storage};
 use tokio::net::TcpListener;
 
 use crate::context::ServerContext;
-use crate::store_report;
+use crate::{addresses, store_report};
 
 /// Listens for other servers, so that a single server can grow into a cluster without a restart. `--cluster-init` only
 /// states that intention: without it, a port in use means that no server can join, not that this one cannot start.
@@ -42,7 +42,7 @@ pub async fn open(
     joining: Option<JoiningServer>,
 ) -> anyhow::Result<Storage> {
     let options = &context.options;
-    let advertise = SocketAddr::new(*context.advertised.borrow(), options.member.peer_port).to_string();
+    let advertise = addresses::of_store(options, &context.earlier_flags, *context.first_ips.primary()).to_string();
     let mut config = storage::Config::new(options.common.data_dir.join("server/db"));
     if let Some(listener) = listener {
         let (server, client) = context.pki.peer_configs(context.certificates.peer())?;
@@ -71,7 +71,7 @@ pub async fn open(
     }
     if options.member.non_voting && storage.voter_ids().contains(&storage.node_id()) {
         tracing::warn!(
-            "this server has a vote and keeps it; for --non-voting, remove it and let it join with --resync"
+            "this server has a vote and keeps it; for --non-voting, run `coracle server remove`, then `coracle machine rejoin`"
         );
     }
     Ok(storage)

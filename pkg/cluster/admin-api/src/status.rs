@@ -144,6 +144,17 @@ impl ClusterStatus {
         self.servers.iter().find(|server| server.name == name)
     }
 
+    /// Why writes may pause if this server stops; without a name, if any one server does.
+    pub fn why_writes_would_pause(&self, name: Option<&str>) -> Option<String> {
+        let Some(name) = name else {
+            return (!self.may_stop_one).then(|| "writes would pause if a ready voter stopped".to_owned());
+        };
+        match self.server(name) {
+            Some(server) => (!server.may_stop).then(|| format!("writes would pause without {name}")),
+            None => Some(format!("the cluster has no server {name:?}")),
+        }
+    }
+
     /// Why a server must not stop now. Fewer than three voters cannot spare any, so there all must be ready instead.
     pub fn objection(&self, name: &str) -> Option<String> {
         let unready = self.servers.iter().filter(|other| !other.ready && other.name != name);
@@ -174,6 +185,10 @@ impl fmt::Display for ClusterStatus {
                 f,
                 "{voters} servers vote: they tolerate no more failures than {fewer}. An odd number is better."
             )?;
+        }
+        // Only a server that has answered has a lag.
+        if self.servers.iter().any(|server| server.lag.is_none()) {
+            writeln!(f, "If servers have new addresses, run `coracle reconnect ADDRESS...` with them on this server.")?;
         }
         if self.rehearsal {
             writeln!(f, "This cluster is a rehearsal: it makes no backups, and only reads the bucket.")?;
@@ -215,6 +230,10 @@ mod tests {
             let (group, store) = answers(names);
             let report = status(&group, &store, true);
             assert!(report.problems.is_empty() && report.may_stop_one == may_stop, "{report}");
+            for name in [None, Some("a")] {
+                assert_eq!(report.why_writes_would_pause(name).is_none(), may_stop);
+            }
+            assert!(report.why_writes_would_pause(Some("unknown")).is_some());
             assert_eq!(status(&group, &store, false).problems, ["a: fails /readyz"]);
         }
     }
@@ -233,6 +252,7 @@ mod tests {
             let report = status(&group, &store, true);
             assert_eq!(report.problems, [expected]);
             assert_eq!(report.servers[1].lag, (field != "reachable").then_some(6));
+            assert_eq!(report.to_string().contains("coracle reconnect"), field == "reachable");
             assert!(report.to_string().contains("Only b may be stopped"), "{report}");
         }
     }

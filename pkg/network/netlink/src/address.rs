@@ -27,6 +27,12 @@ impl Netlink {
         Ok(self.address_messages().await?.iter().filter_map(describe).collect())
     }
 
+    /// The addresses that suit a node. It leaves out those that are deprecated, such as lent ones and those of a former
+    /// IPv6 prefix, and IPv6 addresses that are temporary or not confirmed.
+    pub async fn lasting_addresses(&self) -> Result<Vec<Address>, Error> {
+        Ok(self.address_messages().await?.iter().filter(|message| is_lasting(message)).filter_map(describe).collect())
+    }
+
     /// Adds a single address that the kernel removes after `lifetime`, in whole seconds. If the link has it already,
     /// its lifetime starts again. New connections from this machine do not use it as their source.
     pub async fn lend_address(&self, link: u32, address: IpAddr, lifetime: Duration) -> Result<(), Error> {
@@ -57,6 +63,21 @@ fn describe(message: &AddressMessage) -> Option<Address> {
     let net = IpNet::new(address_of(message)?, message.header.prefix_len).ok()?;
     let is_permanent = message.header.flags.contains(AddressHeaderFlags::Permanent);
     Some(Address { link: message.header.index, net, is_permanent })
+}
+
+fn is_lasting(message: &AddressMessage) -> bool {
+    let mut unfit = AddressHeaderFlags::Deprecated | AddressHeaderFlags::Tentative | AddressHeaderFlags::Dadfailed;
+    if address_of(message).is_some_and(|address| address.is_ipv6()) {
+        // For IPv6, this bit marks a temporary address.
+        unfit |= AddressHeaderFlags::Secondary;
+    }
+    !message.header.flags.intersects(unfit)
+}
+
+/// Whether the address is deprecated and has a network. Lent addresses have none.
+pub(crate) fn is_of_former_prefix(message: &AddressMessage) -> bool {
+    message.header.flags.contains(AddressHeaderFlags::Deprecated)
+        && address_of(message).is_some_and(|address| message.header.prefix_len < length(address))
 }
 
 /// Whether the kernel reports a new lifetime of an address that was there before.

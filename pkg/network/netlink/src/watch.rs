@@ -18,7 +18,7 @@ const QUEUE: usize = 64;
 pub enum Event {
     /// A link was created, changed or removed.
     Link { index: u32, name: String },
-    /// An address was added to or removed from a link. Link-local IPv6 addresses are left out: each link has one.
+    /// An address was added, removed or deprecated. Link-local IPv6 addresses are left out: each link has one.
     Address { index: u32 },
     /// A route with this protocol number was removed.
     RouteGone { protocol: u8 },
@@ -104,7 +104,11 @@ fn event_of(message: &RouteNetlinkMessage) -> Option<Event> {
             let link = link::describe(message);
             Some(Event::Link { index: link.index, name: link.name })
         }
-        RouteNetlinkMessage::NewAddress(message) if address::is_renewal(message) => None,
+        RouteNetlinkMessage::NewAddress(message)
+            if address::is_renewal(message) && !address::is_of_former_prefix(message) =>
+        {
+            None
+        }
         RouteNetlinkMessage::NewAddress(message) | RouteNetlinkMessage::DelAddress(message) => {
             (!link::is_link_local(message)).then_some(Event::Address { index: message.header.index })
         }

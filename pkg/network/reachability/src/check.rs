@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::blocked_pings::BlockedPings;
 use crate::detector::{FailureDetector, PeerState, ROUND, Verdicts};
 use crate::loss::BurstTargets;
 use crate::network::NodeNetwork;
@@ -56,6 +57,11 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
     let mut silence = ReplyGaps::new(&verdicts.borrow());
     let mut pinger = Pinger::new(BurstTargets::ToDoubtful);
     let mut lossy = Vec::new();
+    let mut blocked_pings = BlockedPings::default();
+    let open_port = |machine: &Machine| match &machine.node {
+        Some(name) => Some(nodes.store().get("", name)?.kubelet()?.port()),
+        None => servers.store().list().pop()?.ports.first()?.port,
+    };
     let mut asked = pinger.ask(detector.begin_round())?;
     publish(&detector, &lossy, &config.peers, verdicts);
     let mut due = Instant::now() + ROUND;
@@ -67,7 +73,11 @@ async fn check(config: &Config, verdicts: &watch::Sender<Verdicts>) -> Result<()
             () = tokio::time::sleep_until(due), if has_news || !detector.is_empty() => {
                 let mut has_changed = pinger.collect().is_some_and(|answered| {
                     config.silent_nodes.set(silence.end_round(&asked, &answered, &verdicts.borrow()));
-                    detector.end_round(&asked, &answered)
+                    let blocked = blocked_pings.end_round(&asked, &answered, |peer| open_port(detector.checked_machine(peer)?));
+                    for address in &blocked {
+                        detector.excuse(*address);
+                    }
+                    detector.end_round(&asked, &answered) || !blocked.is_empty()
                 });
                 if nodes.is_synced()
                     && servers.is_synced()

@@ -26,7 +26,7 @@ const PER_ROUND: usize = 128;
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum PeerState {
-    /// It has never answered. A firewall may block the check, so the peer stays in use.
+    /// It has never answered, or only accepts connections. A firewall may block the check, so the peer stays in use.
     Unknown,
     Reachable,
     Unreachable,
@@ -137,6 +137,26 @@ impl FailureDetector {
         has_changed
     }
 
+    /// Keeps a peer in use without checks until it answers a ping again.
+    pub fn excuse(&mut self, address: IpAddr) {
+        if let Some(peer) = self.peers.get_mut(&address) {
+            let Machine { node, addresses } = &peer.verdict.machine;
+            tracing::warn!(
+                node,
+                ?addresses,
+                "a peer accepts connections but answers no pings; it stays in use unchecked"
+            );
+            peer.verdict.state = PeerState::Unknown;
+            peer.doubts = 0;
+        }
+    }
+
+    /// The machine at this address, if missed pings count against it.
+    pub fn checked_machine(&self, address: IpAddr) -> Option<&Machine> {
+        let verdict = &self.peers.get(&address)?.verdict;
+        (verdict.state != PeerState::Unknown).then_some(&verdict.machine)
+    }
+
     pub fn verdicts(&self) -> Verdicts {
         self.peers.iter().map(|(address, peer)| (*address, peer.verdict.clone())).collect_tree()
     }
@@ -194,6 +214,17 @@ mod tests {
         let mut detector = detector(2);
         assert_eq!(rounds(&mut detector, false), None);
         assert!((0..100).all(|round| play(&mut detector, round % MISSES == 0)));
+    }
+
+    #[test]
+    fn an_excused_peer_stays_in_use_until_pings_work_again() {
+        let mut detector = detector(2);
+        play(&mut detector, true);
+        detector.excuse(address(0));
+        assert_eq!(rounds(&mut detector, false), None);
+
+        play(&mut detector, true);
+        assert_eq!(rounds(&mut detector, false), Some(MISSES));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //!
 //! [`loss`] (pure) finds the links that work but lose packets, and [`standing`] compares those between the servers.
 
+mod blocked_pings;
 mod check;
 mod detector;
 mod echo;

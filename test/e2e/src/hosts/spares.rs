@@ -155,9 +155,10 @@ pub fn none_from_short_outages() -> anyhow::Result<()> {
             }
             step("a rolling upgrade", || {
                 (0..hosts.len()).try_for_each(|number| restart(hosts, number, Host::terminate, Duration::ZERO))
-            })
+            })?;
+            step("an agent that drops only pings", || drop_pings(hosts))
         })?;
-        step("an agent that drops pings refutes its taint", || refutes(&hosts[0].kubectl()?, &hosts[3]))
+        step("an agent that drops pings and connections refutes its taint", || refutes(&hosts[0].kubectl()?, &hosts[3]))
     })
 }
 
@@ -185,7 +186,17 @@ fn restart(
     wait_nodes(&k, hosts, count)
 }
 
+fn drop_pings(hosts: &[Host]) -> anyhow::Result<()> {
+    for value in [1, 0] {
+        hosts[3].run(&format!("sysctl -w net.ipv4.icmp_echo_ignore_all={value}"))?;
+        sleep(AFTERWARDS);
+    }
+    ensure!(hosts[0].log_tail(100).contains("answers no pings"), "the log does not name the blocked pings");
+    Ok(())
+}
+
 fn refutes(k: &Kubectl, agent: &Host) -> anyhow::Result<()> {
+    agent.run("ip rule add to 10.42.0.0/16 sport 10250 blackhole")?;
     agent.run("sysctl -w net.ipv4.icmp_echo_ignore_all=1")?;
     let taints = format!("get node {} -o jsonpath={{.spec.taints[*].value}}", agent.name);
     k.within(SUSPICION_LIMIT, &taints, |values| values == "returned").map(drop)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::{ApiError, ApiResult};
 use component_base::http::{Body, open_http1};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use http::header::HOST;
 use http::{Request, StatusCode};
 use http_body::Body as _;
@@ -27,6 +28,9 @@ pub use component_base::http::BoxStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const KUBELET_PORT: u16 = 10250;
+/// How many addresses of a node are tried, and how long each may take before the next one is tried beside it.
+const KUBELET_HOSTS_MAX: usize = 4;
+const HEAD_START: Duration = Duration::from_millis(300);
 
 /// Connects to kubelets with this server's client certificate.
 pub struct KubeletDialer(TlsConnector);
@@ -39,22 +43,61 @@ impl KubeletDialer {
         Self(TlsConnector::from(Arc::new(tls)))
     }
 
-    /// Connects to the kubelet of `node`.
+    /// Connects to the kubelet of `node` at the first of its addresses that works. The certificate must always be for the
+    /// preferred address: an external one may be shared, and is not in it.
     pub async fn dial(&self, node: &Value) -> ApiResult<BoxStream> {
-        let host = address_of(node)?;
+        let hosts = kubelet_hosts(node)?;
+        let name = ServerName::try_from(hosts[0].clone()).map_err(ApiError::internal)?;
         let port = kubelet_port(node);
-        let (target, name) = match host.parse::<IpAddr>() {
-            Ok(ip) => (format!("https://{}", SocketAddr::new(ip, port)), ServerName::IpAddress(ip.into())),
-            Err(_) => {
-                (format!("https://{host}:{port}"), ServerName::try_from(host.clone()).map_err(ApiError::internal)?)
-            }
+        first_success(hosts.iter().map(|host| self.dial_at(host, port, name.clone())).collect()).await
+    }
+
+    async fn dial_at(&self, host: &str, port: u16, name: ServerName<'static>) -> ApiResult<BoxStream> {
+        let target = match host.parse::<IpAddr>() {
+            Ok(ip) => format!("https://{}", SocketAddr::new(ip, port)),
+            Err(_) => format!("https://{host}:{port}"),
         };
-        let tcp = connect(&host, port).await.map_err(|e| unreachable(&target, &e))?;
+        let tcp = connect(host, port).await.map_err(|e| unreachable(&target, &e))?;
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.0.connect(name, tcp)).await;
         match stream {
             Ok(Ok(stream)) => Ok(Box::new(stream)),
             Ok(Err(error)) => Err(unreachable(&target, &error)),
             Err(_) => Err(unreachable(&target, &"TLS handshake timeout")),
+        }
+    }
+}
+
+/// The preferred address of a node, and then its other IP addresses.
+fn kubelet_hosts(node: &Value) -> ApiResult<Vec<String>> {
+    let mut hosts = vec![address_of(node)?];
+    for address in node.array_at("status/addresses") {
+        let host = address.str_at("address").to_owned();
+        let is_allowed = host.parse().is_ok_and(|ip: IpAddr| is_proxyable(ip.to_canonical()));
+        if is_allowed && hosts.len() < KUBELET_HOSTS_MAX && !hosts.contains(&host) {
+            hosts.push(host);
+        }
+    }
+    Ok(hosts)
+}
+
+/// Starts each attempt when the one before has failed or had its head start. If all fail, it returns the first one's error.
+async fn first_success<T>(attempts: Vec<impl Future<Output = ApiResult<T>>>) -> ApiResult<T> {
+    let mut waiting = attempts.into_iter().enumerate();
+    let mut running = FuturesUnordered::new();
+    let mut failure = None;
+
+    loop {
+        if let Some((position, attempt)) = waiting.next() {
+            running.push(async move { (position, attempt.await) });
+        }
+        tokio::select! {
+            ended = running.next() => match ended {
+                Some((_, Ok(value))) => return Ok(value),
+                Some((0, Err(error))) => failure = Some(error),
+                Some(_) => {}
+                None => return Err(failure.unwrap_or_else(|| ApiError::internal("the node has no address"))),
+            },
+            () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => {}
         }
     }
 }
@@ -265,6 +308,28 @@ mod tests {
         let reader = tokio_util::io::StreamReader::new(futures::stream::iter(cut));
         LenientTlsStream(reader).read_to_string(&mut text).await.unwrap();
         assert_eq!(text, "all");
+    }
+
+    #[test]
+    fn a_kubelet_is_tried_at_each_allowed_address() {
+        let addresses =
+            [("ExternalIP", "192.0.2.1"), ("InternalIP", "10.0.0.1"), ("Hostname", "a"), ("ExternalIP", "127.0.0.1")]
+                .map(|(kind, address)| serde_json::json!({ "type": kind, "address": address }));
+        let node = serde_json::json!({ "status": { "addresses": addresses } });
+        assert_eq!(kubelet_hosts(&node).unwrap(), ["10.0.0.1", "192.0.2.1"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_address_gives_way_to_the_next() {
+        let attempt = |name: &'static str, millis, works: bool| async move {
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            if works { Ok(name) } else { Err(ApiError::bad_request(name)) }
+        };
+        assert_eq!(first_success(vec![attempt("a", 200, true), attempt("b", 0, true)]).await.unwrap(), "a");
+        assert_eq!(first_success(vec![attempt("a", 9000, true), attempt("b", 0, true)]).await.unwrap(), "b");
+
+        let failed = first_success(vec![attempt("inner", 0, false), attempt("outer", 9000, false)]).await;
+        assert!(failed.unwrap_err().to_string().contains("inner"));
     }
 
     #[test]

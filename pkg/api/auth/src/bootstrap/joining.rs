@@ -137,7 +137,10 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
 
 /// In `kube-system`.
 pub const ROLES: &[RoleRow] = &[
-    role("coracle:local-path-provisioner", &[("create,delete,get", "", "configmaps", "")]),
+    role(
+        "coracle:local-path-provisioner",
+        &[("create,delete,get", "", "configmaps", ""), ("update", "", "configmaps", "local-path-config")],
+    ),
     role(
         "coracle:volume-copy-controller",
         &[("create", "", "secrets", ""), ("get", "", "secrets", "coracle-volume-key")],

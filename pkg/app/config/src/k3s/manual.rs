@@ -18,6 +18,9 @@ pub fn page() -> String {
             let _ = writeln!(text, "| {} | {} |", names.join(", "), outcome(&equal[0]));
         }
     }
+
+    let gates: Vec<&str> = super::table::gates().collect();
+    let _ = write!(text, "\n## Feature gates\n\nThese features are always on: {}.\n", gates.join(", "));
     text
 }
 
@@ -32,6 +35,7 @@ fn name(row: &K3sFlagRow) -> String {
 fn outcome(row: &K3sFlagRow) -> String {
     let text = row.text;
     match row.rule {
+        K3sFlagRule::Flag(flag) if flag == row.name && !text.is_empty() => format!("Works. {text}"),
         K3sFlagRule::Flag(flag) if flag == row.name => "Works; Coracle's flag has the same name".to_owned(),
         K3sFlagRule::Flag(flag) => format!("Works as `{flag}`"),
         K3sFlagRule::Part(part) => format!("Works as `disable: {part}` and `disable-on-agents: {part}`"),
@@ -39,9 +43,10 @@ fn outcome(row: &K3sFlagRow) -> String {
         K3sFlagRule::NoMeaning => format!("No meaning. {text}"),
         K3sFlagRule::Refuse => format!("Refused. {text}"),
         K3sFlagRule::Arguments(component) => format!("See [below](#{component}-arg)"),
+        K3sFlagRule::Gates => "Refused unless it only turns on [these gates](#feature-gates)".to_owned(),
         K3sFlagRule::File => "Reads a KubeletConfiguration file".to_owned(),
         K3sFlagRule::Directory => "Reads the `*.conf` files of a directory as KubeletConfigurations".to_owned(),
-        K3sFlagRule::Debug => "Works as `log-level: debug`".to_owned(),
+        K3sFlagRule::Debug => format!("Works as `log-level: debug`. {text}"),
         K3sFlagRule::Verbosity => "From 4 on, works as `log-level: debug`".to_owned(),
         K3sFlagRule::Disable => format!("Works. {text}"),
         K3sFlagRule::Backend | K3sFlagRule::Ciphers => text.to_owned(),

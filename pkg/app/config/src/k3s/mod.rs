@@ -102,10 +102,27 @@ impl K3sTranslation {
             K3sFlagRule::Arguments(component) => {
                 values.iter().for_each(|argument| self.argument(component, argument, source))
             }
+            K3sFlagRule::Gates => {
+                for gate in items() {
+                    self.check_gate(gate, source);
+                }
+            }
             K3sFlagRule::File => self.kubelet_file(Path::new(last)),
             K3sFlagRule::Directory => self.kubelet_directory(Path::new(last)),
             K3sFlagRule::Disable => items().for_each(|part| self.disable(part, source)),
         }
+    }
+
+    /// Accepts `NAME=true` if that is so already.
+    fn check_gate(&mut self, gate: &str, source: &str) {
+        let (name, value) = gate.split_once('=').unwrap_or((gate, ""));
+        let why = match (table::gates().any(|known| known == name.trim()), boolean(value.trim())) {
+            (true, Some(true)) => return,
+            (_, None) => "Write NAME=true",
+            (true, Some(false)) => "This feature is always on",
+            (false, _) => "Coracle cannot switch features; docs/k3s-settings.md lists the gates that are always on",
+        };
+        self.problems.push(format!("{source} {gate} is not supported. {why}"));
     }
 
     fn assign(&mut self, flag: &'static str, values: &[impl ToString], source: &str) {

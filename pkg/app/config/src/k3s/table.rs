@@ -25,6 +25,8 @@ pub enum K3sFlagRule {
     Debug,
     Verbosity,
     Ciphers,
+    /// It may turn on the [`gates`].
+    Gates,
 }
 
 #[derive(Debug)]
@@ -48,6 +50,11 @@ pub fn lines() -> impl Iterator<Item = &'static str> {
     include_str!("settings.tsv").lines().filter(|line| !line.starts_with('#'))
 }
 
+/// The feature gates of Kubernetes whose features are always on here.
+pub fn gates() -> impl Iterator<Item = &'static str> {
+    include_str!("gates.txt").split_whitespace()
+}
+
 fn row(line: &'static str) -> Option<K3sFlagRow> {
     let cells: Vec<&str> = line.split('\t').map(|cell| if cell == "-" { "" } else { cell }).collect();
     let [component, marked, field, rule, argument, text] = cells[..] else { return None };
@@ -67,6 +74,7 @@ fn row(line: &'static str) -> Option<K3sFlagRow> {
         "debug" => K3sFlagRule::Debug,
         "verbosity" => K3sFlagRule::Verbosity,
         "ciphers" => K3sFlagRule::Ciphers,
+        "gates" => K3sFlagRule::Gates,
         _ => return None,
     };
     Some(K3sFlagRow { component, name, is_switch: marked != name, field, rule, text })

@@ -150,3 +150,17 @@ fn the_page_in_the_manual_is_that_of_this_program() {
         "docs/k3s-settings.md is out of date: run hack/fix"
     );
 }
+
+#[test]
+fn a_gate_is_accepted_if_it_is_already_on() {
+    let kubelet = "kind: KubeletConfiguration\nfeatureGates: {NodeSwap: true}";
+    let with = |gates: &str| {
+        run(["kubelet-config: KUBELET", kubelet], &["server", &format!("--kube-apiserver-arg=feature-gates={gates}")])
+    };
+    with("SidecarContainers=true, ImageVolume=true").expect("both are on");
+
+    for gate in ["NodeSwap=false", "NodeSwap", "MemoryManager=true", "AllAlpha=true"] {
+        let problem = with(&format!("ImageVolume=true,{gate}")).expect_err(gate);
+        assert!(problem.contains(gate) && !problem.contains("ImageVolume"), "{problem}");
+    }
+}

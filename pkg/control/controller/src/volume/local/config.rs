@@ -7,7 +7,7 @@ use std::path::Path;
 use apimachinery::json;
 use serde::Deserialize;
 
-const OTHER_NODES: &str = "DEFAULT_PATH_FOR_NON_LISTED_NODES";
+pub const OTHER_NODES: &str = "DEFAULT_PATH_FOR_NON_LISTED_NODES";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -47,6 +47,8 @@ pub enum LocalStorage {
     Unmanaged,
     /// This process does, in this directory unless the configuration says otherwise.
     Enabled { path: String },
+    /// The same, and this directory replaces the default of an existing configuration.
+    Chosen { path: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -71,8 +73,8 @@ struct LocalPathProvisioner {
 }
 
 pub async fn run(context: ControllerContext, storage: LocalStorage, cluster: Option<String>) -> Result<(), Error> {
-    let path = match storage {
-        LocalStorage::Enabled { path } => path,
+    let path = match &storage {
+        LocalStorage::Enabled { path } | LocalStorage::Chosen { path } => path,
         LocalStorage::Disabled => {
             packaged::remove(&context.client).await?;
             context.shutdown.triggered().await;
@@ -83,10 +85,13 @@ pub async fn run(context: ControllerContext, storage: LocalStorage, cluster: Opt
             return Ok(());
         }
     };
-    if !packaged::ensure(&context.client, &path).await? {
+    if !packaged::ensure(&context.client, path).await? {
         tracing::info!("another provisioner serves {PROVISIONER}; not starting the packaged one");
         context.shutdown.triggered().await;
         return Ok(());
+    }
+    if matches!(storage, LocalStorage::Chosen { .. }) {
+        packaged::set_default_path(&context.client, path).await?;
     }
     let informers = &context.informers;
     let claims = informers.get::<Claim>(WatchScope::all());

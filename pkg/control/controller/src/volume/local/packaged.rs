@@ -1,5 +1,5 @@
-//! The class `local-path` and its configuration, as in k3s, and the class `standby`. They are created if missing but never
-//! changed, so the administrator's edits stay.
+//! The class `local-path` and its configuration, as in k3s, and the class `standby`. They are created if missing. The
+//! administrator's edits stay, except for a default directory that a flag sets.
 
 use apimachinery::tree::typed;
 use client::{Api, Client};
@@ -12,6 +12,7 @@ use serde_json::json;
 use volume_binding::is_default;
 
 use super::PROVISIONER;
+use super::config::OTHER_NODES;
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists, is_not_found};
 
 pub const NAMESPACE: &str = "kube-system";
@@ -71,12 +72,39 @@ pub async fn ensure(client: &Client, path: &str) -> Result<bool, Error> {
         create(&classes, &typed(&class)?).await?;
     }
     if lack.config {
-        let nodes = json!([{ "node": "DEFAULT_PATH_FOR_NON_LISTED_NODES", "paths": [path] }]);
+        let nodes = json!([{ "node": OTHER_NODES, "paths": [path] }]);
         let config = serde_json::to_string_pretty(&json!({ "nodePathMap": nodes }))?;
         let map = json!({ "metadata": { "name": CONFIG, "labels": { key: value } }, "data": { CONFIG_KEY: config } });
         create(&maps, &typed(&map)?).await?;
     }
     Ok(true)
+}
+
+/// Sets the directory for the nodes that the configuration does not list.
+pub async fn set_default_path(client: &Client, path: &str) -> Result<(), Error> {
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
+    let mut map = maps.get(CONFIG).await?;
+    if let Some(config) = map.data.as_mut().and_then(|data| data.get_mut(CONFIG_KEY))
+        && let Some(changed) = with_default_path(config, path)
+    {
+        *config = changed;
+        maps.replace(CONFIG, &PostParams::default(), &map).await?;
+    }
+    Ok(())
+}
+
+/// Returns `None` if the configuration has this default already, or no list of nodes.
+fn with_default_path(config: &str, path: &str) -> Option<String> {
+    let mut config: serde_json::Value = apimachinery::json::from_str(config).ok()?;
+    let nodes = config.get_mut("nodePathMap")?.as_array_mut()?;
+    let wanted = json!({ "node": OTHER_NODES, "paths": [path] });
+    if nodes.contains(&wanted) {
+        return None;
+    }
+
+    nodes.retain(|entry| entry["node"] != OTHER_NODES);
+    nodes.push(wanted);
+    serde_json::to_string_pretty(&config).ok()
 }
 
 async fn create<K>(api: &Api<K>, object: &K) -> Result<(), Error>
@@ -117,6 +145,14 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_chosen_path_replaces_only_the_default() {
+        let nodes = json!([{ "node": OTHER_NODES, "paths": ["/old"] }, { "node": "a", "paths": ["/fast"] }]);
+        let changed = with_default_path(&json!({ "nodePathMap": nodes }).to_string(), "/new").unwrap();
+        assert!(changed.contains("/new") && changed.contains("/fast") && !changed.contains("/old"), "{changed}");
+        assert_eq!(with_default_path(&changed, "/new"), None);
+    }
 
     #[test]
     fn what_the_administrator_made_holds() {
