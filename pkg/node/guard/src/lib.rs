@@ -14,6 +14,7 @@ pub mod process;
 mod processes;
 mod reader;
 mod supervisor;
+mod unmount;
 mod watchdog;
 
 pub use files::{Directory, Settings};

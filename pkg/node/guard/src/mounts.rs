@@ -15,7 +15,7 @@ fn of_pod<'t>(table: &'t str, volumes: &Path) -> Vec<Mount<'t>> {
 }
 
 /// Waits until the file systems below the directory have written their pages. An unmount does not wait if another mount
-/// namespace has a copy. It blocks for as long as the storage is silent, so the guard itself never calls it.
+/// namespace has a copy. It blocks for as long as the storage is silent, so the guard's main thread never calls it.
 pub fn flush(volumes: &Path) -> io::Result<()> {
     for mount in of_pod(&mountinfo::read()?, volumes) {
         // After an error, the kernel has dropped the pages. A directory that root may not open is left to the unmount.
@@ -29,11 +29,22 @@ pub fn flush(volumes: &Path) -> io::Result<()> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileSystems(BTreeSet<(String, String)>);
 
+fn name(mount: &Mount<'_>) -> (String, String) {
+    (mount.device.to_owned(), mount.kind.to_owned())
+}
+
 impl FileSystems {
+    pub fn has(&self, mount: &Mount<'_>) -> bool {
+        self.0.contains(&name(mount))
+    }
+
+    pub fn are_all_in(&self, table: &str) -> bool {
+        self.0.iter().all(|system| mounts(table).any(|mount| name(&mount) == *system))
+    }
+
     /// Adds those below the directory `volumes`, and forgets those that are mounted nowhere. `table` is the kernel's
     /// `mountinfo`. Returns whether anything is still mounted.
     pub fn observe(&mut self, table: &str, volumes: &Path) -> bool {
-        let name = |mount: &Mount<'_>| (mount.device.to_owned(), mount.kind.to_owned());
         let of_pod = of_pod(table, volumes);
         self.0.extend(of_pod.iter().map(name));
         // The machine's own file systems stay.

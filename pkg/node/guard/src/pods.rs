@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
+use std::thread::JoinHandle;
 
 use failover::permit::protocol::{Permit, WatchdogState, WatchdogStep, watchdog_step};
 use failover::permit::{FencingMethod, PermitRefusal};
@@ -13,6 +14,7 @@ use crate::messages::{CoveredPodStatus, FencingOrder, GuardVerdict};
 use crate::mounts::{FileSystems, has_devices};
 use crate::processes;
 use crate::reader::{Renewal, now};
+use crate::unmount;
 use crate::watchdog::{self, Watchdog};
 
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +56,8 @@ pub struct CoveredPods {
     read: Option<Permit>,
     /// The guard is about to end, so no pod may run.
     is_ending: bool,
+    /// The thread that unmounts volumes without a kubelet. It returns the UIDs of the released pods.
+    unmounting: Option<JoinHandle<Vec<String>>>,
 }
 
 impl CoveredPod {
@@ -67,11 +71,15 @@ impl CoveredPod {
         self.file_systems.observe(&table, &self.order.volumes) || has_devices(&self.order.devices)
     }
 
+    fn has_no_process(&self) -> bool {
+        processes::list(&self.order.groups).is_ok_and(|found| found.is_empty())
+    }
+
     fn standing(&mut self, is_ending: bool) -> WatchdogState {
         if self.is_permitted(is_ending) {
             return WatchdogState::Permitted;
         }
-        let is_gone = processes::list(&self.order.groups).is_ok_and(|found| found.is_empty())
+        let is_gone = self.has_no_process()
             && (self.order.means == FencingMethod::Network
                 || !self.is_starting && !self.has_storage && !self.is_mounted());
         if is_gone { WatchdogState::Gone } else { WatchdogState::Overdue }
@@ -90,6 +98,7 @@ impl CoveredPods {
             stopped: BTreeSet::new(),
             read: None,
             is_ending: false,
+            unmounting: None,
         })
     }
 
@@ -129,7 +138,7 @@ impl CoveredPods {
         for pod in self.state.pods.values_mut() {
             pod.has_left = true;
             pod.is_starting &= has_kubelet;
-            pod.has_storage &= has_kubelet;
+            pod.has_storage &= has_kubelet || self.unmounting.is_some();
         }
     }
 
@@ -223,6 +232,57 @@ impl CoveredPods {
         }
         Ok(())
     }
+}
+
+/// The kubelet's part in the end of a permit, while Coracle is stopped.
+impl CoveredPods {
+    /// Unmounts the volumes of stopped pods in another thread. A pod stays overdue until that thread has returned, so silent
+    /// storage still resets the machine. Returns whether a pod is overdue.
+    pub fn release_volumes(&mut self) -> bool {
+        if let Some(thread) = self.unmounting.take_if(|thread| thread.is_finished()) {
+            let released = thread.join().unwrap_or_default();
+            for (uid, pod) in &mut self.state.pods {
+                pod.has_storage &= !self.is_ending && !released.contains(uid);
+            }
+        }
+        if self.unmounting.is_some() {
+            return true;
+        }
+
+        let mut is_overdue = false;
+        let mut due = Vec::new();
+        for (uid, pod) in &mut self.state.pods {
+            if pod.order.means != FencingMethod::Watchdog || pod.standing(self.is_ending) != WatchdogState::Overdue {
+                continue;
+            }
+            is_overdue = true;
+            // The runtime or a driver may still finish a start that the kubelet has asked for.
+            if !pod.is_starting && pod.has_no_process() {
+                pod.has_storage = true;
+                due.push((uid.clone(), pod.clone()));
+            }
+        }
+
+        if !due.is_empty() {
+            // The next call tries again.
+            self.unmounting = std::thread::Builder::new().spawn(move || release_all(due)).ok();
+        }
+        is_overdue
+    }
+}
+
+fn release_all(pods: Vec<(String, CoveredPod)>) -> Vec<String> {
+    let mut released = Vec::new();
+    for (uid, pod) in pods {
+        match unmount::release(&pod.order.volumes, &pod.file_systems) {
+            Ok(()) => released.push(uid),
+            Err(error) if client::should_log(("unmount", error.to_string())) => {
+                tracing::warn!(pod = pod.order.name, %error, "cannot release the volumes of a stopped pod");
+            }
+            Err(_) => {}
+        }
+    }
+    released
 }
 
 /// The kubelet's requests.

@@ -18,6 +18,8 @@ use crate::reader;
 
 /// How long a new pod waits for a read before the kubelet has to ask again.
 const FIRST_READ: Duration = Duration::from_millis(500);
+/// The beat in the few seconds in which the watchdog is not fed.
+const OVERDUE_BEAT: Duration = Duration::from_millis(100);
 
 /// Runs until the kubelet is gone and no pod is left. SIGTERM stops the pods first. One thread is enough for it.
 pub async fn run(directory: Directory) -> io::Result<()> {
@@ -63,7 +65,12 @@ impl Guard<'_> {
             tokio::select! {
                 biased;
                 Some(permit) = self.permits.recv() => self.pods.renew(permit),
-                _ = beat.tick() => self.pods.tend().await,
+                _ = beat.tick() => {
+                    if !has_kubelet && self.pods.release_volumes() {
+                        beat.reset_after(OVERDUE_BEAT);
+                    }
+                    self.pods.tend().await;
+                }
                 _ = terminate.recv() => {
                     is_ending = true;
                     self.pods.end(has_kubelet);

@@ -119,3 +119,29 @@ async fn a_start_or_a_volume_keeps_a_pod_without_processes_overdue() {
     bench.pods.settle("uid", PodProgress::Released).await;
     assert_eq!(bench.pod().standing(false), WatchdogState::Gone);
 }
+
+#[tokio::test]
+async fn without_a_kubelet_the_guard_releases_a_pod_that_has_surely_stopped() {
+    let mut bench = Bench::new();
+    bench.pods.renew(renewal("first", "uid"));
+    bench.cover(FencingMethod::Network).await;
+    let processes = bench.dir.path().join("cgroup.procs");
+    bench.pod().order.means = FencingMethod::Watchdog;
+    bench.pod().has_storage = true;
+    for (seconds, is_starting, process) in [(600, false, ""), (0, true, ""), (0, false, "2147483647")] {
+        bench.pod().permit = permit("first", seconds);
+        bench.pod().is_starting = is_starting;
+        fs::write(&processes, process).unwrap();
+        assert_eq!(bench.pods.release_volumes(), seconds == 0);
+        assert!(bench.pods.unmounting.is_none());
+    }
+
+    fs::write(&processes, "").unwrap();
+    assert!(bench.pods.release_volumes());
+    bench.pods.end(false);
+    assert_eq!(bench.pod().standing(true), WatchdogState::Overdue, "the unmount may still be writing");
+    while bench.pods.release_volumes() {
+        std::thread::yield_now();
+    }
+    assert_eq!(bench.pod().standing(true), WatchdogState::Gone);
+}
