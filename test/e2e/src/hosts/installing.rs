@@ -225,10 +225,15 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     keeps_its_url(host, installer)?;
     ensure!(install(&["server", "--data-dir=/run/moved"])?.status.success(), "another data directory");
     host.run("mkdir -p /run/moved/server/db")?;
-    refuses(&["server"], "the data is in /run/moved")?;
+    ensure!(install(&[])?.status.success(), "an upgrade without flags");
+    is_refused(installer().env("INSTALL_CORACLE_KEEP_FLAGS", "0"), "the data is in /run/moved")?;
+    host.write("etc/registries.yaml", "mirors: {}")?;
+    refuses(&["--data-dir=/run/other"], "mirors")?;
+    host.run("rm /etc/coracle/registries.yaml")?;
     ensure!(host.coracle("settings --get data-dir")? == "/run/moved", "the refused upgrade changed the service");
     refuses(&["agent"], "installed as server")?;
     refuses(&["worker"], "give server or agent")?;
+    goes_back(host, installer())?;
     fs::write(crate::host::work_dir().join("newer"), "#!/bin/sh\necho coracle 99.0.0\n")?;
     host.run(&format!("cp {} /usr/local/bin/coracle", crate::host::work_dir().join("newer").display()))?;
     host.run("chmod 755 /usr/local/bin/coracle")?;
@@ -245,6 +250,23 @@ fn with_systemd(host: &Host, script: &Path) -> anyhow::Result<()> {
     for directory in covered {
         host.run(&format!("umount {directory}"))?;
     }
+    Ok(())
+}
+
+/// The present script installs a stand-in for 0.1.0, and removes what that version would leave behind.
+fn goes_back(host: &Host, mut installer: Command) -> anyhow::Result<()> {
+    let old = crate::host::work_dir().join("old");
+    crate::host::shell(&format!("cp -rT {} {}", repository().join("hack/service").display(), old.display()))?;
+    let program =
+        "#!/bin/sh\ncase $1 in --version) echo coracle 0.1.0 ;; kubectl) echo $* >>/run/said ;; *) exit 2 ;; esac\n";
+    fs::write(old.join("coracle"), program)?;
+    fs::set_permissions(old.join("coracle"), fs::Permissions::from_mode(0o755))?;
+    host.run("nft add table ip coracle_dns")?;
+
+    let output = installer.env("INSTALL_CORACLE_FROM", old).env("INSTALL_CORACLE_DOWNGRADE", "1").output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    ensure!(!host.run("nft list tables")?.contains("coracle_dns"), "the rules of DNS stay");
+    ensure!(host.run("cat /run/said")?.contains("taint nodes --all coracle.io/suspected-"), "the taint stays");
     Ok(())
 }
 
