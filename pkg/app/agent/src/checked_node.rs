@@ -1,4 +1,4 @@
-//! Checks the flags and the machine before a node starts, and chooses its container runtime.
+//! Checks the flags and the machine before a node starts.
 
 use std::path::PathBuf;
 
@@ -44,14 +44,16 @@ impl CheckedNode {
                 );
             }
             let options = &node.options;
-            let (runtime, cni) = container_runtime(node).await?;
+            let kubelet = crate::node_settings::read(options, &node.data_dir)?;
+            let cni = check_runtime(&kubelet.runtime).await?;
             if (!node.is_disabled("proxy") || options.flannel_backend() != "none") && !is_installed("nft") {
                 bail!("nft is not on PATH; install it (apt-get install nftables)");
             }
             if let Some(missing) = cgroups::fatal(cgroups::ROOT.as_ref()) {
                 bail!("no container can start without {}: {}", missing.what, missing.remedy.unwrap_or_default());
             }
-            Ok(Self { kubelet: crate::kubelet::configure(node, runtime)?, cni })
+            kubelet::preconditions::check_cgroups(&kubelet)?;
+            Ok(Self { kubelet, cni })
         })
     }
 
@@ -61,24 +63,14 @@ impl CheckedNode {
     }
 }
 
-async fn container_runtime(node: &LocalNode) -> anyhow::Result<(RuntimeChoice, CniDirectories)> {
-    if let Some(endpoint) = &node.options.container_runtime_endpoint {
-        let given = node.options.containerd.given();
-        if !given.is_empty() {
-            bail!(
-                "{}: only for the private containerd; with --container-runtime-endpoint, configure that runtime",
-                given.join(", ")
-            );
+async fn check_runtime(runtime: &RuntimeChoice) -> anyhow::Result<CniDirectories> {
+    let private = match runtime {
+        RuntimeChoice::Private(private) => private,
+        RuntimeChoice::Endpoint(endpoint) => {
+            let cni = CniDirectories::of_runtime(endpoint).await;
+            return cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"));
         }
-        if !node.options.containerd.registries().is_ok_and(|registries| registries.is_empty())
-            && client::should_log("unused registries.yaml")
-        {
-            tracing::warn!("registries.yaml does not apply with --container-runtime-endpoint; configure that runtime");
-        }
-        let cni = CniDirectories::of_runtime(endpoint).await;
-        let cni = cni.with_context(|| format!("--container-runtime-endpoint {endpoint}: no runtime answers"))?;
-        return Ok((RuntimeChoice::Endpoint(endpoint.clone()), cni));
-    }
+    };
     for program in ["containerd", "runc"] {
         if !is_installed(program) {
             bail!(
@@ -87,32 +79,5 @@ async fn container_runtime(node: &LocalNode) -> anyhow::Result<(RuntimeChoice, C
             );
         }
     }
-    let private = private_runtime(node)?;
-    let cni = CniDirectories { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() };
-    Ok((RuntimeChoice::Private(Box::new(private)), cni))
-}
-
-/// The containerd that the kubelet starts for itself.
-fn private_runtime(node: &LocalNode) -> anyhow::Result<kubelet::containerd::ContainerdOptions> {
-    let agent = node.data_dir.join("agent");
-    let run = &node.options.run_dir;
-    let own_network = node.options.flannel_backend() != "none";
-    let flags = &node.options.containerd;
-    let options = kubelet::containerd::ContainerdOptions {
-        root: agent.join("containerd"),
-        state: run.join("containerd"),
-        cni_bin_dir: if own_network { agent.join("cni/bin") } else { "/opt/cni/bin".into() },
-        cni_conf_dir: if own_network { agent.join("cni/net.d") } else { "/etc/cni/net.d".into() },
-        registry_config_dir: agent.join("containerd/certs.d"),
-        registries: flags.registries()?,
-        drop_in_dir: Some(flags.drop_in_dir()?),
-        runtimes: kubelet::containerd::runtimes::installed(),
-        default_runtime: flags.default_runtime.clone(),
-        snapshotter: flags.snapshotter.clone(),
-        pause_image: flags.pause_image.clone(),
-        selinux: flags.selinux,
-        proxies: node.proxies(),
-    };
-    options.check()?;
-    Ok(options)
+    Ok(CniDirectories { bin: private.cni_bin_dir.clone(), conf: private.cni_conf_dir.clone() })
 }

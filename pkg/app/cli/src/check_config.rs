@@ -4,16 +4,20 @@
 use std::path::Path;
 
 use anyhow::bail;
-use config::{CheckOptions, NetworkOptions, config_file};
+use config::invocation::ServiceInvocation;
+use config::{CheckOptions, NetworkOptions, config_file, files, unit};
 use host::cgroups;
 use host::finding::HostCheckResult;
 use host::network_trial::NetworkUse;
 use host::requirements::{free_bytes, is_installed};
 use kubelet_images::containerd::{self, snapshotter};
 
+use crate::installed_programs::kubectl_download;
+use crate::next_start;
+
 /// Prints a line for each check. Fails if anything needed is missing.
 pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
-    let machine = vec![overlay(options), root(), space(&options.data_dir)];
+    let machine = vec![overlay(options), root(), space(&options.data_dir), settings(options)];
     let findings: Vec<HostCheckResult> =
         [programs(), kernel(), cgroups::check(cgroups::ROOT.as_ref()), machine, network(options), firewalls()]
             .into_iter()
@@ -32,22 +36,35 @@ pub fn run(options: &CheckOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The programs that nodes and users start, how to install each, and whether a node needs it.
-const PROGRAMS: &[(&str, &str, bool)] = &[
-    ("containerd", "apt-get install containerd", true),
-    ("runc", "apt-get install runc", true),
-    ("nft", "apt-get install nftables", true),
-    // Debian has version 1.20, which is too old.
-    ("kubectl", "see https://kubernetes.io/docs/tasks/tools/", false),
-];
+/// Checks the machine's service, or the given file in that service's role.
+fn settings(options: &CheckOptions) -> HostCheckResult {
+    let services = unit::invocations(&files::local, ServiceInvocation::running);
+    // A unit that Coracle cannot read may still work.
+    let needed = services.is_ok();
+    let checked = services.and_then(|services| {
+        let Some(file) = &options.config else { return services.iter().try_for_each(next_start::check) };
+        let role = services[0].arguments[0].clone();
+        let data_dir = format!("--data-dir={}", options.data_dir.display());
+        next_start::check(&ServiceInvocation::here(vec![role, format!("--config={}", file.display()), data_dir])?)
+    });
 
+    let remedy = checked.err().map(|problem| format!("{problem:#}"));
+    HostCheckResult { what: "valid settings".to_owned(), remedy, needed }
+}
+
+/// The programs that nodes and users start.
 fn programs() -> Vec<HostCheckResult> {
-    let find = |&(name, source, needed): &(&str, &str, bool)| HostCheckResult {
+    let find = |name: &str, source: &str, needed| HostCheckResult {
         what: format!("program {name}"),
         remedy: (!is_installed(name)).then(|| format!("install it: {source}")),
         needed,
     };
-    PROGRAMS.iter().map(find).collect()
+    vec![
+        find("containerd", "apt-get install containerd", true),
+        find("runc", "apt-get install runc", true),
+        find("nft", "apt-get install nftables", true),
+        find("kubectl", &kubectl_download(), false),
+    ]
 }
 
 /// Kernel features that pods need for their file system and network.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::bail;
+use component_base::version::{KUBERNETES, architecture};
 use config::{PassthroughArgs, config_file};
 
 const KUBECONFIG: &str = "/etc/coracle/coracle.yaml";
@@ -28,10 +29,19 @@ fn socket() -> String {
 pub fn kubectl(options: &PassthroughArgs) -> anyhow::Result<()> {
     let mut command = Command::new("kubectl");
     let is_chosen = |argument: &OsString| argument.to_string_lossy().starts_with("--kubeconfig");
-    if std::env::var_os("KUBECONFIG").is_none() && !options.arguments.iter().any(is_chosen) {
+    if host::requirements::is_installed("kubectl")
+        && std::env::var_os("KUBECONFIG").is_none()
+        && !options.arguments.iter().any(is_chosen)
+    {
         command.env("KUBECONFIG", readable(&kubeconfig())?);
     }
-    become_program(command, options, "1.32 or later, see https://kubernetes.io/docs/tasks/tools/")
+    become_program(command, options, &kubectl_download())
+}
+
+/// The command that installs the kubectl of this cluster's version. Ubuntu has no package, and that of Debian 12 is too old.
+pub(crate) fn kubectl_download() -> String {
+    let url = format!("https://dl.k8s.io/release/{KUBERNETES}/bin/linux/{}/kubectl", architecture());
+    format!("curl -fLo /usr/local/bin/kubectl {url} && chmod 755 /usr/local/bin/kubectl")
 }
 
 pub fn crictl(options: &PassthroughArgs) -> anyhow::Result<()> {

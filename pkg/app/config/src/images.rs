@@ -7,9 +7,10 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand, value_parser};
 use kubelet::config::ImageGc;
 use kubelet_images::images::CredentialProviders;
-use kubelet_images::registries::Registries;
+use kubelet_images::registries::{RegistriesFile, RegistriesFileError};
 
 use crate::parsers::parse_duration;
+use crate::scope::{CLUSTER, MACHINE};
 
 const REGISTRIES: &str = "/etc/coracle/registries.yaml";
 const DROP_INS: &str = "/etc/coracle/containerd.d";
@@ -17,27 +18,29 @@ const DROP_INS: &str = "/etc/coracle/containerd.d";
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Images")]
 pub struct ImageOptions {
-    /// Nodes fetch images from each other. Give it to all servers; agents follow them at their next start
-    #[arg(long)]
+    /// Nodes fetch images from each other. Agents follow the servers at their next start
+    #[arg(long, add = CLUSTER.for_agents())]
     pub embedded_registry: bool,
     /// Images from `coracle image import` also satisfy the pull policy Always, which is the default for the tag latest
-    #[arg(long)]
+    #[arg(long, add = MACHINE)]
     pub prefer_imported_images: bool,
     /// CredentialProviderConfig file with programs that provide logins for registries [default:
     /// credentialprovider/config.yaml in --data-dir if it exists]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", add = MACHINE)]
     image_credential_provider_config: Option<PathBuf>,
     /// Directory with those programs [default: credentialprovider/bin in --data-dir]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", add = MACHINE)]
     image_credential_provider_bin_dir: Option<PathBuf>,
     /// Use of the images' disk in percent above which the node removes unused images
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = value_parser!(u8).range(..=100))]
+    #[arg(add = MACHINE)]
     image_gc_high_threshold: u8,
     /// Use in percent at which it stops removing them
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = value_parser!(u8).range(..=100))]
+    #[arg(add = MACHINE)]
     image_gc_low_threshold: u8,
     /// Time for which a new image is never removed
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration, add = MACHINE)]
     minimum_image_ttl_duration: Duration,
 }
 
@@ -66,37 +69,32 @@ impl ImageOptions {
 #[command(next_help_heading = "Private containerd")]
 pub struct ContainerdOptions {
     /// File with mirrors, certificates and logins of registries [default: /etc/coracle/registries.yaml if it exists]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", add = MACHINE)]
     private_registry: Option<PathBuf>,
     /// Never ask a registry itself if it has mirrors
-    #[arg(long)]
+    #[arg(long, add = MACHINE)]
     disable_default_registry_endpoint: bool,
     /// Directory whose *.toml files add to containerd's configuration [default: /etc/coracle/containerd.d]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", add = MACHINE)]
     containerd_config_dir: Option<PathBuf>,
     /// Runtime for pods without a RuntimeClass: crun, nvidia, runsc, or one from those files [default: runc]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", add = MACHINE)]
     pub default_runtime: Option<String>,
     /// containerd's snapshotter [default: overlayfs, or native where that does not work]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", add = MACHINE)]
     pub snapshotter: Option<String>,
     /// Image of the first process of each pod [default: a built-in one, which needs no registry]
-    #[arg(long, value_name = "IMAGE", value_parser = parse_image)]
+    #[arg(long, value_name = "IMAGE", value_parser = parse_image, add = MACHINE)]
     pub pause_image: Option<String>,
     /// Label containers for SELinux
-    #[arg(long)]
+    #[arg(long, add = MACHINE)]
     pub selinux: bool,
 }
 
 impl ContainerdOptions {
-    fn registries_file(&self) -> Option<PathBuf> {
-        self.private_registry.clone().or_else(|| Some(PathBuf::from(REGISTRIES)).filter(|file| file.exists()))
-    }
-
-    pub fn registries(&self) -> anyhow::Result<Registries> {
-        let Some(file) = self.registries_file() else { return Ok(Registries::default()) };
-        let registries = Registries::read(&file).with_context(|| file.display().to_string())?;
-        Ok(Registries { has_only_mirrors: self.disable_default_registry_endpoint, ..registries })
+    pub fn registries(&self) -> Result<RegistriesFile, RegistriesFileError> {
+        let path = self.private_registry.clone().unwrap_or_else(|| REGISTRIES.into());
+        RegistriesFile::open(path, self.private_registry.is_some(), self.disable_default_registry_endpoint)
     }
 
     pub fn drop_in_dir(&self) -> anyhow::Result<PathBuf> {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 use crate::file::certificates_pem;
+use crate::machine_roots::MachineRoots;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
@@ -132,9 +133,14 @@ impl ClientCertVerifier for ClientCertPolicy {
     }
 }
 
-/// The servers that a TLS client trusts. Without CAs, it only checks that the server has the key of its certificate.
+/// The servers that a TLS client trusts.
 #[derive(Debug)]
-pub(crate) struct ServerCertPolicy(pub Option<Roots>);
+pub(crate) enum ServerCertPolicy {
+    Cluster(Roots),
+    Machine(MachineRoots),
+    /// The server only needs the key of its certificate.
+    Unverified,
+}
 
 impl ServerCertVerifier for ServerCertPolicy {
     fn verify_server_cert(
@@ -145,9 +151,10 @@ impl ServerCertVerifier for ServerCertPolicy {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        match &self.0 {
-            Some(roots) => roots.current().servers.verify_server_cert(cert, intermediates, name, ocsp, now),
-            None => Ok(ServerCertVerified::assertion()),
+        match self {
+            Self::Cluster(roots) => roots.current().servers.verify_server_cert(cert, intermediates, name, ocsp, now),
+            Self::Machine(roots) => roots.verifier()?.verify_server_cert(cert, intermediates, name, ocsp, now),
+            Self::Unverified => Ok(ServerCertVerified::assertion()),
         }
     }
 

@@ -14,6 +14,7 @@ use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SignatureScheme};
 
 use crate::authority::Leaf;
 use crate::error::Error;
+use crate::machine_roots::MachineRoots;
 use crate::roots::{ClientCertPolicy, Roots, ServerCertPolicy};
 
 /// ring, chosen explicitly, so that nothing depends on a process-wide default.
@@ -103,7 +104,7 @@ fn config_of_server(identity: &TlsIdentity, clients: ClientCertPolicy) -> Result
 
 /// For a client that trusts `server_cas` and presents `identity`, if given. The HTTP client sets ALPN.
 pub fn client_config(server_cas: Roots, identity: Option<&TlsIdentity>) -> Result<ClientConfig, Error> {
-    let builder = client_builder(ServerCertPolicy(Some(server_cas)))?;
+    let builder = client_builder(ServerCertPolicy::Cluster(server_cas))?;
     let mut config = match identity {
         Some(identity) => builder.with_client_cert_resolver(Arc::new(identity.clone())),
         None => builder.with_no_client_auth(),
@@ -122,7 +123,12 @@ fn client_builder(servers: ServerCertPolicy) -> Result<ConfigBuilder<ClientConfi
 /// For a client that trusts any server. Use it only for data that is verified otherwise, such as the CA certificate
 /// with the hash in a join token, and for benchmarks.
 pub fn unverified_client() -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
-    client_builder(ServerCertPolicy(None))
+    client_builder(ServerCertPolicy::Unverified)
+}
+
+/// For servers outside the cluster. It trusts the present CAs of this machine, and the `further` ones.
+pub fn outside_client(further: rustls::RootCertStore) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+    client_builder(ServerCertPolicy::Machine(MachineRoots::with(further)))
 }
 
 /// For servers that connect to each other. Each side requires a certificate of `cas` from the other.

@@ -1,6 +1,5 @@
 //! The HTTP client of `object_store`, with Coracle's TLS provider and proxy.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -37,13 +36,11 @@ impl S3Transport {
     pub fn new(authority: Option<&[u8]>, verifies: bool) -> Result<Self, BoxError> {
         let tls = if verifies {
             let mut roots = rustls::RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             let given = authority.map(pki::tls::certs_from_pem).transpose()?.unwrap_or_default();
             if roots.add_parsable_certificates(given).0 == 0 && authority.is_some() {
                 return Err("the file of the endpoint's CA has no certificate".into());
             }
-            let builder = rustls::ClientConfig::builder_with_provider(pki::tls::provider());
-            builder.with_safe_default_protocol_versions()?.with_root_certificates(Arc::new(roots))
+            pki::tls::outside_client(roots)?
         } else {
             pki::tls::unverified_client()?
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use apimachinery::field::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use pki::tls::{certs_from_pem, provider, unverified_client};
+use pki::tls::{certs_from_pem, outside_client, provider, unverified_client};
 use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
@@ -71,7 +71,7 @@ impl ExtenderTlsConfig {
             }
             (true, None) => unverified_client().map_err(|error| error.to_string())?,
             (false, Some(pem)) => trusting(of_bundle(pem)?)?,
-            (false, None) if is_https => trusting(of_this_machine())?,
+            (false, None) if is_https => outside_client(RootCertStore::empty()).map_err(|error| error.to_string())?,
             (false, None) => trusting(RootCertStore::empty())?,
         };
         match (&self.chain, &self.key) {
@@ -102,12 +102,6 @@ fn read_pem(fields: &mut ConfigFields<'_>, data: &'static str, file: &'static st
         fields.fault(Error::invalid(&fields.path(file), path, error.to_string()));
     }
     read.ok()
-}
-
-fn of_this_machine() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
 }
 
 fn of_bundle(pem: &[u8]) -> Result<RootCertStore, String> {

@@ -47,20 +47,21 @@ impl BackendTransport {
         Self { http1: Http1Pool::new(dialer.clone()), http2: Http2Pool::new(dialer), outside: OnceLock::new() }
     }
 
+    fn outside_client(&self) -> Result<&Client, pki::Error> {
+        if let Some(client) = self.outside.get() {
+            return Ok(client);
+        }
+
+        let tls = pki::tls::outside_client(rustls::RootCertStore::empty())?.with_no_client_auth();
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        let mut settings = legacy::Client::builder(TokioExecutor::new());
+        settings.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_LIMIT).http1_title_case_headers(true);
+        Ok(self.outside.get_or_init(|| Client::new(&settings, connector.wrap_connector(Dialer::Outside))))
+    }
+
     /// Sends a request to its URL. The machine's authorities must know the server's certificate.
     pub async fn send_outside(&self, request: Request<RequestBody>) -> Result<Response<ResponseBody>, SendError> {
-        let versions =
-            rustls::ClientConfig::builder_with_provider(pki::tls::provider()).with_safe_default_protocol_versions();
-        let versions = versions.map_err(|error| SendError::Unreachable(error.into()))?;
-        let client = self.outside.get_or_init(|| {
-            let mut roots = rustls::RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            let builder = HttpsConnectorBuilder::new()
-                .with_tls_config(versions.with_root_certificates(roots).with_no_client_auth());
-            let mut settings = legacy::Client::builder(TokioExecutor::new());
-            settings.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_LIMIT).http1_title_case_headers(true);
-            Client::new(&settings, builder.https_or_http().enable_http1().wrap_connector(Dialer::Outside))
-        });
+        let client = self.outside_client().map_err(|error| SendError::Unreachable(error.into()))?;
         let response = client
             .request(request.map(component_base::http::body))
             .await

@@ -1,6 +1,7 @@
 //! Mirrors, certificates and logins of registries, from a `registries.yaml` in the format of k3s.
 
 mod fields;
+mod file;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use apimachinery::text::{SettingsError, naming_invisible, read_settings, yaml_as
 use cri::v1;
 
 use self::fields::YamlField;
+pub use self::file::{RegistriesFile, RegistriesFileError};
 
 /// The name that stands for every registry without an entry of its own.
 pub const ANY: &str = "*";

@@ -49,6 +49,10 @@ fn memory_of_pods(kubelet: &Kubelet) -> Option<SignalObservation> {
 
 /// Checks periodically until dropped.
 pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
+    for signal in kubelet.config.eviction.hard.unwatched() {
+        tracing::warn!("--eviction-hard replaces all default thresholds, and has none for {signal}; add one");
+    }
+
     let mut storage = storage::DiskUsageMonitor::default();
     loop {
         tokio::time::sleep(until_beat(INTERVAL)).await;

@@ -75,6 +75,8 @@ pub struct Kubelet {
     pub statuses: Arc<StatusManager>,
     pub pleg: Arc<Pleg>,
     pub machine: MachineInfo,
+    /// The size of the disk when the node last computed its status.
+    pub disk_size: Mutex<i64>,
     pub crash_backoff: KeyedBackoff,
     pub allocations: PodAllocations,
     pub checkpoint: Option<Checkpoint>,
@@ -101,8 +103,12 @@ impl Kubelet {
         &self.volumes.directories
     }
 
+    pub fn present_machine(&self) -> MachineInfo {
+        MachineInfo { ephemeral_storage: *self.disk_size.lock(), ..self.machine.clone() }
+    }
+
     pub fn node_resources(&self) -> NodeResources {
-        let allocatable = self.config.allocatable(&self.machine);
+        let allocatable = self.config.allocatable(&self.present_machine());
         NodeResources {
             cpu_milli: allocatable.cpu_milli,
             memory: allocatable.memory,
@@ -267,7 +273,7 @@ impl Kubelet {
         NodeView {
             name: self.config.node_name.clone(),
             labels: all,
-            allocatable: self.config.allocatable(&self.machine),
+            allocatable: self.config.allocatable(&self.present_machine()),
             max_pods: self.config.max_pods,
         }
     }

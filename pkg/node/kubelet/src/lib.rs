@@ -218,6 +218,7 @@ fn build(
         bound,
         events,
         cgroups: cgroups::CgroupManager::detect(config.systemd_cgroups),
+        disk_size: machine.ephemeral_storage.into(),
         machine,
         config,
     });

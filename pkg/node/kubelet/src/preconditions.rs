@@ -46,7 +46,14 @@ pub struct PreflightOptions {
     pub kernel_defaults: bool,
 }
 
-/// Returns all settings that cannot work.
+/// Checks the cgroups of the reservations. That of Coracle's own service exists only while the service runs.
+pub fn check_cgroups(config: &Config) -> Result<(), PreflightError> {
+    let cgroups = CgroupManager::detect(false);
+    let mut groups = config.reservations.kube_cgroup.iter().chain(&config.reservations.system_cgroup);
+    groups.find(|group| !cgroups.exists(group)).map_or(Ok(()), |group| Err(PreflightError::NoCgroup(group.clone())))
+}
+
+/// Returns all other settings that cannot work.
 pub fn unmet(config: &Config, demands: PreflightOptions) -> Vec<PreflightError> {
     let machine = MachineInfo::read(&config.root_dir);
     let cgroups = CgroupManager::detect(false);
@@ -63,8 +70,6 @@ pub fn unmet(config: &Config, demands: PreflightOptions) -> Vec<PreflightError> 
     ] {
         all.extend((reserved > 0 && left == 0).then_some(PreflightError::NothingLeft(name)));
     }
-    let groups = reservations.kube_cgroup.iter().chain(&reservations.system_cgroup);
-    all.extend(groups.filter(|group| !cgroups.exists(group)).cloned().map(PreflightError::NoCgroup));
     if !reservations.cpus.is_subset(&online) {
         all.push(PreflightError::NoSuchCpus { reserved: reservations.cpus.clone(), online });
     }
@@ -97,13 +102,13 @@ mod tests {
         config.reservations.system_cgroup = Some("/no-such-group".to_owned());
         config.eviction.soft = "memory.available<1Gi".parse().expect("a threshold");
         config.containers.static_cpus = true;
+        assert!(matches!(check_cgroups(&config), Err(PreflightError::NoCgroup(_))));
         let found = unmet(&config, PreflightOptions::default());
         assert!(
             matches!(
                 found[..],
                 [
                     PreflightError::NothingLeft("memory"),
-                    PreflightError::NoCgroup(_),
                     PreflightError::NoGracePeriod(_),
                     PreflightError::NoReservedCpus
                 ]

@@ -170,6 +170,12 @@ impl EvictionThresholds {
         Self(BTreeMap::new())
     }
 
+    /// The signals for memory and disk space that lack a threshold, although they have one by default.
+    pub fn unwatched(&self) -> Vec<&'static str> {
+        let vital = [EvictionSignal::MemoryAvailable, EvictionSignal::NodefsAvailable];
+        vital.into_iter().filter(|signal| !self.0.contains_key(signal)).map(EvictionSignal::name).collect()
+    }
+
     /// The amount that must stay available of this capacity.
     pub fn of(&self, signal: EvictionSignal, capacity: u64) -> u64 {
         self.0.get(&signal).map_or(0, |amount| amount.of(capacity))

@@ -11,7 +11,10 @@ cases! { made_volumes(cluster):
     with_a_group: case("123", ["3777", "2777", "2777", "2755", "644"])
         .set("spec", "securityContext", json!({"fsGroup": 123}));
     memory_of_a_size: memory(json!("10Mi"), 10 << 20);
-    memory_of_the_node: memory(json!(null), allocatable(cluster, "memory").await?.parse()?);
+    memory_of_the_node: {
+        let (node, size) = allocatable(cluster, "memory").await?;
+        memory(json!(null), size.parse()?).set("spec", "nodeName", node)
+    };
 }
 
 /// An in-memory volume and its size in bytes.

@@ -14,8 +14,8 @@ cases! { downward_volumes(cluster):
     cpu_request: limited(alone).reads("/volume/cpu_request", READABLE, "1");
     memory_limit: limited(alone).reads("/volume/memory_limit", READABLE, "67108864");
     memory_request: limited(alone).reads("/volume/memory_request", READABLE, "33554432");
-    cpu_of_the_node: fields(alone).reads("/volume/cpu_limit", READABLE, &allocatable(cluster, "cpu").await?);
-    memory_of_the_node: fields(alone).reads("/volume/memory_limit", READABLE, &allocatable(cluster, "memory").await?);
+    cpu_of_the_node: of_the_node(cluster, alone, "cpu").await?;
+    memory_of_the_node: of_the_node(cluster, alone, "memory").await?;
     pod_name: fields(alone).reads("/volume/podname", READABLE, "one");
     with_a_mode: private(alone).reads("/volume/podname", PRIVATE, "one");
     item_with_a_mode: fields(alone).reads("/volume/private", PRIVATE, "one");
@@ -26,10 +26,8 @@ cases! { downward_volumes(cluster):
     projected_cpu_request: limited(projected).reads("/volume/cpu_request", READABLE, "1");
     projected_memory_limit: limited(projected).reads("/volume/memory_limit", READABLE, "67108864");
     projected_memory_request: limited(projected).reads("/volume/memory_request", READABLE, "33554432");
-    projected_cpu_of_the_node:
-        fields(projected).reads("/volume/cpu_limit", READABLE, &allocatable(cluster, "cpu").await?);
-    projected_memory_of_the_node:
-        fields(projected).reads("/volume/memory_limit", READABLE, &allocatable(cluster, "memory").await?);
+    projected_cpu_of_the_node: of_the_node(cluster, projected, "cpu").await?;
+    projected_memory_of_the_node: of_the_node(cluster, projected, "memory").await?;
     projected_pod_name: fields(projected).reads("/volume/podname", READABLE, "one");
     projected_with_a_mode: private(projected).reads("/volume/podname", PRIVATE, "one");
     projected_item_with_a_mode: fields(projected).reads("/volume/private", PRIVATE, "one");
@@ -115,9 +113,15 @@ fn with_all_sources() -> Case {
         .reads("/volume/memory_request", READABLE, "33554432")
 }
 
-/// Returns the allocatable amount of a resource on the nodes, which are alike, in whole units.
-pub async fn allocatable(cluster: &Cluster, resource: &str) -> anyhow::Result<String> {
+async fn of_the_node(cluster: &Cluster, wrap: Wrap, resource: &str) -> anyhow::Result<Case> {
+    let (node, amount) = allocatable(cluster, resource).await?;
+    Ok(fields(wrap).set("spec", "nodeName", node).reads(&format!("/volume/{resource}_limit"), READABLE, &amount))
+}
+
+/// Returns the name of a node, and its allocatable amount of a resource in whole units.
+pub async fn allocatable(cluster: &Cluster, resource: &str) -> anyhow::Result<(Value, String)> {
     let nodes = cluster.of(NODE).items("").await?;
     anyhow::ensure!(!nodes.is_empty(), "there is no node to compare with");
-    Ok(Quantity::from_value(&nodes[0]["status"]["allocatable"][resource])?.value().to_string())
+    let amount = Quantity::from_value(&nodes[0]["status"]["allocatable"][resource])?.value();
+    Ok((nodes[0]["metadata"]["name"].clone(), amount.to_string()))
 }

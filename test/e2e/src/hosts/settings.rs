@@ -94,6 +94,12 @@ pub fn take_effect() -> anyhow::Result<()> {
 fn reconfigure(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     let capacity = k.run("get node server-1 -o jsonpath={.status.capacity.memory}")?;
     let capacity: u64 = capacity.trim_end_matches("Ki").parse()?;
+    for (node, is_reserved) in [("server-1", true), ("agent-1", false)] {
+        let config: Value = serde_json::from_str(&k.run(&format!("get --raw /api/v1/nodes/{node}/proxy/configz"))?)?;
+        let memory = &config["kubeletconfig"]["kubeReserved"]["memory"];
+        ensure!(memory.as_str().is_some_and(|amount| amount != "0") == is_reserved, "{node} reserves {memory}");
+    }
+
     let before = pod_processes(&hosts[0]);
     hosts[0].write("etc/config.yaml", &CONFIG.replace("RESERVED", &(capacity - (MIB_FOR_PODS << 10)).to_string()))?;
     let handler =

@@ -42,19 +42,16 @@ impl ServerTrust {
         let Self::Authorities(pem) = self else {
             return Ok(finish(pki::tls::unverified_client()?));
         };
-        let (roots, own) = if pem.is_empty() { (of_this_machine(), Vec::new()) } else { of_bundle(pem)? };
+        if pem.is_empty() {
+            return Ok(finish(pki::tls::outside_client(RootCertStore::empty())?));
+        }
+        let (roots, own) = of_bundle(pem)?;
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), pki::tls::provider());
         let verifier = OutboundCertVerifier { by_authorities: verifier.build()?, own };
         let config = ClientConfig::builder_with_provider(pki::tls::provider())
             .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])?;
         Ok(finish(config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))))
     }
-}
-
-fn of_this_machine() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
 }
 
 fn of_bundle(pem: &[u8]) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), TrustError> {

@@ -120,6 +120,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_changed_file_applies_unless_it_has_a_mistake() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("registries.yaml");
+        let mut options = crate::containerd::ContainerdOptions::below(directory.path());
+        options.registries = crate::registries::RegistriesFile::open(file.clone(), false, true).expect("no file");
+        let good = "mirrors: {a.example: {endpoint: [m]}}\nconfigs: {m: {auth: {username: me}}}";
+
+        for (text, is_good, host, logins) in
+            [(good, true, "m", 1), ("mirors: {}", false, "m", 1), ("", true, "a.example", 0)]
+        {
+            fs::write(&file, text).expect("written");
+            assert_eq!(options.refresh_registries().is_ok(), is_good);
+            assert_eq!(asked_for(&options.registry_config_dir, "a.example"), [host]);
+            assert_eq!(options.logins("a.example/app:1").len(), logins);
+        }
+    }
+
+    #[test]
     fn generated_files_come_and_go_and_those_of_the_user_stay() {
         let directory = tempfile::tempdir().expect("a directory");
         let text = "mirrors: {docker.io: {endpoint: [b.example, a.example]}}\nconfigs: {a.example: {tls: {insecure_skip_verify: true}}}";

@@ -24,7 +24,7 @@ use rustix::process::{Pid, PidfdFlags, Signal};
 use tokio::io::unix::AsyncFd;
 
 use self::runtimes::find;
-use crate::registries::Registries;
+use crate::registries::{RegistriesFile, RegistriesFileError};
 
 /// The startup timeout; most of that time goes into loading images and containers.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ pub struct ContainerdOptions {
     pub cni_conf_dir: PathBuf,
     /// The `certs.d` directory with registry mirrors and certificates.
     pub registry_config_dir: PathBuf,
-    pub registries: Registries,
+    pub registries: RegistriesFile,
     /// The directory with the user's additions to the configuration.
     pub drop_in_dir: Option<PathBuf>,
     /// The runtimes besides runc.
@@ -66,7 +66,7 @@ impl ContainerdOptions {
             cni_bin_dir: agent.join("cni/bin"),
             cni_conf_dir: agent.join("cni/net.d"),
             registry_config_dir: agent.join("containerd/certs.d"),
-            registries: Registries::default(),
+            registries: RegistriesFile::default(),
             drop_in_dir: None,
             runtimes: Vec::new(),
             default_runtime: None,
@@ -82,7 +82,27 @@ impl ContainerdOptions {
         if self.selinux && !Path::new("/sys/fs/selinux/enforce").exists() {
             return Err(Error::NoSelinux);
         }
-        self.config(snapshotter::OVERLAYFS).and_then(|_| hosts::check(&self.registry_config_dir, &self.registries))
+        // The settings are also checked before runc is installed.
+        settings::config_toml(self, Path::new("runc"), &settings::HostFeatures::detect(snapshotter::OVERLAYFS))?;
+        hosts::check(&self.registry_config_dir, &self.registries.in_use())
+    }
+
+    /// Applies the present `registries.yaml`. After a mistake in it, the earlier settings stay.
+    pub(crate) fn refresh_registries(&self) -> Result<(), Error> {
+        let mut in_use = self.registries.in_use();
+        let present = self.registries.read()?;
+        hosts::write(&self.registry_config_dir, &present)?;
+        *in_use = present;
+        Ok(())
+    }
+
+    /// containerd reads the machine's CAs only once. `None` if an earlier Coracle has started it without a record.
+    pub(crate) fn has_present_roots(&self) -> Option<bool> {
+        Some(fs::read_to_string(self.roots_file()).ok()? == pki::machine_roots_version())
+    }
+
+    fn roots_file(&self) -> PathBuf {
+        self.state.join("roots-version")
     }
 
     fn config(&self, default_snapshotter: &'static str) -> Result<String, Error> {
@@ -112,7 +132,7 @@ impl ContainerdOptions {
     /// deprecated logins in its configuration.
     pub(crate) fn logins(&self, image: &str) -> Vec<cri::v1::AuthConfig> {
         let hosts = hosts::asked_for(&self.registry_config_dir, crate::names::split_registry(image).0);
-        hosts.iter().filter_map(|host| self.registries.login(host)).collect()
+        hosts.iter().filter_map(|host| self.registries.in_use().login(host)).collect()
     }
 
     fn config_file(&self) -> PathBuf {
@@ -152,6 +172,8 @@ pub enum Error {
     NoSelinux,
     #[error("{} and registries.yaml describe the same registry; keep one of them", .0.display())]
     OwnHostsFile(PathBuf),
+    #[error(transparent)]
+    Registries(#[from] RegistriesFileError),
     #[error("cannot write the configuration of containerd: {0}")]
     Config(#[from] durable::WriteError),
     #[error("{what}: {source}")]
@@ -220,7 +242,7 @@ async fn configure(options: &ContainerdOptions) -> Result<(), Error> {
     for directory in [&options.root, &options.state, &options.cni_bin_dir, &options.cni_conf_dir] {
         fs::create_dir_all(directory).map_err(io_error(format!("creating {}", directory.display())))?;
     }
-    hosts::write(&options.registry_config_dir, &options.registries)?;
+    hosts::write(&options.registry_config_dir, &options.registries.in_use())?;
     let file = options.config_file();
     let last = options.last_config();
     let trial = snapshotter::try_overlay(&options.root);
@@ -244,6 +266,9 @@ async fn configure(options: &ContainerdOptions) -> Result<(), Error> {
 
 async fn start_or_adopt(options: &ContainerdOptions, remote: &RemoteRuntime) -> Result<ContainerdProcess, Error> {
     configure(options).await?;
+    if options.has_present_roots() == Some(false) {
+        stop(options).await?;
+    }
     if let Some(process) = ContainerdProcess::from_pid_file(options) {
         wait_ready(options, remote, &process).await?;
         tracing::info!(pid = process.pid.as_raw_nonzero().get(), "using the containerd that is already running");
@@ -264,6 +289,7 @@ fn start(options: &ContainerdOptions) -> Result<ContainerdProcess, Error> {
     let log = fs::OpenOptions::new().create(true).append(true).open(&log_path);
     let log = log.map_err(io_error(format!("opening {}", log_path.display())))?;
     let errors = log.try_clone().map_err(io_error("opening the log twice"))?;
+    fs::write(options.roots_file(), pki::machine_roots_version()).map_err(io_error("recording the machine's CAs"))?;
     let child = Command::new(program)
         .arg("--config")
         .arg(options.config_file())

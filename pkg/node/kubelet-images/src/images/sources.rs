@@ -5,13 +5,14 @@ use std::sync::Arc;
 use component_base::task;
 use cri::v1;
 use futures::FutureExt as _;
+use kubelet_base::warn_once;
 
 use super::ImageManager;
 use super::credentials::Keyring;
 use super::progress::{PullLease, PullProgress, until_stalled};
 use super::pulls::{ImagePullRequest, ProgressSender, PullError};
 use super::records::Credential;
-use crate::names;
+use crate::{containerd, names};
 
 /// The words of Go for a connection that broke. After other failures, the data may be damaged or fill the disk.
 const INTERRUPTIONS: [&str; 5] = ["read tcp", "dial tcp", "unexpected EOF", "stream error", "context canceled"];
@@ -81,6 +82,7 @@ impl ImageManager {
         if names::is_own(image) {
             return Err(PullError::OwnImage);
         }
+        self.refresh_registries(failures);
         let logins = self.logins(request, failures).await;
         let _lock = if request.credentials.is_empty() { None } else { self.lock_name(image, true).await? };
         let mut first: Option<PullError> = None;
@@ -102,7 +104,30 @@ impl ImageManager {
                 }
             }
         }
+        if first.as_ref().is_some_and(|error| error.to_string().contains("signed by unknown authority")) {
+            self.refresh_roots().await;
+        }
         Err(first.unwrap_or(PullError::Closed))
+    }
+
+    fn refresh_registries(&self, failures: &mut Vec<String>) {
+        if let Some(Err(error)) = self.sources.private.as_ref().map(containerd::ContainerdOptions::refresh_registries) {
+            failures.push(format!("the node keeps its earlier registries: {error}"));
+            warn_once!((), error, "cannot apply registries.yaml; the earlier settings stay");
+        }
+    }
+
+    /// A restart of containerd ends open shells, so a change of the machine's CAs causes it only when a pull may need them.
+    async fn refresh_roots(&self) {
+        let Some(options) = &self.sources.private else { return };
+        if options.has_present_roots() == Some(true) {
+            return;
+        }
+
+        tracing::info!("restarting containerd, so that it reads the machine's CAs again; containers keep running");
+        if let Err(error) = containerd::stop(options).await {
+            warn_once!((), error, "cannot restart containerd");
+        }
     }
 
     async fn attempt(

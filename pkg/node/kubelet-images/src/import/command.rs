@@ -17,7 +17,7 @@ pub enum RemoveError {
     InUse(String),
     #[error("every pod needs {0}")]
     Pinned(String),
-    #[error("{name} would come back from {}; remove that file first", file.display())]
+    #[error("{name} would come back from {}; move that file elsewhere first", file.display())]
     InDirectory { name: String, file: PathBuf },
     #[error("containerd: {0}")]
     Containerd(#[from] cri::Error),

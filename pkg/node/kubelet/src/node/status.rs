@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kubelet_base::machine::NodeResources;
+use kubelet_base::machine::{NodeResources, file_system};
 use kubelet_base::names::NODE_IMAGES_MAX;
 use sorting::{CollectTree as _, Sort as _};
 
@@ -21,10 +21,21 @@ pub struct ReportedConditions {
     pub conditions: Vec<api::NodeCondition>,
 }
 
+/// The size of a ZFS dataset changes with every write to its pool, so a change counts only if it exceeds one percent.
+fn follow_disk_size(kubelet: &Kubelet) {
+    let Some(disk) = file_system(&kubelet.config.root_dir) else { return };
+    let measured = i64::try_from(disk.capacity).unwrap_or(i64::MAX);
+    let mut known = kubelet.disk_size.lock();
+    if (measured - *known).abs() > *known / 100 {
+        *known = measured;
+    }
+}
+
 /// The complete current status.
 pub async fn compute(kubelet: &Arc<Kubelet>, known: &ReportedConditions) -> api::NodeStatus {
     let config = &kubelet.config;
-    let machine = &kubelet.machine;
+    follow_disk_size(kubelet);
+    let machine = &kubelet.present_machine();
     // All at once, so that a runtime that hangs costs one timeout.
     let (runtime, version, images, shortages) = tokio::join!(
         kubelet.runtime.status(),

@@ -1,0 +1,58 @@
+//! Reads a node's settings with all files that they name. It changes nothing, so it can run beside the node.
+
+use std::path::Path;
+
+use anyhow::bail;
+use config::NodeOptions;
+use kubelet::config::RuntimeChoice;
+use kubelet::containerd::ContainerdOptions;
+
+/// Fails with the settings that cannot work on this machine.
+pub fn read(options: &NodeOptions, data_dir: &Path) -> anyhow::Result<kubelet::Config> {
+    let runtime = match &options.container_runtime_endpoint {
+        Some(endpoint) => existing_runtime(options, endpoint)?,
+        None => RuntimeChoice::Private(Box::new(private_runtime(options, data_dir)?)),
+    };
+    let name = host::identity::node_name(options.node_name.as_deref())?;
+    crate::kubelet::configure(&name, options, data_dir, runtime)
+}
+
+fn existing_runtime(options: &NodeOptions, endpoint: &str) -> anyhow::Result<RuntimeChoice> {
+    let given = options.containerd.given();
+    if !given.is_empty() {
+        bail!(
+            "{}: only for the private containerd; with --container-runtime-endpoint, configure that runtime",
+            given.join(", ")
+        );
+    }
+
+    if !options.containerd.registries().is_ok_and(|registries| registries.in_use().is_empty())
+        && client::should_log("unused registries.yaml")
+    {
+        tracing::warn!("registries.yaml does not apply with --container-runtime-endpoint; configure that runtime");
+    }
+    Ok(RuntimeChoice::Endpoint(endpoint.to_owned()))
+}
+
+/// The containerd that the kubelet starts for itself. It gets its proxies when the cluster's network is known.
+fn private_runtime(options: &NodeOptions, data_dir: &Path) -> anyhow::Result<ContainerdOptions> {
+    let flags = &options.containerd;
+    let mut private = ContainerdOptions {
+        state: options.run_dir.join("containerd"),
+        registries: flags.registries()?,
+        drop_in_dir: Some(flags.drop_in_dir()?),
+        runtimes: kubelet::containerd::runtimes::installed(),
+        default_runtime: flags.default_runtime.clone(),
+        snapshotter: flags.snapshotter.clone(),
+        pause_image: flags.pause_image.clone(),
+        selinux: flags.selinux,
+        ..ContainerdOptions::below(data_dir)
+    };
+    if options.flannel_backend() == "none" {
+        private.cni_bin_dir = "/opt/cni/bin".into();
+        private.cni_conf_dir = "/etc/cni/net.d".into();
+    }
+
+    private.check()?;
+    Ok(private)
+}
