@@ -52,6 +52,18 @@ impl apiserver::ClusterAdminApi for FakeHost {
         self.has_started.load(Ordering::Relaxed)
     }
 
+    async fn settings(&self) -> ApiResult<Value> {
+        Ok(Value::Null)
+    }
+
+    async fn change_settings(&self, _: &Value) -> ApiResult<u64> {
+        Ok(0)
+    }
+
+    fn settings_to_join(&self) -> Value {
+        Value::Null
+    }
+
     fn store_problem(&self) -> Option<String> {
         None
     }

@@ -27,7 +27,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "sorting",
         ],
     ),
-    (1, &["apiextensions", "html-links", "model", "schema", "structural", "raft", "client", "failover"]),
+    (1, &["apiextensions", "html-links", "model", "schema", "structural", "raft", "client", "failover", "cluster-settings"]),
     (2, &["apis", "storage", "auth", "admission", "device-allocation", "volume-binding", "component-helpers"]),
     (3, &["audit", "customresources", "fairness", "registry", "backup", "export", "join", "kubelet-base", "guard"]),
     (2, &["scheduler-config"]),

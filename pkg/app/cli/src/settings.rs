@@ -11,12 +11,17 @@ use config::invocation::ServiceInvocation;
 use config::unit;
 use sorting::CollectTree as _;
 
-pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> anyhow::Result<()> {
+use crate::next_start;
+
+pub fn run(SettingsOptions { get, show_secrets, command, .. }: SettingsOptions) -> anyhow::Result<()> {
     let invocations = match command.is_empty() {
         true => unit::invocations(&files::local, ServiceInvocation::running)?,
         false => vec![ServiceInvocation::here(command)?],
     };
-    let candidates = evaluate(&invocations, &files::local)?;
+    let mut candidates = evaluate(&invocations, &files::local)?;
+    for candidate in &mut candidates {
+        candidate.add_those_of_cluster();
+    }
     if let Some(key) = get {
         let values =
             agreed(&candidates, &key)?.with_context(|| format!("{} has no flag --{key}", invocations[0].source))?;
@@ -29,6 +34,10 @@ pub fn run(SettingsOptions { get, show_secrets, command }: SettingsOptions) -> a
     let problems: Vec<String> = candidates.into_iter().flat_map(|effective| effective.problems).collect();
     if !problems.is_empty() {
         bail!("a start would fail: {}", problems.join("; "));
+    }
+    match invocations.iter().try_for_each(next_start::check) {
+        Err(problem) if next_start::needs_root(&problem) => eprintln!("Only root can check all files: {problem}"),
+        outcome => outcome.context("a start would fail")?,
     }
     Ok(())
 }

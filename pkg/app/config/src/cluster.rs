@@ -28,6 +28,9 @@ pub enum ClusterCommand {
         /// Do not ask before removing machines that are not in the file, or before setting the outdated data of servers aside
         #[arg(long, short = 'y')]
         yes: bool,
+        /// Leave the local volumes on the machines that are removed, instead of moving them
+        #[arg(long)]
+        keep_data: bool,
         /// Path of the kubeconfig [default: the file's, ending in .kubeconfig]
         #[arg(long, short = 'o', value_name = "FILE")]
         write_kubeconfig: Option<PathBuf>,
@@ -39,5 +42,8 @@ pub enum ClusterCommand {
         /// Do not ask
         #[arg(long, short = 'y')]
         yes: bool,
+        /// Leave the data directories and the settings on the machines
+        #[arg(long)]
+        keep_data: bool,
     },
 }

@@ -11,15 +11,18 @@ use std::path::Path;
 use anyhow::bail;
 use clap::{Arg, Command, CommandFactory as _};
 
+use crate::cluster_wide::RULES;
 pub use crate::config_flags::ConfigProblems;
 use crate::config_flags::FlagsFromConfig;
 pub use crate::config_sources::drop_in_directory;
 use crate::config_sources::{Settings, config_path, files, merged};
 use crate::config_values::ConfigValue;
-use crate::{Cli, config_keys, k3s};
+use crate::given_flags::SWITCHED_OFF;
+use crate::{Cli, cluster_bucket, config_keys, k3s};
 
 /// The commands for administrators that read the file.
-const ADMIN_COMMANDS: [&str; 12] = [
+const ADMIN_COMMANDS: [&str; 13] = [
+    "reconnect",
     "recover",
     "availability",
     "snapshot",
@@ -54,7 +57,8 @@ pub fn expand(arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
             is_usage: true
         });
     }
-    let expanded = with_settings(&cli, arguments)?;
+    let mut expanded = with_settings(&cli, arguments)?;
+    crate::user_kubeconfig::insert(named(&cli, &expanded.arguments), &mut expanded.arguments);
     Ok(ExpandedCommandLine { arguments: plain_switches(&cli, expanded.arguments), ..expanded })
 }
 
@@ -69,6 +73,9 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
         match k3s::boolean(value) {
             _ if !command.get_arguments().any(is_switch) => Some(argument),
             Some(true) => Some(format!("--{name}").into()),
+            Some(false) if command.get_name() == "server" && RULES.rules.contains_key(name) => {
+                Some(format!("--{SWITCHED_OFF}={name}").into())
+            }
             Some(false) => None,
             // The command line's parser reports the error.
             None => Some(argument),
@@ -81,11 +88,13 @@ fn plain_switches(cli: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
 }
 
 fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<ExpandedCommandLine> {
-    let (at, _) = named(cli, &arguments);
+    let (at, command) = named(cli, &arguments);
     let first = arguments.get(1).and_then(|first| first.to_str()).filter(|_| at > 0).unwrap_or_default().to_owned();
     let runs = at == 1 && matches!(first.as_str(), "server" | "agent");
     let (path, explicit) = config_path(&arguments);
-    if !runs && first != "server" && !ADMIN_COMMANDS.contains(&first.as_str()) {
+    let is_of_cluster =
+        first == "settings" && at == 2 || ["kubeconfig", "remove", "replace"].contains(&command.get_name());
+    if !runs && first != "server" && !is_of_cluster && !ADMIN_COMMANDS.contains(&first.as_str()) {
         return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
     }
     let files = files(&path, explicit)?;
@@ -93,7 +102,12 @@ fn with_settings(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Expa
     if !runs && !explicit && files.iter().any(|file| is_private(file)) {
         return Ok(ExpandedCommandLine { arguments, notes: Vec::new() });
     }
-    let (expanded, problems) = insert(cli, arguments, &merged(&files)?, runs);
+    let mut settings = merged(&files)?;
+    if !runs && command.get_arguments().any(|flag| flag.get_id() == "etcd_s3") {
+        let (line, _) = insert(cli, arguments.clone(), &settings, runs);
+        cluster_bucket::add(command, &plain_switches(cli, line.arguments), &mut settings);
+    }
+    let (expanded, problems) = insert(cli, arguments, &settings, runs);
     if problems.all.is_empty() { Ok(expanded) } else { Err(problems.into()) }
 }
 

@@ -4,6 +4,7 @@ use clap::builder::Resettable::Reset;
 use clap::{Arg, Command};
 use strsim::levenshtein;
 
+use crate::given_flags::SWITCHED_OFF;
 use crate::k3s;
 use crate::k3s::table::K3sFlagRule;
 
@@ -14,8 +15,11 @@ const COMMANDS: [&str; 3] = ["server", "agent", "snapshot"];
 pub fn unknown(cli: &Command, key: &str) -> Option<String> {
     let flags = COMMANDS.iter().filter_map(|command| cli.find_subcommand(command)).flat_map(Command::get_arguments);
     let foreign = k3s::table::ROWS.iter().filter(|row| row.component == k3s::table::K3S).map(|row| row.name);
-    let names: Vec<&str> =
-        flags.filter_map(Arg::get_long).chain(foreign).filter(|name| !["config", "help"].contains(name)).collect();
+    let names: Vec<&str> = flags
+        .filter_map(Arg::get_long)
+        .chain(foreign)
+        .filter(|name| !["config", "help", SWITCHED_OFF].contains(name))
+        .collect();
     if names.contains(&key) {
         return None;
     }
@@ -45,12 +49,23 @@ pub(crate) fn alone(flag: &Arg) -> Arg {
     flag.clone().required(false).global(false).env(Reset).requires(Reset).conflicts_with(Reset).group(Reset)
 }
 
+/// The flag with any text as its value, and without its variable: that would be the one of this process.
+pub(crate) fn unchecked(flag: &Arg) -> Arg {
+    let alone = alone(flag).required_unless_present(Reset).overrides_with(Reset);
+    if flag.get_action().takes_values() { alone.value_parser(clap::value_parser!(String)) } else { alone }
+}
+
 /// The parser's objection to one argument for this flag, whatever the other flags are.
 pub fn objection(flag: &Arg, argument: &str) -> Option<String> {
-    let error = Command::new("coracle").arg(alone(flag)).try_get_matches_from(["coracle", argument]).err()?.to_string();
+    Command::new("coracle").arg(alone(flag)).try_get_matches_from(["coracle", argument]).err().as_ref().map(summary)
+}
+
+/// The parser's message in one line, without the usage.
+pub(crate) fn summary(error: &clap::Error) -> String {
+    let error = error.to_string();
     let lines: Vec<&str> =
         error.trim_start_matches("error: ").lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-    Some(lines.join(" "))
+    lines.join(" ")
 }
 
 #[cfg(test)]

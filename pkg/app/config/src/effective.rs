@@ -5,13 +5,15 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use clap::builder::Resettable::Reset;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _};
+use cluster_settings::{SavedSettings, ServerDeclaration, SettingValue, SettingValues};
 use sorting::{CollectTree as _, Sort as _};
 
+use crate::cluster_wide::RULES;
 use crate::config_sources::{self, Settings};
 use crate::files::ReadFiles;
+use crate::given_flags::SWITCHED_OFF;
 use crate::invocation::ServiceInvocation;
 use crate::unit::HOST_NAME;
 use crate::{Cli, config_file};
@@ -20,6 +22,8 @@ use crate::{Cli, config_file};
 pub struct FlagValue {
     /// Empty if the flag has no value.
     pub texts: Vec<String>,
+    /// Whether the user has set it.
+    pub is_given: bool,
     pub is_list: bool,
     pub is_secret: bool,
 }
@@ -44,18 +48,58 @@ impl EffectiveSettings {
         let path = invocation.directory.join(path);
         let (line, problems) = config_file::with_usable_settings(&cli, line, &settings_in(&path, is_named, read)?);
         let flags = || command.get_arguments().filter(|flag| flag.get_id() != "help");
-        let matches = Command::new("coracle").args(flags().map(unchecked)).try_get_matches_from(&line[1..]);
+        let matches =
+            Command::new("coracle").args(flags().map(crate::config_keys::unchecked)).try_get_matches_from(&line[1..]);
         // The message names a flag, but no value.
         let matches = matches.map_err(|error| {
             anyhow!("{}", error.to_string().lines().next().unwrap_or_default().trim_start_matches("error: "))
         })?;
         let named = |flag: &Arg| Some((flag.get_long()?.to_owned(), value_of(flag, &matches, invocation)));
-        let mut effective = Self { values: flags().filter_map(named).collect_tree(), problems };
+        let mut effective =
+            Self { values: flags().filter(|flag| !flag.is_hide_set()).filter_map(named).collect_tree(), problems };
         effective.set_default("config", path.display().to_string());
         if let Some((_, host)) = read(&[HOST_NAME.into()])?.first() {
             effective.set_default("node-name", String::from_utf8_lossy(host).trim().to_lowercase());
         }
         Ok(effective)
+    }
+
+    /// Adds the values that this machine's server has from its cluster. An edit since its last start wins.
+    pub fn add_those_of_cluster(&mut self) {
+        let path = |key: &str| self.values.get(key)?.texts.first().map(PathBuf::from);
+        let (Some(data_dir), true) = (path("data-dir"), self.values.contains_key("cluster-cidr")) else { return };
+        let Ok(Some(saved)) = SavedSettings::read(&data_dir, path("secrets-encryption-key-file").as_deref()) else {
+            return;
+        };
+
+        let mut now = SettingValues::new();
+        for (key, value) in self.values.iter().filter(|(_, value)| value.is_given) {
+            let Some(rules) = RULES.rules.get(key) else { continue };
+            let shared =
+                Vec::from_iter(value.texts.iter().filter(|item| !rules.local_items.contains(&item.as_str())).cloned());
+            match &shared[..] {
+                [] => {}
+                [file] if rules.is_file => {
+                    now.extend(SettingValue::read_file(file.as_ref()).map(|read| (key.clone(), read)))
+                }
+                _ => drop(now.insert(key.clone(), SettingValue::new(shared))),
+            }
+        }
+
+        let declaration =
+            ServerDeclaration { server: &saved.server, now: &now, before: Some(&saved.own), members: &[] };
+        let values = saved.record.with(declaration, &RULES).values_of(&saved.server, &RULES);
+        for (key, rules) in RULES.rules.iter().filter(|(key, _)| values.get(*key) != now.get(*key)) {
+            let Some(FlagValue { texts, .. }) = self.values.get_mut(key) else { continue };
+            texts.retain(|item| rules.local_items.contains(&item.as_str()));
+            match values.get(key).or(RULES.defaults.get(key)) {
+                Some(_) if rules.is_file => {
+                    texts.push(SavedSettings::files_directory(&data_dir).join(key).display().to_string())
+                }
+                Some(value) => texts.extend_from_slice(&value.texts),
+                None => {}
+            }
+        }
     }
 
     fn set_default(&mut self, key: &str, text: String) {
@@ -98,12 +142,6 @@ fn settings_in(path: &Path, is_named: bool, read: ReadFiles<'_>) -> anyhow::Resu
     config_sources::merge(files.iter().map(|(file, bytes)| (file, Ok(&bytes[..]))))
 }
 
-/// The flag with any text as its value, and without its variable: that would be the one of this process.
-fn unchecked(flag: &Arg) -> Arg {
-    let alone = crate::config_keys::alone(flag).required_unless_present(Reset).overrides_with(Reset);
-    if flag.get_action().takes_values() { alone.value_parser(clap::value_parser!(String)) } else { alone }
-}
-
 fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &ServiceInvocation) -> FlagValue {
     let id = flag.get_id().as_str();
     let variable = flag.get_env().and_then(|name| invocation.environment.get(name.to_str()?));
@@ -117,8 +155,14 @@ fn value_of(flag: &Arg, matches: &ArgMatches, invocation: &ServiceInvocation) ->
             *text = invocation.directory.join(&text).components().collect::<PathBuf>().display().to_string();
         }
     }
+    let is_off = matches
+        .try_get_raw(SWITCHED_OFF)
+        .ok()
+        .flatten()
+        .is_some_and(|mut all| all.any(|off| off.to_str() == flag.get_long()));
     FlagValue {
         texts,
+        is_given: is_off || variable.is_some() || matches.value_source(id) == Some(ValueSource::CommandLine),
         is_list: matches!(flag.get_action(), ArgAction::Append),
         is_secret: flag.is_hide_env_values_set(),
     }

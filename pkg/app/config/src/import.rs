@@ -23,6 +23,9 @@ pub struct ImportArguments {
     /// Copy only Namespaces, Secrets, StorageClasses, claims and volumes. Use it if you keep the rest in Git
     #[arg(long)]
     pub data_only: bool,
+    /// Go on although the old cluster has changed or deleted objects since an earlier import. The new cluster keeps its own
+    #[arg(long, conflicts_with = "save")]
+    pub keep_existing: bool,
     /// The new node for the volumes of an old one [default: the node of the same name, or else each node in turn]
     #[arg(long, value_name = "OLD=NEW", value_parser = pair_with::<'='>)]
     pub node: Vec<(String, String)>,
@@ -45,12 +48,30 @@ pub struct ImportArguments {
     pub command: Option<ImportCommand>,
 }
 
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum ImportCommand {
     /// Start the workloads that an import has stopped
     Start,
     /// Stop the workloads of a cluster, so that start can bring them back
     Stop,
+    /// Copy k3s' settings and your manifests to this machine, and move k3s' /var/lib/kubelet aside. Run it before you install
+    Files(ImportFilesOptions),
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ImportFilesOptions {
+    /// A directory with copies of an old machine's etc/rancher and var/lib/rancher
+    #[arg(long, value_name = "DIR", default_value = "/")]
+    pub root: PathBuf,
+    /// Directory for Coracle's settings
+    #[arg(long, value_name = "DIR", default_value = "/etc/coracle")]
+    pub config_dir: PathBuf,
+    /// Coracle's directory for all state
+    #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
+    pub data_dir: PathBuf,
+    /// Only give /var/lib/kubelet back to k3s
+    #[arg(long)]
+    pub back: bool,
 }
 
 fn pair_with<const SEPARATOR: char>(text: &str) -> Result<(String, String), String> {

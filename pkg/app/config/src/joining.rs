@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use apimachinery::text::{SettingsError, read_settings};
 use clap::{Args, Subcommand};
 
+use crate::scope::MACHINE;
 use crate::{CommonOptions, NodeOptions};
 
 /// First steps, shown below the help of `coracle agent`.
@@ -45,9 +46,10 @@ pub struct AgentOptions {
 pub struct TokenOptions {
     /// Join token. Full tokens (K10...) also verify the cluster's identity
     #[arg(long, short = 't', value_name = "TOKEN", env = "CORACLE_TOKEN", hide_env_values = true)]
+    #[arg(add = MACHINE)]
     pub token: Option<String>,
     /// File that contains the join token
-    #[arg(long, value_name = "FILE", env = "CORACLE_TOKEN_FILE", conflicts_with = "token")]
+    #[arg(long, value_name = "FILE", env = "CORACLE_TOKEN_FILE", conflicts_with = "token", add = MACHINE)]
     pub token_file: Option<PathBuf>,
 }
 
@@ -59,6 +61,13 @@ impl std::fmt::Debug for TokenOptions {
 }
 
 impl TokenOptions {
+    /// Replaces the user's token, if there is another one.
+    pub fn prefer(&mut self, token: Option<&str>) {
+        if let Some(token) = token {
+            *self = Self { token: Some(token.to_owned()), token_file: None };
+        }
+    }
+
     /// Returns the token, if there is one.
     pub fn read(&self) -> anyhow::Result<Option<String>> {
         let Some(file) = &self.token_file else { return Ok(self.token.clone()) };
@@ -71,25 +80,25 @@ impl TokenOptions {
 #[command(next_help_heading = "Cluster")]
 pub struct MemberOptions {
     /// Start a cluster that other servers can join. This is the default; the flag only states the intent
-    #[arg(long, conflicts_with = "server")]
+    #[arg(long, conflicts_with = "server", add = MACHINE)]
     pub cluster_init: bool,
     /// URL of a server whose cluster this server joins
-    #[arg(long, short = 's', value_name = "URL", env = "CORACLE_URL")]
+    #[arg(long, short = 's', value_name = "URL", env = "CORACLE_URL", add = MACHINE)]
     pub server: Option<String>,
     #[command(flatten)]
     pub token: TokenOptions,
     /// Token that only lets agents join [default: the server token]
-    #[arg(long, value_name = "TOKEN", env = "CORACLE_AGENT_TOKEN", hide_env_values = true)]
+    #[arg(long, value_name = "TOKEN", env = "CORACLE_AGENT_TOKEN", hide_env_values = true, add = MACHINE)]
     agent_token: Option<String>,
     /// File that contains that token
     #[arg(long = "agent-token-file", value_name = "FILE", value_parser = parse_token_file, conflicts_with = "agent_token")]
+    #[arg(add = MACHINE)]
     agent_token_of_file: Option<String>,
-    /// Serve the API from a copy of the store, without a vote: the quorum does not depend on this server. Upgrade all
-    /// servers first
-    #[arg(long, requires = "server")]
+    /// Serve the API from a copy of the store, without a vote: the quorum does not depend on this server.
+    #[arg(long, requires = "server", add = MACHINE)]
     pub non_voting: bool,
     /// Port for traffic between servers
-    #[arg(long, value_name = "PORT", default_value_t = 2380)]
+    #[arg(long, value_name = "PORT", default_value_t = 2380, add = MACHINE)]
     pub peer_port: u16,
 }
 
@@ -127,6 +136,9 @@ pub enum ServerAction {
         admin: AdminOptions,
         /// Name of the server's node
         name: String,
+        /// Do not ask about its local volumes
+        #[arg(long, short = 'y')]
+        yes: bool,
     },
 }
 

@@ -28,8 +28,14 @@ pub enum CertificateCommand {
     RevokeAdmin(AdminOptions),
     /// Sign ServiceAccount tokens with a new key; existing tokens stay valid
     RotateServiceAccountKey(AdminOptions),
-    /// Refuse the ServiceAccount tokens of all earlier keys
-    RetireServiceAccountKeys(AdminOptions),
+    /// Refuse the ServiceAccount tokens of all earlier keys. Names the pods and Secrets that may still hold one, and asks at a terminal
+    RetireServiceAccountKeys {
+        #[command(flatten)]
+        admin: AdminOptions,
+        /// Do not look for those pods and Secrets
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -41,7 +47,13 @@ pub struct SecretsArguments {
 #[derive(Debug, Subcommand)]
 pub enum SecretsCommand {
     /// Check that every server has all Secrets only with the current key; fails if one has not, or does not answer
-    Status(AdminOptions),
+    Status {
+        #[command(flatten)]
+        admin: AdminOptions,
+        /// Also fail if encryption was never turned on
+        #[arg(long)]
+        require_encryption: bool,
+    },
     /// Encrypt the Secrets of a cluster that an earlier version has created
     Enable(AdminOptions),
     /// Encrypt all Secrets with a new key

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use clap::{Args, Parser, Subcommand};
 use families::PerFamily;
 use ipnet::IpNet;
-use sorting::CollectTree as _;
 
 pub mod authentication;
 pub mod availability;
 pub mod cluster;
+mod cluster_bucket;
+pub mod cluster_wide;
 pub mod config_file;
 mod config_flags;
 pub mod config_keys;
@@ -22,6 +23,7 @@ mod config_values;
 pub mod dev;
 pub mod effective;
 pub mod files;
+mod given_flags;
 pub mod images;
 pub mod import;
 pub mod invocation;
@@ -30,21 +32,26 @@ pub mod k3s;
 pub mod keys;
 pub mod log_filter;
 mod lost_nodes;
+pub mod machine;
 pub mod manual;
 pub mod network;
 mod node;
 pub mod offsite;
 mod parsers;
+pub mod portable;
+pub mod reconnect;
 pub mod recover;
 mod resources;
-mod retention_origin;
 pub mod scheduler;
+mod scope;
 pub mod security;
+pub mod settings;
 mod shared_settings;
 pub mod snapshots;
 pub mod store;
 mod trusted_proxies;
 pub mod unit;
+mod user_kubeconfig;
 pub mod virtual_addresses;
 pub mod volumes;
 
@@ -52,7 +59,10 @@ pub use joining::{AgentOptions, MemberOptions, TokenArguments};
 pub use network::NetworkOptions;
 pub use node::{NodeOptions, ShutdownGraceError};
 pub use scheduler::SchedulerOptions;
+pub use settings::SettingsOptions;
 use snapshots::{ResetOptions, SnapshotArguments, SnapshotOptions};
+
+use crate::scope::{CLUSTER, CLUSTER_LOOPS, MACHINE};
 
 #[derive(Debug, Parser)]
 #[command(name = "coracle", version, about = "Lightweight Kubernetes in one binary", max_term_width = 100)]
@@ -81,8 +91,15 @@ pub enum Command {
     },
     /// Install, change and upgrade all machines of a cluster from one file, over SSH
     Cluster(cluster::ClusterArguments),
+    /// Remove or replace a machine, let this one join again, or list its data
+    #[command(subcommand)]
+    Machine(machine::MachineCommand),
+    /// Print the administrator's kubeconfig for another computer
+    Kubeconfig(machine::KubeconfigOptions),
     /// Show the cluster's servers and their health; fails unless all are ready
     Status(store::StatusOptions),
+    /// Tell this machine's server or agent the new addresses of the servers, if it cannot find them
+    Reconnect(reconnect::ReconnectOptions),
     /// Predict what the loss of each node would do to its workloads; exits with 3 if one would stay down
     Availability(availability::AvailabilityOptions),
     /// Show the health of the store, or check the files of a stopped server
@@ -117,7 +134,7 @@ pub enum Command {
     Ctr(PassthroughArgs),
     /// Check whether this machine can run a node
     CheckConfig(CheckOptions),
-    /// Print the settings of this machine's server or agent, from its flags, configuration files and variables
+    /// Print and check the settings of this machine's server or agent, or change those of the cluster
     Settings(SettingsOptions),
     /// Print a shell completion script
     Completion {
@@ -132,6 +149,13 @@ pub enum Command {
         role: String,
         /// The configuration file
         file: PathBuf,
+    },
+    /// Check the settings and files of the next start, for `install.sh` and other commands
+    #[command(hide = true)]
+    CheckStart {
+        /// server or agent with flags [default: this machine's service]
+        #[arg(last = true)]
+        command: Vec<std::ffi::OsString>,
     },
     /// Stop the pods of this node whose permits end; the node starts it
     #[command(hide = true)]
@@ -157,6 +181,8 @@ pub enum Command {
 #[derive(Clone, Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = k3s::HELP)]
 pub struct ServerOptions {
+    #[command(flatten)]
+    given: given_flags::GivenFlags,
     #[command(subcommand)]
     pub action: Option<joining::ServerAction>,
     #[command(flatten)]
@@ -196,37 +222,46 @@ pub struct ServerOptions {
     #[command(flatten)]
     pub node: NodeOptions,
     /// Do not run a node in this process
-    #[arg(long, help_heading = "Parts")]
+    #[arg(long, help_heading = "Parts", add = MACHINE)]
     pub disable_agent: bool,
     /// Run only the store, to give other servers a quorum: no node, no scheduler, no controllers, and the API only on
     /// 127.0.0.1
-    #[arg(long, requires = "server", conflicts_with = "non_voting", help_heading = "Parts")]
+    #[arg(long, requires = "server", conflicts_with = "non_voting", help_heading = "Parts", add = MACHINE)]
     pub disable_apiserver: bool,
     /// Do not run the scheduler in this process
-    #[arg(long, help_heading = "Parts")]
+    #[arg(long, help_heading = "Parts", add = MACHINE)]
     pub disable_scheduler: bool,
-    /// KubeSchedulerConfiguration file for the scheduler, the same on every server: profiles, plugins and their arguments,
+    /// KubeSchedulerConfiguration file for the scheduler: profiles, plugins and their arguments,
     /// extenders
     #[arg(long, value_name = "FILE", value_parser = scheduler::read_for_server, help_heading = "Parts")]
+    #[arg(add = CLUSTER_LOOPS.file())]
     pub scheduler_config: Option<Arc<::scheduler::Configuration>>,
     /// Do not run the controllers in this process
-    #[arg(long, help_heading = "Parts")]
+    #[arg(long, help_heading = "Parts", add = MACHINE)]
     pub disable_controller_manager: bool,
-    /// Do not install the charts of HelmChart objects; use it on every server
-    #[arg(long, help_heading = "Parts")]
+    /// Do not install the charts of HelmChart objects
+    #[arg(long, help_heading = "Parts", add = CLUSTER)]
     pub disable_helm_controller: bool,
     /// Image that runs Helm for HelmCharts without a jobImage
     #[arg(long, value_name = "IMAGE", default_value = addons::helm::DEFAULT_IMAGE, help_heading = "Parts")]
+    #[arg(add = CLUSTER_LOOPS)]
     pub helm_job_image: String,
+    /// Directory for new local volumes; it replaces the default in the ConfigMap kube-system/local-path-config [default:
+    /// that of the ConfigMap, at first storage in --data-dir]
+    #[arg(long, value_name = "DIR", value_parser = parsers::parse_volume_directory, help_heading = "Parts")]
+    #[arg(add = CLUSTER_LOOPS)]
+    pub default_local_storage_path: Option<String>,
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClasses local-path and standby),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
     /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
-    /// one at once; use the same on every server)
+    /// one at once)
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = PARTS, help_heading = "Parts")]
+    #[arg(add = CLUSTER.except(&["offline-secrets", "peer-checks"]))]
     pub disable: Vec<String>,
     /// Parts that agents leave out from their next start, whatever their own flags say: dns, network-policy, proxy
     #[arg(long, value_name = "PART", value_delimiter = ',', value_parser = ["dns", "network-policy", "proxy"], help_heading = "Parts")]
+    #[arg(add = CLUSTER.for_agents())]
     pub disable_on_agents: Vec<String>,
     #[arg(skip)]
     pub is_rehearsal: bool,
@@ -264,11 +299,6 @@ impl ServerOptions {
         self.member.token = joining::TokenOptions { token: None, token_file: None };
     }
 
-    /// The settings that clients depend on when they move to another server.
-    pub fn address_settings(&self) -> join::protocol::SharedSettings {
-        self.virtual_addresses.settings().into_iter().chain(self.proxies_in_front.settings()).collect_tree()
-    }
-
     /// The address on which the API listens.
     pub fn api_address(&self) -> IpAddr {
         if self.disable_apiserver { Ipv4Addr::LOCALHOST.into() } else { self.api.bind_address }
@@ -292,13 +322,14 @@ const PARTS: [&str; 10] = [
 #[derive(Clone, Debug, Args)]
 pub struct CommonOptions {
     /// Configuration file; every flag is also a key in it [default: /etc/coracle/config.yaml if it exists]
-    #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
+    #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE", add = MACHINE)]
     pub config: Option<PathBuf>,
     /// Directory for all state
     #[arg(long, short = 'd', value_name = "DIR", env = "CORACLE_DATA_DIR", default_value = "/var/lib/coracle")]
+    #[arg(add = MACHINE)]
     pub data_dir: PathBuf,
     /// Log level (info, debug) or filter, such as info,kubelet=debug
-    #[arg(long, value_name = "FILTER", env = "CORACLE_LOG_LEVEL", default_value = "info")]
+    #[arg(long, value_name = "FILTER", env = "CORACLE_LOG_LEVEL", default_value = "info", add = MACHINE)]
     pub log_level: String,
 }
 
@@ -306,22 +337,23 @@ pub struct CommonOptions {
 #[command(next_help_heading = "API server")]
 pub struct ApiOptions {
     /// IP address to listen on
-    #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
+    #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED), add = MACHINE)]
     pub bind_address: IpAddr,
     /// Port to listen on
-    #[arg(long, value_name = "PORT", default_value_t = 6443)]
+    #[arg(long, value_name = "PORT", default_value_t = 6443, add = MACHINE)]
     pub https_listen_port: u16,
     /// Port for the scheduler's metrics; 0 for none
-    #[arg(long, value_name = "PORT", default_value_t = 10259)]
+    #[arg(long, value_name = "PORT", default_value_t = 10259, add = MACHINE)]
     pub scheduler_port: u16,
     /// Port for the controllers' metrics; 0 for none
-    #[arg(long, value_name = "PORT", default_value_t = 10257)]
+    #[arg(long, value_name = "PORT", default_value_t = 10257, add = MACHINE)]
     pub controller_manager_port: u16,
-    /// IP address at which pods and nodes reach this server [default: the node's address]
-    #[arg(long, value_name = "IP")]
+    /// IP address at which pods and nodes reach this server [default: --node-external-ip, or the node's address]
+    #[arg(long, value_name = "IP", add = MACHINE)]
     pub advertise_address: Option<IpAddr>,
     /// Additional host name or IP address for the serving certificate; may be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parsers::parse_certificate_name)]
+    #[arg(add = CLUSTER_LOOPS.adding_up())]
     pub tls_san: Vec<String>,
     /// Path of the administrator's kubeconfig that the server writes
     #[arg(
@@ -331,18 +363,21 @@ pub struct ApiOptions {
         env = "CORACLE_KUBECONFIG_OUTPUT",
         default_value = "/etc/coracle/coracle.yaml"
     )]
+    #[arg(add = MACHINE)]
     pub write_kubeconfig: PathBuf,
     /// Name of the cluster, the user and the context in that kubeconfig [default: coracle, with the user coracle-admin]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(add = MACHINE)]
     pub write_kubeconfig_name: Option<String>,
     /// File mode of that kubeconfig, in octal
-    #[arg(long, value_name = "MODE", default_value = "600", value_parser = parse_mode)]
+    #[arg(long, value_name = "MODE", default_value = "600", value_parser = parse_mode, add = MACHINE)]
     pub write_kubeconfig_mode: u32,
     /// Group of that kubeconfig, by its name in /etc/group or its number
-    #[arg(long, value_name = "GROUP", value_parser = parse_group)]
+    #[arg(long, value_name = "GROUP", value_parser = parse_group, add = MACHINE)]
     pub write_kubeconfig_group: Option<u32>,
-    /// Optional API version to serve, such as scheduling.k8s.io/v1beta1=true; may be repeated. Use the same on every server
+    /// Optional API version to serve, such as scheduling.k8s.io/v1beta1=true; may be repeated
     #[arg(long, value_name = "VERSION=BOOL", value_delimiter = ',', value_parser = parse_api_version)]
+    #[arg(add = CLUSTER)]
     pub runtime_config: Vec<(String, bool)>,
 }
 
@@ -385,26 +420,13 @@ pub struct PassthroughArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct CheckOptions {
-    /// Configuration file of the server or agent; its data-dir and network settings count [default: /etc/coracle/config.yaml if it
+    /// Configuration file of the server or agent [default: /etc/coracle/config.yaml if it
     /// exists]
     #[arg(long, short = 'c', value_name = "FILE", env = "CORACLE_CONFIG_FILE")]
     pub config: Option<PathBuf>,
     /// Directory for all state
     #[arg(long, short = 'd', value_name = "DIR", default_value = "/var/lib/coracle")]
     pub data_dir: PathBuf,
-}
-
-#[derive(Clone, Debug, Args)]
-pub struct SettingsOptions {
-    /// Print only the value of this key, even a secret one; a list has a line for each item
-    #[arg(long, value_name = "KEY")]
-    pub get: Option<String>,
-    /// Print tokens and keys too
-    #[arg(long)]
-    pub show_secrets: bool,
-    /// server or agent with flags, as if started from this shell [default: the systemd service, or else the running process]
-    #[arg(trailing_var_arg = true, value_name = "COMMAND")]
-    pub command: Vec<String>,
 }
 
 /// `GROUP/VERSION`, with `=true` or `=false`.

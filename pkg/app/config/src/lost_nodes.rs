@@ -7,14 +7,18 @@ use admission::plugins::DefaultTolerationSeconds;
 use clap::Args;
 use failover::permit::protocol;
 
+use crate::scope::{CLUSTER, CLUSTER_LOOPS, MACHINE};
+
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Lost nodes")]
 pub struct MonitorOptions {
-    /// Time without a heartbeat after which a node is NotReady; at least 15s. Use the same on every server
+    /// Time without a heartbeat after which a node is NotReady; at least 15s
     #[arg(long, value_name = "DURATION", default_value = "50s", value_parser = parse_grace)]
+    #[arg(add = CLUSTER_LOOPS)]
     pub node_monitor_grace_period: Duration,
     /// Number of finished pods in the cluster above which the oldest are deleted; 0 keeps all
     #[arg(long, value_name = "COUNT", default_value_t = controller::ENDED_PODS_MAX, help_heading = "Controllers")]
+    #[arg(add = CLUSTER_LOOPS)]
     terminated_pod_gc_threshold: usize,
 }
 
@@ -28,10 +32,10 @@ impl MonitorOptions {
 #[command(next_help_heading = "Lost nodes")]
 pub struct TolerationOptions {
     /// Time that new pods stay on a node that reports a fault, unless they have a toleration of their own
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, add = CLUSTER)]
     pub default_not_ready_toleration_seconds: u32,
     /// Time that new pods stay on a silent node after its grace period, unless they have a toleration of their own
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, add = CLUSTER)]
     pub default_unreachable_toleration_seconds: u32,
 }
 
@@ -50,10 +54,12 @@ pub struct PermitOptions {
     /// Time without a quorum of the servers after which this node stops its pods with permits; 15s to 10m. They move
     /// 15s later
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_permit_duration)]
+    #[arg(add = MACHINE)]
     pub permit_duration: Duration,
     /// Watchdog that resets this machine if a pod with a permit and shared storage does not stop in time. If the default
     /// is missing, softdog is loaded
     #[arg(long, value_name = "FILE", env = "CORACLE_WATCHDOG_DEVICE", default_value = guard::DEFAULT_WATCHDOG)]
+    #[arg(add = MACHINE)]
     pub watchdog_device: PathBuf,
 }
 

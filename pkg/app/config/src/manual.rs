@@ -4,8 +4,10 @@
 use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory as _};
+use cluster_settings::SettingEffect;
 
 use crate::Cli;
+use crate::scope::ClusterScope;
 
 const INTRODUCTION: &str = "\
 # Commands and flags
@@ -26,7 +28,7 @@ flag for. The other commands read the keys that name directories, files and sock
 
 `yes`, `no`, `on` and `off` are booleans, too. [Settings of k3s](k3s-settings.md), such as `kubelet-arg`, work as keys and as flags.
 The command line takes precedence over the configuration file, and the file over environment variables.
-[`coracle settings`](#coracle-settings) prints the result.
+[`coracle settings`](#coracle-settings) prints the result. A flag with the mark *cluster* holds for [all servers](settings.md), and with *restart* they restart for it.
 ";
 
 /// Returns the page as Markdown.
@@ -65,7 +67,7 @@ fn section(text: &mut String, command: &Command, parent: &str, level: usize) {
     for (heading, args) in tables {
         let _ =
             write!(text, "\n| {} | Meaning | Default | Variable |\n|---|---|---|---|\n", heading.unwrap_or("Option"));
-        args.into_iter().for_each(|arg| row(text, arg));
+        args.into_iter().for_each(|arg| row(text, arg, name == "coracle server"));
     }
     for inner in command.get_subcommands().filter(|inner| is_documented(inner)) {
         section(text, inner, &name, level + 1);
@@ -73,7 +75,7 @@ fn section(text: &mut String, command: &Command, parent: &str, level: usize) {
 }
 
 /// Appends the row of one flag or argument.
-fn row(text: &mut String, arg: &Arg) {
+fn row(text: &mut String, arg: &Arg, shows_scope: bool) {
     let value = arg.get_value_names().and_then(|names| names.first()).filter(|_| arg.get_action().takes_values());
     let value = value.map(|name| if arg.is_positional() { name.to_string() } else { format!(" {name}") });
     let short = arg.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
@@ -90,7 +92,12 @@ fn row(text: &mut String, arg: &Arg) {
         given => given.replace('|', "\\|"),
     };
     let variable = arg.get_env().map(|name| format!("`{}`", name.to_string_lossy())).unwrap_or_default();
-    let flag = format!("{short}`{long}{}`", value.unwrap_or_default());
+    let scope = match arg.get::<ClusterScope>() {
+        Some(scope) if shows_scope && scope.0.effect == SettingEffect::Restart => " *cluster, restart*",
+        Some(_) if shows_scope => " *cluster*",
+        _ => "",
+    };
+    let flag = format!("{short}`{long}{}`{scope}", value.unwrap_or_default());
     // Writing to a String cannot fail.
     let _ = writeln!(text, "| {flag} | {} | {default} | {variable} |", escaped(meaning));
 }

@@ -7,6 +7,8 @@ use families::{Family, HasFamily as _, PerFamily, address_at};
 use ipnet::IpNet;
 use join::protocol::{ClusterInfo, ClusterRanges};
 
+use crate::scope::{CLUSTER, CLUSTER_RANGE};
+
 pub const CLUSTER_CIDR: &str = "10.42.0.0/16";
 const SERVICE_CIDR: &str = "10.43.0.0/16";
 /// The position of the `kubernetes` Service in its range.
@@ -19,19 +21,21 @@ const DNS: u8 = 10;
 pub struct NetworkOptions {
     /// IP range for pods; each node gets a /24 of it, or a /64 if it is IPv6. For a dual-stack cluster, give one range of
     /// each family, separated by a comma
-    #[arg(long, value_name = "CIDR", default_value = CLUSTER_CIDR)]
+    #[arg(long, value_name = "CIDR", default_value = CLUSTER_CIDR, add = CLUSTER_RANGE)]
     pub cluster_cidr: PerFamily<IpNet>,
     /// IP range for Services, of the same families as --cluster-cidr
-    #[arg(long, value_name = "CIDR", default_value = SERVICE_CIDR)]
+    #[arg(long, value_name = "CIDR", default_value = SERVICE_CIDR, add = CLUSTER_RANGE)]
     pub service_cidr: PerFamily<IpNet>,
     /// Port range for NodePort Services
     #[arg(long, value_name = "RANGE", default_value = "30000-32767", value_parser = parse_port_range)]
+    #[arg(add = CLUSTER.spreading())]
     pub service_node_port_range: (u16, u16),
     /// IP address of the cluster's DNS server, within the Service range [default: the tenth address of that range]
-    #[arg(long, value_name = "IP")]
+    #[arg(long, value_name = "IP", add = CLUSTER.spreading().for_agents())]
     pub cluster_dns: Option<PerFamily<IpAddr>>,
     /// DNS domain of the cluster
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
+    #[arg(add = CLUSTER.spreading().for_agents())]
     pub cluster_domain: String,
 }
 

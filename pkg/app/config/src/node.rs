@@ -11,65 +11,69 @@ use crate::images::{ContainerdOptions, ImageOptions};
 use crate::lost_nodes::PermitOptions;
 use crate::parsers::parse_duration;
 use crate::resources::{ContainerOptions, ResourceOptions};
+use crate::scope::{CLUSTER, MACHINE};
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Node")]
 pub struct NodeOptions {
     /// Node name [default: the host name]
-    #[arg(long, value_name = "NAME", env = "CORACLE_NODE_NAME")]
+    #[arg(long, value_name = "NAME", env = "CORACLE_NODE_NAME", add = MACHINE)]
     pub node_name: Option<String>,
-    /// Node IP address; in dual-stack clusters one of each family, separated by a comma [default: the source address of
-    /// the default route or else of a network interface, for each family of the cluster]
-    #[arg(long, value_name = "IP")]
+    /// Node IP address; in dual-stack clusters one of each family, separated by a comma [default: the address of
+    /// --flannel-iface, of the default route, or else of a network interface, for each family of the cluster]
+    #[arg(long, value_name = "IP", add = MACHINE)]
     pub node_ip: Option<PerFamily<IpAddr>>,
-    /// External IP address for the node's status, and for the certificate of its API server; may be repeated
-    #[arg(long, value_name = "IP", value_delimiter = ',')]
+    /// External IP address of the node, which a server also advertises for its API; may be repeated
+    #[arg(long, value_name = "IP", value_delimiter = ',', add = MACHINE)]
     pub node_external_ip: Vec<IpAddr>,
     /// Internal DNS name for the node's status; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', add = MACHINE)]
     pub node_internal_dns: Vec<String>,
     /// External DNS name for the node's status, and for the certificate of its API server; may be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', add = MACHINE)]
     pub node_external_dns: Vec<String>,
     /// With external, the node is tainted until a cloud controller manager has initialised it
-    #[arg(long, value_name = "PROVIDER", value_parser = ["external"])]
+    #[arg(long, value_name = "PROVIDER", value_parser = ["external"], add = MACHINE)]
     pub cloud_provider: Option<String>,
     /// The machine's ID at its cloud provider
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", add = MACHINE)]
     pub provider_id: Option<String>,
     /// File with the resolvers for names outside the cluster [default: /etc/resolv.conf]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", add = MACHINE)]
     pub resolv_conf: Option<PathBuf>,
     /// Label for the node at registration, KEY=VALUE; may be repeated
-    #[arg(long, value_name = "LABEL", value_delimiter = ',')]
+    #[arg(long, value_name = "LABEL", value_delimiter = ',', add = MACHINE)]
     pub node_label: Vec<String>,
     /// Taint for the node at registration, KEY=VALUE:EFFECT; may be repeated
-    #[arg(long, value_name = "TAINT", value_delimiter = ',')]
+    #[arg(long, value_name = "TAINT", value_delimiter = ',', add = MACHINE)]
     pub node_taint: Vec<String>,
     /// Socket of an existing CRI runtime [default: Coracle starts its own containerd]
-    #[arg(long, value_name = "SOCKET")]
+    #[arg(long, value_name = "SOCKET", add = MACHINE)]
     pub container_runtime_endpoint: Option<String>,
     /// Port of the kubelet API
-    #[arg(long, value_name = "PORT", default_value_t = 10250)]
+    #[arg(long, value_name = "PORT", default_value_t = 10250, add = MACHINE)]
     pub kubelet_port: u16,
     /// Directory with manifests of static pods
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", add = MACHINE)]
     pub pod_manifest_path: Option<PathBuf>,
     /// Pod network between nodes: vxlan, host-gw (all nodes on one link), or none to install another CNI plugin
     /// [default: vxlan; agents use the servers' setting]
     #[arg(long, value_name = "BACKEND", value_parser = ["vxlan", "host-gw", "none"])]
+    #[arg(add = CLUSTER.spreading().for_agents())]
     pub flannel_backend: Option<String>,
-    /// Network interface for traffic between nodes [default: the one with the node's address]
-    #[arg(long, value_name = "NAME")]
+    /// Network interface for traffic between nodes, and for the node's address [default: the one with the node's address]
+    #[arg(long, value_name = "NAME", add = MACHINE)]
     pub flannel_iface: Option<String>,
     /// Time that pods get to stop when the machine shuts down, critical pods last; 0 disables this
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    #[arg(add = MACHINE)]
     pub shutdown_grace_period: Duration,
     /// Part of --shutdown-grace-period that is reserved for critical pods
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration)]
+    #[arg(add = MACHINE)]
     pub shutdown_grace_period_critical_pods: Duration,
     /// Directory for sockets and other files that do not outlive a reboot
-    #[arg(long, value_name = "DIR", default_value = "/run/coracle")]
+    #[arg(long, value_name = "DIR", default_value = "/run/coracle", add = MACHINE)]
     pub run_dir: PathBuf,
     #[command(flatten)]
     pub permits: PermitOptions,

@@ -11,49 +11,56 @@ use offsite::lines::LineId;
 use offsite::{AgeRecipient, Bucket, BucketLookup, OffsiteTarget, RecoveryKey};
 
 use crate::parsers::parse_duration;
+use crate::scope::{CLUSTER_BUCKET, CLUSTER_LOOPS};
 
 /// The bucket, for servers and for `coracle snapshot`.
 #[derive(Clone, Args)]
 #[command(next_help_heading = "Backups off site")]
 pub struct BucketOptions {
     /// Keep snapshots in an S3 bucket too
-    #[arg(long, alias = "s3")]
+    #[arg(long, alias = "s3", add = CLUSTER_BUCKET)]
     pub etcd_s3: bool,
     /// Host and port of the S3 server
     #[arg(long, alias = "s3-endpoint", value_name = "HOST", default_value = "s3.amazonaws.com")]
+    #[arg(add = CLUSTER_BUCKET)]
     etcd_s3_endpoint: String,
     /// CA certificates of that server, besides the system's
-    #[arg(long, alias = "s3-endpoint-ca", value_name = "FILE")]
+    #[arg(long, alias = "s3-endpoint-ca", value_name = "FILE", add = CLUSTER_BUCKET.file())]
     etcd_s3_endpoint_ca: Option<PathBuf>,
     /// Do not verify that server's certificate
-    #[arg(long, alias = "s3-skip-ssl-verify")]
+    #[arg(long, alias = "s3-skip-ssl-verify", add = CLUSTER_BUCKET)]
     etcd_s3_skip_ssl_verify: bool,
     /// Use HTTP without TLS
-    #[arg(long, alias = "s3-insecure")]
+    #[arg(long, alias = "s3-insecure", add = CLUSTER_BUCKET)]
     etcd_s3_insecure: bool,
     /// Name of the bucket
-    #[arg(long, alias = "s3-bucket", value_name = "NAME")]
+    #[arg(long, alias = "s3-bucket", value_name = "NAME", add = CLUSTER_BUCKET)]
     etcd_s3_bucket: Option<String>,
     /// Where requests name the bucket: dns (BUCKET.HOST), path (HOST/BUCKET), or auto, which is path except at Alibaba Cloud
     #[arg(long, alias = "s3-bucket-lookup-type", value_name = "TYPE", default_value = "auto")]
+    #[arg(add = CLUSTER_BUCKET)]
     etcd_s3_bucket_lookup_type: BucketLookup,
     /// Folder in the bucket; each cluster needs its own
-    #[arg(long, alias = "s3-folder", value_name = "PATH")]
+    #[arg(long, alias = "s3-folder", value_name = "PATH", add = CLUSTER_BUCKET)]
     etcd_s3_folder: Option<String>,
     /// Region of the bucket
-    #[arg(long, alias = "s3-region", value_name = "NAME", default_value = "us-east-1")]
+    #[arg(long, alias = "s3-region", value_name = "NAME", default_value = "us-east-1", add = CLUSTER_BUCKET)]
     etcd_s3_region: String,
     /// Access key
     #[arg(long, alias = "s3-access-key", value_name = "KEY", env = "AWS_ACCESS_KEY_ID", hide_env_values = true)]
+    #[arg(add = CLUSTER_BUCKET.secret())]
     etcd_s3_access_key: Option<String>,
     /// Secret key
     #[arg(long, alias = "s3-secret-key", value_name = "KEY", env = "AWS_SECRET_ACCESS_KEY", hide_env_values = true)]
+    #[arg(add = CLUSTER_BUCKET.secret())]
     etcd_s3_secret_key: Option<String>,
     /// Session token of temporary keys
     #[arg(long, alias = "s3-session-token", value_name = "TOKEN", env = "AWS_SESSION_TOKEN", hide_env_values = true)]
+    #[arg(add = CLUSTER_BUCKET.secret())]
     etcd_s3_session_token: Option<String>,
     /// Time limit of one transfer
     #[arg(long, alias = "s3-timeout", value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     etcd_s3_timeout: Duration,
     #[arg(skip)]
     pub is_read_only: bool,
@@ -130,18 +137,21 @@ pub struct OffsiteOptions {
     /// Public key (age1...) for which backups in the bucket are encrypted; may be repeated. `coracle snapshot keygen`
     /// creates one
     #[arg(long, value_name = "KEY", value_delimiter = ',', value_parser = RecipientParser)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     snapshot_recipient: Vec<AgeRecipient>,
     /// Number of this server's scheduled snapshots that the bucket keeps; 0 keeps all [default: --snapshot-retention]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", add = CLUSTER_LOOPS.spreading())]
     pub etcd_s3_retention: Option<usize>,
-    /// Send all changes to the bucket too, for `coracle snapshot restore --to`. Use it on every server
-    #[arg(long)]
+    /// Send all changes to the bucket too, for `coracle snapshot restore --to`
+    #[arg(long, add = CLUSTER_LOOPS.spreading())]
     pub log_archive: bool,
     /// Longest time that a change waits for its upload
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     pub log_archive_interval: Duration,
     /// How far back a restore to a moment can go
     #[arg(long, value_name = "DURATION", default_value = "72h", value_parser = parse_duration)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     pub log_archive_retention: Duration,
 }
 

@@ -1,11 +1,11 @@
-//! The settings that all servers of a cluster must share.
+//! The network's settings in the header of a snapshot and in a join. This is a released format, so it gets no new keys.
 
 use join::protocol::SharedSettings;
 
 use crate::ServerOptions;
 
 impl ServerOptions {
-    /// The settings that another server must have to join this one.
+    /// A server that joins or is restored must not contradict these.
     pub fn shared_settings(&self) -> SharedSettings {
         let network = &self.network;
         let (first, last) = network.service_node_port_range;

@@ -8,28 +8,28 @@ use jiff::tz::TimeZone;
 use offsite::lines::LineId;
 
 use crate::offsite::{BucketOptions, SourceOptions};
-use crate::retention_origin::RetentionOrigin;
+use crate::scope::{CLUSTER_LOOPS, MACHINE};
 
 /// Scheduled snapshots of a server.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Snapshots")]
 pub struct SnapshotOptions {
     /// Do not save scheduled snapshots
-    #[arg(long)]
+    #[arg(long, add = CLUSTER_LOOPS)]
     pub disable_snapshots: bool,
     /// Cron schedule for snapshots, in the system's time zone
     #[arg(long, value_name = "CRON", default_value = "0 */12 * * *", value_parser = parse_schedule)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     pub snapshot_schedule_cron: CronSchedule,
-    #[command(flatten)]
-    pub retention_origin: RetentionOrigin,
     /// Number of scheduled snapshots to keep; 0 keeps all. If given, it also replaces the thinning of the volumes' backups
-    #[arg(long, value_name = "COUNT", default_value_t = 5)]
+    #[arg(long, value_name = "COUNT", default_value_t = 5, add = CLUSTER_LOOPS.spreading())]
     pub snapshot_retention: usize,
     /// Name prefix of scheduled snapshots
     #[arg(long, value_name = "NAME", default_value = "snapshot", value_parser = parse_name)]
+    #[arg(add = CLUSTER_LOOPS)]
     pub snapshot_name: String,
     /// Directory for snapshots [default: snapshots in --data-dir]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", add = MACHINE)]
     pub snapshot_dir: Option<PathBuf>,
 }
 
@@ -39,14 +39,14 @@ pub struct SnapshotOptions {
 pub struct ResetOptions {
     /// Make this server the only member of the cluster, keep its data, then exit. Use it when most servers are lost for
     /// good
-    #[arg(long)]
+    #[arg(long, add = MACHINE)]
     pub cluster_reset: bool,
     /// With --cluster-reset: restore this snapshot, like `coracle snapshot restore`
-    #[arg(long, value_name = "FILE", requires = "cluster_reset")]
+    #[arg(long, value_name = "FILE", requires = "cluster_reset", add = MACHINE)]
     pub cluster_reset_restore_path: Option<PathBuf>,
     /// With --server: if this server was removed, or its data predates a reset or belongs to another cluster, set the
     /// old data aside and join as a new server
-    #[arg(long, requires = "server")]
+    #[arg(long, requires = "server", add = MACHINE)]
     pub resync: bool,
 }
 

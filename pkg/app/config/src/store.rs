@@ -9,6 +9,7 @@ use storage::Timing;
 
 use crate::joining::AdminOptions;
 use crate::parsers::{parse_duration, parse_size};
+use crate::scope::{CLUSTER, MACHINE};
 
 /// Limits of the store.
 #[derive(Clone, Debug, Args)]
@@ -16,16 +17,18 @@ use crate::parsers::{parse_duration, parse_size};
 pub struct StoreOptions {
     /// Maximum size of the store, which is held in memory. A full store accepts only deletions and other writes that
     /// free space. 0 disables the limit; above 8Gi is not recommended
-    #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_size, add = CLUSTER)]
     pub store_quota: u64,
     /// Time between two heartbeats of the store's leader
     #[arg(long, value_name = "DURATION", default_value = "80ms", value_parser = parse_duration)]
+    #[arg(add = MACHINE)]
     pub store_heartbeat_interval: Duration,
     /// Shortest wait for the leader before an election. The wait grows by itself on a slow disk, network or machine
     #[arg(long, value_name = "DURATION", default_value = "400ms", value_parser = parse_duration)]
+    #[arg(add = MACHINE)]
     pub store_election_timeout: Duration,
     /// Limit for the growth of --store-election-timeout, and for the answer to a heartbeat or a vote request
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration, add = MACHINE)]
     pub store_election_timeout_max: Duration,
 }
 
@@ -49,6 +52,9 @@ impl StoreOptions {
 pub struct StatusOptions {
     #[command(flatten)]
     pub admin: AdminOptions,
+    /// Succeed only if writes go on while this server is stopped; without a name, any one server. Other problems do not count
+    #[arg(long, value_name = "SERVER")]
+    pub may_stop: Option<Option<String>>,
     /// Output format
     #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
     pub output: StoreOutputFormat,

@@ -3,25 +3,27 @@
 use clap::Args;
 use http::HeaderName;
 use ipnet::IpNet;
-use join::protocol::SharedSettings;
+
+use crate::scope::CLUSTER_GATEWAY;
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Ingresses and Gateways")]
 pub struct TrustedProxyOptions {
-    /// Addresses or CIDRs of HTTP proxies and tunnels, the same on every server. Their X-Forwarded-For, -Proto, -Host and
+    /// Addresses or CIDRs of HTTP proxies and tunnels. Their X-Forwarded-For, -Proto, -Host and
     /// -Port count for address lists, redirects and backends
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
+    #[arg(add = CLUSTER_GATEWAY)]
     pub trusted_proxies: Vec<IpNet>,
     /// Header in which these proxies name the client, such as X-Real-IP, CF-Connecting-IP or Forwarded [default:
     /// X-Forwarded-For]
-    #[arg(long, value_name = "NAME", requires = "trusted_proxies")]
+    #[arg(long, value_name = "NAME", requires = "trusted_proxies", add = CLUSTER_GATEWAY)]
     pub trusted_proxy_header: Option<HeaderName>,
-    /// Addresses or CIDRs of proxies that begin every connection with the PROXY protocol, version 1 or 2; the same on
-    /// every server
+    /// Addresses or CIDRs of proxies that begin every connection with the PROXY protocol, version 1 or 2
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = parse_range)]
+    #[arg(add = CLUSTER_GATEWAY)]
     pub proxy_protocol_from: Vec<IpNet>,
-    /// Answer all requests on port 80 with a redirect to HTTPS, except those for ACME challenges; the same on every server
-    #[arg(long)]
+    /// Answer all requests on port 80 with a redirect to HTTPS, except those for ACME challenges
+    #[arg(long, add = CLUSTER_GATEWAY.spreading())]
     pub redirect_to_https: bool,
 }
 
@@ -33,17 +35,6 @@ impl TrustedProxyOptions {
             client_header: self.trusted_proxy_header.clone().unwrap_or(usual.client_header),
             by_protocol: self.proxy_protocol_from.clone(),
         }
-    }
-
-    /// The values that should be the same on all servers.
-    pub fn settings(&self) -> SharedSettings {
-        let shown = |ranges| format!("{:?}", IpNet::aggregate(ranges));
-        SharedSettings::from([
-            ("--trusted-proxies".to_owned(), shown(&self.trusted_proxies)),
-            ("--trusted-proxy-header".to_owned(), self.for_gateway().client_header.to_string()),
-            ("--proxy-protocol-from".to_owned(), shown(&self.proxy_protocol_from)),
-            ("--redirect-to-https".to_owned(), self.redirect_to_https.to_string()),
-        ])
     }
 }
 

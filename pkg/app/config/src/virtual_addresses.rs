@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use clap::Args;
 use families::{HasFamily as _, PerFamily};
 use ipnet::IpNet;
-use join::protocol::SharedSettings;
 use virtual_ip::AddressRange;
 
 use crate::ServerOptions;
+use crate::scope::{CLUSTER_GATEWAY, MACHINE};
 
 const VIP: &str = "--vip";
 const POOL: &str = "--load-balancer-addresses";
@@ -27,21 +27,22 @@ const UNFIT: [(&str, &str); 8] = [
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Virtual addresses")]
 pub struct VirtualAddressOptions {
-    /// IP address of all servers together: a free one in their network, the same on every server. One server has it;
+    /// IP address of all servers together: a free one in their network. One server has it;
     /// if that fails, another one takes it over within two seconds
-    #[arg(long, value_name = "IP")]
+    #[arg(long, value_name = "IP", add = CLUSTER_GATEWAY.spreading())]
     pub vip: Option<IpAddr>,
     /// Spread API connections to --vip over all ready servers. These then see the address of its holder instead of the
     /// client's
-    #[arg(long, requires = "vip")]
+    #[arg(long, requires = "vip", add = CLUSTER_GATEWAY.spreading())]
     pub vip_spread: bool,
     /// Free addresses in the servers' network for Services of type LoadBalancer and for Gateways, as ranges
-    /// (192.0.2.100-192.0.2.120) or CIDRs, the same on every server [default: the nodes' own addresses]
+    /// (192.0.2.100-192.0.2.120) or CIDRs [default: the nodes' own addresses]
     #[arg(long, value_name = "RANGE", value_delimiter = ',', value_parser = parse_range)]
+    #[arg(add = CLUSTER_GATEWAY.spreading())]
     pub load_balancer_addresses: Vec<AddressRange>,
     /// Network interface for these addresses [default: the one whose network contains --vip, or else the first of
     /// --load-balancer-addresses]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", add = MACHINE)]
     pub vip_interface: Option<String>,
 }
 
@@ -61,16 +62,6 @@ pub enum VirtualAddressError {
 impl VirtualAddressOptions {
     pub fn is_used(&self) -> bool {
         self.vip.is_some() || !self.load_balancer_addresses.is_empty()
-    }
-
-    /// The values that should be the same on all servers. They may change one server at a time, so a difference is no
-    /// error.
-    pub fn settings(&self) -> SharedSettings {
-        let vip = self.vip.map(|vip| vip.to_string());
-        let pool: Vec<String> = self.load_balancer_addresses.iter().map(shown).collect();
-        let pool = (!pool.is_empty()).then(|| pool.join(","));
-        let settings = [(VIP, vip), (POOL, pool)];
-        settings.map(|(flag, value)| (flag.to_owned(), value.unwrap_or_else(|| "none".to_owned()))).into()
     }
 
     /// Checks the addresses against each other and the rest of the flags. `node` are this machine's own addresses.
@@ -174,10 +165,9 @@ mod tests {
             "--load-balancer-addresses=192.0.2.100-192.0.2.120,192.0.2.96/30",
             "--load-balancer-addresses=2001:db8::f0/124, 192.0.2.7",
         ]);
-        let settings = options.expect("the flags parse").virtual_addresses.settings();
-        assert_eq!(settings["--vip"], "none");
+        let ranges = options.expect("the flags parse").virtual_addresses.load_balancer_addresses;
         assert_eq!(
-            settings["--load-balancer-addresses"],
+            Vec::from_iter(ranges.iter().map(shown)).join(","),
             "192.0.2.100-192.0.2.120,192.0.2.96-192.0.2.99,2001:db8::f0-2001:db8::ff,192.0.2.7"
         );
         for wrong in ["x", "192.0.2.9-192.0.2.8", "192.0.2.1-2001:db8::1", "192.0.2.0/33", "192.0.2.1-5"] {

@@ -7,6 +7,7 @@ use volume_api::job::CopyLimits;
 
 use crate::offsite::{BucketOptions, RestorePoint, parse_moment};
 use crate::parsers::parse_size;
+use crate::scope::CLUSTER_LOOPS;
 use crate::snapshots::ListFormat;
 
 /// A worker cannot start its threads in less.
@@ -16,15 +17,17 @@ const MEMORY_MIN: u64 = 256 << 20;
 #[command(next_help_heading = "Local volumes")]
 pub struct VolumeCopyOptions {
     /// Back up the data of local volumes too, with the schedule and the place of snapshots. Unless a retention is set, the last
-    /// 5, 7 daily and 4 weekly backups stay. Use it on every server
-    #[arg(long)]
+    /// 5, 7 daily and 4 weekly backups stay
+    #[arg(long, add = CLUSTER_LOOPS.spreading())]
     pub volume_backups: bool,
     /// Bytes a second that each backup, restore, move or standby copy may read or write while no pod waits for it; 0 for no
     /// limit
     #[arg(long, value_name = "SIZE", default_value = "0", value_parser = parse_size)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     volume_copy_rate: u64,
     /// Memory that each of them may reserve on its node, 256Mi or more; 0 for no limit
     #[arg(long, value_name = "SIZE", default_value = "2Gi", value_parser = parse_memory)]
+    #[arg(add = CLUSTER_LOOPS.spreading())]
     volume_copy_memory: u64,
 }
 

@@ -10,15 +10,21 @@ use kubelet::containerd::runtimes::{KNOWN, LABEL_PREFIX};
 use crate::context::ServerContext;
 use crate::elected_loops::is_disabled;
 
-pub fn start(context: &ServerContext, admin: &Client, shutdown: &Shutdown) {
+pub fn start(context: &ServerContext, admin: &Client, shutdown: &Shutdown) -> anyhow::Result<()> {
     let config = ::addons::manifests::ManifestsConfig {
         directory: context.options.common.data_dir.join("server/manifests"),
-        client: admin.clone(),
+        informers: Informers::new(admin.clone(), shutdown.clone()),
+        server: context.node_name.clone(),
+        identity: host::identity::saved_lease_identity(&context.options.common.data_dir.join("server/identity"))?,
         recorder: Recorder::new(admin.clone(), "coracle-manifests", &context.node_name, shutdown),
     };
     supervise("manifests", shutdown, move || ::addons::manifests::run(config.clone()));
+    if context.options.disable_helm_controller {
+        let informers = Informers::new(admin.clone(), shutdown.clone());
+        supervise("deleted HelmCharts", shutdown, move || ::addons::helm::disabled::run(informers.clone()));
+    }
     if is_disabled(&context.options, "runtimes") {
-        return;
+        return Ok(());
     }
     for (name, ..) in KNOWN {
         let informers = Informers::new(admin.clone(), shutdown.clone());
@@ -30,4 +36,5 @@ pub fn start(context: &ServerContext, admin: &Client, shutdown: &Shutdown) {
             }
         });
     }
+    Ok(())
 }

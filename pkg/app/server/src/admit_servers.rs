@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::Shutdown;
 use component_base::clock::{Clock as _, SystemClock};
-use join::protocol::{ClusterInfo, ClusterInfoResponse, SharedSettings};
+use join::protocol::{ClusterInfo, ClusterInfoResponse};
 use membership::members::JoiningServerInfo;
 use membership::{Error, Members};
 use registry::Registry;
@@ -23,15 +23,17 @@ use serde_json::Value;
 use storage::{Member, Storage};
 
 use crate::context::ServerContext;
+use crate::settings::SettingsPeers;
 use crate::store_report;
 
-/// What the API needs to replace keys.
+/// What the API needs to replace keys and to change settings.
 #[derive(Clone)]
 pub struct KeysApi {
     pub rotations: Rotations,
     /// The server's own client, once it has started.
     pub admin: Arc<OnceLock<client::Client>>,
     pub shutdown: Shutdown,
+    pub settings: Arc<SettingsPeers>,
 }
 
 pub struct JoinApi {
@@ -40,8 +42,7 @@ pub struct JoinApi {
     registry: Arc<Registry>,
     /// Except for the time and the CAs.
     cluster: ClusterInfo,
-    virtual_addresses: SharedSettings,
-    failover: availability::FailoverSettings,
+    context: Arc<ServerContext>,
     node_name: String,
     is_rehearsal: bool,
 }
@@ -49,7 +50,7 @@ pub struct JoinApi {
 impl JoinApi {
     /// `accepts_servers`: this server listens on its peer port.
     pub fn new(
-        context: &ServerContext,
+        context: &Arc<ServerContext>,
         storage: Storage,
         registry: Arc<Registry>,
         keys: KeysApi,
@@ -79,15 +80,12 @@ impl JoinApi {
             peer_port: options.member.peer_port,
             listens: accepts_servers,
         };
-        let virtual_addresses = options.address_settings();
-        let failover = options.failover_settings();
         Self {
             keys,
             members,
             registry,
             cluster,
-            virtual_addresses,
-            failover,
+            context: context.clone(),
             node_name: context.node_name.clone(),
             is_rehearsal: options.is_rehearsal,
         }
@@ -154,7 +152,6 @@ impl ClusterAdminApi for JoinApi {
         let response = ClusterInfoResponse {
             cluster,
             lineage: self.members.lineage(),
-            virtual_addresses: Some(self.virtual_addresses.clone()),
             voters: Some(self.storage().voter_ids().len()),
         };
         serde_json::to_value(response).unwrap_or_default()
@@ -183,7 +180,7 @@ impl ClusterAdminApi for JoinApi {
             leader: self.storage().leader(),
             answered_by: self.storage().node_id(),
             node_name: self.node_name.clone(),
-            failover: Some(json!(self.failover)),
+            failover: Some(json!(self.context.current_options().failover_settings())),
             warnings: store_report::problems(self.storage()),
             rehearsal: self.is_rehearsal,
         })
@@ -207,11 +204,23 @@ impl ClusterAdminApi for JoinApi {
     }
 
     fn rotate(&self, request: &Value) -> ApiResult<()> {
-        let KeysApi { rotations, admin, shutdown } = &self.keys;
+        let KeysApi { rotations, admin, shutdown, .. } = &self.keys;
         let admin = admin.get().cloned().ok_or_else(|| ApiError::service_unavailable("the server is starting"))?;
         rotations
             .begin(parse(request)?, admin, shutdown)
             .map_err(|error| ApiError::new(409, "Conflict", error.to_string()))
+    }
+
+    async fn settings(&self) -> ApiResult<Value> {
+        Ok(json!(self.keys.settings.report().await))
+    }
+
+    async fn change_settings(&self, request: &Value) -> ApiResult<u64> {
+        self.keys.settings.change(&parse(request)?).await
+    }
+
+    fn settings_to_join(&self) -> Value {
+        self.keys.settings.for_joining_server()
     }
 
     fn store_problem(&self) -> Option<String> {

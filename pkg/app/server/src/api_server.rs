@@ -32,7 +32,7 @@ pub async fn listen(options: &ServerOptions) -> anyhow::Result<TcpListener> {
 
 /// `accepts_servers`: this server listens on its peer port. `has_others`: the cluster has other servers.
 pub fn build(
-    context: &ServerContext,
+    context: &Arc<ServerContext>,
     security: &SecuritySetup,
     storage: Storage,
     snapshots: SnapshotApi,
@@ -56,6 +56,7 @@ pub fn build(
         config.advertise_address = context.advertised.subscribe();
     }
     config.name.clone_from(&context.node_name);
+    crate::expired_nodes::allow_renewals(&mut config);
     config.one_of_several = has_others;
     config.joining = Some(Arc::new(JoinApi::new(context, storage, config.registry.clone(), keys, accepts_servers)));
     config.snapshots = Some(Arc::new(snapshots));

@@ -73,6 +73,11 @@ impl AuthenticationSetup {
         })
     }
 
+    /// Whether a running server can change to `next` by reading its file again.
+    pub fn can_become(&self, next: &Self) -> bool {
+        self.configuration.anonymous() == next.configuration.anonymous()
+    }
+
     /// Adds the token webhook, if the flags name one.
     pub async fn with_webhook(self, options: &AuthenticationOptions) -> anyhow::Result<Self> {
         let file = options.authentication_token_webhook_config_file.as_deref();

@@ -21,6 +21,20 @@ use volume_api::keys;
 use volume_api::lines::ClusterLine;
 use volume_relay::{BackupPlace, RelayHost};
 
+use crate::context::ServerContext;
+
+/// Pauses this server's controllers, unless it can make the backups that `home` has.
+pub async fn leave_controllers_to(context: &ServerContext, home: &str) {
+    let options = context.current_options();
+    let directory =
+        backup::keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref());
+    let has_place = options.offsite.bucket.etcd_s3 || BackupPlace::new(None, directory).is_directory_of(home).await;
+    if !has_place && home != context.node_name {
+        tracing::info!(server = home, "leaving the controllers to the server that has the backups of volumes");
+        context.controllers_pause.notify_waiters();
+    }
+}
+
 pub struct BackupHome {
     pub server: String,
     pub storage: Storage,

@@ -13,14 +13,18 @@ use crate::snapshots::SnapshotApi;
 
 /// Runs the archiver until `archive_stop`, and the others until `shutdown`. `client` writes Events about failures on the Node.
 pub fn start(
-    SnapshotApi(keeper, offsite, auditor): SnapshotApi,
+    api: &SnapshotApi,
     options: &ServerOptions,
     client: Client,
     shutdown: &Shutdown,
     archive_stop: &Shutdown,
-) {
-    if options.volumes.volume_backups {
-        auditor.get_or_init(|| client.clone());
+) -> anyhow::Result<()> {
+    let offsite = api.follow(options, Some(client.clone()))?;
+    let keeper = api.0.clone();
+    // The loops that have reported these may not run again.
+    let failed_parts: Vec<_> = keeper.health().problems().borrow().keys().copied().collect();
+    for part in failed_parts.into_iter().filter(|part| *part != "snapshot" || options.snapshots.disable_snapshots) {
+        keeper.health().set(part, None);
     }
 
     let recorder = Recorder::new(client, "coracle", keeper.node(), shutdown);
@@ -81,4 +85,5 @@ pub fn start(
     if !flags.disable_snapshots {
         shutdown.spawn_until_triggered(async move { schedule::follow(&keeper, schedule, report).await });
     }
+    Ok(())
 }

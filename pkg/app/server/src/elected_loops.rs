@@ -1,6 +1,7 @@
 //! The loops that run on one server of the cluster at a time.
 
 use std::path::Component;
+use std::sync::Arc;
 
 use ::addons::helm::{self, HelmControllerConfig, HelmJobSettings};
 use agent::node::LocalNode;
@@ -11,6 +12,7 @@ use component_base::Shutdown;
 use config::ServerOptions;
 use controller::{HostPort, LoadBalancerSettings};
 use host::identity;
+use tokio::sync::Notify;
 
 use crate::context::{ServerContext, token_issuer};
 use crate::lossy_links::LossyLinks;
@@ -26,7 +28,7 @@ pub fn start(
     links: &LossyLinks,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
-    let options = &context.options;
+    let options = &context.current_options();
     let identity = identity::saved_lease_identity(&options.common.data_dir.join("server/identity"))?;
     let admin = clients::admin(server);
     let has_others = !storage.is_alone();
@@ -72,7 +74,8 @@ pub fn start(
             load_balancer: load_balancer(options),
         };
         let pki = context.pki.clone();
-        let mut names = context.api_server_names.clone();
+        let mut names = crate::context::api_server_names(options, node);
+        let pause = context.controllers_pause.clone();
         // Another machine may get these addresses later. The approver finds the present ones in the Node and the endpoints.
         names.ips.retain(|ip| !local_node::may_move(options) || !context.first_ips.iter().any(|own| own == ip));
         let links = links.clone();
@@ -80,8 +83,16 @@ pub fn start(
             let controllers = controllers.clone();
             let pki = pki.clone();
             let names = names.clone();
+            let pause = pause.clone();
             let run = move |term: &Shutdown| {
-                term.spawn(run_controllers(controllers.clone(), pki.clone(), names.clone(), timings, term.clone()))
+                term.spawn(run_controllers(
+                    controllers.clone(),
+                    pki.clone(),
+                    names.clone(),
+                    pause.clone(),
+                    timings,
+                    term.clone(),
+                ))
             };
             vec![links.run_elected(stop, run)]
         };
@@ -92,7 +103,7 @@ pub fn start(
 
 fn helm_controller(context: &ServerContext, node: &LocalNode, client: Client, identity: &str) -> HelmControllerConfig {
     let jobs = HelmJobSettings {
-        image: context.options.helm_job_image.clone(),
+        image: context.current_options().helm_job_image.clone(),
         api_port: context.options.api.https_listen_port,
         proxy_variables: node.proxies().variables(),
     };
@@ -106,6 +117,7 @@ async fn run_controllers(
     controllers: loops::ControllerSetup,
     pki: pki::Pki,
     reserved: pki::PkiOptions,
+    pause: Arc<Notify>,
     timings: ElectionTimings,
     stop: Shutdown,
 ) {
@@ -118,10 +130,16 @@ async fn run_controllers(
         let current =
             loops::ControllerSetup { root_ca_pem: roots.to_pem(), signers: Some(signers), ..controllers.clone() };
         let running = loops::start_controllers(current, timings, &run);
-        stop.race(changes.changed()).await;
+        let pauses = tokio::select! {
+            _ = stop.race(changes.changed()) => false,
+            () = pause.notified() => true,
+        };
         run.trigger();
         // It logs its own failures.
         let _ = running.await;
+        if pauses {
+            stop.race(tokio::time::sleep(timings.lease_duration)).await;
+        }
     }
 }
 
@@ -151,6 +169,9 @@ fn load_balancer(options: &ServerOptions) -> Option<LoadBalancerSettings> {
 fn local_storage(options: &ServerOptions) -> anyhow::Result<controller::LocalStorage> {
     if is_disabled(options, "local-storage") {
         return Ok(controller::LocalStorage::Disabled);
+    }
+    if let Some(path) = options.default_local_storage_path.clone() {
+        return Ok(controller::LocalStorage::Chosen { path });
     }
     let data_dir = std::path::absolute(&options.common.data_dir)?;
     // Symbolic links are kept, as other nodes use the same path. Only `..` is resolved: volumes refuse it.

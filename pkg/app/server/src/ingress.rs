@@ -19,7 +19,7 @@ pub fn start(
     node: &LocalNode,
     shutdown: &Shutdown,
 ) -> watch::Receiver<bool> {
-    let options = &context.options;
+    let options = &context.current_options();
     let stop = shutdown.clone();
     let (has_routes, receiver) = watch::channel(false);
     if options.disable_agent {

@@ -10,22 +10,17 @@ use join::ClusterClient;
 use join::protocol::{ClusterInfoResponse, KeysRequest};
 use membership::{JoiningServer, ServerAdmission, ServerDirectory, reset};
 
-use crate::virtual_addresses;
-
 /// Gets the keys of the cluster to join. Returns `None` if this server joins none, or has joined already.
-pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option<JoiningServer>> {
+/// `had_joined`: the options have the settings of the cluster that was in the data directory.
+pub async fn begin(options: &ServerOptions, name: &str, had_joined: bool) -> anyhow::Result<Option<JoiningServer>> {
     let data_dir = &options.common.data_dir;
     let directory = ServerDirectory::of(data_dir);
-    if !options.reset.resync {
-        directory.complete_join_of_voter().await?;
-    }
     if let Some(url) = options.member.server.as_deref().filter(|_| directory.has_joined())
         && let Some(token) = options.member.token.read()?
     {
         let lineage = async {
             let cluster = ClusterClient::find(url, &token, None).await?;
             let info: ClusterInfoResponse = cluster.cluster_info().await?;
-            virtual_addresses::compare(options, info.virtual_addresses.as_ref());
             Ok(info.lineage)
         };
         let known = ClusterClient::known(url, None, pki::Pki::server_authorities_in(&data_dir.join("server/tls"))?)?;
@@ -34,8 +29,7 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
     let Some(url) = options.member.server.as_deref().filter(|_| !directory.has_joined()) else {
         if directory.is_joining() {
             bail!(
-                "this server has not finished joining a cluster: give --server and --token to continue, or remove {}",
-                data_dir.join("server").display()
+                "this server has not finished joining a cluster: give --server and --token, or run `coracle machine rejoin`"
             );
         }
         return Ok(None);
@@ -46,6 +40,10 @@ pub async fn begin(options: &ServerOptions, name: &str) -> anyhow::Result<Option
              data directory of a server"
         )
     })?;
+    if had_joined {
+        tracing::info!("starting again, to get the settings of the cluster");
+        host::restart::now()?;
+    }
     if options.reset.resync {
         directory.discard_interrupted_join()?;
     }
@@ -60,10 +58,6 @@ async fn request_keys(
     name: &str,
 ) -> Result<ServerAdmission, join::Error> {
     let cluster = Arc::new(ClusterClient::find(url, token, None).await?);
-    // If this fails, the next request says why.
-    if let Ok(info) = cluster.cluster_info::<ClusterInfoResponse>().await {
-        virtual_addresses::compare(options, info.virtual_addresses.as_ref());
-    }
     let request = KeysRequest {
         name: name.to_owned(),
         version: component_base::version::KUBERNETES.to_owned(),

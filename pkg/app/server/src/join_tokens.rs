@@ -11,6 +11,7 @@ use client::{Api, Client};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{ObjectMeta, PostParams};
+use membership::former_tokens;
 
 use crate::context::ServerContext;
 
@@ -18,7 +19,7 @@ use crate::context::ServerContext;
 ///
 /// # Errors
 ///
-/// `--token` was given, but differs from the cluster's token.
+/// `--token` was given, but has never been the cluster's token.
 pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<()> {
     let api: Api<Secret> = Api::namespaced(client, "kube-system");
     let hash = |token: &str| ByteString(join_token::hash(token).into_bytes());
@@ -36,6 +37,8 @@ pub async fn publish(client: Client, context: &ServerContext) -> anyhow::Result<
     let data = known.data.get_or_insert_default();
     if data.get(join_token::SERVER) == Some(&server) {
         context.save_token()?;
+    } else if data.get(former_tokens::KEY).is_some_and(|list| former_tokens::contains(&list.0, &server.0)) {
+        tracing::info!("`coracle token rotate` has replaced the token of this start; the cluster's token counts");
     } else if context.explicit_token {
         bail!(
             "--token is not this cluster's token: leave it out, or replace the cluster's with `coracle token rotate`"

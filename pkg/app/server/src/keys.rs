@@ -23,10 +23,10 @@ pub fn check_secrets(context: &ServerContext, storage: &Storage) -> anyhow::Resu
         (None, _) if context.options.encryption.secrets_encryption => bail!(
             "--secrets-encryption: this cluster does not encrypt Secrets yet; start without the flag, and run `coracle secrets-encrypt enable`"
         ),
-        (None, _) => tracing::warn!(
+        (None, None) => tracing::warn!(
             "Secrets are not encrypted in the store; run `coracle secrets-encrypt enable` when all servers are upgraded"
         ),
-        (Some((id, _)), Some(own)) if id != own.id() => {
+        (Some((id, true)), Some(own)) if id != own.id() => {
             tracing::warn!(
                 "the last key of --secrets-encryption-key-file is not in use; run `coracle secrets-encrypt rotate-keys`"
             );

@@ -5,17 +5,21 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod addons;
+mod addresses;
 mod admit_servers;
 pub mod api_only;
 mod api_server;
 mod authentication;
 mod backup_audit;
 mod backup_home;
+mod backup_leader;
 mod backups;
 mod clients;
 mod context;
+mod dns_admission;
 mod dns_service;
 mod elected_loops;
+mod expired_nodes;
 mod ingress;
 mod join_cluster;
 mod join_tokens;
@@ -30,7 +34,9 @@ mod open_store;
 pub mod quota_usage;
 mod readiness;
 mod remove_deleted_servers;
+mod running;
 mod security;
+mod settings;
 mod silent_nodes;
 mod snapshots;
 mod store_metrics;
@@ -41,53 +47,62 @@ mod virtual_addresses;
 mod volume_copies;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use agent::checked_node::CheckedNode;
-use agent::components;
 use agent::node::LocalNode;
-use client::Client;
 use component_base::Shutdown;
 use config::ServerOptions;
 use futures::future::LocalBoxFuture;
-use host::{memory, service};
-use membership::{reset, wait_until_removed, warn_if_even};
-use storage::Storage;
+use membership::{reset, warn_if_even};
 use tokio::net::TcpListener;
 
 use crate::admit_servers::KeysApi;
 use crate::authentication::AuthenticationSetup;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
+use crate::running::{RunningServer, ShutdownStages};
 use crate::security::SecuritySetup;
+use crate::settings::{SettingsPeers, StartSettings};
+pub use crate::settings::{check_settings, recorded_in};
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
-
-/// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
-const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
 
 pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let started = Instant::now();
+        host::restart::reap_earlier_children();
         let mut options = options.with_implied();
-        let successor = successor::awaited(&options.common.data_dir).await?;
-        let stages = ShutdownStages::default();
-        let PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener } =
-            check(&options, &stages.api).await?;
-        if let Some(successor) = successor {
+        let redirection = successor::follow_rejoin(&mut options)?;
+        if let Some(successor) = successor::awaited(&options.common.data_dir).await? {
             successor.direct(&mut options);
         }
-        let joining = join_cluster::begin(&options, &node.name).await?;
+        host::k3s_directory::refuse(&options.common.data_dir)?;
+        let (settings, options) = StartSettings::find(options).await?;
+
+        let stages = ShutdownStages::default();
+        let PreflightResults { authentication, security, node, runnable_node, listener, peer_listener } =
+            check(&options, &settings, &stages.api).await?;
+        let joining = join_cluster::begin(&options, &node.name, settings.has_joined).await?;
         let context = Arc::new(ServerContext::prepare(options, authentication, &node)?);
+        if joining.is_some() {
+            settings.save_for_join(&context.pki.secret_keys())?;
+        }
+
         let accepts_servers = peer_listener.is_some();
         let storage = open_store::open(&context, peer_listener, joining).await?;
+        if let Some(redirection) = redirection {
+            redirection.complete(&context.options.common.data_dir)?;
+        }
         successor::forget(&context.options.common.data_dir)?;
         store_metrics::register_all(&storage);
         let members = storage.member_ids().len();
         warn_if_even(storage.voter_ids().len());
-        let snapshots = SnapshotApi(snapshots::keeper(&context, storage.clone()), offsite, Default::default());
+        let snapshots = SnapshotApi::new(&context, storage.clone())?;
+        let rotations = keys::rotations(&context, storage.clone());
         let keys = KeysApi {
-            rotations: keys::rotations(&context, storage.clone()),
+            settings: SettingsPeers::new(context.clone(), storage.clone(), settings, rotations.answerer()),
+            rotations,
             admin: Arc::default(),
             shutdown: stages.loops.clone(),
         };
@@ -111,7 +126,6 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
         // The kubeconfig must exist when the server reports that it is ready.
         kubeconfig::write(&context.options, &context.pki)?;
         server.follow_quorum();
-        let machine_shutdown = runnable_node.as_ref().and_then(CheckedNode::machine_shutdown);
         let admin = clients::admin(&server);
         let addresses = VirtualAddresses::default();
         let running = RunningServer {
@@ -123,16 +137,10 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
             node: &node,
             addresses,
             links: LossyLinks::default(),
+            snapshots,
             stages,
         };
-        let outcome = tokio::select! {
-            biased;
-            signal = service::wait_for_signal() => signal,
-            removed = wait_until_removed(&storage) => Err(removed.into()),
-            Err(error) = running.start(runnable_node, snapshots, started) => Err(error),
-        };
-        running.stop(machine_shutdown).await;
-        outcome
+        running.run(runnable_node, started).await
     })
 }
 
@@ -140,7 +148,6 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
 struct PreflightResults {
     authentication: AuthenticationSetup,
     security: SecuritySetup,
-    offsite: Option<offsite::OffsiteTarget>,
     node: LocalNode,
     /// `None` with `--disable-agent`.
     runnable_node: Option<CheckedNode>,
@@ -149,31 +156,26 @@ struct PreflightResults {
     peer_listener: Option<TcpListener>,
 }
 
-/// The checks that need no port and change nothing, so they can run beside a server.
-pub fn check_values(options: &ServerOptions) -> anyhow::Result<Option<offsite::OffsiteTarget>> {
-    options.network.check()?;
-    options.store.timing()?;
-    volume_copies::check(options)?;
-    options.offsite.open()
-}
-
-async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<PreflightResults> {
-    let mut offsite = check_values(options)?;
+async fn check(
+    options: &ServerOptions,
+    settings: &StartSettings,
+    shutdown: &Shutdown,
+) -> anyhow::Result<PreflightResults> {
     if options.is_rehearsal {
         tracing::warn!(
             "this is a rehearsal: it makes no backups, has no virtual addresses, and admits no other server"
         );
-        offsite = None;
     }
-    host::k3s_directory::refuse(&options.common.data_dir)?;
     let authentication = AuthenticationSetup::read(&options.authentication, &context::account_issuers(options))?;
     let authentication = authentication.with_webhook(&options.authentication).await?;
     let security = SecuritySetup::read(options, shutdown).await?;
-    options.encryption.secrets_encryption_key_file.as_deref().map(pki::SecretKey::read_file).transpose()?;
     reset::check_leftovers(&options.common.data_dir, &options.shared_settings())?;
     let node = local_node::describe(options)?;
     node.proxies().install();
-    virtual_addresses::check(options, &node).await?;
+    // Otherwise the machine may be in a new network, and only a running cluster can change the addresses.
+    if virtual_addresses::KEYS.iter().any(|key| settings.is_new(key)) {
+        virtual_addresses::check(options, &node.ips).await?;
+    }
     let runnable_node = match options.disable_agent {
         true => None,
         false => Some(CheckedNode::check(&node).await?),
@@ -183,100 +185,5 @@ async fn check(options: &ServerOptions, shutdown: &Shutdown) -> anyhow::Result<P
     }
     let listener = api_server::listen(options).await?;
     let peer_listener = open_store::listen(options).await?;
-    Ok(PreflightResults { authentication, security, offsite, node, runnable_node, listener, peer_listener })
-}
-
-/// The parts of a server, in the order in which they stop.
-#[derive(Default)]
-struct ShutdownStages {
-    gateway: Shutdown,
-    /// They still release their Leases through the API server.
-    loops: Shutdown,
-    api: Shutdown,
-    /// The log archive uploads the last writes.
-    archive: Shutdown,
-    /// The last responses of the gateway and the API server come from them.
-    addresses: Shutdown,
-}
-
-/// A server whose store is open.
-struct RunningServer<'a> {
-    context: &'a Arc<ServerContext>,
-    server: &'a apiserver::Server,
-    storage: &'a Storage,
-    admin: Client,
-    keys: KeysApi,
-    node: &'a LocalNode,
-    addresses: VirtualAddresses,
-    links: LossyLinks,
-    stages: ShutdownStages,
-}
-
-impl RunningServer<'_> {
-    /// Returns only if the server has to stop.
-    async fn start(&self, node: Option<CheckedNode>, snapshots: SnapshotApi, started: Instant) -> anyhow::Result<()> {
-        let mut ready =
-            Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
-        let is_ready = tokio::select! {
-            outcome = &mut ready => outcome.map(|()| true)?,
-            () = tokio::time::sleep(QUORUM_PATIENCE), if !self.storage.is_alone() => false,
-        };
-        self.start_data_plane(node)?;
-        if !is_ready {
-            ready.await?;
-        }
-        self.start_loops(snapshots)?;
-        self.storage.set_unready(None);
-        // From here on, `/readyz` passes.
-        self.keys.admin.get_or_init(|| self.admin.clone());
-        service::notify("READY=1");
-        successor::watch(self.storage, &self.context.options.common.data_dir).await
-    }
-
-    /// Starts what applications need. Without a quorum, it works from the last known state.
-    fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
-        let shutdown = &self.stages.loops;
-        keys::keep_renewed(self.context, shutdown);
-        memory::purge_regularly(shutdown);
-        let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway);
-        if !self.node.is_disabled("peer-checks") {
-            self.links.start(self.storage, shutdown);
-        }
-        self.addresses.start(self.context, self.server, self.storage, has_routes, &self.links, &self.stages.addresses);
-        let Some(checked) = node else { return Ok(()) };
-        local_node::start_metadata(self.node, self.admin.clone(), shutdown);
-        let clients = clients::of_node(self.server, &self.node.name);
-        let addresses = self.context.node_ips.subscribe();
-        moves::start(self.context, self.node, self.storage, shutdown);
-        components::start(checked, self.node, addresses, clients, local_node::kubelet_tls(self.context), shutdown)
-    }
-
-    fn start_loops(&self, snapshots: SnapshotApi) -> anyhow::Result<()> {
-        let shutdown = &self.stages.loops;
-        self.keys.rotations.follow_token(self.admin.clone(), shutdown);
-        remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
-        monitoring::start_services(&self.context.options, self.storage, &self.admin, shutdown);
-        if !self.context.options.disable_apiserver {
-            addons::start(self.context, &self.admin, shutdown);
-            dns_service::start(&self.context.options, self.admin.clone(), shutdown);
-            ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
-        }
-        backups::start(snapshots, &self.context.options, self.admin.clone(), shutdown, &self.stages.archive);
-        elected_loops::start(self.context, self.server, self.node, self.storage, &self.links, shutdown)
-    }
-
-    async fn stop(self, machine: Option<kubelet::shutdown::ShutdownSettings>) {
-        service::notify("STOPPING=1");
-        self.storage.set_unready(Some("is stopping"));
-        self.addresses.hand_over().await;
-        // A server of an older version takes the addresses only when it leads.
-        if self.context.options.virtual_addresses.is_used() {
-            self.storage.hand_over().await;
-        }
-        service::stop_pods_if_machine_stops(machine).await;
-        tracing::info!("stopping; containers keep running");
-        let ShutdownStages { gateway, loops, api, archive, addresses } = self.stages;
-        service::stop([gateway, loops, api, addresses, archive]).await;
-        self.storage.shutdown().await;
-    }
+    Ok(PreflightResults { authentication, security, node, runnable_node, listener, peer_listener })
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use component_base::task::spawn;
-use membership::{removal, reset, wait_for_others};
+use membership::{removal, wait_for_others};
 use storage::Storage;
 
 use crate::context::ServerContext;
@@ -47,7 +47,6 @@ pub async fn reach(
         seconds = started.elapsed().as_secs_f32(),
         "the API server is ready"
     );
-    reset::forget_snapshot_settings(&context.options.common.data_dir);
     Ok(())
 }
 

@@ -61,6 +61,9 @@ impl SecuritySetup {
             tolerations: options.tolerations.plugin(),
             ..AdmissionSettings::default()
         };
+        if !options.disable.iter().any(|part| part == "dns") {
+            admission.component_plugins.push(crate::dns_admission::plugin);
+        }
         if let Some(path) = &flags.admission_control_config_file {
             admission.read_file(path).context("--admission-control-config-file")?;
         }

@@ -1,6 +1,6 @@
 //! This server's snapshots over the API, for `coracle snapshot`.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::snapshots::{
@@ -13,8 +13,10 @@ use async_trait::async_trait;
 use backup::directory;
 use backup::{SaveHandle, SnapshotKeeper, keeper};
 use component_base::task::{Returning, spawn_returning};
+use config::ServerOptions;
 use futures::{StreamExt as _, stream};
 use offsite::OffsiteTarget;
+use parking_lot::Mutex;
 use storage::Storage;
 use volume_relay::BackupPlace;
 
@@ -24,7 +26,7 @@ use crate::context::ServerContext;
 /// How often a client that waits for a snapshot gets its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
+fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
     let options = &context.options;
     SnapshotKeeper::new(keeper::SnapshotSource {
         storage,
@@ -33,13 +35,45 @@ pub fn keeper(context: &ServerContext, storage: Storage) -> SnapshotKeeper {
         directory: keeper::snapshot_directory(&options.common.data_dir, options.snapshots.snapshot_dir.as_deref()),
         node: context.node_name.clone(),
         settings: options.shared_settings(),
-        uploads: options.offsite.bucket.etcd_s3 && !options.is_rehearsal,
+        uploads: false,
     })
 }
 
-/// The API of snapshots. It gets a client once the API server runs, if it is to check the backups of volumes too.
+/// The API of snapshots. Clones share it.
 #[derive(Clone)]
-pub struct SnapshotApi(pub SnapshotKeeper, pub Option<OffsiteTarget>, pub Arc<OnceLock<client::Client>>);
+pub struct SnapshotApi(pub SnapshotKeeper, Arc<Mutex<BackupTargets>>);
+
+#[derive(Clone, Default)]
+struct BackupTargets {
+    offsite: Option<OffsiteTarget>,
+    /// The client with which the backups of volumes are checked.
+    auditor: Option<client::Client>,
+}
+
+impl SnapshotApi {
+    pub fn new(context: &ServerContext, storage: Storage) -> anyhow::Result<Self> {
+        let api = Self(keeper(context, storage), Arc::default());
+        api.follow(&context.options, None)?;
+        Ok(api)
+    }
+
+    /// Uses the bucket of these options from now on, and returns it. `admin` is there once the API server runs.
+    pub fn follow(
+        &self,
+        options: &ServerOptions,
+        admin: Option<client::Client>,
+    ) -> anyhow::Result<Option<OffsiteTarget>> {
+        let offsite = if options.is_rehearsal { None } else { options.offsite.open()? };
+        let auditor = if options.volumes.volume_backups { admin } else { None };
+        self.0.set_uploads(offsite.is_some());
+        *self.1.lock() = BackupTargets { offsite: offsite.clone(), auditor };
+        Ok(offsite)
+    }
+
+    fn targets(&self) -> BackupTargets {
+        self.1.lock().clone()
+    }
+}
 
 fn api_error(error: backup::Error) -> ApiError {
     match error {
@@ -62,12 +96,13 @@ impl SnapshotService for SnapshotApi {
     }
 
     async fn check(&self) -> Option<BackupCheck> {
-        let Self(keeper, offsite, auditor) = self;
+        let keeper = &self.0;
+        let BackupTargets { offsite, auditor } = &self.targets();
         let check = match offsite {
             Some(offsite) => Some(offsite.check(keeper).await),
             None => None,
         };
-        let Some(admin) = auditor.get() else { return check };
+        let Some(admin) = auditor else { return check };
         if check.as_ref().is_some_and(|check| !check.problems.is_empty()) {
             return check;
         }
@@ -86,7 +121,8 @@ impl SnapshotService for SnapshotApi {
     async fn save(&self, request: SaveRequest) -> ApiResult<Progress> {
         directory::check_name(&request.name).map_err(api_error)?;
         let warning = self.0.check_state().map_err(|why| ApiError::new(409, "Conflict", why.to_string()))?;
-        let Self(keeper, offsite, _) = self.clone();
+        let keeper = self.0.clone();
+        let offsite = self.targets().offsite;
         let saving = Arc::<SaveHandle>::default();
         let watched = saving.clone();
         let task = spawn_returning(async move {

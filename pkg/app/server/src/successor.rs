@@ -17,6 +17,7 @@ use config::ServerOptions;
 use futures::StreamExt as _;
 use join::ClusterClient;
 use join::protocol::ClusterInfoResponse;
+use join::redirection::JoinRedirection;
 use k8s_openapi::api::core::v1::Secret;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -90,8 +91,19 @@ pub(crate) async fn awaited(data_dir: &Path) -> anyhow::Result<Option<SuccessorN
     Ok(Some(notice))
 }
 
+/// Gives this start the URL and the token of `coracle machine rejoin`.
+pub(crate) fn follow_rejoin(options: &mut ServerOptions) -> Result<Option<JoinRedirection>, join::Error> {
+    let found = JoinRedirection::find(&options.common.data_dir, options.member.server.as_deref())?;
+    let Some(redirection) = found else { return Ok(None) };
+
+    options.member.server = Some(redirection.server.clone());
+    options.member.token.prefer(redirection.token.as_deref());
+    Ok(Some(redirection))
+}
+
 /// Call it when this server has joined the successor, or has been restored itself.
 pub fn forget(data_dir: &Path) -> std::io::Result<()> {
+    JoinRedirection::cancel(data_dir).map_err(std::io::Error::other)?;
     match std::fs::remove_file(path(data_dir)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| durable::sync(data_dir)),
@@ -135,8 +147,7 @@ impl SuccessorNotice {
     /// Makes this start one with `--server`, `--token` and `--resync`. An interrupted join goes on with its data.
     pub(crate) fn direct(self, options: &mut ServerOptions) {
         options.member.server = Some(self.url);
-        options.member.token.token = Some(self.token);
-        options.member.token.token_file = None;
+        options.member.token.prefer(Some(&self.token));
         options.reset.resync = membership::ServerDirectory::of(&options.common.data_dir).has_joined();
     }
 }

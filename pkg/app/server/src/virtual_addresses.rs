@@ -1,14 +1,13 @@
 //! The addresses that one server has at a time: that of all servers, and those for Services of type LoadBalancer.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use agent::node::LocalNode;
 use anyhow::{Context as _, bail};
 use component_base::Shutdown;
 use component_base::task::supervise_to_end;
 use config::ServerOptions;
-use join::protocol::SharedSettings;
-use join::protocol::settings::differences;
+use families::PerFamily;
 use netlink::Netlink;
 use reachability::LinkAssessment;
 use storage::Storage;
@@ -19,15 +18,21 @@ use crate::clients;
 use crate::context::ServerContext;
 use crate::lossy_links::LossyLinks;
 
+/// The settings that name the addresses.
+pub const KEYS: [&str; 2] = ["vip", "load-balancer-addresses"];
 /// Enough for a successor that has just started, and listens first.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(3);
 
 /// Checks the flags, and that this machine has an interface for the addresses.
-pub async fn check(options: &ServerOptions, node: &LocalNode) -> anyhow::Result<()> {
+pub async fn check(options: &ServerOptions, node_ips: &PerFamily<IpAddr>) -> anyhow::Result<()> {
     let flags = &options.virtual_addresses;
-    flags.check(options, &node.ips)?;
+    if options.disable_apiserver {
+        return Ok(());
+    }
+
+    flags.check(options, node_ips)?;
     let first = flags.load_balancer_addresses.first().map(|range| *range.start());
-    let Some(address) = flags.vip.or(first).filter(|_| !options.disable_apiserver) else { return Ok(()) };
+    let Some(address) = flags.vip.or(first) else { return Ok(()) };
     if !rustix::process::geteuid().is_root() {
         bail!("--vip and --load-balancer-addresses change network interfaces and need root; use sudo");
     }
@@ -54,8 +59,10 @@ impl VirtualAddresses {
         links: &LossyLinks,
         shutdown: &Shutdown,
     ) {
-        let flags = &context.options.virtual_addresses;
-        if !flags.is_used() || context.options.disable_apiserver {
+        let options = context.current_options();
+        let flags = &options.virtual_addresses;
+        self.can_hand_over.send_replace(false);
+        if !flags.is_used() || options.disable_apiserver || flags.check(&options, &context.node_ips.borrow()).is_err() {
             return;
         }
         let config = virtual_ip::Config {
@@ -101,13 +108,5 @@ async fn follow_fitness(
             Ok(()) = routes.changed() => {}
             Ok(()) = links.changed() => {}
         }
-    }
-}
-
-/// Warns if another server has other addresses or trusts other proxies. Older servers do not tell theirs.
-pub fn compare(options: &ServerOptions, others: Option<&SharedSettings>) {
-    let Some(others) = others else { return };
-    for difference in differences(others, &options.address_settings()) {
-        tracing::warn!("{difference}; set the same on all servers, or clients fail when they move to another server");
     }
 }

@@ -26,13 +26,13 @@ fn retention(options: &ServerOptions, has_bucket: bool) -> Retention {
     let snapshots = &options.snapshots;
     match options.offsite.etcd_s3_retention {
         Some(count) if has_bucket => Retention::of_count(count),
-        _ if snapshots.retention_origin.is_given => Retention::of_count(snapshots.snapshot_retention),
+        _ if options.has_snapshot_retention() => Retention::of_count(snapshots.snapshot_retention),
         _ => Retention::Thinned,
     }
 }
 
 pub fn settings(context: &ServerContext, storage: &Storage, admin: &Client) -> anyhow::Result<VolumeCopySettings> {
-    let options = &context.options;
+    let options = &context.current_options();
     let bucket = options.offsite.open()?;
     let snapshots = &options.snapshots;
     let cron = (!snapshots.disable_snapshots).then(|| snapshots.snapshot_schedule_cron.clone());

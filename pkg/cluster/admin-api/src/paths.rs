@@ -4,6 +4,10 @@
 pub const CONFIG_PATH: &str = "/v1-coracle/config";
 /// Joining servers get the shared settings and keys here, and ask to become members.
 pub const SERVERS_PATH: &str = "/v1-coracle/servers";
+/// Administrators read and change the cluster's settings here.
+pub const SETTINGS_PATH: &str = "/v1-coracle/settings";
+/// Joining servers get those settings here, with their secrets.
+pub const JOIN_SETTINGS_PATH: &str = "/v1-coracle/servers/join/settings";
 /// Administrators read the state of the store here.
 pub const STORE_PATH: &str = "/v1-coracle/store";
 /// The state of certificates and keys, and their replacement.

@@ -13,6 +13,8 @@ use crate::StoredObject;
 use crate::forms::RecordForms;
 
 const MARK: &[u8] = b"sealed:";
+/// The start of the keys of the servers' own records that are encrypted too.
+pub(crate) const PRIVATE_KEYS: &[u8] = b"/coracle/private/";
 
 /// Which objects are encrypted, and with which keys.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +42,8 @@ pub fn key_ids_in(bytes: &[u8]) -> impl Iterator<Item = &str> {
 
 impl Encryption {
     pub(crate) fn protects(&self, operation: &Operation) -> bool {
-        matches!(operation, Operation::Put { key, .. } if key.starts_with(self.prefix.as_bytes()))
+        let Operation::Put { key, .. } = operation else { return false };
+        key.starts_with(self.prefix.as_bytes()) || key.starts_with(PRIVATE_KEYS)
     }
 
     /// Encrypts the body of a write, if its object is protected and there is a key.

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mvcc::{Operation, Precondition, Record};
 use pki::SecretKeys;
 
-use crate::encryption::encrypted;
+use crate::encryption::{PRIVATE_KEYS, encrypted};
 use crate::{Storage, StorageError};
 
 /// Objects that are encrypted anew at a time. They share a sync.
@@ -36,7 +36,8 @@ impl Storage {
             loop {
                 self.read_barrier().await?;
                 let is_outdated = |record: &Arc<Record>| encrypted(record).map(SecretKeys::id_of) != active.as_deref();
-                let outdated: Vec<_> = self.protected().filter(is_outdated).collect();
+                let private = self.store().snapshot().range(PRIVATE_KEYS, None);
+                let outdated: Vec<_> = self.protected().chain(private).filter(is_outdated).collect();
                 if outdated.is_empty() || active != self.encryption().keys.active() {
                     return Ok(());
                 }

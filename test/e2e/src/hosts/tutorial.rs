@@ -147,9 +147,7 @@ impl Reader {
             ("PUBLIC_KEY", recipient.to_owned()),
         ];
         let words = words.each_ref().map(|(word, value)| (*word, value.as_str()));
-        for host in hosts {
-            self.follow(host, STEP, 1, &words)?;
-        }
+        self.follow(&hosts[0], STEP, 1, &words)?;
         self.follow(&hosts[0], STEP, 2, &[])?;
         self.follow(&hosts[0], STEP, 3, &[])?;
         let drill = self.follow(&hosts[0], STEP, 4, &[])?;

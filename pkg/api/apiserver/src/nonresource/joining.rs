@@ -4,7 +4,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, KEYS_PATH, SERVERS_PATH, STORE_PATH, server_path};
+use admin_api::paths::{
+    AUTHORITY_PATH, CONFIG_PATH, JOIN_SETTINGS_PATH, KEYS_PATH, SERVERS_PATH, SETTINGS_PATH, STORE_PATH, server_path,
+};
 use admin_api::servers::ChangedServer;
 use apimachinery::status::StatusDetails;
 use apimachinery::{ApiError, ApiResult};
@@ -30,6 +32,8 @@ static ROUTER: LazyLock<AdminRouter> = LazyLock::new(|| {
         .route(CONFIG_PATH, get(async |call: JoinCall| reply(call.api.config())))
         .route(SERVERS_PATH, get(async |call: JoinCall| reply(call.api.servers().await?)).post(admit_server))
         .route(&server_path(NAME), post(add_server).delete(remove_server))
+        .route(JOIN_SETTINGS_PATH, post(settings_to_join))
+        .route(SETTINGS_PATH, get(async |call: JoinCall| reply(call.api.settings().await?)).post(change_settings))
         .route(STORE_PATH, get(async |call: JoinCall| reply(call.api.store().await?)))
         .route(KEYS_PATH, get(async |call: JoinCall| reply(call.api.keys().await?)).post(rotate_keys))
 });
@@ -88,6 +92,17 @@ async fn rotate_keys(call: JoinCall, body: Body) -> HandlerResult {
     call.api.rotate(&request)?;
     tracing::info!(%request, user = call.user.name, "replacing keys of the cluster");
     reply(request)
+}
+
+async fn settings_to_join(call: JoinCall, parts: Parts, body: Body) -> HandlerResult {
+    joiner(&call.server, &parts, body).await?;
+    reply(call.api.settings_to_join())
+}
+
+async fn change_settings(call: JoinCall, body: Body) -> HandlerResult {
+    let revision = call.api.change_settings(&read_message(body).await?).await?;
+    tracing::info!(user = call.user.name, revision, "changed the cluster's settings");
+    reply(revision)
 }
 
 /// Reads the request of a joining server. It must have the server token itself: roles and impersonation are not enough.

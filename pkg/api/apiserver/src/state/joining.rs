@@ -48,6 +48,15 @@ pub trait ClusterAdminApi: Send + Sync {
     /// Begins to replace some of them. [`Self::keys`] shows the progress.
     fn rotate(&self, request: &Value) -> ApiResult<()>;
 
+    /// The cluster's settings and their state on all servers, without anything secret.
+    async fn settings(&self) -> ApiResult<Value>;
+
+    /// Checks a change on all servers and stores it. Returns its revision.
+    async fn change_settings(&self, request: &Value) -> ApiResult<u64>;
+
+    /// The settings for a joining server. They contain secrets.
+    fn settings_to_join(&self) -> Value;
+
     /// Why clients should not use this server: its state differs from that of the others.
     fn store_problem(&self) -> Option<String>;
 

@@ -1,0 +1,211 @@
+//! Starts and stops the parts of a server whose store is open, also for new settings.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use agent::checked_node::CheckedNode;
+use agent::components;
+use agent::node::LocalNode;
+use client::Client;
+use cluster_settings::SettingEffect;
+use component_base::Shutdown;
+use futures::FutureExt as _;
+use host::{memory, service};
+use membership::wait_until_removed;
+use storage::Storage;
+
+use crate::admit_servers::KeysApi;
+use crate::context::ServerContext;
+use crate::lossy_links::LossyLinks;
+use crate::settings::SettingsFollower;
+use crate::snapshots::SnapshotApi;
+use crate::virtual_addresses::VirtualAddresses;
+use crate::{
+    addons, backup_leader, backups, clients, dns_service, elected_loops, ingress, keys, local_node, monitoring, moves,
+    readiness, remove_deleted_servers, successor,
+};
+
+/// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
+const QUORUM_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The parts of a server, in the order in which they stop.
+#[derive(Default)]
+pub struct ShutdownStages {
+    gateway: RepeatedStage,
+    /// The backups and the elected loops. They still release their Leases through the API server.
+    elected: RepeatedStage,
+    pub loops: Shutdown,
+    pub api: Shutdown,
+    /// The last responses of the gateway and the API server come from them.
+    addresses: RepeatedStage,
+    /// The log archive uploads the last writes.
+    archive: RepeatedStage,
+}
+
+/// A part that starts again for new settings.
+#[derive(Default)]
+struct RepeatedStage(RefCell<Shutdown>);
+
+impl RepeatedStage {
+    fn current(&self) -> Shutdown {
+        self.0.borrow().clone()
+    }
+
+    async fn stop(&self) {
+        service::stop([self.current()]).await;
+        self.0.take();
+    }
+}
+
+/// A server whose store is open.
+pub struct RunningServer<'a> {
+    pub context: &'a Arc<ServerContext>,
+    pub server: &'a apiserver::Server,
+    pub storage: &'a Storage,
+    pub admin: Client,
+    pub keys: KeysApi,
+    pub node: &'a LocalNode,
+    pub addresses: VirtualAddresses,
+    pub links: LossyLinks,
+    pub snapshots: SnapshotApi,
+    pub stages: ShutdownStages,
+}
+
+impl RunningServer<'_> {
+    pub async fn run(self, node: Option<CheckedNode>, started: Instant) -> anyhow::Result<()> {
+        let machine = node.as_ref().and_then(CheckedNode::machine_shutdown);
+        let mut signal = service::wait_for_signal();
+        let restarts = tokio::select! {
+            biased;
+            signal = &mut signal => signal.map(|()| false),
+            removed = wait_until_removed(self.storage) => Err(removed.into()),
+            outcome = self.start(node, started) => outcome.map(|()| true),
+        };
+
+        if !matches!(restarts, Ok(true)) {
+            service::notify("STOPPING=1");
+        }
+        self.stop(machine).await;
+        if restarts? && signal.now_or_never().is_none() { host::restart::now() } else { Ok(()) }
+    }
+
+    /// Returns when the server has to restart for new settings, or with the reason to stop.
+    async fn start(&self, node: Option<CheckedNode>, started: Instant) -> anyhow::Result<()> {
+        let mut ready =
+            Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));
+        let is_ready = tokio::select! {
+            outcome = &mut ready => outcome.map(|()| true)?,
+            () = tokio::time::sleep(QUORUM_PATIENCE), if !self.storage.is_alone() => false,
+        };
+        self.start_data_plane(node)?;
+        if !is_ready {
+            ready.await?;
+        }
+
+        let mut settings = SettingsFollower::new(self.keys.settings.clone())?;
+        match settings.first().await {
+            Some(SettingEffect::Restart) => return Ok(()),
+            Some(effect) => self.start_again(effect).await?,
+            None => self.start_elected()?,
+        }
+        self.start_loops()?;
+
+        self.keys.settings.set_ready(true);
+        self.storage.set_unready(None);
+        // From here on, `/readyz` passes.
+        self.keys.admin.get_or_init(|| self.admin.clone());
+        service::notify("READY=1");
+        tokio::select! {
+            outcome = successor::watch(self.storage, &self.context.options.common.data_dir) => outcome,
+            outcome = self.follow(settings) => outcome,
+        }
+    }
+
+    async fn follow(&self, mut settings: SettingsFollower) -> anyhow::Result<()> {
+        loop {
+            match settings.next().await {
+                SettingEffect::Restart => return Ok(()),
+                effect => self.start_again(effect).await?,
+            }
+        }
+    }
+
+    async fn start_again(&self, effect: SettingEffect) -> anyhow::Result<()> {
+        tracing::info!("applying new settings of the cluster");
+        let ips = *self.context.node_ips.borrow();
+        self.context.rename_certificates(&LocalNode { ips, ..self.node.clone() })?;
+
+        if effect == SettingEffect::Gateway {
+            self.stages.gateway.stop().await;
+            self.stages.addresses.stop().await;
+            self.start_gateway();
+        }
+
+        self.stages.elected.stop().await;
+        self.stages.archive.stop().await;
+        self.start_elected()
+    }
+
+    fn start_gateway(&self) {
+        let has_routes = ingress::start(self.context, self.server, self.node, &self.stages.gateway.current());
+        let shutdown = self.stages.addresses.current();
+        self.addresses.start(self.context, self.server, self.storage, has_routes, &self.links, &shutdown);
+    }
+
+    /// Starts what applications need. Without a quorum, it works from the last known state.
+    fn start_data_plane(&self, node: Option<CheckedNode>) -> anyhow::Result<()> {
+        let shutdown = &self.stages.loops;
+        keys::keep_renewed(self.context, shutdown);
+        memory::purge_regularly(shutdown);
+        if !self.node.is_disabled("peer-checks") {
+            self.links.start(self.storage, shutdown);
+        }
+        self.start_gateway();
+        moves::start(self.context, self.node, self.storage, shutdown);
+        let Some(checked) = node else { return Ok(()) };
+        local_node::start_metadata(self.node, self.admin.clone(), shutdown);
+        let clients = clients::of_node(self.server, &self.node.name);
+        let addresses = self.context.node_ips.subscribe();
+        components::start(checked, self.node, addresses, clients, local_node::kubelet_tls(self.context), shutdown)
+    }
+
+    fn start_loops(&self) -> anyhow::Result<()> {
+        let shutdown = &self.stages.loops;
+        self.keys.rotations.follow_token(self.admin.clone(), shutdown);
+        if self.context.options.encryption.secrets_encryption_key_file.is_some() {
+            self.keys.rotations.adopt_key_file(self.admin.clone(), shutdown);
+        }
+        remove_deleted_servers::start(self.admin.clone(), self.storage.clone(), shutdown);
+        monitoring::start_services(&self.context.options, self.storage, &self.admin, shutdown);
+        if !self.context.options.disable_apiserver {
+            addons::start(self.context, &self.admin, shutdown)?;
+            dns_service::start(&self.context.options, self.admin.clone(), shutdown);
+            ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
+        }
+        Ok(())
+    }
+
+    fn start_elected(&self) -> anyhow::Result<()> {
+        let shutdown = &self.stages.elected.current();
+        let options = self.context.current_options();
+        backups::start(&self.snapshots, &options, self.admin.clone(), shutdown, &self.stages.archive.current())?;
+        backup_leader::start(self.context, self.storage.clone(), self.keys.settings.clone(), shutdown)?;
+        elected_loops::start(self.context, self.server, self.node, self.storage, &self.links, shutdown)
+    }
+
+    async fn stop(self, machine: Option<kubelet::shutdown::ShutdownSettings>) {
+        self.keys.settings.set_ready(false);
+        self.storage.set_unready(Some("is stopping"));
+        self.addresses.hand_over().await;
+        // A server of an older version takes the addresses only when it leads.
+        if self.context.current_options().virtual_addresses.is_used() {
+            self.storage.hand_over().await;
+        }
+        service::stop_pods_if_machine_stops(machine).await;
+        tracing::info!("stopping; containers keep running");
+        let ShutdownStages { gateway, elected, loops, api, archive, addresses } = self.stages;
+        service::stop([gateway.current(), elected.current(), loops, api, addresses.current(), archive.current()]).await;
+        self.storage.shutdown().await;
+    }
+}

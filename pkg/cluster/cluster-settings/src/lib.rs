@@ -1,0 +1,21 @@
+//! The settings that all servers of a cluster share: their record in the store, and the rule for the value that wins.
+//!
+//! It must not know single flags, the store or HTTP. Start reading at [`SettingsRecord`].
+
+mod error;
+mod messages;
+mod record;
+mod rules;
+mod saved;
+mod value;
+
+pub use error::SettingsError;
+pub use messages::{ServerSettingsReport, SettingRow, SettingsChange, SettingsReport};
+pub use record::{ServerDeclaration, SettingsRecord};
+pub use rules::{RuleBook, SettingEffect, SettingRules};
+pub use saved::SavedSettings;
+pub use value::{SettingValue, SettingValues};
+
+/// The record's key in the store. The store encrypts it like a Secret, but no resource of the API leads to it, so
+/// neither a pod nor a reader of all Secrets gets it.
+pub const STORE_KEY: &str = "/coracle/private/settings";

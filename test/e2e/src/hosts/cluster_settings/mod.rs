@@ -1,0 +1,176 @@
+//! The settings of a cluster: changes by command and by file, other leaders, and an upgrade of servers that differ.
+
+pub mod walk;
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+
+use super::scenarios::explained;
+use super::together::{hosts, start, step};
+use super::volumes::application::Application;
+use super::volumes::refused;
+use super::{GATEWAY, Host, s3};
+use crate::host::binary;
+use crate::kubectl::eventually;
+
+const CONTAINERS: &str = "get pods -A -o jsonpath={..containerID}";
+const PULL_POLICY: &str = "run probe --image=coracle.invalid/none:1 --dry-run=server -o jsonpath={..imagePullPolicy}";
+const LEADER: &str = "-n kube-system get lease kube-controller-manager -o jsonpath={.spec.holderIdentity}";
+
+/// Waits until no server differs or has to restart.
+fn until_settled(server: &Host) -> anyhow::Result<()> {
+    eventually(|| {
+        let listed = server.coracle("settings list")?;
+        ensure!(!listed.contains("Settings:"), "{listed}");
+        Ok(())
+    })
+}
+
+fn restart(server: &mut Host) -> anyhow::Result<()> {
+    server.terminate()?;
+    server.relaunch()?;
+    server.kubectl()?.until_ok("get --raw /readyz").map(drop)
+}
+
+/// Returns the IDs of the containers.
+fn deploy(hosts: &[Host]) -> anyhow::Result<String> {
+    let application = Application::new(hosts, "shop", "local-path", &["data"])?;
+    application.apply()?;
+    application.expect("blank")?;
+    hosts[0].kubectl()?.until(CONTAINERS, |ids| !ids.is_empty())
+}
+
+fn until_all_pull(servers: &[Host], policy: &str) -> anyhow::Result<()> {
+    for server in servers {
+        server.kubectl()?.until(PULL_POLICY, |found| found == policy)?;
+    }
+    Ok(())
+}
+
+pub fn change_everywhere() -> anyhow::Result<()> {
+    let all = hosts(3, 1)?;
+    let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+    let (_, recipient) = s3::recovery_key("settings.key")?;
+    explained(all, |hosts| {
+        hosts[0].write("etc/config.yaml", "volume-backups: true\n")?;
+        start(hosts, 3, "")?;
+        let containers = deploy(hosts)?;
+        hosts[0].coracle("volume backup -A")?;
+
+        step("backups without a bucket go on after a restart of their server", || {
+            hosts[0].terminate()?;
+            hosts[1].kubectl()?.until(LEADER, |holder| !holder.is_empty() && !holder.starts_with("server-1"))?;
+            hosts[0].relaunch()?;
+            hosts[1].kubectl()?.until(LEADER, |holder| holder.starts_with("server-1"))?;
+            hosts[1].coracle("volume backup -A").map(drop)
+        })?;
+        step("a bucket and an address need no restart", || change_live(hosts, &(bucket.settings("one") + &recipient)))?;
+        step("servers restart in turn, for a command and for a file", || change_with_restarts(&mut hosts[..3]))?;
+
+        ensure!(hosts[0].kubectl()?.run(CONTAINERS)? == containers, "a container has restarted");
+        eventually(|| hosts[2].coracle("status")).map(drop)
+    })
+}
+
+fn change_live(hosts: &[Host], bucket: &str) -> anyhow::Result<()> {
+    let server = &hosts[1];
+    server.write("etc/bucket", bucket)?;
+    refused(server, "settings set vip=172.31.0.9", &["nothing is changed", "--vip"])?;
+    refused(server, "settings set -f /etc/coracle/bucket etcd-s3-bucket=missing", &["nothing is changed"])?;
+
+    server.coracle("settings set -f /etc/coracle/bucket vip=172.30.8.201")?;
+    server.coracle("settings set vip=172.30.8.202")?;
+    server.kubectl_at("172.30.8.202")?.until_ok("get --raw /readyz")?;
+    server.coracle("secrets-encrypt rotate-keys")?;
+    server.coracle("volume backup -A")?;
+    ensure!(hosts[2].coracle("volume backups")?.contains("data-db-0"), "the bucket lacks the backup");
+
+    for host in hosts {
+        let log = std::fs::read_to_string(host.log_path())?;
+        ensure!(!log.contains("restarting for new") && !log.contains("a-secret-key"), "see the log of {}", host.name);
+        ensure!(!host.run("ip address")?.contains("172.30.8.201"), "{} keeps the old address", host.name);
+    }
+    Ok(())
+}
+
+fn change_with_restarts(servers: &mut [Host]) -> anyhow::Result<()> {
+    servers[0].coracle("settings set enable-admission-plugins=AlwaysPullImages")?;
+    for server in &*servers {
+        ensure!(server.kubectl()?.run(PULL_POLICY)? == "Always", "the command has not waited for {}", server.name);
+    }
+
+    servers[2].write("etc/config.yaml", "enable-admission-plugins: DenyServiceExternalIPs\n")?;
+    restart(&mut servers[2])?;
+    until_all_pull(servers, "IfNotPresent")?;
+    until_settled(&servers[2])?;
+
+    // A server that was down catches up before it is ready.
+    servers[1].terminate()?;
+    servers[2].write("etc/config.yaml", "")?;
+    restart(&mut servers[2])?;
+    servers[1].relaunch()?;
+    servers[1].kubectl()?.until_ok("get --raw /readyz")?;
+    ensure!(servers[1].kubectl()?.run(PULL_POLICY)? == "Always", "the command's value has not returned");
+    until_all_pull(servers, "Always")
+}
+
+pub fn survive_an_upgrade() -> anyhow::Result<()> {
+    let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY").map(PathBuf::from) else {
+        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
+        return Ok(());
+    };
+    let all = hosts(3, 1)?;
+    let bucket = bucket::Server::start(GATEWAY.parse()?)?;
+    let (_, recipient) = s3::recovery_key("upgrade.key")?;
+    let files = [
+        format!("{}{recipient}\nvolume-backups: true\nlog-archive: true\n", bucket.settings("one")),
+        "disable-snapshots: true\nvolume-backups: false\ndisable-admission-plugins: PodSecurity\n".to_owned(),
+        "enable-admission-plugins: AlwaysPullImages\n".to_owned(),
+        String::new(),
+    ];
+
+    explained(all, |hosts| {
+        for (host, file) in hosts.iter_mut().zip(&files) {
+            host.program.clone_from(&old);
+            host.write("etc/config.yaml", file)?;
+        }
+        start(hosts, 3, "")?;
+        let containers = deploy(hosts)?;
+        hosts[0].coracle("volume backup -A")?;
+
+        for index in [1, 0, 2] {
+            hosts[index].program = binary();
+            restart(&mut hosts[index])?;
+            if index == 0 {
+                refused(&hosts[0], "settings set snapshot-retention=9", &["upgrade all servers"])?;
+            }
+        }
+        hosts[3].terminate()?;
+        hosts[3].program = binary();
+        hosts[3].relaunch()?;
+
+        step("protections spread, and nothing that weakens one", || check_upgraded(&hosts[..3]))?;
+        step("backups go on without the server that had them", || {
+            hosts[0].terminate()?;
+            eventually(|| hosts[2].coracle("volume backup -A")).map(drop)
+        })?;
+        ensure!(hosts[2].kubectl()?.run(CONTAINERS)? == containers, "a container has restarted");
+        Ok(())
+    })
+}
+
+fn check_upgraded(servers: &[Host]) -> anyhow::Result<()> {
+    until_all_pull(servers, "Always")?;
+    for (server, expected) in servers.iter().zip(["true,true,false,", "true,true,true,PodSecurity", "true,true,false,"])
+    {
+        let keys = ["volume-backups", "log-archive", "disable-snapshots", "disable-admission-plugins"];
+        let values = keys.iter().map(|key| Ok(server.coracle(&format!("settings --get {key}"))?.trim().to_owned()));
+        let values = values.collect::<anyhow::Result<Vec<_>>>()?.join(",");
+        ensure!(values == expected, "{} has {values} for {keys:?}", server.name);
+    }
+
+    let status = eventually(|| servers[0].coracle("status"))?;
+    ensure!(status.contains("server server-2 uses true as disable-snapshots"), "{status}");
+    Ok(())
+}
