@@ -83,6 +83,8 @@ async fn the_secrets_of_a_release_are_encrypted_and_survive_kills_during_rotatio
     // Thirty of a user, the join tokens, and the canary.
     assert_eq!(before.len(), 32);
     assert!(run(directory, &["secrets-encrypt", "status"]).contains("Secrets are not encrypted"));
+    let strict = ["secrets-encrypt", "status", "--require-encryption", "--kubeconfig=kubeconfig"];
+    assert_eq!(coracle(directory, &strict).output().unwrap().status.code(), Some(1));
     assert_ne!(files_with_canary(directory), [""; 0]);
 
     run(directory, &["secrets-encrypt", "enable"]);

@@ -44,7 +44,11 @@ pub fn coracle(directory: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
     let kept = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("CORACLE_"));
     command.env_clear().envs(kept).current_dir(directory).stdin(Stdio::null());
-    command.args(words).args(["--config", CONFIG]);
+    command.args(words);
+    // The import reads no configuration file.
+    if words.first() != Some(&"import") {
+        command.args(["--config", CONFIG]);
+    }
     command
 }
 

@@ -10,8 +10,10 @@ use config::keys::{CertificateCommand, SecretsCommand};
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
+use sorting::Sort as _;
 
-use crate::admin;
+use crate::restore::format_time;
+use crate::{admin, question};
 
 /// A running server renews its certificates 90 days before they expire, so less than this is a fault.
 const DAYS_MIN: i64 = 30;
@@ -19,6 +21,9 @@ const DAYS_MIN: i64 = 30;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the server may be silent, or the kubeconfig refused, before the command gives up.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a command waits for servers that are moving the Secrets to their key file.
+const ADOPTION_LIMIT: Duration = Duration::from_secs(600);
+const HOLDERS_SHOWN: usize = 20;
 
 pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
@@ -38,9 +43,14 @@ pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyho
                 }
                 return Ok(());
             }
-            CertificateCommand::RevokeAdmin(admin) => (admin, Operation::RevokeAdmin),
+            CertificateCommand::RevokeAdmin(admin) => return revoke_admin(&admin).await,
             CertificateCommand::RotateServiceAccountKey(admin) => (admin, Operation::RotateServiceAccountKey),
-            CertificateCommand::RetireServiceAccountKeys(admin) => (admin, Operation::RetireServiceAccountKeys),
+            CertificateCommand::RetireServiceAccountKeys { admin, force } => {
+                if !force {
+                    confirm_old_tokens(&admin).await?;
+                }
+                (admin, Operation::RetireServiceAccountKeys)
+            }
         };
         perform(&admin, operation).await
     })
@@ -49,7 +59,13 @@ pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyho
 pub fn secrets(command: SecretsCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         match command {
-            SecretsCommand::Status(admin) => status(report(&admin).await?),
+            SecretsCommand::Status { admin, require_encryption } => {
+                let report = settled_report(&admin).await?;
+                let is_on = answers(&report).any(|server| server.secrets_key.is_some());
+                status(report)?;
+                ensure!(is_on || !require_encryption, "--require-encryption: Secrets are not encrypted");
+                Ok(())
+            }
             SecretsCommand::Enable(admin) => perform(&admin, Operation::EnableEncryption).await,
             SecretsCommand::RotateKeys(admin) => perform(&admin, Operation::RotateEncryptionKeys).await,
         }
@@ -60,10 +76,74 @@ async fn report(admin: &AdminOptions) -> anyhow::Result<Report> {
     admin::get(admin, KEYS_PATH).await
 }
 
+async fn settled_report(admin: &AdminOptions) -> anyhow::Result<Report> {
+    let started = Instant::now();
+    loop {
+        let report = report(admin).await?;
+        if !report.is_adopting_key_file() || started.elapsed() > ADOPTION_LIMIT {
+            return Ok(report);
+        }
+        tokio::time::sleep(PROGRESS_INTERVAL).await;
+    }
+}
+
+fn answers(report: &Report) -> impl Iterator<Item = &ServerReport> {
+    report.servers.iter().filter_map(|(_, server)| server.as_ref().ok())
+}
+
+/// The snapshot brings the revocation to a restore on another machine.
+async fn revoke_admin(admin: &AdminOptions) -> anyhow::Result<()> {
+    let generation = async || anyhow::Ok(answers(&report(admin).await?).map(|server| server.generation).max());
+    let before = generation().await?;
+    let outcome = perform(admin, Operation::RevokeAdmin).await;
+
+    // The operation also fails if only an agent is away.
+    if generation().await.is_ok_and(|after| after > before) {
+        match crate::snapshot::save_through(admin, "revoke-admin").await {
+            Ok(path) => println!("The snapshot {} has the revocation.", path.display()),
+            Err(error) => eprintln!("warning: cannot save a snapshot with the revocation: {error:#}"),
+        }
+    }
+    outcome
+}
+
+/// A script goes on, because it may be the answer to a leaked key.
+async fn confirm_old_tokens(admin: &AdminOptions) -> anyhow::Result<()> {
+    let report = report(admin).await?;
+    if !answers(&report).any(|server| server.has_previous_service_keys) {
+        return Ok(());
+    }
+    let Some(rotated) = answers(&report).filter_map(|server| server.service_key_since).max() else {
+        eprintln!("warning: the servers run an earlier version, so pods were not checked for old tokens");
+        return Ok(());
+    };
+
+    let client = admin::connect(admin).await?;
+    let mut holders = rotation::old_tokens::find(&client, rotated.cast_signed(), Timestamp::now().as_second()).await?;
+    if holders.is_empty() {
+        return Ok(());
+    }
+
+    holders.sort_stable_by_key(|holder| std::cmp::Reverse(holder.renewed_by.unwrap_or(i64::MAX)));
+    let lines = holders.iter().take(HOLDERS_SHOWN).map(|holder| match holder.renewed_by {
+        Some(time) => {
+            format!("  {}: until {}, or until you replace it\n", holder.name, format_time(time.cast_unsigned()))
+        }
+        None => format!("  {}: until you create it again\n", holder.name),
+    });
+    eprint!(
+        "warning: pods or Secrets may still hold old tokens, which will get 401 ({} in all):\n{}",
+        holders.len(),
+        lines.collect::<String>()
+    );
+    ensure!(!question::is_at_terminal() || question::ask("Retire the keys now?"), "no key was retired");
+    Ok(())
+}
+
 /// Prints the steps of an operation. Each request reads the kubeconfig again, which the server may have replaced.
 async fn perform(admin: &AdminOptions, operation: Operation) -> anyhow::Result<()> {
     const AGAIN: &str = "the cluster works as it is; the same command goes on from here";
-    report(admin).await?;
+    settled_report(admin).await?;
     let request = Request { operation, id: pki::random_secret()? };
     let sent = raw::send(&admin::connect(admin).await?, "POST", KEYS_PATH, &serde_json::to_value(&request)?).await;
     sent.map_err(|error| match error {

@@ -33,6 +33,11 @@ pub(crate) fn load_or_create(dir: &Path) -> Result<KeySet, Error> {
         load_or_create_ca(dir, name, &format!("coracle-{name}"))?;
     }
     load_or_create_key(&dir.join(SERVICE), None, REMEDY_SERVICE)?;
+    read(dir)
+}
+
+/// Reads the shared keys that exist.
+pub(crate) fn read(dir: &Path) -> Result<KeySet, Error> {
     let mut files = BTreeMap::new();
     for name in KeySet::names() {
         files.extend(read_private(&dir.join(&name))?.map(|bytes| (name, String::from_utf8_lossy(&bytes).into_owned())));

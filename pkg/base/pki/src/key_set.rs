@@ -10,19 +10,20 @@
 //! | `CA-chain.crt` | The CA as its predecessor has signed it, and so on |
 //! | `service.key`, `next-service.key`, `previous-service.key` | The same for ServiceAccount tokens |
 //! | `secrets.keys`, `next-secrets.key` | Lines of `ID KEY`, or `ID` for a key in the administrator's file. The first encrypts |
-//! | `generation` | Counts the steps |
+//! | `generation` | Grows with each step |
 //! | `leaf-epoch`, `admin-epoch` | The generation at which servers renewed their certificates, and revoked the administrator's |
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use component_base::clock::{Clock as _, SystemClock};
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
 use crate::authority::CertificateAuthority;
 use crate::error::Error;
 use crate::file::{certificates_pem, to_pem};
-use crate::inspect::pem_blocks;
+use crate::inspect::{is_signed_by, pem_blocks};
 use crate::key::KeyPair;
 use crate::secrets::SecretKey;
 use crate::secrets::SecretKeys;
@@ -57,6 +58,9 @@ const NEXT_SECRETS: &str = "next-secrets.key";
 const GENERATION: &str = "generation";
 const LEAF_EPOCH: &str = "leaf-epoch";
 const ADMIN_EPOCH: &str = "admin-epoch";
+/// The last line of `secrets.keys` after the servers have moved to the administrator's file by themselves. Earlier versions
+/// refuse a set with another file, but take this line for the ID of a retired key.
+const ADOPTED: &str = "adopted";
 /// Programs keep their trust over this many replacements of a CA.
 const CHAIN_MAX: usize = 3;
 
@@ -188,7 +192,18 @@ impl KeySet {
 
     /// The IDs of the keys that only decrypt Secrets.
     pub fn previous_secrets_keys(&self) -> Vec<String> {
-        self.text(SECRETS).lines().skip(1).filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+        let lines = self.text(SECRETS).lines().skip(1).filter(|line| *line != ADOPTED);
+        lines.filter_map(|line| line.split(' ').next()).map(str::to_owned).collect()
+    }
+
+    /// Whether Secrets are encrypted, and the set itself holds no key that decrypts them.
+    pub fn relies_on_key_file(&self) -> bool {
+        self.secrets_key().is_some() && !self.text(SECRETS).contains(' ')
+    }
+
+    /// Whether [`Self::finish_adoption`] was the last change of the keys for Secrets.
+    pub fn has_adopted_key_file(&self) -> bool {
+        self.text(SECRETS).lines().nth(1) == Some(ADOPTED)
     }
 
     pub fn has_next_authorities(&self) -> bool {
@@ -224,8 +239,42 @@ impl KeySet {
     /// Refuses all certificates that a server has ever written to the administrator's kubeconfig. The API signs no others
     /// for `system:masters`, so their holder cannot have made a copy.
     pub fn revoke_admin(&mut self) -> Result<(), Error> {
+        // A restore takes the generation back. The time also outranks the epochs that this set has never seen.
+        self.raise_generation(SystemClock.wall().as_secs());
         self.put(ADMIN_EPOCH, format!("epoch-{:010}", self.generation()));
         self.renew_leaves()
+    }
+
+    fn raise_generation(&mut self, least: u64) {
+        self.put(GENERATION, format!("{}\n", self.generation().max(least)));
+    }
+
+    /// Makes the `files` of a snapshot refuse the administrator's certificates that the `later` files refuse. Returns
+    /// whether that has changed them. The files of another cluster change nothing.
+    pub fn keep_revocations(files: &mut Vec<(String, String)>, later: &[(String, String)]) -> Result<bool, Error> {
+        let [mut own, later] = [files.as_slice(), later].map(|files| Self(files.iter().cloned().collect()));
+        let Some(authority) = own.trusted(CaRole::Client).into_iter().next() else { return Ok(false) };
+        let is_trusted = later.trusted(CaRole::Client).contains(&authority);
+        let has_successor = later.chain(CaRole::Client).iter().any(|cert| is_signed_by(cert, &authority));
+
+        own.raise_generation(later.generation());
+        if is_trusted && later.admin_epoch() > own.admin_epoch() {
+            own.put(ADMIN_EPOCH, later.admin_epoch().to_owned());
+        } else if has_successor && !is_trusted {
+            own = own.after(Self::revoke_admin)?;
+        } else {
+            return Ok(false);
+        }
+
+        *files = own.0.into_iter().collect();
+        Ok(true)
+    }
+
+    /// The shared files that can be read in a server's directory of keys, which may be damaged or missing.
+    pub fn files_in(dir: &Path) -> Vec<(String, String)> {
+        Self::names()
+            .filter_map(|name| std::fs::read_to_string(dir.join(&name)).ok().map(|text| (name, text)))
+            .collect()
     }
 
     pub fn prepare_authorities(&mut self) -> Result<(), Error> {
@@ -296,6 +345,13 @@ impl KeySet {
     pub fn retire_secrets_keys(&mut self) -> Result<(), Error> {
         let kept = self.text(SECRETS).split_inclusive('\n').take(1).collect();
         self.put(SECRETS, kept);
+        Ok(())
+    }
+
+    /// Like [`Self::retire_secrets_keys`], and notes that no command has asked for the present key.
+    pub fn finish_adoption(&mut self) -> Result<(), Error> {
+        self.retire_secrets_keys()?;
+        self.put(SECRETS, format!("{}{ADOPTED}\n", self.text(SECRETS)));
         Ok(())
     }
 }

@@ -193,6 +193,11 @@ impl Pki {
         self.0.service_keys.clone()
     }
 
+    /// When this server got the key that signs tokens.
+    pub fn service_key_written(&self) -> Option<std::time::SystemTime> {
+        self.0.dir.join(crate::key_set::SERVICE).metadata().and_then(|file| file.modified()).ok()
+    }
+
     pub fn secret_keys(&self) -> SecretKeys {
         self.0.secret_keys.clone()
     }
@@ -205,6 +210,11 @@ impl Pki {
     /// The servers' CAs that the server with the directory `dir` trusts, PEM.
     pub fn server_authorities_in(dir: &Path) -> Result<String, Error> {
         Ok(crate::file::certificates_pem(&directory::load_or_create(dir)?.trusted(CaRole::Server)))
+    }
+
+    /// The keys for Secrets of the server with the directory `dir`. It changes nothing, so the server may run.
+    pub fn secret_keys_in(dir: &Path, key_file: Option<&Path>) -> Result<SecretKeys, Error> {
+        KeySet::secret_keys_in(&Vec::from_iter(directory::read(dir)?.0), key_file)
     }
 
     /// Writes another server's [`Self::shared_files`] to `dir`. Other file names are refused.

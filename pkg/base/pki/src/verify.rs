@@ -69,9 +69,19 @@ impl ClientVerifier {
 
     /// `chain` begins with the client's own certificate.
     pub fn verify(&self, chain: &[CertificateDer<'_>]) -> Result<ClientSubject, Error> {
+        self.verify_at(chain, UnixTime::now())
+    }
+
+    /// The subject of a certificate whose only fault at the time `now` is that it has expired.
+    pub fn expired_subject(&self, chain: &[CertificateDer<'_>], now: SystemTime) -> Option<ClientSubject> {
+        let end = not_after(chain.first()?).ok().filter(|end| *end <= now)?;
+        self.verify_at(chain, UnixTime::since_unix_epoch(end.duration_since(UNIX_EPOCH).ok()?)).ok()
+    }
+
+    fn verify_at(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> Result<ClientSubject, Error> {
         let (leaf, intermediates) = chain.split_first().ok_or(Error::Certificate("no certificate".to_owned()))?;
         let trusted = self.0.current();
-        trusted.clients.verify_client_cert(leaf, intermediates, UnixTime::now())?;
+        trusted.clients.verify_client_cert(leaf, intermediates, time)?;
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| Error::Certificate(e.to_string()))?;
         let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| value.as_str().unwrap_or("").to_owned();
         let subject = ClientSubject {

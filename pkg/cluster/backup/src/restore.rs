@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use component_base::durable;
+pub use mvcc::Snapshot as StoreState;
 use raft::offline;
 pub use raft::offline::PeerMember;
 
@@ -77,6 +78,10 @@ pub fn restore(
     let server = data_dir.join("server");
     // Locks the old store until the end.
     let held = lock_for_move(&server)?;
+    if pki::KeySet::keep_revocations(&mut archive.files, &pki::KeySet::files_in(&server.join("tls")))? {
+        done("kept the later revocation of the administrator's kubeconfigs".to_owned());
+    }
+
     let new = data_dir.join("server.new");
     remove_directory(&new)?;
     let built = build((path, archive), replaces, &new, now, done).and_then(|restored| {
@@ -177,6 +182,11 @@ pub fn refuse_others(others: &[PeerMember]) -> Result<(), Error> {
 /// The ID of the cluster whose store is in a data directory. Its server may run.
 pub fn cluster_in(data_dir: &Path) -> Result<Option<u64>, Error> {
     Ok(offline::owner(&data_dir.join("server/db"))?.and_then(|owner| owner.cluster))
+}
+
+/// The state of a stopped server.
+pub fn state_in(data_dir: &Path) -> Result<StoreState, Error> {
+    Ok(offline::read(&data_dir.join("server/db"))?.state)
 }
 
 /// The other servers that a stopped server knows.

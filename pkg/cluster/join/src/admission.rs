@@ -58,16 +58,22 @@ impl NodeAdmission {
         Ok(if has_expired { LockoutReason::Expired } else { LockoutReason::Refused })
     }
 
+    /// Call this when the servers have accepted the node. Its present token can then no longer introduce a CA, or a leaked
+    /// and replaced one could win the node back.
+    pub fn note_held_token(&self) {
+        let Some(Ok(token)) = (self.read_token)().as_deref().map(parse) else { return };
+        if let Err(error) = self.directory.note_held(&token) {
+            tracing::warn!(error = error.to_string(), "cannot save the hash of the token");
+        }
+    }
+
     /// Gets a new certificate with the token, and saves it with the servers' present CAs.
-    ///
-    /// `held` is the token that the agent had when the servers last accepted it. It cannot introduce a CA, or
-    /// a leaked and replaced one could win the node back.
-    pub async fn rejoin(&self, cause: LockoutReason, held: Option<&str>) -> Result<(ClusterInfo, Leaf), Error> {
+    pub async fn rejoin(&self, cause: LockoutReason) -> Result<(ClusterInfo, Leaf), Error> {
         let text = (self.read_token)().ok_or(Error::LockedOut(cause))?;
         let joining = async {
             let token = parse(&text)?;
             let cluster = match cause {
-                LockoutReason::UnknownAuthority => self.introduced_by(token, held == Some(text.as_str())).await?,
+                LockoutReason::UnknownAuthority => self.introduced_by(token).await?,
                 _ => self.trusted_with(token).await?,
             };
             self.join(&cluster).await
@@ -88,15 +94,15 @@ impl NodeAdmission {
     }
 
     /// Servers with an unknown authority, if the token vouches for it and they continue this node's cluster.
-    async fn introduced_by(&self, token: JoinToken, is_unchanged: bool) -> Result<ClusterClient, Error> {
+    async fn introduced_by(&self, token: JoinToken) -> Result<ClusterClient, Error> {
         if token.ca_hash.is_none() {
             return Err(Error::Token(TokenProblem::NoHash));
         }
         let cluster = self.cluster.vouched_for_by(&token, self.directory.servers()).await?;
-        if is_unchanged {
+        let history = self.directory.history();
+        if history.has_held(&token) {
             return Err(Error::Token(TokenProblem::Unchanged));
         }
-        let history = self.directory.history();
         let response = cluster.cluster_info::<ClusterInfoResponse>().await?;
         match history.fits(&token) || history.is_related_to(&response.lineage) {
             true => Ok(cluster),

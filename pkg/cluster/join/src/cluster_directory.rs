@@ -14,6 +14,7 @@ use crate::node_certificate::NodeCertificate;
 use crate::protocol::{ClusterInfo, ClusterInfoResponse, ClusterLineage};
 
 const HISTORY: &str = "history.json";
+const HELD_TOKENS_MAX: usize = 32;
 
 #[derive(Clone)]
 pub(crate) struct ClusterDirectory(PathBuf);
@@ -82,6 +83,18 @@ impl ClusterDirectory {
         Ok(())
     }
 
+    /// Notes a token that the agent has while the servers accept it.
+    pub fn note_held(&self, token: &JoinToken) -> Result<(), Error> {
+        let mut history = self.history();
+        if token.ca_hash.is_none() || !history.fits(token) || history.has_held(token) {
+            return Ok(());
+        }
+
+        history.held_tokens.insert(0, hash_of(token));
+        history.held_tokens.truncate(HELD_TOKENS_MAX);
+        Ok(durable::write_private(&self.0.join(HISTORY), &serde_json::to_vec(&history)?)?)
+    }
+
     /// Version 0.2.0 has no file for it, so the saved CAs count too.
     pub fn history(&self) -> ClusterHistory {
         let bytes = std::fs::read(self.0.join(HISTORY)).unwrap_or_default();
@@ -103,6 +116,13 @@ impl ClusterDirectory {
         }
     }
 
+    /// Makes the next start a first join, and returns the new place of the old keys.
+    pub fn set_aside(&self, now: u64) -> Result<PathBuf, Error> {
+        let aside = self.0.with_file_name(format!("cluster-old-{now}"));
+        durable::rename(&self.0, &aside).map_err(|cause| Error::file(&self.0, cause))?;
+        Ok(aside)
+    }
+
     pub fn remove(&self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
             tracing::warn!(%error, directory = %self.0.display(), "cannot remove the files of the failed join");
@@ -118,6 +138,12 @@ pub(crate) struct ClusterHistory {
     authorities: BTreeSet<String>,
     /// All ids that the cluster has had.
     clusters: BTreeSet<u64>,
+    /// The hashes of the tokens that the agent had while the servers accepted it, the newest first.
+    held_tokens: Vec<String>,
+}
+
+fn hash_of(token: &JoinToken) -> String {
+    pki::fingerprint(token.to_string().as_bytes())
 }
 
 impl ClusterHistory {
@@ -134,6 +160,10 @@ impl ClusterHistory {
     /// Whether the token can be for this cluster, as far as its hash tells.
     pub fn fits(&self, token: &JoinToken) -> bool {
         token.ca_hash.as_ref().is_none_or(|hash| self.authorities.contains(hash))
+    }
+
+    pub fn has_held(&self, token: &JoinToken) -> bool {
+        self.held_tokens.contains(&hash_of(token))
     }
 
     pub fn is_related_to(&self, lineage: &ClusterLineage) -> bool {
@@ -164,6 +194,24 @@ mod tests {
         assert!(directory.load().is_none(), "both or nothing");
         directory.save_authority("ca").expect("written");
         assert_eq!(directory.load().expect("both").1.cluster_domain, "cluster.local");
+    }
+
+    #[test]
+    fn a_held_token_is_remembered_after_its_authority_is_replaced() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ClusterDirectory::create(dir.path()).expect("created");
+        let [old, new] = ["old", "new"].map(|name| pki::CertificateAuthority::generate(name).expect("made").cert_pem());
+        let tokens = [(&old, "held"), (&new, "ahead-of-its-ca"), (&old, "fresh")].map(|(pem, secret)| {
+            JoinToken::parse(&format!("K10{}::node:{secret}", pki::fingerprint(pem.as_bytes()))).expect("a token")
+        });
+
+        directory.save(&response(&old, 7)).expect("saved");
+        for token in &tokens[..2] {
+            directory.note_held(token).expect("noted");
+        }
+        directory.save(&response(&new, 7)).expect("saved");
+
+        assert_eq!(tokens.map(|token| directory.history().has_held(&token)), [true, false, false]);
     }
 
     #[test]

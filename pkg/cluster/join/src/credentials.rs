@@ -64,7 +64,6 @@ impl NodeCredentials {
         let mut jumps = clock::jumps();
         let mut rejections = self.admission.cluster.servers().rejections();
         let accepted = *self.accepted.borrow();
-        let mut held_token = accepted.and_then(|_| (self.admission.read_token)());
         let mut wait = accepted.map_or(Duration::ZERO, |time| self.until_next_check(time));
         loop {
             tokio::select! {
@@ -72,11 +71,11 @@ impl NodeCredentials {
                 _ = jumps.changed() => {}
                 _ = rejections.changed() => {}
             }
-            let token = (self.admission.read_token)();
-            match self.check(&client, held_token.as_deref()).await {
+            match self.check(&client).await {
                 Ok(time) => {
                     rejections.mark_unchanged();
-                    (held_token, wait) = (token, self.until_next_check(time).saturating_sub(PAUSE));
+                    self.admission.note_held_token();
+                    wait = self.until_next_check(time).saturating_sub(PAUSE);
                     if self.accepted.send_replace(Some(time)).is_none() {
                         self.log_joined();
                     }
@@ -100,11 +99,11 @@ impl NodeCredentials {
         if time.now().abs_diff(unix_now()) > CLOCK_SKEW_MAX { due.min(SKEWED_PAUSE) } else { due }
     }
 
-    async fn check(&self, client: &Client, held_token: Option<&str>) -> Result<ServerTime, Error> {
+    async fn check(&self, client: &Client) -> Result<ServerTime, Error> {
         let _updating = self.updating.lock().await;
         let response = match self.admission.ask(&self.own).await? {
             CredentialVerdict::Accepted(response) => response,
-            CredentialVerdict::Refused(cause) => return self.rejoin(cause, held_token).await,
+            CredentialVerdict::Refused(cause) => return self.rejoin(cause).await,
         };
         let time = ServerTime::of(&response.cluster);
         self.trust(&response.cluster)?;
@@ -119,8 +118,8 @@ impl NodeCredentials {
         Ok(time)
     }
 
-    async fn rejoin(&self, cause: LockoutReason, held_token: Option<&str>) -> Result<ServerTime, Error> {
-        let rejoined = self.admission.rejoin(cause, held_token).await;
+    async fn rejoin(&self, cause: LockoutReason) -> Result<ServerTime, Error> {
+        let rejoined = self.admission.rejoin(cause).await;
         let (info, leaf) = rejoined.inspect_err(|_| self.admission.certificate.count_failure())?;
         self.trust(&info)?;
         self.own.replace(&leaf)?;

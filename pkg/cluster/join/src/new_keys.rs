@@ -67,6 +67,7 @@ impl NewKeys {
         let response: ClusterInfoResponse =
             apimachinery::json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })?;
         directory.save(&response)?;
+        self.credentials.admission.note_held_token();
         let info = &response.cluster;
         self.credentials.trust(info)?;
         let serving = (&self.serving.0, &self.serving.1, &info.server_ca);

@@ -10,6 +10,8 @@
 
 mod agents;
 mod inspection;
+mod key_file;
+pub mod old_tokens;
 mod server;
 mod status;
 mod steps;
@@ -74,6 +76,8 @@ pub enum Error {
     NoNewKey,
     #[error("the key in use comes from --secrets-encryption-key-file, but this server has no such file")]
     NoKeyFile,
+    #[error("these servers do not report the same last key in --secrets-encryption-key-file: {}", .0.join(", "))]
+    KeyFileDiffers(Vec<String>),
     #[error(transparent)]
     Keys(#[from] pki::Error),
     #[error(transparent)]
@@ -114,6 +118,11 @@ impl Report {
         self.all_progress().find(|progress| progress.id == id).or(of_earlier_version)
     }
 
+    /// Whether some server is moving the Secrets to its key file, which no command has asked for.
+    pub fn is_adopting_key_file(&self) -> bool {
+        self.all_progress().any(|progress| progress.is_running && progress.id == key_file::PROGRESS_ID)
+    }
+
     /// Whether some server leads an operation now.
     fn is_busy(&self) -> bool {
         self.all_progress().any(|progress| progress.is_running)
@@ -130,8 +139,13 @@ impl Rotations {
     /// Also answers the other servers from now on.
     pub fn new(server: RotationServer) -> Self {
         let server = Arc::new(server);
-        server.answer_others();
+        server.storage.answer_with(server.answerer());
         Self { server }
+    }
+
+    /// The function that answers the other servers, for a caller that has messages of its own.
+    pub fn answerer(&self) -> storage::Answerer {
+        self.server.answerer()
     }
 
     /// Begins an operation. It goes on if the caller disconnects, whose certificate it may revoke.
@@ -181,6 +195,13 @@ impl Rotations {
             report.servers.sort_stable_by(|a, b| a.0.cmp(&b.0));
             report
         })
+    }
+
+    /// For a server with a key file: encrypts the Secrets with its last key as soon as all servers have that key.
+    pub fn adopt_key_file(&self, admin: Client, shutdown: &Shutdown) {
+        let server = self.server.clone();
+        let stop = shutdown.clone();
+        shutdown.spawn(async move { stop.race(key_file::adopt(&server, &admin)).await });
     }
 
     /// Keeps `server/token` valid until shutdown.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use apimachinery::tree::json;
 use auth::authn::join_token;
@@ -22,7 +22,7 @@ use storage::{Member, Storage};
 use crate::inspection::ServerInspection;
 use crate::{Error, Progress};
 
-/// For a report, which a server makes from memory.
+/// For a report, which waits for no write.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for the questions of an operation, which should not fail because a machine is busy.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -55,6 +55,10 @@ pub struct ServerReport {
     /// A replacement of the CAs has begun, but not finished.
     pub is_replacing_authorities: bool,
     pub has_previous_service_keys: bool,
+    /// When the server got the key that signs tokens, in Unix seconds. Earlier versions do not say.
+    pub service_key_since: Option<u64>,
+    /// The ID of the last key in the server's key file. Earlier versions do not say.
+    pub newest_file_key: Option<String>,
     /// The ID of the key that encrypts Secrets.
     pub secrets_key: Option<String>,
     pub is_key_from_file: bool,
@@ -88,12 +92,12 @@ pub struct RotationServer {
 }
 
 impl RotationServer {
-    pub(crate) fn answer_others(self: &Arc<Self>) {
+    pub(crate) fn answerer(self: &Arc<Self>) -> storage::Answerer {
         let server = self.clone();
-        self.storage.answer_with(Arc::new(move |message| {
+        Arc::new(move |message| {
             let server = server.clone();
             Box::pin(async move { Bytes::from(json!(server.answer(&message).await).to_string()) })
-        }));
+        })
     }
 
     async fn answer(self: Arc<Self>, message: &[u8]) -> Result<Value, String> {
@@ -140,6 +144,7 @@ impl RotationServer {
         let certificate = |(name, cert): (&str, pki::CertificateDer<'_>)| {
             Some(Certificate { name: name.to_owned(), not_after: pki::inspect::certificate_facts(&cert)?.not_after })
         };
+        let written = self.pki.service_key_written().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         ServerReport {
             generation: keys.generation(),
             certificates: self
@@ -152,6 +157,8 @@ impl RotationServer {
                 .collect(),
             is_replacing_authorities: keys.has_next_authorities() || keys.has_previous_authorities(),
             has_previous_service_keys: keys.has_previous_service_keys(),
+            service_key_since: written.map(|since| since.as_secs()),
+            newest_file_key: self.pki.newest_own_key().ok().flatten().map(|key| key.id().to_owned()),
             secrets_key: keys.secrets_key().map(|(id, _)| id.to_owned()),
             is_key_from_file: keys.secrets_key().is_some_and(|(_, is_own)| is_own),
             secrets: self.storage.encrypted_by_key(),

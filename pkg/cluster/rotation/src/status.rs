@@ -22,6 +22,7 @@ impl Report {
                 Err(error) => finding.problems.push(format!("Not checked: {error}.")),
             }
         }
+        finding.notes.extend(unused_key_file(&answered));
         let has_next = |server: &ServerReport| inspection(server).is_some_and(|found| found.has_next_key);
         if answered.iter().all(|(_, server)| server.secrets_key.is_none() && !has_next(server)) {
             finding.notes.push("Secrets are not encrypted. `coracle secrets-encrypt enable` turns that on.".to_owned());
@@ -42,6 +43,15 @@ impl Report {
         finding.notes.extend(answered.iter().flat_map(|(name, server)| leftovers(name, server)));
         finding
     }
+}
+
+fn unused_key_file(servers: &[(&str, &ServerReport)]) -> Option<String> {
+    let (name, waiting) =
+        servers.iter().find(|(_, server)| server.newest_file_key.is_some() && !server.is_key_from_file)?;
+    let others = servers.iter().filter(|(_, server)| server.newest_file_key != waiting.newest_file_key);
+    let others: Vec<_> = others.map(|(name, _)| *name).collect();
+    (!others.is_empty())
+        .then(|| format!("The key file of {name} is not in use until it is also on {}.", others.join(", ")))
 }
 
 fn inspection(server: &ServerReport) -> Option<&ServerInspection> {
@@ -92,12 +102,10 @@ fn leftovers(name: &str, server: &ServerReport) -> Vec<String> {
             "{name} still has the earlier key {id}, which no Secret needs. `coracle secrets-encrypt enable` removes it."
         )
     });
-    let directories = found.old_directories.iter().map(|directory| {
-        format!(
-            "{name} has an earlier store in {}, which was not checked. Delete it if you do not need it.",
-            directory.display()
-        )
-    });
+    let directories = found
+        .old_directories
+        .iter()
+        .map(|directory| format!("{name} has an earlier store in {}, which was not checked.", directory.display()));
     key.into_iter().chain(directories).collect()
 }
 

@@ -115,7 +115,21 @@ impl<'a> RotationRun<'a> {
         if self.keys.secrets_key().is_none() && !self.keys.has_next_secrets_key() {
             self.prepare_secrets_key().await?;
         }
-        self.finish_encryption(ServerInspection::is_clean).await
+        self.finish_encryption(ServerInspection::is_clean, KeySet::retire_secrets_keys).await
+    }
+
+    /// Moves all Secrets to the last key of the key file, which all servers must have.
+    pub async fn adopt_key_file(mut self) -> Result<(), Error> {
+        // Another server was faster.
+        if self.keys.relies_on_key_file() {
+            return Ok(());
+        }
+
+        let is_from_file = self.keys.secrets_key().is_some_and(|(_, is_from_file)| is_from_file);
+        if !is_from_file && !self.keys.has_next_secrets_key() {
+            self.prepare_secrets_key().await?;
+        }
+        self.finish_encryption(ServerInspection::needs_only_current_key, KeySet::finish_adoption).await
     }
 
     async fn rotate_encryption_keys(&mut self) -> Result<(), Error> {
@@ -130,10 +144,14 @@ impl<'a> RotationRun<'a> {
             match self.prepare_secrets_key().await {
                 // Only the last step of the earlier run is missing.
                 Err(Error::NoNewKey) if !self.keys.previous_secrets_keys().is_empty() => {}
+                // Scripts run this command after they have given the servers a key file.
+                Err(Error::NoNewKey) if self.keys.has_adopted_key_file() => {
+                    (self.done)("the servers have already taken the last key of the file");
+                }
                 prepared => prepared?,
             }
         }
-        self.finish_encryption(ServerInspection::needs_only_current_key).await
+        self.finish_encryption(ServerInspection::needs_only_current_key, KeySet::retire_secrets_keys).await
     }
 
     async fn prepare_secrets_key(&mut self) -> Result<(), Error> {
@@ -146,7 +164,11 @@ impl<'a> RotationRun<'a> {
     }
 
     /// The earlier keys go only when every server has looked into its files and `is_erased` holds for it.
-    async fn finish_encryption(&mut self, is_erased: fn(&ServerInspection) -> bool) -> Result<(), Error> {
+    async fn finish_encryption(
+        &mut self,
+        is_erased: fn(&ServerInspection) -> bool,
+        retire: fn(&mut KeySet) -> Result<(), pki::Error>,
+    ) -> Result<(), Error> {
         if self.keys.has_next_secrets_key() {
             self.step("the new key encrypts", KeySet::switch_secrets_key).await?;
         }
@@ -159,7 +181,7 @@ impl<'a> RotationRun<'a> {
                 }
             }
         }
-        self.step("the stores have erased their earlier versions", KeySet::retire_secrets_keys).await
+        self.step("the stores have erased their earlier versions", retire).await
     }
 
     async fn encrypt_and_erase(&self, is_erased: fn(&ServerInspection) -> bool) -> Result<(), Error> {

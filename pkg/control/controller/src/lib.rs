@@ -65,7 +65,7 @@ use k8s_openapi::api::core::v1::ReplicationController;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-pub use certificates::identity::secret_name as node_identity_secret;
+pub use certificates::identity::{has_key as has_node_key, secret_name as node_identity_secret};
 pub use certificates::sign::CsrSigners;
 pub use load_balancer::{HostPort, LoadBalancerSettings};
 pub use node::lost as lost_nodes;

@@ -43,6 +43,14 @@ pub fn leap() -> anyhow::Result<()> {
             clocks[0].set_clock(900 * DAY)?;
             eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 900)))
         })?;
+        step("an agent without a token returns after its certificate has expired", || {
+            hosts[2].terminate()?;
+            clocks.iter().try_for_each(|clock| clock.set_clock(1400 * DAY))?;
+            eventually(|| coracle(&hosts[0], "certificate check"))?;
+            let line = format!("agent -s https://{}:6443", hosts[0].address);
+            hosts[2].launch(&line)?;
+            eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 1400)))
+        })?;
         ensure!(kubectl(&hosts[0], "get jobs -o name")?.contains("yearly"), "the CronJob has not come due");
         ensure!(pod_processes(&hosts[2]) == before, "the pod has restarted");
         hosts.iter_mut().try_for_each(Host::check_alive)

@@ -22,6 +22,9 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
         let pods = |hosts: &[Host]| hosts.iter().flat_map(pod_processes).collect::<Vec<_>>();
         let before = pods(hosts);
         let first_token = hosts[0].token()?;
+        hosts[2].terminate()?;
+        hosts[2].launch(&format!("{agent} -t {first_token}"))?;
+        hosts[0].kubectl()?.until_ok(&format!("get --raw /api/v1/nodes/{}/proxy/pods", hosts[2].name))?;
         let saved = hosts[0].coracle("snapshot save")?;
         let deleted = hosts[0].coracle("token create")?;
         hosts[0].coracle(&format!("token delete {deleted}"))?;
@@ -53,6 +56,7 @@ pub fn end_with_a_token() -> anyhow::Result<()> {
             hosts[0].relaunch()?;
             asks_for_a_token(&hosts[3], "as after a restore")?;
             refuses_to_start(&mut hosts[2], &agent)?;
+            refused(&hosts[2], &format!("{agent} -t {first_token}"), &["a CA that the cluster has retired"])?;
             give_tokens(hosts, &agent)
         })?;
         ensure!(pods(hosts) == before, "pods have restarted: {before:?} became {:?}", pods(hosts));

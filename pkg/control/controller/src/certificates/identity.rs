@@ -34,6 +34,11 @@ pub fn secret_name(node: &str) -> String {
     format!("{node}{SUFFIX}")
 }
 
+/// Whether a node's Secret has the hash of this SubjectPublicKeyInfo.
+pub fn has_key(secret: &serde_json::Value, public_key: &[u8]) -> bool {
+    secret["data"][KEY] == json!(ByteString(pki::fingerprint(public_key).into_bytes()))
+}
+
 /// How a certificate was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CsrOrigin {

@@ -1,0 +1,80 @@
+//! Revocations last, a key file takes effect by itself, and a retirement names the holders of old tokens.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::lab::{LabServer, write};
+use crate::running::{CONFIG, get, until};
+
+/// Whether the server accepts the credentials of an earlier kubeconfig. Its port has changed since.
+async fn accepts(lab: &LabServer, kubeconfig: &str) -> bool {
+    let address = |text: &str| text.lines().find(|line| line.contains("https://")).unwrap().to_owned();
+    let present = fs::read_to_string(lab.path("kubeconfig")).unwrap();
+    write(&lab.path("copy"), &kubeconfig.replace(&address(kubeconfig), &address(&present)));
+
+    match get(&client::from_kubeconfig(&lab.path("copy")).await.unwrap(), "/api/v1/nodes").await {
+        Err(kube::Error::Api(status)) if status.code == 401 => false,
+        answer => answer.map(|_| true).unwrap(),
+    }
+}
+
+#[tokio::test]
+async fn a_restore_keeps_kubeconfigs_revoked() {
+    for command in ["revoke-admin", "rotate-ca"] {
+        let mut lab = LabServer::start().await;
+        let leaked = fs::read_to_string(lab.path("kubeconfig")).unwrap();
+        let saved = lab.run("snapshot save --data-dir=data").unwrap();
+        let among_later_ones = saved.split(' ').next().unwrap();
+        fs::copy(among_later_ones, lab.path("alone")).unwrap();
+        lab.run(&format!("certificate {command}")).unwrap();
+        let renewed = fs::read_to_string(lab.path("kubeconfig")).unwrap();
+
+        for (snapshot, data, knows) in
+            [("alone", "data", true), (among_later_ones, "new", true), ("alone", "blank", false)]
+        {
+            lab.stop();
+            lab.run(&format!("snapshot restore {snapshot} --data-dir={data}")).unwrap();
+            lab.restart(data).await;
+
+            assert_eq!(accepts(&lab, &leaked).await, !knows, "{command}, {data}");
+            assert!(command == "rotate-ca" || accepts(&lab, &renewed).await, "{data}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_new_key_file_needs_no_command() {
+    let mut lab = LabServer::start().await;
+    write(&lab.path("keys"), &format!("{}=\n", "A".repeat(43)));
+    write(&lab.path(CONFIG), "secrets-encryption-key-file: keys");
+    lab.restart("data").await;
+
+    let kept = || fs::read_to_string(lab.path("data/server/tls/secrets.keys")).unwrap();
+    until("the data directory has only the key's ID", async || !kept().contains(' ')).await;
+    let status = lab.run("secrets-encrypt status --require-encryption").unwrap();
+    assert!(status.contains("key file") && !status.contains("earlier key"), "{status}");
+
+    // Version 0.3.0 needed the first of these, and refused the second.
+    lab.run("secrets-encrypt rotate-keys").unwrap();
+    assert!(lab.run("secrets-encrypt rotate-keys").unwrap_err().contains("append a new one"));
+}
+
+#[tokio::test]
+async fn retiring_a_key_names_the_pods_that_may_hold_its_tokens() {
+    const RETIRE: &str = "certificate retire-service-account-keys";
+    let lab = LabServer::start().await;
+    lab.send("POST", "/api/v1/namespaces/default/serviceaccounts", json!({"metadata": {"name": "default"}})).await;
+    let pod =
+        json!({"metadata": {"name": "web"}, "spec": {"nodeName": "a", "containers": [{"name": "a", "image": "a"}]}});
+    lab.send("POST", "/api/v1/namespaces/default/pods", pod).await;
+    lab.run("certificate rotate-service-account-key").unwrap();
+
+    let warning = lab.run(RETIRE).unwrap();
+    assert!(warning.contains("Pod default/web: until 2"), "{warning}");
+    assert!(!lab.run("certificate check").unwrap().contains("earlier ServiceAccount keys"));
+
+    lab.run("certificate rotate-service-account-key").unwrap();
+    lab.send("DELETE", "/api/v1/namespaces/default/pods/web", json!({"gracePeriodSeconds": 0})).await;
+    assert!(!lab.run(RETIRE).unwrap().contains("old tokens"));
+}

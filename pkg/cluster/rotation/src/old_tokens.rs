@@ -1,0 +1,87 @@
+//! Finds the pods and Secrets that may still hold a ServiceAccount token of an earlier key.
+
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::time::parse_seconds;
+use client::{Client, percent_encode, raw};
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+const LISTS: [(&str, &str); 2] = [
+    ("Pod", "/api/v1/pods?limit=500&fieldSelector=status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!="),
+    ("Secret", "/api/v1/secrets?limit=500&fieldSelector=type=kubernetes.io/service-account-token"),
+];
+/// Kubelets replace a token before it expires, and after a day at the latest. Programs then have to read it again.
+const HELD_SECONDS_MAX: i64 = 25 * 3600;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct OldTokenHolder {
+    /// `Kind namespace/name`.
+    pub name: String,
+    /// When it has a new token at the latest, in Unix seconds. Nothing renews the token in a Secret.
+    pub renewed_by: Option<i64>,
+}
+
+/// The present key has signed all tokens since `rotated`. Both times are in Unix seconds.
+pub fn find(admin: &Client, rotated: i64, now: i64) -> BoxFuture<'_, Result<Vec<OldTokenHolder>, kube::Error>> {
+    Box::pin(async move {
+        let mut holders = Vec::new();
+        for (kind, first) in LISTS {
+            let mut path = first.to_owned();
+            loop {
+                let page =
+                    apimachinery::tree::parse_text(&raw::get(admin, &path).await?).map_err(kube::Error::SerdeError)?;
+                holders.extend(page.array_at("items").iter().filter_map(|object| holder(kind, object, rotated, now)));
+                if page.meta_str("continue").is_empty() {
+                    break;
+                }
+
+                path = format!("{first}&continue=");
+                percent_encode(page.meta_str("continue"), &mut path);
+            }
+        }
+        Ok(holders)
+    })
+}
+
+fn holder(kind: &str, object: &Value, rotated: i64, now: i64) -> Option<OldTokenHolder> {
+    if parse_seconds(object.meta_str("creationTimestamp")).is_some_and(|created| created > rotated) {
+        return None;
+    }
+
+    let name = format!("{kind} {}/{}", object.namespace(), object.name());
+    if kind == "Secret" {
+        return Some(OldTokenHolder { name, renewed_by: None });
+    }
+
+    let sources = object.array_at("spec/volumes").iter().flat_map(|volume| volume.array_at("projected/sources"));
+    let longest = sources.filter_map(|source| source["serviceAccountToken"]["expirationSeconds"].as_i64()).max()?;
+    let renewed_by = rotated + longest.min(HELD_SECONDS_MAX);
+    (renewed_by > now).then_some(OldTokenHolder { name, renewed_by: Some(renewed_by) })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_holds_an_old_token_until_its_kubelet_must_have_renewed_it() {
+        for (kind, lifetime, rotated, now, expected) in [
+            ("Pod", Some(3600), 100, 200, Some(Some(3700))),
+            ("Pod", Some(3600), 100, 3700, None),
+            ("Pod", Some(3600), 59, 200, None),
+            ("Pod", Some(9_000_000), 100, 3700, Some(Some(90_100))),
+            ("Pod", None, 100, 200, None),
+            ("Secret", None, 100, 9_000_000, Some(None)),
+            ("Secret", None, 59, 200, None),
+        ] {
+            let volume = json!({"projected": {"sources": [{"serviceAccountToken": {"expirationSeconds": lifetime}}]}});
+            let object =
+                json!({"metadata": {"creationTimestamp": "1970-01-01T00:01:00Z"}, "spec": {"volumes": [volume]}});
+
+            let found = holder(kind, &object, rotated, now).map(|holder| holder.renewed_by);
+            assert_eq!(found, expected, "{kind} {lifetime:?} {rotated} {now}");
+        }
+    }
+}
