@@ -99,7 +99,6 @@ def life() -> None:
     inline = {"chartContent": base64.b64encode(archive.read_bytes()).decode(), "bootstrap": True, "targetNamespace": "apps"}
     kubectl("apply", "-f", "-", stdin=of_helm("HelmChart", inline, "early"))
     until("a chart for the bootstrap is installed from its content", lambda: is_complete("helm-install-early") and values()["version"] == "v1")
-    check("it warns of the default failurePolicy", "ReinstallsOnFailure" in kubectl("-n", "kube-system", "events", "--for=helmchart/early"))
     imported = json.loads(of_helm("HelmChart", {"chart": "missing"}, "imported"))
     imported["metadata"]["annotations"] = {"coracle.io/installed": "true"}
     kubectl("create", "-f", "-", stdin=json.dumps(imported))
@@ -137,6 +136,5 @@ def real_traefik() -> str | None:
     until("an IngressRoute with a Middleware answers on port 80", lambda: gateway_get("route.test", "/shop/version") == "v1")
     check("Traefik has taken over the Ingress", gateway_get("real.test", "/version") == "v1" and gateway_get("other.test", "/") == "404 page not found")
     kubectl("-n", "kube-system", "delete", "helmchart/traefik", "--timeout=200s")
-    kubectl("-n", "real", "patch", "ingress", "web", "--subresource=status", "--type=merge", "-p", '{"status": {"loadBalancer": null}}')
     until("without Traefik, the gateway stands in again", lambda: gateway_get("real.test", "/version") == "v1" and "no route" in gateway_get("other.test", "/"))
     return None

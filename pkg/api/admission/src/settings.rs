@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sorting::Sort as _;
 
+use crate::plugin::Plugin;
 use crate::plugins::{DefaultTolerationSeconds, EventLimits, PodSecuritySettings};
 
 pub const MUTATING_POLICIES: &str = "MutatingAdmissionPolicy";
@@ -28,6 +29,8 @@ pub struct AdmissionSettings {
     pub event_limits: Option<EventLimits>,
     /// For a server without controllers, whose clients write the status of quotas: only that status counts.
     pub trusts_quota_status: bool,
+    /// Plugins that need the rules of another component. They run after Kubernetes' own.
+    pub component_plugins: Vec<fn() -> Box<dyn Plugin>>,
 }
 
 /// Why the settings cannot be applied. A server does not start with them: each one may be a protection.

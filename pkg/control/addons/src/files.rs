@@ -10,6 +10,8 @@ use sorting::Sort as _;
 const FILE_BYTES_MAX: u64 = 32 << 20;
 /// Also ends circles of symbolic links.
 const DEPTH_MAX: usize = 8;
+/// A file `NAME.after-import` holds `NAME` back until the imported workloads start. Before, it would start them without data.
+pub const AFTER_IMPORT: &str = "after-import";
 
 /// A directory's content, in the order of the names.
 #[derive(Debug, Default)]

@@ -3,8 +3,10 @@
 //!
 //! It uses the API only through the client.
 
-mod files;
+pub mod files;
 pub mod helm;
+mod manifest_history;
+mod manifest_records;
 pub mod manifests;
 pub mod metrics_services;
 pub mod runtime_classes;

@@ -1,24 +1,32 @@
 //! Applies the files of a directory at the start and when they change, like `kubectl apply --server-side`. It never deletes
 //! an object. A file that fails is tried again, because it may need a definition or a webhook from another.
+//!
+//! Every server runs this for its own directory. [`ManifestHistory`] decides between copies that differ.
 
 use std::collections::HashMap;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use client::{Api, Client, EventType, Recorder, raw};
+use client::{Api, Client, EventType, Informers, Recorder, WatchScope, raw};
 use component_base::backoff::Backoff;
 use component_base::watcher::PathWatcher;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{Namespace, ObjectReference, Secret};
 use kube::api::{DynamicObject, GroupVersionKind, Patch, PatchParams};
 use kube::discovery::{ApiCapabilities, ApiResource, Scope, pinned_kind};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::files;
+use crate::manifest_history::{ManifestCopy, ManifestHistory};
+use crate::{files, manifest_records};
 
+/// The annotation with the state of `coracle import`, and its value on `kube-system` once the workloads may run.
+pub const IMPORT_STATE: &str = "coracle.io/import";
+pub const IMPORT_STARTED: &str = "started";
+const SYSTEM: &str = "kube-system";
 const MANAGER: &str = "coracle-manifests";
 /// Editors and copies change a directory in several steps.
 const SETTLE: Duration = Duration::from_millis(200);
@@ -29,8 +37,11 @@ const PROBLEMS_SHOWN: usize = 5;
 #[derive(Clone)]
 pub struct ManifestsConfig {
     pub directory: PathBuf,
-    /// May do everything, as the owner of that directory can.
-    pub client: Client,
+    /// Their client may do everything, as the owner of that directory can.
+    pub informers: Informers,
+    pub server: String,
+    /// Lasts as long as the server's data.
+    pub identity: String,
     pub recorder: Recorder,
 }
 
@@ -47,64 +58,148 @@ enum ObjectError {
 }
 
 /// The last attempt at a file.
+#[derive(Default)]
 struct ApplyAttempt {
-    hash: [u8; 32],
+    hash: String,
+    /// That of the file's history.
+    round: u64,
     problem: Option<String>,
 }
 
 /// Runs until it is dropped, or until the directory cannot be watched.
 pub fn run(config: ManifestsConfig) -> BoxFuture<'static, io::Result<()>> {
     Box::pin(async move {
-        let mut attempts = HashMap::<PathBuf, ApplyAttempt>::new();
+        std::fs::create_dir_all(&config.directory)?;
+        let records = config.informers.get::<Secret>(manifest_records::scope());
+        let system = config.informers.get::<Namespace>(WatchScope::object("", SYSTEM));
+        let mut changes = (records.subscribe(), system.subscribe());
+        tokio::join!(records.synced(), system.synced());
+
+        let mut attempts = HashMap::new();
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
         loop {
             std::fs::create_dir_all(&config.directory)?;
             let watcher = PathWatcher::new(files::list(&config.directory).directories)?;
-            // Listed again, so that no file arrives unseen between the listing and the watch.
-            let mut before = std::mem::take(&mut attempts);
-            for file in files::list(&config.directory).files {
-                let attempt = attempt(&config, &file, before.remove(&file)).await;
-                attempts.insert(file, attempt);
-            }
-            let has_failed = attempts.values().any(|attempt| attempt.problem.is_some());
+            while changes.0.try_next().is_some() || changes.1.try_next().is_some() {}
+            let histories: Vec<_> =
+                records.store().list().iter().filter_map(|one| manifest_records::parse(one)).collect();
+            let state = system
+                .store()
+                .get("", SYSTEM)
+                .and_then(|one| one.metadata.annotations.as_ref()?.get(IMPORT_STATE).cloned());
+            let is_done = sync(&config, &histories, state.as_deref() == Some(IMPORT_STARTED), &mut attempts).await;
+
             tokio::select! {
                 changed = watcher.changed() => {
                     changed?;
                     backoff.reset();
-                    tokio::time::sleep(SETTLE).await;
                 }
-                () = backoff.wait(), if has_failed => {}
+                Some(_) = changes.0.next() => {}
+                Some(_) = changes.1.next() => {}
+                () = backoff.wait(), if !is_done => {}
             }
+            tokio::time::sleep(SETTLE).await;
         }
     })
 }
 
-async fn attempt(config: &ManifestsConfig, file: &Path, last: Option<ApplyAttempt>) -> ApplyAttempt {
-    let bytes = files::read(file);
-    let hash = Sha256::digest(bytes.as_deref().unwrap_or_default()).into();
-    let last = last.filter(|last| last.hash == hash);
-    if last.as_ref().is_some_and(|last| last.problem.is_none()) {
-        return ApplyAttempt { hash, problem: None };
+/// Returns false if something has to be tried again.
+async fn sync(
+    config: &ManifestsConfig,
+    histories: &[ManifestHistory],
+    has_import_started: bool,
+    attempts: &mut HashMap<String, ApplyAttempt>,
+) -> bool {
+    let mut before = std::mem::take(attempts);
+    // Listed again, so that no file arrives unseen between the listing and the watch.
+    for file in files::list(&config.directory).files {
+        let name = file.strip_prefix(&config.directory).unwrap_or(&file).display().to_string();
+        if !has_import_started && file.with_added_extension(files::AFTER_IMPORT).exists() {
+            let message = format!("{name} waits for `coracle import start`");
+            config.recorder.event(&reference(&name), EventType::Normal, "HeldManifest", &message);
+            continue;
+        }
+
+        let round = histories.iter().find(|history| history.file == name).map_or(0, |history| history.round);
+        let attempt = attempt(config, &file, &name, round, before.remove(&name)).await;
+        attempts.insert(name, attempt);
     }
+
+    let mut is_done = attempts.values().all(|attempt| attempt.problem.is_none());
+    for history in
+        histories.iter().filter(|one| one.expects_copy_on(&config.identity) && !attempts.contains_key(&one.file))
+    {
+        let remove = |history: &mut ManifestHistory| history.note_removal(&config.identity);
+        let update = manifest_records::update(config.informers.client(), &history.file, &remove).await;
+        is_done &= update.is_ok_and(|update| update.saved.is_ok());
+    }
+    is_done
+}
+
+async fn attempt(
+    config: &ManifestsConfig,
+    file: &Path,
+    name: &str,
+    round: u64,
+    last: Option<ApplyAttempt>,
+) -> ApplyAttempt {
+    let bytes = files::read(file);
+    let hash = format!("{:x}", Sha256::digest(bytes.as_deref().unwrap_or_default()));
+    let last = last.unwrap_or_default();
+    if last.hash == hash && last.round == round && last.problem.is_none() {
+        return last;
+    }
+
+    // The file needs no hold any more, and a later import must not bring it back.
+    let _ = std::fs::remove_file(file.with_added_extension(files::AFTER_IMPORT));
+    let modified = file.metadata().map_or(0, |file| file.mtime());
+    let copy = ManifestCopy { identity: config.identity.clone(), server: config.server.clone(), hash, modified };
     let problem = match bytes {
-        Ok(bytes) => apply_file(&config.client, &bytes).await.err(),
+        Ok(bytes) => apply_if_latest(config, name, &copy, &bytes).await.err(),
         Err(error) => Some(error.to_string()),
     };
-    let name = file.strip_prefix(&config.directory).unwrap_or(file).display().to_string();
-    match &problem {
-        None => {
-            config.recorder.event(&reference(&name), EventType::Normal, "AppliedManifest", &format!("Applied {name}"))
+
+    if let Some(problem) = &problem {
+        if last.hash != copy.hash || last.problem.as_ref() != Some(problem) {
+            // The API's answer may quote a Secret, so only the Event has it.
+            tracing::warn!(file = name, "cannot apply a manifest; see `kubectl get events -n kube-system`");
         }
-        Some(problem) => {
-            if last.and_then(|last| last.problem).as_ref() != Some(problem) {
-                // The API's answer may quote a Secret, so only the Event has it.
-                tracing::warn!(file = name, "cannot apply a manifest; see `kubectl get events -n kube-system`");
-            }
-            let message = format!("Cannot apply {name}: {problem}");
-            config.recorder.event(&reference(&name), EventType::Warning, "ApplyManifestFailed", &message);
-        }
+        let message = format!("Cannot apply {name}: {problem}");
+        config.recorder.event(&reference(name), EventType::Warning, "ApplyManifestFailed", &message);
     }
-    ApplyAttempt { hash, problem }
+    ApplyAttempt { hash: copy.hash, round, problem }
+}
+
+/// The error is the text for an Event.
+async fn apply_if_latest(
+    config: &ManifestsConfig,
+    name: &str,
+    copy: &ManifestCopy,
+    bytes: &[u8],
+) -> Result<(), String> {
+    let client = config.informers.client();
+    let unrecorded = |error| format!("its version is not recorded: {}", ObjectError::Api(error));
+    let noted = manifest_records::update(client, name, &|history| history.note_copy(copy)).await.map_err(unrecorded)?;
+    if !noted.history.is_in_effect(copy) {
+        let change = if noted.history.is_removed { "removed" } else { "changed" };
+        let message = format!(
+            "{} leaves out its copy of {name}, because that file was {change} later on {}. Edit the copy to apply it",
+            copy.server, noted.history.current.server
+        );
+        tracing::warn!("{message}");
+        config.recorder.event(&reference(name), EventType::Warning, "OutdatedManifest", &message);
+        return noted.saved.map_err(unrecorded);
+    }
+
+    let applied = apply_file(client, bytes).await;
+    noted.saved.map_err(unrecorded)?;
+    // Another server may have applied a later version at the same time.
+    let repeat_later = |history: &mut ManifestHistory| history.round += u64::from(!history.is_in_effect(copy));
+    manifest_records::update(client, name, &repeat_later).await.and_then(|update| update.saved).map_err(unrecorded)?;
+
+    applied?;
+    config.recorder.event(&reference(name), EventType::Normal, "AppliedManifest", &format!("Applied {name}"));
+    Ok(())
 }
 
 /// Events need an object, and their names begin with its name.
@@ -113,7 +208,7 @@ fn reference(file: &str) -> ObjectReference {
     let name: String = words.collect::<Vec<_>>().join("-").to_lowercase().chars().take(60).collect();
     ObjectReference {
         kind: Some("Manifest".to_owned()),
-        namespace: Some("kube-system".to_owned()),
+        namespace: Some(SYSTEM.to_owned()),
         name: Some(name.trim_end_matches('-').to_owned()),
         ..ObjectReference::default()
     }

@@ -58,7 +58,7 @@ impl CustomRules {
         (all, problems)
     }
 
-    fn of_key(key: &str, text: &str) -> Result<Self, String> {
+    pub(crate) fn of_key(key: &str, text: &str) -> Result<Self, String> {
         let mut one = Self::default();
         let directives = corefile::parse(text).ok_or("its braces do not match")?;
         match key.rsplit_once('.') {

@@ -17,6 +17,7 @@ mod corefile;
 pub mod custom;
 mod exchange;
 pub mod forward;
+pub mod last_good;
 pub mod listener;
 mod metrics;
 mod nodes;

@@ -15,8 +15,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
 use reachability::NodeNetwork;
 use serde_json::{Value, json};
 
-use crate::custom::{self, CustomRules};
 use crate::nodes::{self, PORT};
+use crate::{custom, last_good};
 
 const NAMESPACE: &str = "kube-system";
 const NAME: &str = "kube-dns";
@@ -89,7 +89,7 @@ pub fn run(config: DnsServiceConfig) -> BoxFuture<'static, ()> {
 fn complain(informers: &Informers, recorder: Recorder) -> Handler<ConfigMap> {
     informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
         let Some(map) = &change.new else { return };
-        for problem in map.data.iter().flat_map(|data| CustomRules::read(data).1) {
+        for problem in last_good::rules(map).1 {
             recorder.event(
                 &client::recorder::reference(&**map),
                 EventType::Warning,

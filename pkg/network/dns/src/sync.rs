@@ -16,14 +16,13 @@ use tokio::time::Instant;
 
 use crate::clients::ClientFilter;
 use crate::cluster::WatchedCluster;
-use crate::custom::{self, CustomRules};
 use crate::forward::Forwarder;
 use crate::listener::{Admits, Listener};
 use crate::nodes::{self, PORT};
 use crate::server::Server;
 use crate::table::{self, HEARTBEAT, NftTable, StandIns};
 use crate::zone::Zone;
-use crate::{Config, Error, address};
+use crate::{Config, Error, address, custom, last_good};
 
 /// How long to wait for more changes after the first, and after a failure.
 const COALESCE: Duration = Duration::from_millis(20);
@@ -44,8 +43,7 @@ pub async fn run(config: &Config, shutdown: &Shutdown) -> Result<(), Error> {
     let server = dns.server.clone();
     let _customized =
         config.informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
-            let data = change.new.as_ref().and_then(|map| map.data.as_ref());
-            server.customize(data.map(|data| CustomRules::read(data).0).unwrap_or_default());
+            server.customize(change.new.as_ref().map(|map| last_good::rules(map).0).unwrap_or_default());
         });
     let mut due = Some(Instant::now() + PATIENCE);
     let mut next_beat = Instant::now();

@@ -21,6 +21,7 @@ mod host_aliases;
 mod ingress_routes;
 mod ingress_rules;
 mod path_routes;
+mod removed_controllers;
 mod service_settings;
 mod sources;
 mod status;
@@ -142,6 +143,8 @@ fn start_writers(config: &Config, shutdown: &Shutdown) -> watch::Sender<Patches>
     let informers = config.informers.clone();
     let virtual_address = config.virtual_address;
     supervise("ingress status", shutdown, move || status::run(informers.clone(), virtual_address));
+    let informers = config.informers.clone();
+    supervise("removed ingress controllers", shutdown, move || removed_controllers::run(informers.clone()));
     let (patches, wanted) = watch::channel(Patches::default());
     let client = config.informers.client().clone();
     supervise("gateway status", shutdown, move || gateway_api::writer::run(client.clone(), wanted.clone()));

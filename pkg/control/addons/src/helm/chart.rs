@@ -18,6 +18,7 @@ pub const INSTALLED: &str = "coracle.io/installed";
 pub const CHART_LABEL: &str = "helmcharts.helm.cattle.io/chart";
 /// The annotation of a Job, with the hash of its inputs.
 pub const HASH: &str = "helmcharts.helm.cattle.io/configHash";
+const BACKOFF_LIMIT: i32 = 1000;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -93,6 +94,14 @@ impl HelmChart {
 
     pub fn has_finalizer(&self) -> bool {
         self.metadata.finalizers.iter().any(|one| one == FINALIZER)
+    }
+
+    pub fn back_off_limit(&self) -> i32 {
+        self.spec.back_off_limit.unwrap_or(BACKOFF_LIMIT)
+    }
+
+    pub fn target_namespace(&self) -> &str {
+        if self.spec.target_namespace.is_empty() { &self.metadata.namespace } else { &self.spec.target_namespace }
     }
 
     /// Why no Job can install the chart.

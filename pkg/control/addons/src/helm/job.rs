@@ -15,8 +15,9 @@ use super::chart::{CHART_LABEL, HASH, HelmChart};
 pub const DEFAULT_IMAGE: &str = "rancher/klipper-helm:v0.13.3-build20260727";
 /// The annotation of a Job with the image that it got from the servers.
 pub const SERVER_IMAGE: &str = "coracle.io/helm-job-image";
+pub const REINSTALL: &str = "reinstall";
+pub const RETRY: &str = "retry";
 const HOME: &str = "/home/klipper-helm";
-const BACKOFF_LIMIT: i32 = 1000;
 
 /// The servers' part of each Job. A change of it starts no upgrade.
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ impl HelmRun<'_> {
     }
 
     pub fn failure_policy(&self) -> &str {
-        self.layers().filter_map(|layer| layer.failure_policy.as_deref()).last().unwrap_or("reinstall")
+        self.layers().filter_map(|layer| layer.failure_policy.as_deref()).last().unwrap_or(REINSTALL)
     }
 
     fn metadata(&self, name: &str) -> Value {
@@ -94,24 +95,28 @@ impl HelmRun<'_> {
         })
     }
 
-    /// `secret_values` has the contents of the users' Secrets whose changes start an upgrade.
-    pub fn job(&self, settings: &HelmJobSettings, secret_values: &[ByteString]) -> Value {
+    /// `secret_values` has the contents of the users' Secrets whose changes start an upgrade. With `keeps_claims`, the Job
+    /// never uninstalls a failed release.
+    pub fn job(&self, settings: &HelmJobSettings, secret_values: &[ByteString], keeps_claims: bool) -> Value {
         let spec = &self.chart.spec;
         let neutral = HelmJobSettings { image: String::new(), api_port: 0, proxy_variables: Vec::new() };
-        let inputs = json!([self.pod(&neutral), spec.back_off_limit, self.inputs(), secret_values]);
+        let policy = if keeps_claims { RETRY } else { self.failure_policy() };
+        // A claim that comes or goes starts no upgrade.
+        let hashed_pod = self.pod(&neutral, self.failure_policy());
+        let inputs = json!([hashed_pod, spec.back_off_limit, self.inputs(), secret_values]);
         let hash: String = Sha256::digest(inputs.to_string()).iter().map(|byte| format!("{byte:02X}")).collect();
         let mut metadata = self.metadata(&self.chart.job_name(self.chart.is_deleting()));
         metadata["annotations"] = json!({HASH: format!("SHA256={hash}"), SERVER_IMAGE: settings.image});
-        let template = json!({"metadata": {"labels": metadata["labels"]}, "spec": self.pod(settings)});
+        let template = json!({"metadata": {"labels": metadata["labels"]}, "spec": self.pod(settings, policy)});
         json!({
             "apiVersion": "batch/v1",
             "kind": "Job",
             "metadata": metadata,
-            "spec": {"backoffLimit": spec.back_off_limit.unwrap_or(BACKOFF_LIMIT), "template": template},
+            "spec": {"backoffLimit": self.chart.back_off_limit(), "template": template},
         })
     }
 
-    fn pod(&self, settings: &HelmJobSettings) -> Value {
+    fn pod(&self, settings: &HelmJobSettings, failure_policy: &str) -> Value {
         let spec = &self.chart.spec;
         let (volumes, mounts): (Vec<_>, Vec<_>) = self
             .volumes()
@@ -123,7 +128,10 @@ impl HelmRun<'_> {
             .unzip();
         let restricted = json!({"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}, "readOnlyRootFilesystem": true});
         let unprivileged = json!({"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}});
-        let variables = self.variables(settings).into_iter().map(|(name, value)| json!({"name": name, "value": value}));
+        let variables = self
+            .variables(settings, failure_policy)
+            .into_iter()
+            .map(|(name, value)| json!({"name": name, "value": value}));
         let mut pod = json!({
             "restartPolicy": "OnFailure",
             "serviceAccountName": self.name("helm"),
@@ -157,9 +165,8 @@ impl HelmRun<'_> {
         pod
     }
 
-    fn variables(&self, settings: &HelmJobSettings) -> Vec<(&'static str, String)> {
+    fn variables(&self, settings: &HelmJobSettings, failure_policy: &str) -> Vec<(&'static str, String)> {
         let HelmChart { metadata, spec, .. } = self.chart;
-        let target = if spec.target_namespace.is_empty() { &metadata.namespace } else { &spec.target_namespace };
         let server_side = self.layers().filter_map(|layer| layer.server_side.as_deref()).last();
         let forces_conflicts = self.layers().filter_map(|layer| layer.force_conflicts).last();
         let mut variables = vec![
@@ -172,14 +179,14 @@ impl HelmRun<'_> {
                 if spec.repo.is_empty() { spec.chart.clone() } else { format!("{}/{}", metadata.name, spec.chart) },
             ),
             ("CHART_NAMESPACE", metadata.namespace.clone()),
-            ("TARGET_NAMESPACE", target.clone()),
+            ("TARGET_NAMESPACE", self.chart.target_namespace().to_owned()),
             ("HELM_DRIVER", spec.driver.as_deref().unwrap_or("secret").to_owned()),
             ("HELM_VERSION", spec.helm_version.clone()),
             ("AUTH_PASS_CREDENTIALS", spec.auth_pass_credentials.to_string()),
             ("INSECURE_SKIP_TLS_VERIFY", spec.insecure_skip_tls_verify.to_string()),
             ("PLAIN_HTTP", spec.plain_http.to_string()),
             ("TIMEOUT", spec.timeout.clone()),
-            ("FAILURE_POLICY", self.failure_policy().to_owned()),
+            ("FAILURE_POLICY", failure_policy.to_owned()),
             ("SERVER_SIDE", server_side.unwrap_or("auto").to_owned()),
             ("FORCE_CONFLICTS", forces_conflicts.unwrap_or_default().to_string()),
         ];
@@ -282,7 +289,7 @@ mod tests {
         let chart = serde_json::from_value(json!({"metadata": {"name": "a", "namespace": "b"}, "spec": spec})).unwrap();
         let config: Option<_> = serde_json::from_value(config.clone()).unwrap();
         let settings = HelmJobSettings { image: image.to_owned(), api_port: 6443, proxy_variables: Vec::new() };
-        HelmRun { chart: &chart, config: config.as_ref() }.job(&settings, &[ByteString(secret.into())])
+        HelmRun { chart: &chart, config: config.as_ref() }.job(&settings, &[ByteString(secret.into())], false)
     }
 
     #[test]

@@ -4,7 +4,10 @@
 //! costs two watches and no Lease.
 
 mod chart;
+pub mod disabled;
 mod job;
+mod requests;
+mod retries;
 mod sync;
 
 use std::time::Duration;
@@ -77,6 +80,10 @@ fn definitions() -> Vec<Value> {
     documents.iter().flat_map(apimachinery::tree::items).cloned().collect()
 }
 
+fn is_own_definition(definition: &Value) -> bool {
+    definition["metadata"]["labels"]["app.kubernetes.io/managed-by"] == "coracle"
+}
+
 async fn try_to_define(client: &Client) -> Result<bool, kube::Error> {
     let definitions = definitions();
     for definition in &definitions {
@@ -84,7 +91,7 @@ async fn try_to_define(client: &Client) -> Result<bool, kube::Error> {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             found => {
                 let found: Value = serde_json::from_str(&found?).map_err(kube::Error::SerdeError)?;
-                if found["metadata"]["labels"]["app.kubernetes.io/managed-by"] != "coracle" {
+                if !is_own_definition(&found) {
                     return Ok(false);
                 }
             }

@@ -15,12 +15,13 @@ use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::chart::{CHART_LABEL, FINALIZER, HASH, HelmChart, HelmJob, INSTALLED, UNMANAGED};
-use super::job::{HelmRun, SERVER_IMAGE};
+use super::chart::{CHART_LABEL, HASH, HelmChart, HelmJob, INSTALLED, UNMANAGED};
+use super::job::{HelmRun, REINSTALL, RETRY, SERVER_IMAGE};
+use super::requests::{BINDINGS, has_claims, patch_metadata, path_of, set_finalizer, unless_outdated};
+use super::retries::{FailureCounts, RetryVerdict, UNCONFIRMED};
 use super::{HelmControllerConfig, RETRY_FIRST, RETRY_MAX, is_for_gateway};
 
 const MANAGER: &str = "helm-controller";
-const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
 
 #[derive(Debug, thiserror::Error)]
 enum ChartError {
@@ -28,6 +29,8 @@ enum ChartError {
     Invalid(&'static str),
     #[error("the Secret {0} in valuesSecrets does not exist, or lacks the key {1}")]
     MissingValues(String, String),
+    #[error("the Job {0} has failed too often; delete that Job to try again")]
+    TooManyFailures(ObjectKey),
     #[error("{}", match .0 { kube::Error::Api(status) => status.message.clone(), other => raw::root_cause(other) })]
     Api(#[from] kube::Error),
 }
@@ -52,6 +55,9 @@ struct ChartController<'a> {
     needed: HashSet<String>,
     /// The UIDs of the HelmChartConfigs that an Event has called unused.
     unused: HashSet<String>,
+    failures: FailureCounts,
+    /// Whether a failed release of this round waits for its next Job.
+    has_pause: bool,
 }
 
 async fn follow<T: Cached>(informers: &Informers, scope: WatchScope, changed: &Arc<Notify>) -> WakingInformer<T> {
@@ -75,6 +81,8 @@ pub async fn run(config: &HelmControllerConfig, term: &Shutdown) {
         secrets: Default::default(),
         needed: HashSet::new(),
         unused: HashSet::new(),
+        failures: FailureCounts::default(),
+        has_pause: false,
         informers,
         changed: changed.clone(),
     };
@@ -98,18 +106,6 @@ pub async fn apply(client: &Client, collection: &str, object: &Value) -> Result<
     client::request::<Value>(client, request.map_err(kube::Error::BuildRequest)?).unread().await
 }
 
-/// A write that finds its object changed or gone needs no second attempt: that change wakes the loop.
-fn unless_outdated(outcome: Result<Value, kube::Error>) -> Result<(), kube::Error> {
-    match outcome {
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
-        outcome => outcome.map(drop),
-    }
-}
-
-fn path_of(chart: &HelmChart) -> String {
-    format!("/apis/helm.cattle.io/v1/namespaces/{}/helmcharts/{}", chart.metadata.namespace, chart.metadata.name)
-}
-
 fn jobs_of(chart: &HelmChart) -> String {
     format!("/apis/batch/v1/namespaces/{}/jobs", chart.metadata.namespace)
 }
@@ -127,6 +123,7 @@ impl ChartController<'_> {
     async fn sync_all(&mut self, charts: &[Arc<HelmChart>]) -> bool {
         self.secrets[1] = std::mem::take(&mut self.secrets[0]);
         self.needed.clear();
+        self.has_pause = false;
         let mut is_done = true;
         for chart in charts {
             let outcome = self.sync(chart).await;
@@ -142,7 +139,7 @@ impl ChartController<'_> {
             }
         }
         self.report_unused_configs(charts);
-        is_done
+        is_done && !self.has_pause
     }
 
     fn job(&self, chart: &HelmChart, uninstalls: bool) -> Option<Arc<HelmJob>> {
@@ -160,14 +157,14 @@ impl ChartController<'_> {
         let run = HelmRun { chart, config: config.as_ref().map(|config| &config.spec) };
         match (chart.is_deleting(), chart.has_finalizer()) {
             (true, true) if is_managed => self.uninstall(&run, install, uninstall).await,
-            (true, true) => self.set_finalizer(chart, false).await,
+            (true, true) => Ok(set_finalizer(&self.config.client, chart, false).await?),
             (true, false) => Ok(()),
             (false, _) if !is_managed => Ok(()),
             (false, has_finalizer) => {
                 chart.find_fault().map_or(Ok(()), |fault| Err(ChartError::Invalid(fault)))?;
                 let secret_values = self.secret_values(&run).await?;
                 match uninstall {
-                    _ if !has_finalizer => self.set_finalizer(chart, true).await,
+                    _ if !has_finalizer => Ok(set_finalizer(&self.config.client, chart, true).await?),
                     // It belongs to an earlier chart of this name.
                     Some(job) => self.remove(chart, &job).await,
                     None => self.ensure_job(&run, install.as_deref(), &secret_values).await.map(drop),
@@ -187,14 +184,14 @@ impl ChartController<'_> {
         }
         match self.ensure_job(run, uninstall.as_deref(), &[]).await {
             Ok(false) => Ok(()),
-            Ok(true) => self.set_finalizer(run.chart, false).await,
+            Ok(true) => Ok(set_finalizer(&self.config.client, run.chart, false).await?),
             // No Job can run in a namespace that is being deleted, and the deletion must not wait for ever.
             Err(ChartError::Api(kube::Error::Api(status)))
                 if status.message.contains("because it is being terminated") =>
             {
                 let release = run.chart.metadata.key();
                 tracing::warn!(%release, "the namespace of a HelmChart is being deleted, so its release is not uninstalled");
-                self.set_finalizer(run.chart, false).await
+                Ok(set_finalizer(&self.config.client, run.chart, false).await?)
             }
             Err(error) => Err(error),
         }
@@ -207,16 +204,16 @@ impl ChartController<'_> {
         existing: Option<&HelmJob>,
         secret_values: &[ByteString],
     ) -> Result<bool, ChartError> {
-        let wanted = run.job(&self.config.jobs, secret_values);
+        let wanted = run.job(&self.config.jobs, secret_values, false);
         let hash = &wanted["metadata"]["annotations"][HASH];
         if let Some(installed) = run.chart.metadata.annotations.get(INSTALLED).filter(|_| !run.chart.is_deleting()) {
             if hash != installed.as_str() {
                 let value = (installed == "true").then_some(hash);
-                self.patch_metadata(run.chart, json!({"annotations": {INSTALLED: value}})).await?;
+                patch_metadata(&self.config.client, run.chart, json!({"annotations": {INSTALLED: value}})).await?;
             }
             return Ok(false);
         }
-        let Some(job) = existing else { return self.start(run, &wanted).await.map(|()| false) };
+        let Some(job) = existing else { return self.start(run, secret_values).await.map(|()| false) };
         let is_same = |key| wanted["metadata"]["annotations"][key] == job.annotation(key);
         let is_complete = job.has_ended_as("Complete");
         if !is_same(HASH) || !(is_complete || is_same(SERVER_IMAGE)) {
@@ -225,12 +222,39 @@ impl ChartController<'_> {
         if !job.has_ended() && self.bindings.informer.store().get("", &run.chart.binding_name()).is_none() {
             apply(&self.config.client, BINDINGS, &run.binding()).await?;
         }
+        if is_complete && !job.annotation(UNCONFIRMED).is_empty() {
+            self.confirm(run.chart, job).await?;
+        }
         Ok(is_complete)
     }
 
-    async fn start(&mut self, run: &HelmRun<'_>, job: &Value) -> Result<(), ChartError> {
+    async fn confirm(&mut self, chart: &HelmChart, job: &HelmJob) -> Result<(), ChartError> {
+        match self.failures.judge(&self.config.client, chart, job).await? {
+            RetryVerdict::Deployed => {
+                let metadata =
+                    json!({"resourceVersion": job.metadata.resource_version, "annotations": {UNCONFIRMED: null}});
+                let path = format!("{}/{}", jobs_of(chart), job.metadata.name);
+                unless_outdated(raw::send(&self.config.client, "PATCH", &path, &json!({"metadata": metadata})).await)?;
+            }
+            RetryVerdict::Wait => self.has_pause = true,
+            RetryVerdict::RunAgain => self.remove(chart, job).await?,
+            RetryVerdict::GiveUp => return Err(ChartError::TooManyFailures(job.metadata.key())),
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, run: &HelmRun<'_>, secret_values: &[ByteString]) -> Result<(), ChartError> {
         let client = &self.config.client;
         let chart = run.chart;
+        let keeps_claims =
+            !chart.is_deleting() && run.failure_policy() == REINSTALL && has_claims(client, chart).await?;
+        let job = &mut run.job(&self.config.jobs, secret_values, keeps_claims);
+        if keeps_claims || run.failure_policy() == RETRY {
+            let annotations = &mut job["metadata"]["annotations"];
+            annotations[UNCONFIRMED] =
+                self.failures.take(apimachinery::tree::text(&annotations[HASH])).to_string().into();
+        }
+
         for (resource, object) in run.inputs() {
             apply(client, &format!("/api/v1/namespaces/{}/{resource}", chart.metadata.namespace), &object).await?;
         }
@@ -253,10 +277,9 @@ impl ChartController<'_> {
             reason,
             &format!("{verb} HelmChart using Job {}/{}", job.namespace(), job.name()),
         );
-        if !chart.is_deleting() && run.failure_policy() == "reinstall" {
-            let text = "If Helm fails, the Job uninstalls the release, and so deletes the claims that the chart has made. \
-                        Set failurePolicy to abort or retry to keep them";
-            self.event(chart, EventType::Warning, "ReinstallsOnFailure", text);
+        if keeps_claims {
+            let text = "A reinstall could delete claims, so this Job upgrades a failed release again instead";
+            self.event(chart, EventType::Normal, "KeepsClaims", text);
         }
         Ok(())
     }
@@ -269,18 +292,6 @@ impl ChartController<'_> {
         let options = json!({"propagationPolicy": "Foreground", "preconditions": {"uid": job.metadata.uid}});
         let path = format!("{}/{}", jobs_of(chart), job.metadata.name);
         Ok(unless_outdated(raw::send(&self.config.client, "DELETE", &path, &options).await)?)
-    }
-
-    async fn set_finalizer(&self, chart: &HelmChart, is_wanted: bool) -> Result<(), ChartError> {
-        let others = chart.metadata.finalizers.iter().map(String::as_str).filter(|one| *one != FINALIZER);
-        let finalizers: Vec<_> = others.chain(is_wanted.then_some(FINALIZER)).collect();
-        self.patch_metadata(chart, json!({"finalizers": finalizers})).await
-    }
-
-    async fn patch_metadata(&self, chart: &HelmChart, mut metadata: Value) -> Result<(), ChartError> {
-        metadata["resourceVersion"] = chart.metadata.resource_version.as_str().into();
-        let patch = json!({"metadata": metadata});
-        Ok(unless_outdated(raw::send(&self.config.client, "PATCH", &path_of(chart), &patch).await)?)
     }
 
     async fn secret_values(&mut self, run: &HelmRun<'_>) -> Result<Vec<ByteString>, ChartError> {
@@ -309,9 +320,10 @@ impl ChartController<'_> {
         let job = self.job(chart, chart.is_deleting());
         let name = job.as_ref().map(|job| job.metadata.key());
         let failure = match (error, &name) {
+            (Some(error @ ChartError::TooManyFailures(_)), _) => Some(("Job failed", error.to_string())),
             (Some(error), _) => Some(("Job create failed", error.to_string())),
             (None, Some(name)) if job.as_ref().is_some_and(|job| job.has_ended_as("Failed")) => {
-                Some(("Job failed", format!("the Job {name} has failed too often; delete that Job to try again")))
+                Some(("Job failed", ChartError::TooManyFailures(name.clone()).to_string()))
             }
             (None, Some(_)) => None,
             (None, None) if chart.metadata.annotations.contains_key(INSTALLED) => None,
@@ -322,7 +334,8 @@ impl ChartController<'_> {
             None => json!({"type": kind, "status": "False"}),
         };
         let created = name.as_ref().map(|name| ("Job created", format!("Applying HelmChart using Job {name}")));
-        let is_ready = failure.is_none() && job.as_ref().is_none_or(|job| job.has_ended_as("Complete"));
+        let is_ready = failure.is_none()
+            && job.as_ref().is_none_or(|job| job.has_ended_as("Complete") && job.annotation(UNCONFIRMED).is_empty());
         let conditions = [condition("JobCreated", created), condition("Failed", failure.clone()), readiness(is_ready)];
         let status = json!({"jobName": name.as_ref().map_or("", |name| &name.name), "conditions": conditions});
         if status == chart.status {

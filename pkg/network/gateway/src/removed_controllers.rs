@@ -1,0 +1,54 @@
+//! Clears the addresses that an uninstalled Traefik or ingress-nginx has left in its Ingresses, so that the gateway stands in
+//! again. It clears each Ingress once: a controller that runs on without its class writes its addresses again, and keeps them.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use client::{Informers, Store, WatchScope, raw};
+use component_helpers::ingress_classes::{AbsentController, IngressClass};
+use gateway_proxy::types::Ingress;
+use serde_json::json;
+
+use crate::writes::insist;
+
+pub async fn run(informers: Informers) -> Result<(), Infallible> {
+    let ingresses = informers.get::<Ingress>(WatchScope::all());
+    let classes = informers.get::<IngressClass>(WatchScope::all());
+    let mut changes = classes.subscribe();
+    tokio::join!(ingresses.synced(), classes.synced());
+
+    while let Some(change) = changes.next().await {
+        let (Some(removed), None) = (change.old, change.new) else { continue };
+        for key in ingresses.store().list().iter().map(|ingress| ingress.metadata.key()) {
+            let clear = || async {
+                let current = ingresses.store().get_key(&key);
+                let Some(ingress) = current.filter(|ingress| is_left_behind(ingress, &removed, &classes.store()))
+                else {
+                    return Ok(());
+                };
+
+                let path =
+                    format!("/apis/networking.k8s.io/v1/namespaces/{}/ingresses/{}/status", key.namespace, key.name);
+                let metadata = json!({"resourceVersion": ingress.metadata.resource_version});
+                let patch = json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": []}}});
+                match raw::send(informers.client(), "PATCH", &path, &patch).unread().await {
+                    // Another server was faster, or the controller still writes.
+                    Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Ok(()),
+                    outcome => outcome,
+                }
+            };
+            insist("the status of an Ingress whose controller is gone", clear).await;
+        }
+    }
+    Ok(())
+}
+
+fn is_left_behind(ingress: &Ingress, removed: &Arc<IngressClass>, classes: &Store<IngressClass>) -> bool {
+    let is_absent_among = |classes: &[Arc<IngressClass>]| {
+        AbsentController::find(classes).iter().any(|one| ingress.class().is_some_and(|class| class == one.class()))
+    };
+    let remaining = classes.list();
+    let before = [remaining.as_slice(), std::slice::from_ref(removed)].concat();
+
+    ingress.has_foreign_status() && is_absent_among(&remaining) && !is_absent_among(&before)
+}
