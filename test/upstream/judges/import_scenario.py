@@ -101,7 +101,7 @@ def on_the_same_machine(files: str) -> None:
     output(*IMPORT, f"--from={LAB}/third/kubeconfig", f"--save={saved}")
     saved.write_text(saved.read_text().replace('"shop"', '"again"'))
     output("cp", "-a", str(STORAGE), str(LAB / "server/data"))
-    output(*IMPORT, NEW, f"--from-file={saved}", HELPER, "--node=third=server", "--data-only", "--apply")
+    output(*IMPORT, NEW, f"--from-file={saved}", HELPER, "--node=third=server", "--data-only", "--keep-existing", "--apply")
     check("a saved cluster brings its volumes", listing(next(LAB.glob("server/data/storage/*_again_files"))) == files)
     found = kubectl("-n", "again", "get", "secrets,deployments", "-o", "name")
     check("--data-only brings only Secrets", found == "secret/password", found)

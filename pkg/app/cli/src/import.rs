@@ -5,10 +5,13 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ::import::{ClusterApi, ImportError, ImportOptions, ImportPlan, ImportProgress, Inventory, Reporter, workloads};
+use ::import::{
+    ClusterApi, ImportError, ImportOptions, ImportPlan, ImportProgress, Inventory, K3sFiles, Reporter,
+    kubelet_directory, workloads,
+};
 use anyhow::Context as _;
 use client::ObjectKey;
-use config::import::{ImportArguments, ImportCommand};
+use config::import::{ImportArguments, ImportCommand, ImportFilesOptions};
 use futures::future::LocalBoxFuture;
 use indicatif::{HumanBytes, ProgressBar};
 
@@ -23,7 +26,8 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
         let display = ProgressDisplay::new();
         let report = |progress| display.show(progress);
         let connect = async || ClusterApi::connect(&arguments.kubeconfig).await.context("--kubeconfig");
-        match arguments.command {
+        match &arguments.command {
+            Some(ImportCommand::Files(options)) => return Ok(take_files(options, &report)?),
             Some(ImportCommand::Start) => return Ok(workloads::start(&connect().await?, &report).await?),
             Some(ImportCommand::Stop) => return Ok(workloads::stop(&connect().await?, &report).await?),
             None => {}
@@ -65,6 +69,7 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
             Err(ImportError::Incomplete(failures)) => {
                 anyhow::bail!("the import is incomplete; mend these and repeat it:\n  {}", failures.join("\n  "))
             }
+            Err(error @ ImportError::Outdated(_)) => return Err(error.into()),
             outcome => outcome.context("the import has ended early; repeat it")?,
         }
         match arguments.data_only {
@@ -73,6 +78,15 @@ pub fn run(arguments: ImportArguments) -> LocalBoxFuture<'static, anyhow::Result
         }
         Ok(())
     })
+}
+
+fn take_files(options: &ImportFilesOptions, report: Reporter<'_>) -> Result<(), ImportError> {
+    if options.back {
+        return kubelet_directory::give_back(&options.root, report);
+    }
+
+    K3sFiles::read(&options.root, &options.config_dir, &options.data_dir)?.write(report)?;
+    kubelet_directory::set_aside(&options.root, report)
 }
 
 async fn carry_out(
@@ -99,6 +113,7 @@ fn options(arguments: &ImportArguments) -> ImportOptions {
     ImportOptions {
         is_data_only: arguments.data_only,
         is_same_machine: arguments.from_file.is_some(),
+        keeps_existing: arguments.keep_existing,
         nodes: arguments.node.clone(),
         skipped: arguments.skip_data.iter().map(|(namespace, name)| ObjectKey::new(namespace, name)).collect(),
         helper_image: arguments.helper_image.clone(),
@@ -110,6 +125,7 @@ fn print_plan(plan: &ImportPlan) {
     println!("Objects: {}", counts.join(", "));
     for (title, names) in [
         ("The new cluster keeps its own versions of these, which differ", &plan.different),
+        ("The old cluster has changed these since an earlier import, so --apply needs --keep-existing", &plan.outdated),
         ("These stop in the old cluster", &plan.to_stop),
     ] {
         if !names.is_empty() {

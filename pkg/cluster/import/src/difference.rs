@@ -2,6 +2,7 @@
 
 use apimachinery::meta::ObjectExt as _;
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 
 use crate::switch;
 
@@ -9,6 +10,11 @@ use crate::switch;
 pub fn is_different(imported: &Value, existing: &Value) -> bool {
     let [imported, existing] = [imported, existing].map(contents);
     !has_all_of(&existing, &imported) || ["data", "annotations"].iter().any(|map| imported[map] != existing[map])
+}
+
+/// Changes with the contents and the labels of an object.
+pub fn digest(object: &Value) -> String {
+    format!("{:.32x}", Sha256::digest(format!("{}{}", contents(object), object["metadata"]["labels"])))
 }
 
 fn contents(object: &Value) -> Value {

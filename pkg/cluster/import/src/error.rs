@@ -1,5 +1,8 @@
 //! What an import tells its caller.
 
+use std::io;
+use std::path::{Path, PathBuf};
+
 use client::raw::root_cause;
 
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +23,14 @@ pub enum ImportError {
     NoNode(String),
     #[error("{0}")]
     Blocked(String),
+    #[error(
+        "the new cluster would lack these changes of the old one since an earlier import: {}. Import into an empty cluster, \
+         make the same changes in the new one, or add --keep-existing",
+        .0.join(", ")
+    )]
+    Outdated(Vec<String>),
+    #[error("{}: {cause}", .path.display())]
+    File { path: PathBuf, cause: io::Error },
     #[error("gave up waiting: {0}")]
     Timeout(String),
     #[error("a command in the pod {pod} failed: {cause}")]
@@ -36,6 +47,10 @@ fn explain(error: &kube::Error) -> String {
 }
 
 impl ImportError {
+    pub(crate) fn file(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |cause| Self::File { path: path.to_owned(), cause }
+    }
+
     /// The status of the API's answer, if there was one.
     pub(crate) fn code(&self) -> Option<u16> {
         let Self::Api { error, .. } = self else { return None };

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use addons::manifests::IMPORT_STARTED;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::text;
 use client::ObjectKey;
@@ -12,6 +13,7 @@ use sorting::Sort as _;
 use crate::cluster::{ClusterApi, describe};
 use crate::copy::VolumeCopier;
 use crate::difference::is_different;
+use crate::earlier_import::{ImportRecord, ImportSource};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::inventory::{Inventory, group_of};
 use crate::objects::{self, ObjectWriter};
@@ -29,6 +31,8 @@ pub struct ImportOptions {
     pub is_data_only: bool,
     /// The old cluster is off, and the new nodes have its directories.
     pub is_same_machine: bool,
+    /// Go on although the old cluster has changed objects that an earlier import has brought.
+    pub keeps_existing: bool,
     /// Old names with new ones.
     pub nodes: Vec<(String, String)>,
     pub skipped: Vec<ObjectKey>,
@@ -46,6 +50,12 @@ pub struct ImportPlan {
     pub to_stop: Vec<String>,
     /// The objects of which the new cluster has another version. [`Self::check`] finds them.
     pub different: Vec<String>,
+    /// The objects that the old cluster has changed or deleted since an earlier import. [`Self::check`] finds them too.
+    pub outdated: Vec<String>,
+    source: ImportSource,
+    keeps_existing: bool,
+    /// The state of `kube-system` after the import.
+    last_state: &'static str,
     pub problems: Vec<ImportProblem>,
     pub helper_image: String,
 }
@@ -106,6 +116,10 @@ impl ImportPlan {
             skipped: options.skipped.clone(),
             to_stop,
             different: Vec::new(),
+            outdated: Vec::new(),
+            source: ImportSource::of(old),
+            keeps_existing: options.keeps_existing,
+            last_state: if options.is_data_only { IMPORT_STARTED } else { volumes::COMPLETE },
             problems,
             helper_image,
         })
@@ -132,6 +146,7 @@ impl ImportPlan {
                 );
             }
             self.problems.sort_stable();
+            self.outdated = ImportRecord::compare(&self.source, &self.objects, new).await?.outdated;
             Ok(())
         })
     }
@@ -157,8 +172,12 @@ impl ImportPlan {
                 tokio::try_join!(helper::remove_all(old), helper::remove_all(new))?;
                 outcome.map_err(|error| ImportError::Blocked(format!("the data of {}: {error}", copy.claim)))?;
             }
-            Ok(())
+            self.refuse_outdated(&self.outdated)
         })
+    }
+
+    fn refuse_outdated(&self, outdated: &[String]) -> Result<(), ImportError> {
+        if outdated.is_empty() || self.keeps_existing { Ok(()) } else { Err(ImportError::Outdated(outdated.to_vec())) }
     }
 
     /// `source` is the cluster whose nodes have the old directories. Its workloads must be stopped.
@@ -169,6 +188,10 @@ impl ImportPlan {
         report: Reporter<'a>,
     ) -> LocalBoxFuture<'a, Result<(), ImportError>> {
         Box::pin(async move {
+            let record = ImportRecord::compare(&self.source, &self.objects, new).await?;
+            self.refuse_outdated(&record.outdated)?;
+            record.save().await?;
+
             // Quotas and webhooks could refuse the other objects, and the pods that copy.
             let last = self
                 .objects
@@ -202,7 +225,7 @@ impl ImportPlan {
                 writer.write(&self.objects[last..]).await?;
             }
             if has_all_data && writer.postponed.is_empty() {
-                volumes::set_state(new, SYSTEM_PATH, None).await?;
+                volumes::set_state(new, SYSTEM_PATH, Some(self.last_state)).await?;
             }
             let existing = writer.uids.len() - writer.created;
             report(ImportProgress::Done(format!("Created {} objects; {existing} existed already.", writer.created)));

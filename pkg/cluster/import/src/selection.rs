@@ -11,6 +11,8 @@ use crate::inventory::{Inventory, ResourceType, group_of};
 
 pub const SYSTEM: &str = "kube-system";
 pub const SYSTEM_PATH: &str = "/api/v1/namespaces/kube-system";
+/// The type of the Secrets in which an import notes its objects.
+pub const RECORD_TYPE: &str = "coracle.io/import";
 /// The files that k3s puts into its manifests directory.
 const K3S_ADDONS: &str = "aggregated-metrics-reader auth-delegator auth-reader ccm coredns gateway-api-crd local-storage \
     metrics-apiservice metrics-server-deployment metrics-server-service resource-reader rolebindings runtimes traefik";
@@ -31,6 +33,11 @@ pub fn label<'a>(object: &'a Value, key: &str) -> &'a str {
 
 fn has_word(words: &str, word: &str) -> bool {
     words.split_whitespace().any(|one| one == word)
+}
+
+/// `name` is that of a manifest, without its directory and ending.
+pub fn is_k3s_addon(name: &str) -> bool {
+    has_word(K3S_ADDONS, name)
 }
 
 pub struct ObjectSelection<'a> {
@@ -57,7 +64,7 @@ impl<'a> ObjectSelection<'a> {
             |namespace, name| self.has_packaged_traefik && namespace == SYSTEM && PACKAGED_RELEASES.contains(&name);
         let owner = annotation(object, "objectset.rio.cattle.io/owner-gvk").rsplit('=').next();
         let is_of_k3s = match owner.unwrap_or_default() {
-            "Addon" => has_word(K3S_ADDONS, annotation(object, "objectset.rio.cattle.io/owner-name")),
+            "Addon" => is_k3s_addon(annotation(object, "objectset.rio.cattle.io/owner-name")),
             "HelmChart" | "Service" => true,
             _ => false,
         };
@@ -99,7 +106,7 @@ impl<'a> ObjectSelection<'a> {
             "ConfigMap" => has_word(OWN_CONFIG_MAPS, name),
             "Secret" => {
                 let is_of_k3s = name == "k3s-serving" || name.ends_with(".node-password.k3s");
-                is_of_k3s || object["type"] == "bootstrap.kubernetes.io/token"
+                is_of_k3s || object["type"] == "bootstrap.kubernetes.io/token" || object["type"] == RECORD_TYPE
             }
             "ServiceAccount" => {
                 self.inventory.get("clusterrolebindings", "", &format!("system:controller:{name}")).is_some()

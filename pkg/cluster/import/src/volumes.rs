@@ -17,10 +17,12 @@ use crate::selection::{annotation, label};
 
 /// The annotation of a new claim: [`WAITING`], [`COPYING`], and then the checksum of the copy. The namespace `kube-system` is
 /// [`WAITING`] while objects are missing.
-pub const STATE: &str = "coracle.io/import";
+pub const STATE: &str = addons::manifests::IMPORT_STATE;
 pub const WAITING: &str = "waiting";
 /// The contents are the import's own, and a second run may delete them.
 pub const COPYING: &str = "copying";
+/// The state of `kube-system` between the end of an import and the start of its workloads.
+pub const COMPLETE: &str = "complete";
 
 pub fn is_incomplete(object: &Value) -> bool {
     [WAITING, COPYING].contains(&annotation(object, STATE))

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use addons::manifests::IMPORT_STARTED;
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::{items, text};
 use client::ObjectKey;
@@ -13,7 +14,7 @@ use serde_json::Value;
 use crate::cluster::{Awaited, ClusterApi, describe, wait_for};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::inventory::{Inventory, ResourceType};
-use crate::selection::{ObjectSelection, SYSTEM_PATH};
+use crate::selection::{ObjectSelection, SYSTEM_PATH, annotation};
 use crate::volumes::{self, claims_of, is_ready, pod_spec};
 use crate::{managers, switch};
 
@@ -267,6 +268,14 @@ pub fn start<'a>(cluster: &'a ClusterApi, report: Reporter<'a>) -> LocalBoxFutur
             Ok(missing.map_or(Awaited::Ready(()), Awaited::Pending))
         })
         .await?;
+        if marked.last().is_some_and(|system| annotation(system, volumes::STATE) == volumes::COMPLETE) {
+            // A webhook that judges Namespaces may still be starting.
+            wait_for(LIMIT, async || match volumes::set_state(cluster, SYSTEM_PATH, Some(IMPORT_STARTED)).await {
+                Err(error) if error.code() == Some(500) => Ok(Awaited::Pending(error.cause())),
+                outcome => outcome.map(Awaited::Ready),
+            })
+            .await?;
+        }
         report(ImportProgress::Done(match count {
             0 => format!("No import has stopped a workload in {}.", cluster.name),
             count => format!("Started {count} workloads."),
