@@ -1,20 +1,24 @@
 //! `coracle cluster`: the machines of a `cluster.yaml`.
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use agent::labels::parse_taint;
-use anyhow::bail;
+use anyhow::ensure;
 use apimachinery::tree::json;
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
+use client::Client;
 use component_base::durable;
 use config::cluster::{ClusterArguments, ClusterCommand};
-use config::{Cli, Command, config_file, config_keys};
-use fleet::{BinaryInfo, ClusterFile, Fleet, StoreIds};
+use config::machine::RemovalAnswers;
+use config::{Cli, config_keys};
+use fleet::{BinaryInfo, ClusterFile, DataFate, Fleet, MachineRemover, StoreIds};
 use futures::future::LocalBoxFuture;
 
-use crate::{ask, settings};
+use crate::machine::removal::MachineRemoval;
+use crate::question::{ask, choose};
+use crate::settings;
 
 static CLI: LazyLock<clap::Command> = LazyLock::new(Cli::command);
 
@@ -32,15 +36,18 @@ pub fn run(
     ClusterArguments { file: path, timeout, command }: ClusterArguments,
 ) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        let is_confirmed =
-            matches!(command, ClusterCommand::Apply { yes: true, .. } | ClusterCommand::Reset { yes: true });
+        let answers = match command {
+            ClusterCommand::Apply { yes, keep_data, .. } => RemovalAnswers { yes, keep_data },
+            _ => RemovalAnswers::default(),
+        };
+        let remover = &FleetRemover { answers, patience: timeout };
         let say = |line: &str| println!("{line}");
-        let confirm = |question: &str| is_confirmed || ask(question);
+        let confirm = |question: &str| answers.yes || ask(question);
         if matches!(command, ClusterCommand::Init) {
             return init(&path);
         }
         let file = ClusterFile::read(&path, PROGRAM)?;
-        let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm };
+        let fleet = Fleet { file, program: PROGRAM, patience: timeout, say: &say, confirm: &confirm, remover };
         let outcome = run_on(&fleet, command, &path).await;
         fleet.close().await;
         outcome
@@ -61,10 +68,48 @@ async fn run_on(fleet: &Fleet<'_>, command: ClusterCommand, path: &Path) -> anyh
             }
             (fleet.say)(&format!("The cluster is ready. Use it with: export KUBECONFIG={}", target.display()));
         }
-        ClusterCommand::Reset { .. } if fleet.reset().await? => {}
-        ClusterCommand::Reset { .. } => bail!("nothing was changed: confirm the reset, or give --yes"),
+        ClusterCommand::Reset { yes, keep_data } => {
+            let is_done = fleet.reset(&|| fate_of_data(yes, keep_data)).await?;
+            ensure!(is_done, "nothing was changed: confirm the reset, or give --yes");
+        }
     }
     Ok(())
+}
+
+fn fate_of_data(yes: bool, keep_data: bool) -> Option<DataFate> {
+    const QUESTION: &str = "Remove Coracle from these machines";
+    match (yes, keep_data) {
+        (_, true) => (yes || ask(&format!("{QUESTION}, and keep their data?"))).then_some(DataFate::Keep),
+        (true, false) => Some(DataFate::Delete),
+        (false, false) => {
+            let question = format!("{QUESTION}, and delete this data for good? You can also keep the data.");
+            choose(&question, &["yes", "keep"])
+                .map(|word| if word == "keep" { DataFate::Keep } else { DataFate::Delete })
+        }
+    }
+}
+
+struct FleetRemover {
+    answers: RemovalAnswers,
+    patience: Duration,
+}
+
+fn removal_error(error: anyhow::Error) -> fleet::Error {
+    fleet::Error::Removal(format!("{error:#}"))
+}
+
+impl MachineRemover for FleetRemover {
+    fn show<'a>(&'a self, client: Client, name: &'a str) -> LocalBoxFuture<'a, Result<(), fleet::Error>> {
+        Box::pin(
+            async move { MachineRemoval::new(client, name, self.answers).print_data().await.map_err(removal_error) },
+        )
+    }
+
+    fn remove<'a>(&'a self, client: Client, name: &'a str) -> LocalBoxFuture<'a, Result<bool, fleet::Error>> {
+        let removal =
+            MachineRemoval { drain_patience: self.patience, ..MachineRemoval::new(client, name, self.answers) };
+        Box::pin(async move { removal.run().await.map_err(removal_error) })
+    }
 }
 
 /// Lets the store read the file `FORMAT` of another machine.
@@ -81,26 +126,4 @@ fn init(path: &Path) -> anyhow::Result<()> {
     crate::create_private(path, &text)?;
     println!("Wrote {}. Put in your machines, then run `coracle cluster plan`.", path.display());
     Ok(())
-}
-
-/// `coracle check-settings`: checks a configuration file on its machine, as a start would, and changes nothing.
-pub fn check_settings(role: &str, file: &Path) -> anyhow::Result<()> {
-    let parse = |more: &[&str]| {
-        let line = ["coracle", role, "--config"].map(OsString::from).into_iter().chain([file.into()]);
-        let expanded = config_file::expand(line.chain(more.iter().map(OsString::from)).collect())?;
-        anyhow::Ok(Cli::try_parse_from(expanded.arguments))
-    };
-    let parsed = match parse(&[])? {
-        // A machine learns its server when it joins.
-        Err(error) if error.kind() == clap::error::ErrorKind::MissingRequiredArgument => {
-            parse(&["--server=https://server"])?
-        }
-        parsed => parsed,
-    };
-    let first_lines =
-        |error: clap::Error| error.to_string().trim_start_matches("error: ").split("\n\n").take(1).collect::<String>();
-    match parsed.map_err(|error| anyhow::Error::msg(first_lines(error)))?.command {
-        Command::Server(options) => server::check_values(&options).map(drop),
-        _ => Ok(()),
-    }
 }

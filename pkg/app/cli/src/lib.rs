@@ -12,32 +12,32 @@ pub mod image;
 pub mod import;
 pub mod installed_programs;
 pub mod keys;
+pub mod kubeconfig;
+mod local_service;
 pub mod loops;
+pub mod machine;
+pub mod next_start;
+mod question;
+pub mod reconnect;
 pub mod recover;
 pub mod reset;
 mod restore;
+mod set_aside;
 pub mod settings;
+pub mod shared_settings;
 pub mod snapshot;
 pub mod status;
 pub mod store;
 pub mod token;
 pub mod volume;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
 
-/// Without a terminal, the answer is no.
-fn ask(question: &str) -> bool {
-    if !std::io::stdin().is_terminal() {
-        return false;
-    }
-    eprint!("{question} [y/N] ");
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
-}
+use crate::question::ask;
 
 /// Writes a new file that only its owner can read. Fails if the file exists.
 fn create_private(path: &Path, text: &str) -> anyhow::Result<()> {

@@ -2,6 +2,7 @@
 
 mod drill;
 mod lines;
+pub(crate) mod revocations;
 pub(crate) mod source;
 mod volume_drill;
 pub(crate) mod volume_place;
@@ -47,8 +48,10 @@ pub fn run(arguments: SnapshotArguments) -> LocalBoxFuture<'static, anyhow::Resu
             }
             SnapshotCommand::Restore(source) => {
                 let steps = RestoreStepPrinter::begin();
-                let SnapshotSource { path, archive, replaces } =
-                    source::read_and_warn(&source, &snapshots.directory()).await?;
+                let mut found = source::read_and_warn(&source, &snapshots.directory()).await?;
+                revocations::keep(&mut found, &source).await;
+                let SnapshotSource { path, archive, replaces } = found;
+                crate::set_aside::review_older(&snapshots.0.data_dir, "server", true)?;
                 restore_archive((&path, archive), replaces, &snapshots.0.data_dir, steps)
             }
             SnapshotCommand::Export { namespace, secrets_encryption_key_file, source } => {
@@ -80,7 +83,7 @@ impl ServerSnapshots {
     /// A client for the server, or `None` without a kubeconfig.
     async fn client(&self) -> anyhow::Result<Option<Client>> {
         let admin = AdminOptions { config: None, kubeconfig: self.0.kubeconfig.clone() };
-        if !admin.kubeconfig.exists() {
+        if !admin.kubeconfig.exists() && !std::env::split_paths(&admin.kubeconfig).any(|file| file.exists()) {
             return Ok(None);
         }
         admin::connect(&admin).await.map(Some)

@@ -89,8 +89,8 @@ fn verify(data_dir: &Path, snapshot_dir: Option<&Path>, output: StoreOutputForma
     let damaged: Vec<_> = files.iter().filter(|file| !file.problems.is_empty()).map(|file| &*file.file).collect();
     if !damaged.is_empty() {
         let remedy = match damaged.iter().all(|file| file.starts_with(SNAPSHOTS)) {
-            true => "delete it, and save another",
-            false => "let this server join again with an empty directory, or restore a snapshot",
+            true => "save another snapshot",
+            false => "let this server join again with `coracle machine rejoin`, or restore a snapshot",
         };
         bail!("damaged: {}; {remedy}", damaged.join(", "));
     }

@@ -22,6 +22,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use secrecy::ExposeSecret as _;
 use tower::{BoxError, Service, ServiceBuilder};
 
+use crate::kubeconfig_file;
 use crate::refusals::reporting_client;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -64,10 +65,14 @@ pub enum Error {
     Auth(#[source] Box<kube::Error>),
 }
 
+/// The contents of a kubeconfig, which may be a pipe or a list of files.
+pub fn read_kubeconfig(path: &Path) -> Result<Kubeconfig, Error> {
+    kubeconfig_file::read(path).map_err(|source| Error::Kubeconfig { path: path.to_owned(), source: Box::new(source) })
+}
+
 /// The certificates, in PEM, that verify the server of a kubeconfig's current context.
 pub fn authority(path: &Path) -> Result<String, Error> {
-    let kubeconfig_error = |source| Error::Kubeconfig { path: path.to_owned(), source: Box::new(source) };
-    let kubeconfig = Kubeconfig::read_from(path).map_err(kubeconfig_error)?;
+    let kubeconfig = read_kubeconfig(path)?;
     let current = kubeconfig.current_context.unwrap_or_default();
     let context = kubeconfig.contexts.into_iter().find(|named| named.name == current).and_then(|named| named.context);
     let name = context.map(|context| context.cluster).unwrap_or_default();
@@ -109,7 +114,7 @@ pub async fn webhook_from_kubeconfig(path: &Path) -> Result<(Client, String), Er
 fn read_config(path: &Path) -> BoxFuture<'_, Result<Config, Error>> {
     Box::pin(async move {
         let kubeconfig_error = |source| Error::Kubeconfig { path: path.to_owned(), source: Box::new(source) };
-        let kubeconfig = Kubeconfig::read_from(path).map_err(kubeconfig_error)?;
+        let kubeconfig = read_kubeconfig(path)?;
         Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.map_err(kubeconfig_error)
     })
 }

@@ -22,6 +22,7 @@ mod connect;
 pub mod election;
 pub mod informer;
 pub mod kinds;
+mod kubeconfig_file;
 mod metrics;
 pub mod queue;
 pub mod raw;
@@ -42,7 +43,7 @@ pub use balanced::ServerBalancer;
 pub use cached::{Cached, ListWatchSource, ObjectKey, WatchScope, null_as_empty, percent_encode};
 pub use connect::{
     Error, authority, from_kubeconfig, from_kubeconfig_for_upgrades, from_kubeconfig_with_agent, in_process,
-    webhook_from_kubeconfig,
+    read_kubeconfig, webhook_from_kubeconfig,
 };
 pub use informer::{Informer, Informers};
 pub use kube::Client;

@@ -27,6 +27,7 @@ pub mod restore;
 pub mod revision;
 mod saving;
 pub mod schedule;
+mod server_files;
 mod start;
 
 pub use archive::{Archive, ArchiveError, SnapshotContents, SnapshotHeader};

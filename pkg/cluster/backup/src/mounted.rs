@@ -1,4 +1,4 @@
-//! Replaces the contents of a server's directory that cannot be renamed, because it or its `db` is a mount point.
+//! Replaces the contents of a server's directory that cannot be renamed, because it has a mount point or files of the user.
 //!
 //! The new directory first gets the name `NAME.ready`. From then on the replacement counts: after a crash, the next start
 //! of the server, restore or reset copies it again.
@@ -6,12 +6,13 @@
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use component_base::durable;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 use crate::Error;
+use crate::server_files::{is_empty_directory, is_of_user};
 
 /// The store's lock stays in its place, so that it keeps servers out during a replacement.
 const LOCK: &str = "LOCK";
@@ -29,17 +30,29 @@ fn is_mount(directory: &Path) -> bool {
     }
 }
 
-pub fn has_mount(directory: &Path) -> bool {
+fn has_mount(directory: &Path) -> bool {
     is_mount(directory) || is_mount(&directory.join("db"))
 }
 
-/// Whether the directory exists only for a mount point without data.
+/// The user's files and directories in a server's directory.
+pub fn user_files(directory: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| is_of_user(path) && (is_mount(path) || !is_empty_directory(path))).collect()
+}
+
+/// Whether only the contents of the directory can be replaced.
+pub fn stays_in_place(directory: &Path) -> bool {
+    has_mount(directory) || !user_files(directory).is_empty() || is_vacant(directory)
+}
+
+/// Whether the directory exists only for the user's files, or for a mount point without data.
 pub fn is_vacant(directory: &Path) -> bool {
     fn has_no_files(directory: &Path) -> bool {
-        let is_empty = |entry: fs::DirEntry| entry.file_name() == LOCK || has_no_files(&entry.path());
+        let is_empty =
+            |entry: fs::DirEntry| entry.file_name() == LOCK || is_of_user(&entry.path()) || has_no_files(&entry.path());
         fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty)))
     }
-    has_mount(directory) && has_no_files(directory)
+    (has_mount(directory) || directory.ends_with("server")) && has_no_files(directory)
 }
 
 /// The store takes a new file system for another program's directory, because of its empty `lost+found`.
@@ -54,11 +67,14 @@ pub fn replace(new: &Path, current: &Path) -> io::Result<()> {
     finish(current)
 }
 
-/// Removes everything but the mount points.
+/// Removes everything but the mount points and the user's files.
 pub fn vacate(current: &Path) -> io::Result<()> {
     fs::create_dir(current.with_extension("ready"))?;
     durable::sync(current.parent().unwrap_or(current))?;
-    finish(current)
+    finish(current)?;
+
+    let db = current.join("db");
+    if is_mount(&db) { Ok(()) } else { remove_tree(&db) }
 }
 
 /// Completes a replacement that was interrupted.
@@ -101,6 +117,7 @@ fn clear(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         match (entry.file_name().to_str(), entry.file_type()?.is_dir()) {
+            _ if is_of_user(&entry.path()) => {}
             (Some(LOCK), _) => {}
             (Some("db"), true) => clear(&entry.path())?,
             (_, true) => fs::remove_dir_all(entry.path())?,
@@ -110,11 +127,15 @@ fn clear(directory: &Path) -> io::Result<()> {
     durable::sync(directory)
 }
 
-/// The copy is on disk afterwards.
+/// The copy lacks the user's files, and is on disk afterwards.
 pub(crate) fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
+        if is_of_user(&entry.path()) {
+            continue;
+        }
+
         let kind = entry.file_type()?;
         let target = to.join(entry.file_name());
         if kind.is_dir() {

@@ -36,8 +36,8 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
         sync(parent).map_err(Error::io(parent))?;
         return Ok(None);
     }
-    if mounted::has_mount(current) {
-        let aside = if unused { None } else { Some(copy_aside(current, now)?) };
+    if mounted::stays_in_place(current) {
+        let aside = if unused || mounted::is_vacant(current) { None } else { Some(copy_aside(current, now)?) };
         mounted::replace(new, current).map_err(Error::io(current))?;
         return aside.map(|aside| keep_alone(current, aside)).transpose();
     }
@@ -67,7 +67,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
 
 /// Moves a directory to a free name beside it, and removes older ones that were kept.
 pub(crate) fn move_aside(current: &Path, now: u64) -> Result<ReplacedDataDir, Error> {
-    if mounted::has_mount(current) {
+    if mounted::stays_in_place(current) {
         let aside = copy_aside(current, now)?;
         mounted::vacate(current).map_err(Error::io(current))?;
         return keep_alone(current, aside);
@@ -142,13 +142,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_users_files_stay_in_their_place() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        let users = ["server/manifests/shop.yaml", "server/audit.yaml"];
+        for file in users.into_iter().chain(["server/db/old", "server.new/db/new"]) {
+            fs::create_dir_all(at(file).parent().unwrap()).unwrap();
+            fs::write(at(file), file).unwrap();
+        }
+
+        take_place(&at("server.new"), &at("server"), 1, false).unwrap();
+        assert!(at("server/db/new").exists() && at("server-old-1/db/old").exists() && !at("server/db/old").exists());
+
+        fs::write(at("server/db/LOCK"), "").unwrap();
+        move_aside(&at("server"), 2).unwrap();
+        assert!(at("server-old-2/db/new").exists() && mounted::is_vacant(&at("server")));
+        assert!(users.iter().all(|file| at(file).exists()));
+    }
+
+    #[test]
     fn only_the_newest_old_directory_is_kept() {
         let root = tempfile::tempdir().unwrap();
         let new = root.path().join("server.new");
         let current = root.path().join("server");
         let put = |text: &str| {
             fs::create_dir(&new).unwrap();
-            fs::write(new.join("file"), text).unwrap();
+            fs::write(new.join("token"), text).unwrap();
         };
         put("1");
         assert_eq!(take_place(&new, &current, 7, false).unwrap(), None);
@@ -159,12 +178,12 @@ mod tests {
         for (text, expected) in [("2", aside("server-old-7", &[])), ("3", aside("server-old-8", &["server-old-7"]))] {
             put(text);
             assert_eq!(take_place(&new, &current, 7, false).unwrap(), Some(expected));
-            assert_eq!(fs::read_to_string(current.join("file")).unwrap(), text);
+            assert_eq!(fs::read_to_string(current.join("token")).unwrap(), text);
         }
-        assert_eq!(fs::read_to_string(root.path().join("server-old-8/file")).unwrap(), "2");
+        assert_eq!(fs::read_to_string(root.path().join("server-old-8/token")).unwrap(), "2");
         put("4");
         assert_eq!(take_place(&new, &current, 8, true).unwrap(), None, "nobody has used what was there");
-        assert_eq!(fs::read_to_string(root.path().join("server-old-8/file")).unwrap(), "2");
+        assert_eq!(fs::read_to_string(root.path().join("server-old-8/token")).unwrap(), "2");
         for mine in ["server-old-", "server-old-x", "server-older", "db-old-1"] {
             fs::create_dir(root.path().join(mine)).unwrap();
         }

@@ -132,6 +132,10 @@ impl<'a> ClusterApi<'a> {
         self.current.lock().await.as_ref().map(|(server, _)| *server).ok_or(Error::NoServer)
     }
 
+    pub async fn client(&self) -> Result<Client, Error> {
+        self.current.lock().await.as_ref().map(|(_, client)| client.clone()).ok_or(Error::NoServer)
+    }
+
     /// Sends a request to that server. Returns the code of a refusal that is among `expected`.
     pub async fn send(
         &self,
@@ -140,7 +144,7 @@ impl<'a> ClusterApi<'a> {
         body: &Value,
         expected: &[u16],
     ) -> Result<Result<Value, u16>, Error> {
-        let client = self.current.lock().await.as_ref().map(|(_, client)| client.clone()).ok_or(Error::NoServer)?;
+        let client = self.client().await?;
         match tokio::time::timeout(REQUEST_LIMIT, raw::send(&client, method, path, body)).await {
             Ok(Ok(answer)) => Ok(Ok(answer)),
             Ok(Err(kube::Error::Api(status))) if expected.contains(&status.code) => Ok(Err(status.code)),

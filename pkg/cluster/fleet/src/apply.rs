@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use admin_api::paths::server_path;
 use admin_api::status::ClusterStatus;
 use apimachinery::tree::json;
 use futures::future::LocalBoxFuture;
@@ -18,7 +17,7 @@ use crate::fleet::{ClusterSurvey, api_address};
 use crate::health::CHECKS_AT_ONCE;
 use crate::places::ServiceSettings;
 use crate::plan::{MachineAction, MachineHealth, PlanStep};
-use crate::{Error, Fleet};
+use crate::{Error, Fleet, carried};
 
 /// How long an agent may take to find servers that have just started.
 const RECONNECT_LIMIT: Duration = Duration::from_secs(30);
@@ -69,6 +68,7 @@ impl<'a> ApplyRun<'a> {
                 problems.extend(
                     foreign.map(|step| format!("{}: it is a server of another cluster", step.machine.address())),
                 );
+                problems.extend(self.api.namesakes(self.steps).await.err().map(|error| error.to_string()));
             }
             // Stopped servers may bring the quorum back.
             Some(Err(error)) if self.with(MachineAction::Start, true).next().is_none() => {
@@ -113,7 +113,8 @@ impl<'a> ApplyRun<'a> {
         }
         let is_new_node =
             facts.role.is_empty() && machine.runs_node() && machine.setting("container-runtime-endpoint").is_none();
-        let arguments = [machine.role(), &machine.settings_text(), if is_new_node { "yes" } else { "" }];
+        let (settings, files) = carried::for_trial(&machine.settings, &machine.files);
+        let arguments = [machine.role(), &config_text(&settings), if is_new_node { "yes" } else { "" }, &files];
         machine.login.call("check", &arguments).await.map(drop)
     }
 
@@ -146,6 +147,7 @@ impl<'a> ApplyRun<'a> {
         {
             self.change(step).await?;
         }
+        self.free_names().await?;
         all(self.with(MachineAction::Join, false).map(|step| self.change(step))).await?;
         let status = self.fleet.until(async || self.api.status().await).await?;
         for PlanStep { machine, facts, .. } in self.steps.iter().filter(|step| step.machine.runs_node()) {
@@ -154,7 +156,11 @@ impl<'a> ApplyRun<'a> {
             }
         }
         for name in self.fleet.strangers(&self.api, &status, self.steps).await? {
-            self.remove(&name, status.server(&name).is_some()).await?;
+            if !self.remove(&name, "is not in the file").await? {
+                (self.fleet.say)(&format!(
+                    "{name} is not in the file, but stays in the cluster; confirm its removal, or give --yes"
+                ));
+            }
         }
         Ok(())
     }
@@ -238,8 +244,14 @@ impl<'a> ApplyRun<'a> {
             first.insert("node-taint".to_owned(), machine.taints.iter().map(|(text, _)| json!(text)).collect());
         }
         let mark = if joins { JOINING } else { CHANGING };
-        let arguments =
-            [machine.role(), mark, &machine.settings_text(), &config_text(&first), if *installs { "yes" } else { "" }];
+        let arguments = [
+            machine.role(),
+            mark,
+            &machine.settings_text(),
+            &config_text(&first),
+            if *installs { "yes" } else { "" },
+            &carried::lines(step.changed_files()),
+        ];
         let unready = |error| match error {
             Error::Machine { address, why } if address == login.address => {
                 login.error(format!("{} did not become ready: {why}", facts.name))
@@ -287,20 +299,26 @@ impl<'a> ApplyRun<'a> {
         Ok(settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_tree())
     }
 
-    async fn remove(&self, name: &str, is_server: bool) -> Result<(), Error> {
-        let say = self.fleet.say;
-        let question = format!("{name} is not in the file. Evict its pods and remove it from the cluster?");
-        if !self.fleet.is_confirmed(&question).await {
-            say(&format!("{name} is not in the file, but stays in the cluster; confirm its removal, or give --yes"));
-            return Ok(());
+    /// Returns false if the user does not agree.
+    async fn remove(&self, name: &str, why: &str) -> Result<bool, Error> {
+        (self.fleet.say)(&format!("{name} {why}."));
+        self.fleet.until(async || self.api.status().await).await?;
+        self.fleet.remover.remove(self.api.client().await?, name).await
+    }
+
+    /// The cluster refuses an agent with the name of another node.
+    async fn free_names(&self) -> Result<(), Error> {
+        self.fleet.until(async || self.api.status().await).await?;
+        for PlanStep { machine, facts, .. } in self.api.namesakes(self.steps).await? {
+            let name = &facts.name;
+            if !self.remove(name, &format!("does not work, and {} wants its name", machine.address())).await? {
+                return Err(machine.login.error(format!("confirm the removal of the old node {name}, or give --yes")));
+            }
+
+            // The cluster deletes the old key a moment after its Node.
+            let key = format!("/api/v1/namespaces/kube-system/secrets/{name}.node-identity.coracle");
+            self.api.send("DELETE", &key, &json!({}), &[404]).await.map(drop)?;
         }
-        self.fleet.until(async || self.api.drain(name).await).await?;
-        if is_server {
-            // The cluster refuses if it would lose its quorum.
-            self.api.send("DELETE", &server_path(name), &Value::Null, &[404]).await.map(drop)?;
-        }
-        self.api.delete_node(name).await?;
-        say(&format!("{name} is removed from the cluster; run coracle-uninstall on it"));
         Ok(())
     }
 }

@@ -27,6 +27,8 @@ pub enum Error {
         "{0}\nNo further machine was changed. Repair the cause or the file, and run `coracle cluster apply` again: it goes on from here"
     )]
     Stopped(Box<Error>),
+    #[error("{0}")]
+    Removal(String),
     #[error("no server of the file answers")]
     NoServer,
     #[error("the API server: {0}")]

@@ -7,7 +7,7 @@ use sorting::CollectTree as _;
 
 use crate::file::Machine;
 use crate::places::ServiceSettings;
-use crate::{BinaryInfo, Error};
+use crate::{BinaryInfo, Error, carried};
 
 /// The contents of the file that marks a change in progress.
 pub(crate) const JOINING: &str = "joining";
@@ -59,6 +59,8 @@ pub(crate) struct MachineFacts {
     pub pending: Option<String>,
     /// The settings that an earlier run wrote.
     pub settings: String,
+    /// The carried files that it lacks, or has with other contents.
+    pub changed_files: Vec<String>,
     /// How many seconds its clock is ahead of ours.
     pub clock: i64,
 }
@@ -67,7 +69,8 @@ impl MachineFacts {
     pub async fn of(machine: &Machine, program: BinaryInfo) -> Result<Self, Error> {
         let places = ServiceSettings::of(machine, program).await?;
         let wanted = machine.setting("data-dir").unwrap_or(&places.data_dir);
-        let text = machine.login.call("facts", &[&places.data_dir, wanted]).await?;
+        let targets = Vec::from_iter(machine.files.keys().map(String::as_str)).join(" ");
+        let text = machine.login.call("facts", &[&places.data_dir, wanted, &targets]).await?;
         let (lines, settings) = text.split_once("settings:\n").unwrap_or((&text, ""));
         let values: BTreeMap<&str, &str> = lines.lines().filter_map(|line| line.split_once('=')).collect_tree();
         let find = |key: &str| values.get(key).map(|value| (*value).to_owned());
@@ -78,7 +81,9 @@ impl MachineFacts {
             authority: get("authority"),
             is_new_restore: values.contains_key("restored"),
         });
+        let changed = machine.files.iter().filter(|(target, contents)| get(target) != carried::digest(contents));
         Ok(Self {
+            changed_files: changed.map(|(target, _)| target.clone()).collect(),
             role: get("role"),
             name: machine.setting("node-name").unwrap_or(&places.node_name).to_lowercase(),
             processor: get("processor"),

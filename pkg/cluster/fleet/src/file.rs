@@ -7,6 +7,7 @@ use apimachinery::validation::{is_qualified_name, is_valid_label_value};
 use serde_json::{Map, Value};
 use sorting::CollectTree as _;
 
+use crate::carried::{self, CarriedFiles};
 use crate::ssh::SshLogin;
 use crate::{BinaryInfo, Error};
 
@@ -35,6 +36,7 @@ pub(crate) struct Machine {
     pub settings: Map<String, Value>,
     /// The keys among its own settings that its role has no flag for.
     pub unused_keys: Vec<String>,
+    pub files: CarriedFiles,
 }
 
 impl Machine {
@@ -136,14 +138,16 @@ impl ClusterFileReader<'_> {
     }
 
     fn file(&mut self, top: &Value) -> ClusterFile {
-        self.only("", top, &["archive", "api-address", "ssh", "settings", "machines"]);
+        self.only("", top, &["archive", "api-address", "ssh", "settings", "files", "machines"]);
         let archives = self.archives(&top["archive"]);
         let api_address = self.text("api-address", &top["api-address"]);
         if api_address.as_ref().is_some_and(|address| !is_word(address, "-._:[]")) {
             self.refuse("api-address", "expected HOST or HOST:PORT");
         }
         let login = self.login("ssh", &top["ssh"], SshLogin::default());
-        let shared = Machine { login, settings: self.settings("settings", &top["settings"]), ..Machine::default() };
+        let files = self.files("files", &top["files"]);
+        let shared =
+            Machine { login, files, settings: self.settings("settings", &top["settings"]), ..Machine::default() };
         let mut machines: Vec<Machine> = Vec::new();
         for (index, value) in self.list("machines", &top["machines"]).iter().enumerate() {
             let at = format!("machines[{index}]");
@@ -154,6 +158,7 @@ impl ClusterFileReader<'_> {
             }
             machines.push(machine);
         }
+        withhold_files(&mut machines, &shared.files);
         if !machines.iter().any(Machine::can_found) {
             self.refuse("machines", "at least one must be a server with the API and a vote");
         }
@@ -173,7 +178,7 @@ impl ClusterFileReader<'_> {
     }
 
     fn machine(&mut self, at: &str, value: &Value, shared: &Machine) -> Machine {
-        self.only(at, value, &["address", "role", "ssh", "labels", "taints", "settings"]);
+        self.only(at, value, &["address", "role", "ssh", "labels", "taints", "settings", "files"]);
         let mut machine = shared.clone();
         machine.login = self.login(&format!("{at}.ssh"), &value["ssh"], machine.login);
         machine.login.address = self.text(at, &value["address"]).unwrap_or_default();
@@ -192,6 +197,7 @@ impl ClusterFileReader<'_> {
         machine.settings.extend(own);
         // The settings of servers have secrets that an agent must not get.
         machine.settings.retain(|key, value| !value.is_null() && role_reads(role, key));
+        machine.files.extend(self.files(&format!("{at}.files"), &value["files"]));
         let labels = format!("{at}.labels");
         for (key, value) in self.map(&labels, &value["labels"]) {
             let value = self.text(&labels, &value).unwrap_or_default();
@@ -212,6 +218,19 @@ impl ClusterFileReader<'_> {
             self.refuse(at, "this server runs no node, so it can have no labels or taints");
         }
         machine
+    }
+
+    fn files(&mut self, at: &str, value: &Value) -> CarriedFiles {
+        let mut files = CarriedFiles::new();
+        for (target, source) in self.map(at, value) {
+            let source = self.directory.join(self.text(at, &source).unwrap_or_default());
+            match (carried::objection(&target), carried::read(&source)) {
+                (Some(problem), _) => self.refuse(at, format!("{target:?}: {problem}")),
+                (None, Err(error)) => self.refuse(at, format!("{target}: cannot read {}: {error}", source.display())),
+                (None, Ok(contents)) => drop(files.insert(target, contents)),
+            }
+        }
+        files
     }
 
     fn login(&mut self, at: &str, value: &Value, shared: SshLogin) -> SshLogin {
@@ -248,16 +267,34 @@ impl ClusterFileReader<'_> {
     }
 }
 
+/// An agent gets no shared file of the servers' directory, and none that only the settings of servers name.
+fn withhold_files(machines: &mut [Machine], shared: &CarriedFiles) {
+    for (target, contents) in shared {
+        let is_of_servers = target.contains("/server/")
+            || machines.iter().any(|machine| machine.is_server && carried::is_named(&machine.settings, target));
+        for agent in machines.iter_mut().filter(|machine| is_of_servers && !machine.is_server) {
+            if !carried::is_named(&agent.settings, target) && agent.files.get(target) == Some(contents) {
+                agent.files.remove(target);
+            }
+        }
+    }
+}
+
 /// Letters, digits and `others`, and no option for a program.
 fn is_word(text: &str, others: &str) -> bool {
     !text.is_empty() && !text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
 }
 
 /// Splits `HOST[:PORT]`. An IPv6 address loses its brackets.
-pub(crate) fn host_and_port(address: &str) -> (&str, Option<&str>) {
+pub fn host_and_port(address: &str) -> (&str, Option<&str>) {
     let split = address.rsplit_once(':').filter(|(host, _)| !host.contains(':') || host.ends_with(']'));
     let (host, port) = split.map_or((address, None), |(host, port)| (host, Some(port)));
     (host.trim_matches(['[', ']']), port)
+}
+
+/// The reverse of [`host_and_port`].
+pub fn with_port(host: &str, port: &str) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Puts the host of `address` into a server's certificate.
@@ -320,6 +357,14 @@ mod tests {
         assert_eq!(machines[1].settings_text(), "max-pods: \"9\"\n");
         assert_eq!(machines[1].unused_keys, ["etcd-s3"]);
         assert!(!std::sync::Arc::ptr_eq(&machines[0].login.connection, &machines[1].login.connection));
+    }
+
+    #[test]
+    fn an_agent_gets_no_file_of_servers() {
+        let text = "archive: a\nsettings: {etcd-s3-endpoint-ca: /ca}\nfiles: {/ca: /dev/null, /b: /dev/null}\n\
+                    machines: [{address: a, role: server}, {address: b, role: agent}]";
+        let machines = parse(text).unwrap().machines;
+        assert!(machines[0].files.keys().eq(["/b", "/ca"]) && machines[1].files.keys().eq(["/b"]));
     }
 
     #[test]

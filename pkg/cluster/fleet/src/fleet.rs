@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use admin_api::status::ClusterStatus;
+use client::Client;
 use component_base::task::spawn_blocking;
 use futures::future::LocalBoxFuture;
 use futures::future::join_all;
@@ -11,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ClusterApi, check_kubeconfig, readdressed};
 use crate::facts::MachineFacts;
-use crate::file::{Machine, host_and_port};
+use crate::file::{Machine, host_and_port, with_port};
 use crate::lock::MachineLocks;
 use crate::places::ServiceSettings;
 use crate::plan::{self, MachineAction, MachineHealth, PlanStep};
@@ -30,6 +31,15 @@ pub struct Fleet<'a> {
     pub say: &'a dyn Fn(&str),
     /// Asks the user a question, and returns true for yes.
     pub confirm: &'a dyn Fn(&str) -> bool,
+    pub remover: &'a dyn MachineRemover,
+}
+
+/// Takes a machine out of the cluster, with its volumes and pods.
+pub trait MachineRemover {
+    /// Shows the data that only this machine holds.
+    fn show<'a>(&'a self, client: Client, name: &'a str) -> LocalBoxFuture<'a, Result<(), Error>>;
+    /// Returns false if the user does not agree.
+    fn remove<'a>(&'a self, client: Client, name: &'a str) -> LocalBoxFuture<'a, Result<bool, Error>>;
 }
 
 /// The machines, and the cluster's view of them.
@@ -97,7 +107,7 @@ impl Fleet<'_> {
     }
 
     /// Returns the facts of the machines that answer, and the problems of the others.
-    async fn inspect(&self) -> (Vec<(&Machine, MachineFacts)>, Vec<String>) {
+    pub(crate) async fn inspect(&self) -> (Vec<(&Machine, MachineFacts)>, Vec<String>) {
         let all = join_all(
             self.file.machines.iter().map(|machine| self.in_time(machine, MachineFacts::of(machine, self.program))),
         )
@@ -197,7 +207,17 @@ impl Fleet<'_> {
                 }
             }
             for name in self.strangers(&api, &status, &steps).await? {
-                (self.say)(&format!("{name} is not in the file: drain and remove it, after a confirmation"));
+                (self.say)(&format!(
+                    "{name} is not in the file: move its volumes, drain and remove it, after a confirmation"
+                ));
+                self.remover.show(api.client().await?, &name).await?;
+            }
+            for PlanStep { machine, facts, .. } in api.namesakes(&steps).await? {
+                self.tell(
+                    machine,
+                    format!("replaces the node {}: remove that first, after a confirmation", facts.name),
+                );
+                self.remover.show(api.client().await?, &facts.name).await?;
             }
             let failing = steps.iter().filter(|step| step.is(MachineAction::Nothing, true)).filter_map(|step| {
                 match &step.health {
@@ -219,38 +239,12 @@ impl Fleet<'_> {
             let own = api_address(server, &places, &status)?;
             let shared = self.file.api_address.as_deref().or(server.setting("vip")).map(host_and_port);
             let (host, port) = shared.unwrap_or((host_and_port(&own).0, None));
-            let address = joined(host, port.or(host_and_port(&own).1).unwrap_or_default());
+            let address = with_port(host, port.or(host_and_port(&own).1).unwrap_or_default());
             let text = server.login.call("cat", &[&places.kubeconfig]).await?;
             let (text, _) =
                 readdressed(&text, &address).ok_or_else(|| server.login.error("its kubeconfig names no server"))?;
             check_kubeconfig(&text).map_err(|why| server.login.error(why))?;
             Ok(text)
-        })
-    }
-
-    /// Removes Coracle and its data from all machines, after a confirmation. Returns false without one.
-    pub fn reset(&self) -> LocalBoxFuture<'_, Result<bool, Error>> {
-        Box::pin(async move {
-            let (found, problems) = self.inspect().await;
-            Error::unless_empty(problems)?;
-            let all: Vec<&str> = self.file.machines.iter().map(Machine::address).collect();
-            let question = format!(
-                "Delete the cluster with all its objects, volumes and local snapshots from {}?",
-                all.join(", ")
-            );
-            let uninstall = async |(machine, facts): &(&Machine, MachineFacts)| {
-                let directories = [facts.data_dir.as_str(), &facts.places.run_dir];
-                self.in_time(machine, machine.login.call("uninstall", &directories))
-                    .await
-                    .map(|_| self.tell(machine, "uninstalled"))
-            };
-            let work = async {
-                if !self.is_confirmed(&question).await {
-                    return Ok(false);
-                }
-                join_all(found.iter().map(uninstall)).await.into_iter().collect::<Result<(), _>>().map(|()| true)
-            };
-            self.lock().await?.guard(work).await
         })
     }
 }
@@ -259,9 +253,5 @@ impl Fleet<'_> {
 pub(crate) fn api_address(server: &Machine, places: &ServiceSettings, status: &ClusterStatus) -> Result<String, Error> {
     let member =
         status.server(&places.node_name).ok_or_else(|| server.login.error("it is no member of the cluster"))?;
-    Ok(joined(host_and_port(&member.address).0, &places.api_port))
-}
-
-fn joined(host: &str, port: &str) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    Ok(with_port(host_and_port(&member.address).0, &places.api_port))
 }

@@ -46,6 +46,24 @@ impl ClusterApi<'_> {
         Ok(())
     }
 
+    /// The new agents whose names belong to earlier machines. Fails if such a machine works: both would run its pods.
+    pub async fn namesakes<'s, 'm>(&self, steps: &'s [PlanStep<'m>]) -> Result<Vec<&'s PlanStep<'m>>, Error> {
+        let mut found = Vec::new();
+        for step in steps.iter().filter(|step| step.is(MachineAction::Join, false) && !step.facts.has_joined) {
+            let name = &step.facts.name;
+            if !self.has_node(name).await? {
+                continue;
+            }
+            if self.check_node(name).await.is_ok() {
+                return Err(step.machine.login.error(format!(
+                    "a working node has its name; set node-name, or run `coracle machine remove {name}` and switch that machine off"
+                )));
+            }
+            found.push(step);
+        }
+        Ok(found)
+    }
+
     /// The IDs of the servers that are members.
     async fn member_ids(&self) -> Result<Vec<u64>, Error> {
         let servers: Option<ServerList> = apimachinery::json::from_value(&self.get(SERVERS_PATH).await?)

@@ -8,6 +8,7 @@
 
 mod api;
 mod apply;
+mod carried;
 mod connection;
 mod error;
 mod facts;
@@ -20,13 +21,15 @@ mod nodes;
 mod places;
 mod plan;
 mod release;
+mod reset;
 mod ssh;
 
 pub use error::Error;
 pub use facts::StoreIds;
-pub use file::{ClusterFile, TEMPLATE};
-pub use fleet::Fleet;
+pub use file::{ClusterFile, TEMPLATE, host_and_port, with_port};
+pub use fleet::{Fleet, MachineRemover};
 pub use places::ReadFiles;
+pub use reset::DataFate;
 
 /// Values by key.
 pub type Settings = std::collections::BTreeMap<String, String>;

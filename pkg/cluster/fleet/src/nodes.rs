@@ -1,4 +1,4 @@
-//! Nodes in the API: their readiness, their labels and taints from the file, and their removal.
+//! Nodes in the API: their readiness, and their labels and taints from the file.
 
 use apimachinery::tree::json;
 use serde::{Deserialize, Serialize};
@@ -93,41 +93,6 @@ impl ClusterApi<'_> {
             self.send(method, path, &records, &[]).await.map(drop)?;
         }
         Ok(wanted != node || record != before)
-    }
-
-    /// Closes a node and evicts its pods. Fails as long as some are left.
-    pub async fn drain(&self, name: &str) -> Result<(), Error> {
-        let path = format!("{NODES}/{name}");
-        let mut node = self.get(&path).await?;
-        if !node.is_null() && node["spec"]["unschedulable"] != true {
-            node["spec"]["unschedulable"] = json!(true);
-            self.send("PUT", &path, &node, &[]).await.map(drop)?;
-        }
-        let pods = self.get(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}")).await?;
-        let mut left = Vec::new();
-        for metadata in items(&pods["items"]).map(|pod| &pod["metadata"]) {
-            // The owner of a static pod is its Node.
-            let stays = items(&metadata["ownerReferences"])
-                .any(|owner| owner["kind"] == "DaemonSet" || owner["kind"] == "Node");
-            let is_going = !metadata["deletionTimestamp"].is_null();
-            // A dead node never confirms the end of its pods.
-            if stays || (is_going && !is_ready(&node)) {
-                continue;
-            }
-            let [namespace, pod] = ["namespace", "name"].map(|field| metadata[field].as_str().unwrap_or_default());
-            let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}});
-            let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}/eviction");
-            let is_held = !is_going && self.send("POST", &path, &eviction, &[404, 429]).await? == Err(429);
-            left.push(format!(
-                "{namespace}/{pod}{}",
-                if is_held { " (its disruption budget forbids the eviction)" } else { "" }
-            ));
-        }
-        if left.is_empty() { Ok(()) } else { Err(Error::Api(format!("{name} still has the pods {}", left.join(", ")))) }
-    }
-
-    pub async fn delete_node(&self, name: &str) -> Result<(), Error> {
-        self.send("DELETE", &format!("{NODES}/{name}"), &json!({}), &[404]).await.map(drop)
     }
 }
 

@@ -59,6 +59,10 @@ impl PlanStep<'_> {
         (self.action, self.machine.is_server) == (action, is_server)
     }
 
+    pub fn changed_files(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+        self.machine.files.iter().filter(|(target, _)| self.facts.changed_files.contains(target))
+    }
+
     /// The keys whose values change. The values may be secret.
     fn changed_keys(&self) -> Vec<String> {
         let old = &self.facts.settings;
@@ -79,7 +83,7 @@ impl PlanStep<'_> {
         let role = if facts.store.is_some() && facts.role.is_empty() { "server" } else { &facts.role };
         if !role.is_empty() && role != machine.role() {
             problems.push(format!(
-                "it is installed as {role}; take it out of the file and uninstall it to change its role"
+                "it is installed as {role}; to change its role, first apply the file without it, which moves its volumes, and then install it anew"
             ));
         }
         if facts.is_package && facts.installed != self.release.digest {
@@ -129,6 +133,7 @@ impl fmt::Display for PlanStep<'_> {
             self.installs.then(|| "install the archive".to_owned()),
             (!changed.is_empty()).then(|| format!("change {}", changed.join(", "))),
             (!removed.is_empty()).then(|| format!("remove {}", removed.join(", "))),
+            (!self.facts.changed_files.is_empty()).then(|| format!("copy {}", self.facts.changed_files.join(", "))),
             self.facts.pending.as_ref().map(|_| "finish an interrupted change".to_owned()),
         ];
         let changes: String = changes.into_iter().flatten().map(|change| format!("{change}, ")).collect();
@@ -164,8 +169,7 @@ pub(crate) fn steps<'a>(
     let mut problems = Vec::new();
     if !steps.iter().any(|step| step.machine.is_server && step.facts.is_member()) {
         if let Some(old) = steps.iter().find(|step| step.facts.is_member() || step.facts.is_joining()) {
-            let why =
-                "no server of the file has its cluster; add one that does, restore a snapshot on one, or uninstall";
+            let why = "no server of the file has its cluster; add one that does, or restore a snapshot on one";
             problems.push(format!("{}: Coracle is installed, but {why}", old.machine.address()));
         }
         steps
@@ -219,7 +223,9 @@ fn step(machine: &Machine, facts: MachineFacts, release: Release) -> PlanStep<'_
     let digest = release.digest.as_str();
     // An interrupted installation may lack any file.
     let installs = !facts.is_package && (facts.installed != digest || facts.role.is_empty() || facts.pending.is_some());
-    let is_current = facts.running.as_deref() == Some(digest) && facts.settings == machine.settings_text();
+    let is_current = facts.running.as_deref() == Some(digest)
+        && facts.settings == machine.settings_text()
+        && facts.changed_files.is_empty();
     let action = match () {
         () if !facts.is_member() => MachineAction::Join,
         () if facts.running.is_none() => MachineAction::Start,

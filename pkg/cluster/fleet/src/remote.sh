@@ -11,6 +11,7 @@ joining=$etc/config.yaml.d/40-join.yaml
 # It exists from the start of a change until the machine is seen to work. It says whether the machine is joining.
 pending=$etc/cluster-pending
 token_file=$etc/cluster-token
+trial_files=/run/coracle-cluster-files
 staged=/usr/local/lib/coracle-cluster
 
 fail() { printf 'error: %s\n' "$*" >&2; exit 1; }
@@ -82,7 +83,7 @@ data_facts() {
     [ ! -e "$1/server/settings.json" ] || echo "restored=yes"
 }
 
-# facts DATA_DIR WANTED: the data directory of the service, and that of the file.
+# facts DATA_DIR WANTED PATHS: the data directory of the service, that of the file, and the carried files.
 facts() {
     echo "time=$(date +%s)"
     echo "role=$role"
@@ -97,6 +98,7 @@ facts() {
     fi
     if [ "$1" -ef "$2" ] || { [ ! -e "$1/server/db" ] && [ ! -e "$1/agent/cluster" ]; }; then data_facts "$2"; else data_facts "$1"; fi
     [ ! -e "$pending" ] || echo "pending=$(cat "$pending")"
+    for file in $3; do echo "$file=$(digest "$file")"; done
     echo "settings:"
     [ ! -e "$settings" ] || cat "$settings"
 }
@@ -109,35 +111,55 @@ put() {
     mv -f "$1.new" "$1"
 }
 
-# check ROLE SETTINGS NEW_NODE: prints the problems of the settings, and those of the machine if it gets its first node.
+# put_files LINES: each line has a path, and the contents in base64.
+put_files() {
+    printf '%s' "$1" | while read -r file contents; do
+        mkdir -p "${file%/*}/"
+        rm -f "$file.coracle-new"
+        (umask 077 && printf '%s' "$contents" | base64 -d >"$file.coracle-new")
+        mv -fT "$file.coracle-new" "$file"
+    done
+}
+
+use_staged_program() {
+    for new in "$staged"/*/coracle; do
+        [ ! -e "$new" ] || program=$new
+    done
+}
+
+# check ROLE SETTINGS NEW_NODE FILES: prints the problems of the settings, and those of the machine if it gets its first node.
 check() {
     if [ -z "$role" ] && [ -e /usr/lib/systemd/system/coracle.service ]; then
         [ "$1" = server ] || unit=coracle-agent
         fail "the Debian package has no enabled service; run: systemctl enable $unit"
     fi
-    for new in "$staged"/*/coracle; do
-        [ ! -e "$new" ] || program=$new
-    done
+    use_staged_program
     said=$("$program" --version 2>&1) || fail "the archive's program does not run on this $(uname -m) machine: $said"
     if [ -n "$role" ]; then
         versions=$({ "$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$unit_file")" --version && echo "$said"; } | cut -d ' ' -f 2)
         [ "$(echo "$versions" | sort -V)" = "$versions" ] || fail "the archive is older than the installed Coracle"
     fi
     trial=$(mktemp -d)
-    trap 'rm -rf "$trial"' EXIT
+    trap 'rm -rf "$trial" "$trial_files"' EXIT
+    put_files "$4"
     [ ! -e "$etc/config.yaml.d" ] || cp -R "$etc/config.yaml.d" "$trial/"
     if [ -e "$etc/config.yaml" ]; then cp "$etc/config.yaml" "$trial/"; else : >"$trial/config.yaml"; fi
     put "$trial/config.yaml.d/${settings##*/}" "$2"
     # Earlier versions lack the command.
     if "$program" check-settings --help >/dev/null 2>&1; then
         said=$("$program" check-settings "$1" "$trial/config.yaml" 2>&1) ||
-            fail "$(printf '%s\n' "$said" | sed -e 's/^error: //' -e "s|$trial/config.yaml.d/${settings##*/}|settings|" -e "s|$trial|$etc|")"
+            fail "$(printf '%s\n' "$said" | sed -e 's/^error: //' -e "s|$trial/config.yaml.d/${settings##*/}|settings|" -e "s|$trial|$etc|" -e "s|$trial_files||g")"
     fi
     [ -n "$3" ] || return 0
-    said=$("$program" check-config 2>&1) || fail "$(printf '%s\n' "$said" | grep '^missing' | tr -s ' ')"
+    ! said=$("$program" check-config 2>&1) || return 0
+    missing=$(printf '%s\n' "$said" | tr -s ' ' | grep '^missing') || fail "${said##*error: }"
+    # The new settings were checked above, and an archive with check-start installs the programs.
+    known='valid settings'
+    case $program in "$staged"/*) ! "$program" check-start --help >/dev/null 2>&1 || known="$known|program" ;; esac
+    ! missing=$(printf '%s\n' "$missing" | grep -vE "^missing ($known)") || fail "$missing"
 }
 
-# change ROLE MARK SETTINGS JOINING INSTALL: writes the files, installs the staged archive if asked to, and restarts.
+# change ROLE MARK SETTINGS JOINING INSTALL FILES: writes the files, installs the staged archive if asked to, and restarts.
 change() {
     [ "$1" = server ] && unit=coracle || unit=coracle-agent
     (
@@ -145,7 +167,10 @@ change() {
         trap '' HUP PIPE
         flock 9
         put "$pending" "$2"
+        put_files "$6"
         put "$settings" "$3"
+        # The URL and the token of an earlier `coracle machine rejoin` would override the new ones.
+        [ -z "$4" ] || ! data=$(setting data-dir 2>/dev/null) || rm -f "$data/rejoin.json"
         [ -z "$4" ] || put "$joining" "$4"
         [ -n "$5" ] || exit 0
         said=$(INSTALL_CORACLE_KEEP_FLAGS=1 INSTALL_CORACLE_SKIP_START=1 INSTALL_CORACLE_BIN_DIR=${program%/*} \
@@ -170,7 +195,11 @@ set_aside() {
         # With this mark, no later run lets the machine begin a cluster of its own.
         put "$pending" joining
         chmod 700 "$1/server"
-        if mountpoint -q "$1/server" || mountpoint -q "$1/server/db"; then
+        use_staged_program
+        if "$program" machine --help >/dev/null 2>&1; then
+            # Unlike the steps for earlier versions, it leaves the user's manifests in their place.
+            "$program" machine set-aside "$1"
+        elif mountpoint -q "$1/server" || mountpoint -q "$1/server/db"; then
             # A mount point stays in its place. The server takes the emptied directory for an interrupted join.
             cp -aT "$1/server" "$1/server-old-$(date +%s)" || fail "cannot copy $1/server"
             sync -f "$1"
@@ -214,12 +243,25 @@ snapshot() {
     admin "$@" snapshot prune --name before-apply >/dev/null 2>&1 || true
 }
 
-# uninstall DATA_DIR RUN_DIR: the script of version 0.2.0 cannot find these by itself.
+# list_data DATA_DIR: earlier versions lack the command.
+list_data() {
+    "$program" machine data "$1" 2>/dev/null || for path in "$1"/storage/[!_]* "$1"/snapshots "$1"/server*; do
+        [ ! -e "$path" ] || printf '%s\n' "$path"
+    done
+}
+
+# The scripts of earlier versions ignore the flag, and delete the data.
+can_keep() {
+    [ ! -e "${program%/*}/coracle-uninstall" ] || grep -q -- --keep-data "${program%/*}/coracle-uninstall" ||
+        fail "its coracle-uninstall cannot keep the data; upgrade it first"
+}
+
+# uninstall DATA_DIR RUN_DIR FLAG: the script of version 0.2.0 cannot find the directories by itself.
 uninstall() {
     unstage
     if [ -x "${program%/*}/coracle-uninstall" ]; then
-        CORACLE_DATA_DIR=$1 CORACLE_RUN_DIR=$2 "${program%/*}/coracle-uninstall"
-    elif [ -n "$role" ] || [ -e "$1/server" ] || [ -e "$1/agent/cluster" ]; then
+        CORACLE_DATA_DIR=$1 CORACLE_RUN_DIR=$2 "${program%/*}/coracle-uninstall" "$3"
+    elif [ -n "$role" ] || { [ "$3" = --purge ] && { [ -e "$1/server" ] || [ -e "$1/agent/cluster" ]; }; }; then
         fail "${program%/*}/coracle-uninstall is missing, so Coracle and the data in $1 stay"
     fi
 }

@@ -9,6 +9,9 @@ archive: coracle-VERSION-linux-amd64.tar.gz
 # Keys of config.yaml, for all machines.
 settings: {}
 
+# Files for all machines: the path there, and the file here.
+# files: {/etc/coracle/registries.yaml: registries.yaml}
+
 machines:
   - {address: 192.0.2.11, role: server}
   - {address: 192.0.2.12, role: server}

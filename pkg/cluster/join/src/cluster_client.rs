@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, SERVERS_PATH, server_path};
+use admin_api::paths::{AUTHORITY_PATH, CONFIG_PATH, JOIN_SETTINGS_PATH, SERVERS_PATH, server_path};
 use client::balanced::server_address;
 use client::{Client, ServerBalancer, ServerList, raw};
 use futures::future::BoxFuture;
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::error::{Error, ServerProblem, TokenProblem};
-use crate::protocol::{ClusterInfo, KeysRequest, MemberRequest, SharedKeys};
+use crate::protocol::{ClusterInfo, KeysRequest, MemberRequest, SharedKeys, version_skew};
 
 const USER_AGENT: &str = "coracle-join";
 /// How long to wait for a server that is starting, and the pause between attempts.
@@ -161,20 +161,43 @@ impl ClusterClient {
         apimachinery::json::from_str(&text).map_err(|cause| Error::Response { path: CONFIG_PATH, cause })
     }
 
+    /// Gets the settings that all servers of the cluster share; `None` from a server of an earlier version.
+    pub async fn request_settings(&self) -> Result<Option<Value>, Error> {
+        let client = self.with_token()?;
+        let body = Value::Object(serde_json::Map::new());
+        match retry_while_starting(&self.url, || raw::send(&client, "POST", JOIN_SETTINGS_PATH, &body)).await {
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 405) => Ok(None),
+            answer => answer.map(Some).map_err(|error| self.explain(&error)),
+        }
+    }
+
     /// Gets the keys that all servers of the cluster share.
     pub async fn request_keys(&self, request: &KeysRequest) -> Result<SharedKeys, Error> {
-        let response = self.post(SERVERS_PATH, serde_json::to_value(request)?).await?;
+        let response = self.send("POST", SERVERS_PATH, serde_json::to_value(request)?).await?;
         apimachinery::json::from_value(&response).map_err(|cause| Error::Response { path: SERVERS_PATH, cause })
     }
 
     /// Asks the cluster to make the server `name` a member.
     pub async fn request_membership(&self, name: &str, request: &MemberRequest) -> Result<(), Error> {
-        self.post(&server_path(name), serde_json::to_value(request)?).await.map(drop)
+        if request.non_voting {
+            // Only a newer server checks the versions of all.
+            let version = self.send("GET", "/version", Value::Null).await?;
+            version_skew::check_non_voter(&self.url, version["gitVersion"].as_str())?;
+        }
+        self.send("POST", &server_path(name), serde_json::to_value(request)?).await.map(drop)
     }
 
-    async fn post(&self, path: &str, body: Value) -> Result<Value, Error> {
+    /// Fails unless the token lets in a server. The cluster checks the token before it refuses the empty request.
+    pub async fn check_server_token(&self) -> Result<(), Error> {
+        match self.send("POST", SERVERS_PATH, Value::Object(serde_json::Map::new())).await {
+            Err(Error::Server { problem: ServerProblem::Refusal(_), .. }) => Ok(()),
+            answer => answer.map(drop),
+        }
+    }
+
+    async fn send(&self, method: &str, path: &str, body: Value) -> Result<Value, Error> {
         let client = self.with_token()?;
-        let answer = retry_while_starting(&self.url, || raw::send(&client, "POST", path, &body)).await;
+        let answer = retry_while_starting(&self.url, || raw::send(&client, method, path, &body)).await;
         answer.map_err(|error| self.explain(&error))
     }
 

@@ -18,7 +18,7 @@ pub enum Error {
     )]
     TokenNeeded,
     #[error(
-        "{0}, so this node needs a new token: create one on a server with `coracle token create`, and start the agent with it"
+        "{0}, so this node needs a new token: create one on a server with `coracle token create`, and give it to `coracle machine rejoin` here"
     )]
     LockedOut(LockoutReason),
     #[error("{}. The token that it has does not help ({problem})", Self::LockedOut(*.cause))]
@@ -33,7 +33,7 @@ pub enum Error {
     DataDir { path: PathBuf, cause: io::Error },
     #[error("{}: {cause}", .path.display())]
     File { path: PathBuf, cause: io::Error },
-    #[error("{} cannot be used; to join again, delete it and the node in the cluster: {cause}", .path.display())]
+    #[error("{} cannot be used; to join again, delete its Node and run `coracle machine rejoin`: {cause}", .path.display())]
     NodeKey { path: PathBuf, cause: pki::Error },
     #[error("joining as node {node:?}: {cause}")]
     Node { node: String, cause: Box<Self> },
@@ -107,14 +107,14 @@ pub enum TokenProblem {
     NotThisServer { url: String, expected: String, found: String },
     #[error(
         "it is for another cluster than the one that this machine belongs to; to join that one instead, \
-         remove the agent directory in --data-dir"
+         run `coracle machine rejoin`"
     )]
     NotThisMachine,
     #[error("the cluster of --server {0} does not know it; it may have expired or been replaced")]
     Unknown(String),
     #[error("it has no CA hash, so it cannot vouch for another CA; use a full token (K10…)")]
     NoHash,
-    #[error("a running agent does not return to an earlier CA; if the cluster was restored, a restart is enough")]
+    #[error("it is for a CA that the cluster has retired, and only a new token brings that CA back")]
     Unchanged,
     #[error("it is for agents, not servers; the server token is in server/token in the data directory of a server")]
     ForAgents,

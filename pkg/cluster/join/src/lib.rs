@@ -14,6 +14,7 @@ mod new_keys;
 pub mod node;
 mod node_certificate;
 pub mod protocol;
+pub mod redirection;
 mod serving_certificate;
 
 pub use cluster_client::ClusterClient;

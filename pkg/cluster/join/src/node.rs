@@ -111,7 +111,7 @@ impl JoinedNode {
                 Ok(response) => return Self::accepted(agent, admission, response, token, &leaf).await,
                 Err(error) => error.to_string(),
             },
-            Ok(Ok(CredentialVerdict::Refused(cause))) => match admission.rejoin(cause, None).await {
+            Ok(Ok(CredentialVerdict::Refused(cause))) => match admission.rejoin(cause).await {
                 Ok((info, leaf)) => {
                     tracing::info!(%cause, "joined again with the token");
                     return Self::new(admission, info, &leaf, true);
@@ -145,6 +145,10 @@ impl JoinedNode {
     }
 
     fn new(admission: NodeAdmission, info: ClusterInfo, leaf: &Leaf, is_accepted: bool) -> Result<Self, Error> {
+        if is_accepted {
+            admission.note_held_token();
+        }
+
         let credentials = NodeCredentials {
             admission,
             own: TlsIdentity::new(leaf)?,
@@ -156,12 +160,17 @@ impl JoinedNode {
         Ok(Self { info, credentials: Arc::new(credentials) })
     }
 
+    /// Whether a server has accepted the node's certificate since the start.
+    pub fn is_accepted(&self) -> bool {
+        self.credentials.accepted.borrow().is_some()
+    }
+
     /// Connects to the servers as this node. All of its components share these connections. Until shutdown, its
     /// certificate is renewed and the list of servers updated.
     pub fn connect(&self, shutdown: &Shutdown) -> Result<ServerBalancer, Error> {
         let cluster = &self.credentials.admission.cluster;
         let servers = cluster.connect(Some(&self.credentials.own))?;
-        if self.credentials.accepted.borrow().is_some() {
+        if self.is_accepted() {
             self.credentials.log_joined();
         }
         NodeCertificate::register_metrics();
@@ -172,6 +181,11 @@ impl JoinedNode {
         let informers = Informers::new(servers.client("coracle"), shutdown.clone());
         supervise("servers", shutdown, move || client::balanced::follow(list.clone(), informers.clone()));
         Ok(servers)
+    }
+
+    /// The servers that this node tries.
+    pub fn servers(&self) -> client::ServerList {
+        self.credentials.admission.cluster.servers().clone()
     }
 
     /// The CAs of other kubelets, and the identity that this node shows them. Both stay up to date.

@@ -72,6 +72,11 @@ impl Members {
             )));
         }
         if *non_voting {
+            for (member, report) in self.storage.states().await {
+                let Some(report) = report else { continue };
+                version_skew::check_non_voter(&member.name, report.version.as_deref())
+                    .map_err(|error| Error::Refused(error.to_string()))?;
+            }
             return Ok(self.storage.add_non_voting(*id, name, address).await?);
         }
         self.storage.add_member(*id, name, address).await?;

@@ -13,6 +13,7 @@ use raft::offline::{self, StoreOwner};
 
 use crate::server_directory::ServerDirectory;
 use crate::start_error::StartError;
+use crate::unused::is_unused;
 
 /// How long the cluster may take to identify itself. A start does not depend on it.
 const LINEAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,17 +31,25 @@ pub fn check_leftovers(data_dir: &Path, own: &SharedSettings) -> Result<(), Star
     for directory in restore::left_over(data_dir) {
         tracing::info!(
             directory = %directory.display(),
-            "keeping the keys and data from before a restore, reset or --resync; remove the directory if nobody needs it"
+            "keeping the keys and data from before a restore, reset or --resync"
         );
     }
     remove_file(&data_dir.join("server").join(RESET_FLAG))
 }
 
+/// The settings in the header of the snapshot, until a restored server has started.
+pub fn snapshot_settings(data_dir: &Path) -> Result<Option<SharedSettings>, StartError> {
+    read_settings(&data_dir.join("server").join(SETTINGS))
+}
+
+fn read_settings(file: &Path) -> Result<Option<SharedSettings>, StartError> {
+    let Ok(text) = std::fs::read(file) else { return Ok(None) };
+    apimachinery::json::from_slice(&text).map(Some).map_err(|cause| StartError::file(file, cause))
+}
+
 /// The first start after a restore must use the settings of the snapshot's cluster.
 fn check_settings(file: &Path, own: &SharedSettings) -> Result<(), StartError> {
-    let Ok(text) = std::fs::read(file) else { return Ok(()) };
-    let restored: SharedSettings =
-        apimachinery::json::from_slice(&text).map_err(|cause| StartError::file(file, cause))?;
+    let Some(restored) = read_settings(file)? else { return Ok(()) };
     let differing = settings::differences(&restored, own);
     if !differing.is_empty() {
         return Err(StartError::Settings(differing));
@@ -71,7 +80,7 @@ pub fn describe_aside(aside: Option<&ReplacedDataDir>) -> String {
 }
 
 /// Compares this server's data, if it has any, with the cluster that it is told to join. Data that does not belong
-/// there is an error, or is moved aside with `resync`, so that the server joins again. If the cluster does not answer,
+/// there is an error, or is moved aside with `resync` or if it is unused, so that the server joins again. If the cluster does not answer,
 /// the start continues: the cluster may need this server to answer.
 pub async fn check_lineage(
     data_dir: &Path,
@@ -100,7 +109,8 @@ pub async fn check_lineage(
     let outdated =
         missed_rotation.then_some("the cluster's certificate authorities were replaced while this server was away");
     let Some(reason) = why_not_a_member(&own, &cluster).or(outdated) else { return Ok(()) };
-    if !resync {
+    let is_stranger = own.cluster.is_some_and(|id| Some(id) != cluster.cluster && !cluster.earlier.contains(&id));
+    if !(resync || is_stranger && is_unused(data_dir).await) {
         return Err(StartError::ForeignData(reason));
     }
     let aside = restore::set_aside(data_dir, SystemClock.wall().as_secs())?;

@@ -32,8 +32,8 @@ impl ServerDirectory {
         self.0.join(MARK)
     }
 
-    /// An empty disk for the store does not count.
-    pub(crate) fn has_files(&self) -> bool {
+    /// The user's files and an empty disk for the store do not count.
+    pub fn has_files(&self) -> bool {
         self.0.exists() && !mounted::is_vacant(&self.0)
     }
 
@@ -84,7 +84,8 @@ impl ServerDirectory {
     /// Removes everything that a join has written.
     pub(crate) fn clear(&self) -> std::io::Result<()> {
         for path in [&self.0, &self.draft()] {
-            let removed = if mounted::has_mount(path) { mounted::vacate(path) } else { std::fs::remove_dir_all(path) };
+            let removed =
+                if mounted::stays_in_place(path) { mounted::vacate(path) } else { std::fs::remove_dir_all(path) };
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -108,7 +109,7 @@ impl ServerDirectory {
         std::fs::create_dir_all(&draft).map_err(|cause| StartError::file(&draft, cause))?;
         durable::write_private(&draft.join(MARK), b"")?;
         fill(&draft)?;
-        let put = if mounted::has_mount(&self.0) { mounted::replace } else { durable::rename };
+        let put = if mounted::stays_in_place(&self.0) { mounted::replace } else { durable::rename };
         put(&draft, &self.0).map_err(|cause| StartError::file(&self.0, cause))
     }
 }
@@ -163,11 +164,28 @@ mod tests {
     }
 
     #[test]
+    fn a_join_and_its_failure_keep_the_manifests() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let directory = ServerDirectory::of(dir.path());
+        let manifest = directory.0.join("manifests/shop.yaml");
+        std::fs::create_dir_all(directory.0.join("manifests")).expect("created");
+        assert!(!directory.has_files());
+        std::fs::write(&manifest, "").expect("written");
+        assert!(!directory.has_files());
+
+        directory.create(|draft| Ok(std::fs::write(draft.join("token"), "")?)).expect("created");
+        assert!(directory.is_joining() && manifest.exists());
+        directory.clear().expect("cleared");
+        assert!(!directory.has_files() && manifest.exists());
+    }
+
+    #[test]
     fn a_server_has_joined_when_the_mark_is_gone() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let directory = ServerDirectory::of(dir.path());
         assert!(!directory.has_joined());
         std::fs::create_dir_all(dir.path().join("server/db")).expect("created");
+        std::fs::write(dir.path().join("server/db/FORMAT"), "").expect("written");
         assert!(directory.has_joined());
         std::fs::write(directory.mark(), "").expect("written");
         assert!(!directory.has_joined());

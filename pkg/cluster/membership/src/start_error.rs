@@ -5,35 +5,31 @@ use std::path::{Path, PathBuf};
 
 use storage::StorageError;
 
+const REJOIN: &str = "`coracle machine rejoin`, or one start with --resync, sets its data aside and joins again";
+
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error("{} holds keys of another cluster; remove it to join, or give another --data-dir", .0.display())]
+    #[error("{} holds keys of another cluster; `coracle machine rejoin` sets them aside and joins", .0.display())]
     ForeignKeys(PathBuf),
     #[error("the cluster removed this server while it joined; start it again")]
     RemovedWhileJoining,
     #[error("this server did not catch up with the cluster: {cause}; can the other servers reach {address}?")]
     Behind { address: String, cause: StorageError },
-    #[error(
-        "this server was removed from its cluster; to join again, start it once with --server, --token and \
-         --resync, which moves its data aside"
-    )]
+    #[error("this server was removed from its cluster; {REJOIN}")]
     Removed,
-    #[error(
-        "the cluster was reset or restored without this server, so its data is outdated; to join again, \
-         start it once with --server, --token and --resync, which moves its data aside"
-    )]
+    #[error("the cluster was reset or restored without this server, so its data is outdated; {REJOIN}")]
     Replaced,
     #[error(
-        "the cluster's certificate authorities were replaced while this server was away; to let it join again, start it once \
-         with --resync and the new token from server/token of another server"
+        "the cluster's certificate authorities were replaced while this server was away, so it needs the new token from \
+         server/token of another server; {REJOIN}"
     )]
     MissedRotation,
     /// The data does not belong to the cluster of `--server`, for this reason.
-    #[error("{0}; start it once with --resync to move the data aside and join again")]
+    #[error("{0}; {REJOIN}")]
     ForeignData(&'static str),
-    #[error("a restore was interrupted: run it again, or remove {} to start with an empty cluster", .0.display())]
+    #[error("a restore was interrupted and has left {}: run it again", .0.display())]
     InterruptedRestore(PathBuf),
-    #[error("settings differ from those of the snapshot: {}", .0.join("; "))]
+    #[error("settings differ from those of the snapshot: {}; leave them out to get the snapshot's", .0.join("; "))]
     Settings(Vec<String>),
     #[error("{}: {cause}", .path.display())]
     File { path: PathBuf, cause: io::Error },

@@ -1,6 +1,7 @@
 //! `coracle cluster` over real SSH servers.
 
 pub mod obstacles;
+pub mod replacements;
 pub mod restores;
 
 use std::fs;

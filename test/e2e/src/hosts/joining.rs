@@ -199,11 +199,12 @@ fn rotation(hosts: &mut [Host], k: &Kubectl, url: &str) -> anyhow::Result<()> {
     hosts[2].launch(&format!("agent -s {url} -t {new}"))?;
     wait_nodes(k, hosts, 3)?;
     hosts[0].terminate()?;
-    refused(&hosts[0], &format!("server -t {old}"), &["--token is not this cluster's token"])?;
+    refused(&hosts[0], "server -t another", &["--token is not this cluster's token"])?;
     ensure!(hosts[0].token()? == new, "the refused start changed the token file");
     // Agents follow new settings with a deleted token, and with none.
-    hosts[0].launch("server --flannel-backend=host-gw")?;
+    hosts[0].launch(&format!("server --flannel-backend=host-gw -t {old}"))?;
     k.until("get --raw /readyz", |text| text == "ok")?;
+    ensure!(hosts[0].token()? == new, "a start has brought the replaced token back");
     hosts[1..].iter_mut().try_for_each(Host::terminate)?;
     hosts[1].relaunch()?;
     hosts[2].launch(&format!("agent -s {url}"))?;

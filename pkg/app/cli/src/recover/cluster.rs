@@ -7,8 +7,9 @@ use backup::lineage::ReplacedCluster;
 use backup::restore::{self, cluster_in};
 use backup::{Archive, rehearsal};
 use client::Cached as _;
+use cluster_settings::SettingValue;
 use component_base::clock::{Clock as _, SystemClock};
-use config::NetworkOptions;
+use config::cluster_wide::RULES;
 use k8s_openapi::api::core::v1::Node;
 use membership::reset::describe_aside;
 
@@ -16,9 +17,9 @@ use super::data::{self, DataPlan};
 use super::journal::RecoveryJournal;
 use super::machines::{self, OtherServers};
 use super::request::{RecoveryRequest, RunningCluster};
-use super::service::{self, LocalServer};
+use super::service;
 use super::{facts, promise, states};
-use crate::restore::unusual_settings;
+use crate::local_service::LocalService;
 use crate::snapshot::source::SnapshotSource;
 
 const AGAIN: &str = "the recovery is not complete, and the same command goes on from here";
@@ -64,11 +65,12 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
         "{} has no store of the cluster of --kubeconfig; run this as root on one of its servers",
         data_dir.display()
     );
-    let server = LocalServer::find(request)?;
+    let server = LocalService::find(request)?;
     server.check_settings()?;
     server.check_can_stop()?;
 
     let mut found = states::named(request).await?;
+    crate::snapshot::revocations::keep(&mut found, &request.options.source).await;
     let keys = request.secret_keys(&found.archive)?;
     if let Some(key) = export::unreadable(&found.archive.state, keys.clone()).first() {
         bail!("{key} cannot be decrypted; if the servers had --secrets-encryption-key-file, give it here too");
@@ -104,6 +106,7 @@ pub async fn restore(request: &RecoveryRequest, old: Option<RunningCluster>) -> 
     if !request.confirm()? {
         return plan.check_refusals();
     }
+    crate::set_aside::review_older(data_dir, "server", !request.options.yes)?;
 
     journal.save(request)?;
     if let Some(old) = &old {
@@ -135,7 +138,7 @@ async fn ended_lines(
 /// Returns the ID of the new cluster.
 fn replace_store(
     request: &RecoveryRequest,
-    server: &LocalServer,
+    server: &LocalService,
     settings: &BTreeMap<String, String>,
     SnapshotSource { path, archive, replaces }: SnapshotSource,
 ) -> anyhow::Result<Option<u64>> {
@@ -152,7 +155,7 @@ fn replace_store(
 }
 
 /// The part of the plan that follows the restore of the store.
-fn print_rest(request: &RecoveryRequest, server: &LocalServer, journal: &RecoveryJournal) {
+fn print_rest(request: &RecoveryRequest, server: &LocalService, journal: &RecoveryJournal) {
     let own = server.setting("node-name");
     let others = Vec::from_iter(journal.old_nodes.iter().flatten().filter(|name| **name != own).cloned());
     if request.options.rehearsal {
@@ -175,29 +178,33 @@ fn print_rest(request: &RecoveryRequest, server: &LocalServer, journal: &Recover
 /// The keys that the server lacks to go on as the cluster of `archive`.
 async fn missing_settings(
     request: &RecoveryRequest,
-    server: &LocalServer,
+    server: &LocalService,
     archive: &Archive,
 ) -> anyhow::Result<BTreeMap<String, String>> {
     let mut wanted = BTreeMap::new();
-    let mut unusual = unusual_settings(&archive.header.settings);
-    if let Some(Ok(service_cidr)) = unusual.get("--service-cidr").map(|text| text.parse()) {
-        let implied = NetworkOptions { service_cidr, ..NetworkOptions::default() }.dns_addresses().to_string();
-        unusual.retain(|flag, value| flag != "--cluster-dns" || *value != implied);
-    }
+    // The server takes these from the snapshot, unless its own files contradict them.
     for (flag, value) in &archive.header.settings {
         let key = flag.trim_start_matches('-');
-        if unusual.contains_key(flag) || !server.setting(key).is_empty() {
+        if server.is_given(key) {
             wanted.insert(key.to_owned(), value.clone());
         }
     }
+    let recorded = server::recorded_in(&archive.state, request.secret_keys(archive)?)?.values(&RULES);
     if let Some(file) = &request.options.secrets_encryption_key_file {
         wanted.insert("secrets-encryption-key-file".to_owned(), std::path::absolute(file)?.display().to_string());
     }
 
     if let Some(bucket) = &request.bucket {
         let mut of_bucket = request.options.source.bucket.as_settings();
-        // Without a recipient, this is not the old configuration. The backups go on as the bucket shows them.
-        if server.setting("snapshot-recipient").is_empty() {
+        let is_recorded = |(key, text): &(&str, String)| {
+            RULES.are_equal(key, recorded.get(*key), Some(&SettingValue::new(vec![text.clone()])))
+                && !server.is_given(key)
+        };
+        if of_bucket.iter().all(is_recorded) {
+            of_bucket.clear();
+        }
+        // A snapshot of an earlier version has no settings. The backups go on as the bucket shows them.
+        if !server.is_given("snapshot-recipient") && !recorded.contains_key("snapshot-recipient") {
             let recipients = request.options.source.recovery_key()?.recipients();
             of_bucket
                 .push(("snapshot-recipient", Vec::from_iter(recipients.iter().map(ToString::to_string)).join(",")));
@@ -226,13 +233,17 @@ pub async fn resume(request: &RecoveryRequest, journal: RecoveryJournal) -> anyh
         return if request.options.dry_run { Ok(()) } else { journal.end(request) };
     }
 
-    let server = LocalServer::find(request)?;
+    let server = LocalService::find(request)?;
     print_rest(request, &server, &journal);
     if request.confirm()? { complete(request, &server, journal).await.context(AGAIN) } else { Ok(()) }
 }
 
 /// Starts the restored server, and gives the claims the promised data.
-async fn complete(request: &RecoveryRequest, server: &LocalServer, mut journal: RecoveryJournal) -> anyhow::Result<()> {
+async fn complete(
+    request: &RecoveryRequest,
+    server: &LocalService,
+    mut journal: RecoveryJournal,
+) -> anyhow::Result<()> {
     journal.save(request)?;
     let running = server.start(request, journal.was_blank).await?;
     ensure!(Some(running.id) == journal.restored, "--kubeconfig names another cluster than the restored one");

@@ -14,7 +14,8 @@ use volume_plan::{ClusterFacts, Refusal, observe};
 
 use super::facts;
 use super::promise::{self, PromisedData};
-use super::request::{RecoveryRequest, RunningCluster, until};
+use super::request::{RecoveryRequest, RunningCluster};
+use crate::local_service::until;
 use crate::output::printable;
 use crate::volume::backups::BackupCatalogue;
 use crate::volume::cluster::explain;

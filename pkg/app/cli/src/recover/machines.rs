@@ -18,9 +18,11 @@ use offsite::lines::LineId;
 use server::successor::{SECRET, SuccessorNotice};
 use volume_api::inventory::{self, InventoryError, InventoryRequest};
 
-use super::request::{RecoveryRequest, RunningCluster, until};
-use super::service::LocalServer;
-use crate::volume::cluster::explain;
+use super::request::{RecoveryRequest, RunningCluster};
+use crate::local_service::LocalService;
+use crate::local_service::until;
+use crate::machine::drain::is_ready;
+use crate::volume::cluster::{explain, unless_gone};
 
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 /// The time for this machine's node to start, and for other servers to join again.
@@ -38,7 +40,7 @@ pub struct OtherServers {
 
 impl OtherServers {
     /// Asks this machine's server, or else its store, or else the `nodes` of the state to restore.
-    pub async fn find(request: &RecoveryRequest, server: &LocalServer, nodes: &[Node]) -> anyhow::Result<Self> {
+    pub async fn find(request: &RecoveryRequest, server: &LocalService, nodes: &[Node]) -> anyhow::Result<Self> {
         if let Ok(listed) = request.servers().await {
             let others = listed.members.iter().filter(|member| member.id != listed.answered_by);
             let members = others.map(|it| PeerMember { name: it.name.clone(), address: it.address.clone() }).collect();
@@ -65,12 +67,19 @@ impl OtherServers {
         match can_hand_over {
             _ if names.is_empty() => {}
             true => println!("These servers stop, set their stores aside and join again: {names}."),
-            false => println!("These servers can join again, with --resync if they still have their stores: {names}."),
+            false => println!(
+                "These servers can join again, with `coracle machine rejoin` if they still have their stores: {names}."
+            ),
         }
     }
 
     /// Tells them through the old cluster to stop, and to join this machine once it has restored `archive`.
-    pub async fn hand_over(&self, old: &RunningCluster, server: &LocalServer, archive: &Archive) -> anyhow::Result<()> {
+    pub async fn hand_over(
+        &self,
+        old: &RunningCluster,
+        server: &LocalService,
+        archive: &Archive,
+    ) -> anyhow::Result<()> {
         let (Some(listed), false) = (&self.listed, self.members.is_empty()) else { return Ok(()) };
         let own = listed.members.iter().find(|member| member.id == listed.answered_by);
         let own = own.filter(|own| own.name == server.setting("node-name"));
@@ -103,13 +112,6 @@ fn address_of(node: &Node) -> Option<IpAddr> {
     node.status.as_ref()?.addresses.iter().flatten().find(|one| one.type_ == "InternalIP")?.address.parse().ok()
 }
 
-fn unless_gone(outcome: kube::Result<()>) -> anyhow::Result<()> {
-    match outcome {
-        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-        outcome => outcome.map_err(explain),
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NodePresence {
     Returned,
@@ -125,13 +127,9 @@ async fn presence(running: &RunningCluster, name: &str) -> NodePresence {
         Err(_) => return NodePresence::Silent,
     };
 
-    let is_ready = |node: &Node| {
-        let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-        !is_lost(node) && conditions.any(|one| one.type_ == "Ready" && one.status == "True")
-    };
     match Api::<Node>::all(running.client.clone()).get_opt(name).await {
         Ok(None) => NodePresence::Silent,
-        Ok(Some(node)) if follows && is_ready(&node) => NodePresence::Returned,
+        Ok(Some(node)) if follows && !is_lost(&node) && is_ready(&node) => NodePresence::Returned,
         _ => NodePresence::Astray,
     }
 }
@@ -152,7 +150,7 @@ async fn absent<'a>(running: &RunningCluster, names: &[&'a str], limit: Duration
 pub async fn gather(
     request: &RecoveryRequest,
     running: &RunningCluster,
-    server: &LocalServer,
+    server: &LocalService,
     old_nodes: &[String],
     was_blank: bool,
 ) -> anyhow::Result<()> {

@@ -49,7 +49,7 @@ pub fn run(options: RecoverOptions) -> LocalBoxFuture<'static, anyhow::Result<()
                 bail!("{error:#}. Start the server, or give --to latest to replace its data with the newest backup")
             }
             _ if !options.rehearsal && rehearsal::is_marked(request.data_dir()) => {
-                bail!("this machine has the data of a rehearsal; give --rehearsal, or remove it with coracle-uninstall")
+                bail!("this machine has the data of a rehearsal; give --rehearsal, or recover on a blank machine")
             }
             running => cluster::restore(&request, running.ok()).await,
         }

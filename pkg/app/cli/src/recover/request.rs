@@ -116,15 +116,3 @@ impl RecoveryRequest {
 async fn in_time<T>(request: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     tokio::time::timeout(ANSWER_LIMIT, request).await.context("the server does not answer")?
 }
-
-/// Repeats a check of processes or machines, which have no watch. After `limit`, it returns the last error.
-pub async fn until<T>(limit: Duration, mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    const PAUSE: Duration = Duration::from_millis(500);
-    let begun = tokio::time::Instant::now();
-    loop {
-        match check().await {
-            Err(_) if begun.elapsed() < limit => tokio::time::sleep(PAUSE).await,
-            outcome => return outcome,
-        }
-    }
-}

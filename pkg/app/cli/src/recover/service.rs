@@ -1,30 +1,23 @@
-//! This machine's server: its settings, and how it is stopped and started.
+//! This machine's server: how a recovery finds it, completes its settings and starts it.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::os::unix::process::CommandExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use apimachinery::tree::json;
 use backup::{mounted, rehearsal};
 use component_base::durable;
 use config::config_file::drop_in_directory;
-use config::effective::EffectiveSettings;
 use config::invocation::ServiceInvocation;
 use config::{files, unit};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::request::{RecoveryRequest, RunningCluster, until};
+use super::request::{RecoveryRequest, RunningCluster};
+use crate::local_service::LocalService;
 
 const UNIT: &str = "coracle.service";
 const DROP_IN: &str = "90-recovered.yaml";
-/// For a start or a stop.
-const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Whether neither a server nor an agent has used the directory.
 pub fn is_blank(data_dir: &Path) -> bool {
@@ -37,21 +30,12 @@ pub fn is_blank(data_dir: &Path) -> bool {
 pub fn is_spare(data_dir: &Path) -> anyhow::Result<bool> {
     let mut directories = vec![data_dir.to_owned()];
     for invocation in unit::invocations(&files::local, ServiceInvocation::running)? {
-        directories.push(LocalServer::of(invocation)?.setting("data-dir").into());
+        directories.push(LocalService::of(invocation)?.setting("data-dir").into());
     }
     Ok(directories.iter().all(|directory| is_blank(directory) || rehearsal::is_marked(directory)))
 }
 
-pub struct LocalServer {
-    invocation: ServiceInvocation,
-    settings: EffectiveSettings,
-}
-
-impl LocalServer {
-    fn of(invocation: ServiceInvocation) -> anyhow::Result<Self> {
-        Ok(Self { settings: EffectiveSettings::of(&invocation, &files::local)?, invocation })
-    }
-
+impl LocalService {
     /// The service or the process that has the data directory, or else a server with this command's places.
     pub fn find(request: &RecoveryRequest) -> anyhow::Result<Self> {
         let services = unit::invocations(&files::local, Vec::new)?.into_iter().filter(|one| one.source == UNIT);
@@ -87,9 +71,8 @@ impl LocalServer {
         Ok(())
     }
 
-    /// Empty if the key has no value.
-    pub fn setting(&self, key: &str) -> String {
-        self.settings.values.get(key).map(|value| value.texts.join(",")).unwrap_or_default()
+    pub fn is_given(&self, key: &str) -> bool {
+        self.settings.values.get(key).is_some_and(|value| value.is_given)
     }
 
     pub fn drop_in(&self) -> PathBuf {
@@ -114,81 +97,12 @@ impl LocalServer {
         Ok(durable::write_private(&file, (lines.join("\n") + "\n").as_bytes())?)
     }
 
-    /// The process of a server that was started by hand.
-    fn process(&self) -> Option<Pid> {
-        Pid::from_raw(self.invocation.source.strip_prefix("process ")?.parse().ok()?)
-    }
-
-    fn process_runs(&self) -> bool {
-        ServiceInvocation::running().iter().any(|one| one.source == self.invocation.source)
-    }
-
-    pub fn check_can_stop(&self) -> anyhow::Result<()> {
-        // The first process of a development node is this program too, and ends with its server.
-        let is_init =
-            matches!((fs::read_link("/proc/1/exe"), std::env::current_exe()), (Ok(init), Ok(own)) if init == own);
-        ensure!(
-            self.process().is_none_or(|process| process != Pid::INIT && !is_init),
-            "this container would end with its server; stop it, and run this in a new one with the same volumes"
-        );
-        Ok(())
-    }
-
-    pub async fn stop(&self) -> anyhow::Result<()> {
-        if self.invocation.source == UNIT {
-            return systemctl("stop");
-        }
-        let (Some(process), true) = (self.process(), self.process_runs()) else { return Ok(()) };
-
-        kill_process(process, Signal::TERM).context("cannot stop the server")?;
-        let lock =
-            File::open(Path::new(&self.setting("data-dir")).join("server/db/LOCK")).context("the store's lock")?;
-        until(PATIENCE, async || {
-            ensure!(!self.process_runs() && lock.try_lock().is_ok(), "the server does not stop");
-            Ok(())
-        })
-        .await
-    }
-
     /// Returns when the server is ready. Only on a machine that `was_blank` can it have had no flags that are unknown here.
     pub async fn start(&self, request: &RecoveryRequest, was_blank: bool) -> anyhow::Result<RunningCluster> {
         if let Ok(running) = request.connect().await {
             return Ok(running);
         }
 
-        let log = request.data_dir().join("server.log");
-        let mut child = None;
-        if self.invocation.source == UNIT {
-            println!("Starting {UNIT}.");
-            systemctl("restart")?;
-        } else if self.process_runs() {
-            println!("Waiting for the server.");
-        } else if was_blank || self.process().is_some() {
-            let id = child.insert(self.spawn(&log).context("cannot start the server")?).id();
-            println!("This machine has no {UNIT}. The server runs as process {id}, and logs to {}.", log.display());
-        } else {
-            println!("This machine has no {UNIT}. Start the server as usual; this command waits for it.");
-        }
-
-        until(PATIENCE, async || match child.as_mut().and_then(|child| child.try_wait().ok()?) {
-            Some(status) => Ok(Err(anyhow!("the server has ended with {status}; see {}", log.display()))),
-            None => request.connect().await.map(Ok),
-        })
-        .await?
+        self.start_until(was_blank, async || request.connect().await).await
     }
-
-    /// In a process group of its own, the server outlives this command and gets no Ctrl-C.
-    fn spawn(&self, log: &Path) -> std::io::Result<Child> {
-        let ServiceInvocation { arguments, environment, directory, .. } = &self.invocation;
-        let log = File::options().create(true).append(true).mode(0o600).open(log)?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(arguments).env_clear().envs(environment).current_dir(directory).process_group(0);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()
-    }
-}
-
-fn systemctl(verb: &str) -> anyhow::Result<()> {
-    let status = Command::new("systemctl").args([verb, UNIT]).stdin(Stdio::null()).status().context("systemctl")?;
-    ensure!(status.success(), "`systemctl {verb} {UNIT}` has failed; see `journalctl -u {UNIT}`");
-    Ok(())
 }

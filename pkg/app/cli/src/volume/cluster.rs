@@ -23,6 +23,13 @@ pub fn explain(error: kube::Error) -> anyhow::Error {
     }
 }
 
+pub fn unless_gone(outcome: kube::Result<()>) -> anyhow::Result<()> {
+    match outcome {
+        Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+        outcome => outcome.map_err(explain),
+    }
+}
+
 /// Also returns the errors of records that cannot be read.
 pub async fn local_volumes(client: &Client) -> kube::Result<(Vec<LocalVolume>, Vec<String>)> {
     let mut volumes = Vec::new();

@@ -4,7 +4,7 @@
 pub(crate) mod backups;
 pub(crate) mod cluster;
 #[cfg(test)]
-mod example;
+pub(crate) mod example;
 mod follow;
 mod legacy;
 pub(crate) mod list;
@@ -12,10 +12,10 @@ pub(crate) mod operations;
 mod progress;
 mod prune;
 mod records;
-mod requests;
+pub(crate) mod requests;
 mod restore;
 mod row;
-mod survey;
+pub(crate) mod survey;
 
 use config::joining::AdminOptions;
 use config::volumes::{VolumeArguments, VolumeCommand};

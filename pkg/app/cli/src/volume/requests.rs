@@ -82,9 +82,15 @@ pub async fn choose(cluster: &VolumeCluster, claim: &str, node: &str) -> anyhow:
 }
 
 pub async fn move_to(cluster: &VolumeCluster, claims: &[String], from: Option<&str>, to: &str) -> anyhow::Result<()> {
-    let spec = towards(OperationAction::Move, to);
-    let Some(from) = from else { return run_on(cluster, claims, spec).await };
+    match from {
+        Some(from) => move_all(cluster, from, Some(to)).await,
+        None => run_on(cluster, claims, towards(OperationAction::Move, to)).await,
+    }
+}
 
+/// Without `to`, the plan chooses a node for each group of claims.
+pub async fn move_all(cluster: &VolumeCluster, from: &str, to: Option<&str>) -> anyhow::Result<()> {
+    let spec = OperationSpec { action: OperationAction::Move, node: to.map(str::to_owned), ..OperationSpec::default() };
     let facts = objects(cluster, None).await?;
     let mut claims = Vec::new();
     for volume in facts.volumes.iter().filter(|it| it.node == from && !it.is_ending() && !facts.is_ephemeral(it)) {
@@ -95,7 +101,7 @@ pub async fn move_to(cluster: &VolumeCluster, claims: &[String], from: Option<&s
     }
 
     if claims.is_empty() {
-        for name in [to, from] {
+        for name in to.into_iter().chain([from]) {
             let node = Api::<Node>::all(cluster.client.clone()).get_metadata_opt(name).await.map_err(explain)?;
             ensure!(node.is_some(), Refusal::NoNode(name.to_owned()));
         }

@@ -84,9 +84,6 @@ pub struct ClusterInfoResponse {
     #[serde(flatten)]
     pub cluster: ClusterInfo,
     pub lineage: ClusterLineage,
-    /// The flags for virtual addresses, which servers compare when they start. Older servers do not send them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub virtual_addresses: Option<SharedSettings>,
     /// The number of voting servers. Servers without permits do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub voters: Option<usize>,
@@ -151,13 +148,8 @@ mod tests {
     #[test]
     fn older_agents_can_read_what_servers_say() {
         let lineage = ClusterLineage { cluster: Some(u64::MAX), earlier: vec![1], members: vec![2] };
-        let response = serde_json::to_value(ClusterInfoResponse {
-            cluster: info(5),
-            lineage,
-            virtual_addresses: None,
-            voters: None,
-        })
-        .expect("JSON");
+        let response =
+            serde_json::to_value(ClusterInfoResponse { cluster: info(5), lineage, voters: None }).expect("JSON");
         let mut expected = serde_json::to_value(info(5)).expect("JSON");
         expected["lineage"] = json!({ "cluster": u64::MAX, "earlier": [1], "members": [2] });
         assert_eq!(response, expected);

@@ -30,9 +30,24 @@ pub fn check_agent(own: &str, servers: &str) -> Result<(), ClusterMismatch> {
     }
 }
 
+/// Checks that a server can lead one without a vote. Coracle 0.1 would give it a vote, and may report no version.
+pub fn check_non_voter(server: &str, version: Option<&str>) -> Result<(), ClusterMismatch> {
+    match version {
+        Some(version) if !version.contains("+coracle0.1.") => Ok(()),
+        _ => Err(ClusterMismatch::NonVoter { server: server.to_owned() }),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_release_cannot_lead_a_non_voter() {
+        let versions =
+            [None, Some("v1.37.0+coracle0.1.0.abc"), Some("v1.37.0+coracle0.2.0"), Some("v1.38.0+coracle0.10.0")];
+        assert_eq!(versions.map(|version| check_non_voter("a", version).is_ok()), [false, false, true, true]);
+    }
 
     #[test]
     fn versions_that_work_together() {

@@ -1,6 +1,6 @@
 //! The data of local volumes: backups, moves and standby copies.
 
-mod application;
+pub mod application;
 pub mod backups;
 pub mod databases;
 pub mod disks;
@@ -82,7 +82,7 @@ fn row_in(server: &Host, namespace: &str, claim: &str) -> anyhow::Result<Value> 
 }
 
 /// The command must fail, and name these parts. It prints a line for each volume before its error.
-fn refused(server: &Host, line: &str, parts: &[&str]) -> anyhow::Result<()> {
+pub(super) fn refused(server: &Host, line: &str, parts: &[&str]) -> anyhow::Result<()> {
     let output = server.command(&server.program).args(line.split(' ')).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     let is_refused = output.status.code() == Some(1) && parts.iter().all(|part| said.contains(part));

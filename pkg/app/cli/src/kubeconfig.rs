@@ -1,0 +1,82 @@
+//! `coracle kubeconfig`: the administrator's kubeconfig for another computer.
+
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use admin_api::paths::SERVERS_PATH;
+use admin_api::servers::ServerList;
+use anyhow::{Context as _, bail};
+use client::raw;
+use config::joining::AdminOptions;
+use config::machine::KubeconfigOptions;
+use fleet::{host_and_port, with_port};
+use futures::future::LocalBoxFuture;
+
+use crate::admin;
+
+const CHECK_LIMIT: Duration = Duration::from_secs(5);
+
+pub fn run(
+    KubeconfigOptions { admin, address, output }: KubeconfigOptions,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(async move {
+        // The file may have the credentials of other clusters.
+        let mut config = client::read_kubeconfig(&admin.kubeconfig).context("run this on a server, as root")?;
+        config.contexts.retain(|named| Some(&named.name) == config.current_context.as_ref());
+        let context = config.contexts.first().and_then(|named| named.context.clone()).unwrap_or_default();
+        config.clusters.retain(|named| named.name == context.cluster);
+        config.auth_infos.retain(|named| Some(&named.name) == context.user.as_ref());
+
+        let server = config.clusters.first_mut().and_then(|named| named.cluster.as_mut()?.server.as_mut());
+        let server = server.context("the kubeconfig names no server")?;
+        let address = match address {
+            Some(address) => address,
+            None => outside_host(&admin).await?,
+        };
+        let (host, port) = split(&address);
+        *server = format!("https://{}", with_port(host, port.or(split(server).1).unwrap_or("443")));
+
+        let text = serde_saphyr::to_string(&config)?;
+        check(&text, host).await?;
+        match output {
+            Some(file) => crate::create_private(&file, &text)?,
+            None => print!("{text}"),
+        }
+        Ok(())
+    })
+}
+
+fn split(url: &str) -> (&str, Option<&str>) {
+    host_and_port(url.trim_start_matches("https://").trim_end_matches('/'))
+}
+
+async fn outside_host(admin: &AdminOptions) -> anyhow::Result<String> {
+    let settings = crate::shared_settings::report(admin).await?.settings;
+    if let Some(vip) = settings.into_iter().find(|row| row.key == "vip" && row.value.parse::<IpAddr>().is_ok()) {
+        return Ok(vip.value);
+    }
+
+    let servers: ServerList = admin::get(admin, SERVERS_PATH).await?;
+    let own = servers.members.iter().find(|member| member.id == servers.answered_by && !member.address.is_empty());
+    Ok(host_and_port(&own.context("the server reports no address; give --address")?.address).0.to_owned())
+}
+
+/// Silence is only worth a warning, because a server may not reach its own public address.
+async fn check(kubeconfig: &str, host: &str) -> anyhow::Result<()> {
+    let mut file = tempfile::NamedTempFile::new()?;
+    file.write_all(kubeconfig.as_bytes())?;
+    let client = client::from_kubeconfig(file.path()).await.context("--address")?;
+
+    let cause = match tokio::time::timeout(CHECK_LIMIT, raw::get(&client, "/version")).await {
+        Ok(Ok(_)) => return Ok(()),
+        // TLS errors show their reason only in the Debug form.
+        Ok(Err(error)) if format!("{error:?}").contains("NotValidForName") => {
+            bail!("the servers' certificates lack {host}; add it to the setting tls-san")
+        }
+        Ok(Err(error)) => raw::root_cause(&error),
+        Err(_) => "no answer".to_owned(),
+    };
+    eprintln!("warning: this machine does not reach the cluster at {host}: {cause}");
+    Ok(())
+}

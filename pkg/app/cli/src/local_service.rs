@@ -1,0 +1,166 @@
+//! This machine's server or agent: its settings, and how a command stops and starts it.
+
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use config::effective::EffectiveSettings;
+use config::invocation::ServiceInvocation;
+use config::{files, unit};
+use rustix::process::{Pid, Signal, kill_process};
+
+/// For a start or a stop.
+const PATIENCE: Duration = Duration::from_secs(180);
+
+pub struct LocalService {
+    pub invocation: ServiceInvocation,
+    pub settings: EffectiveSettings,
+}
+
+impl LocalService {
+    pub fn of(invocation: ServiceInvocation) -> anyhow::Result<Self> {
+        Ok(Self { settings: EffectiveSettings::of(&invocation, &files::local)?, invocation })
+    }
+
+    /// The unit or the process of this machine. Without one, the data tells the role.
+    pub fn only(data_dir: Option<&Path>) -> anyhow::Result<Self> {
+        let invocations = unit::invocations(&files::local, ServiceInvocation::running)?;
+        let mut found = invocations.into_iter().map(Self::of).collect::<Result<Vec<_>, _>>()?;
+        let directory = data_dir.map_or_else(|| Ok(found[0].data_dir()), std::path::absolute)?;
+        ensure!(
+            data_dir.is_some() || found.iter().all(|one| one.data_dir() == directory),
+            "this machine runs several servers or agents, with different data directories"
+        );
+
+        let is_agent = join::node::has_joined(&directory) && !directory.join("server/db").exists();
+        let role = if is_agent { "agent" } else { "server" };
+        found.retain(|one| one.can_start() && one.data_dir() == directory);
+        // The Debian package has a unit for each role.
+        match found.into_iter().max_by_key(|one| one.role() == role) {
+            Some(service) => Ok(service),
+            None => {
+                Self::of(ServiceInvocation::here(vec![role.to_owned(), format!("--data-dir={}", directory.display())])?)
+            }
+        }
+    }
+
+    /// `server` or `agent`.
+    pub fn role(&self) -> &str {
+        &self.invocation.arguments[0]
+    }
+
+    /// Empty if the key has no value.
+    pub fn setting(&self, key: &str) -> String {
+        self.settings.values.get(key).map(|value| value.texts.join(",")).unwrap_or_default()
+    }
+
+    pub fn data_dir(&self) -> PathBuf {
+        self.setting("data-dir").into()
+    }
+
+    fn is_unit(&self) -> bool {
+        self.invocation.source.ends_with(".service")
+    }
+
+    /// Whether all its flags are known.
+    pub fn can_start(&self) -> bool {
+        self.is_unit() || self.process().is_some()
+    }
+
+    /// The process of a service that was started by hand.
+    fn process(&self) -> Option<Pid> {
+        Pid::from_raw(self.invocation.source.strip_prefix("process ")?.parse().ok()?)
+    }
+
+    fn process_runs(&self) -> bool {
+        ServiceInvocation::running().iter().any(|one| one.source == self.invocation.source)
+    }
+
+    pub fn check_can_stop(&self) -> anyhow::Result<()> {
+        // The first process of a development node is this program too, and ends with its server.
+        let is_init =
+            matches!((fs::read_link("/proc/1/exe"), std::env::current_exe()), (Ok(init), Ok(own)) if init == own);
+        ensure!(
+            self.process().is_none_or(|process| process != Pid::INIT && !is_init),
+            "this container would end with its server; stop it, and run this in a new one with the same volumes"
+        );
+        Ok(())
+    }
+
+    pub async fn stop(&self) -> anyhow::Result<()> {
+        if self.is_unit() {
+            return self.systemctl("stop");
+        }
+        let (Some(process), true) = (self.process(), self.process_runs()) else { return Ok(()) };
+
+        kill_process(process, Signal::TERM).with_context(|| format!("cannot stop the {}", self.role()))?;
+        let lock = File::open(self.data_dir().join("server/db/LOCK")).ok();
+        until(PATIENCE, async || {
+            let has_ended = !self.process_runs() && lock.iter().all(|lock| lock.try_lock().is_ok());
+            ensure!(has_ended, "the {} does not stop", self.role());
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns when `check` passes. Only on a machine that `was_blank` can it have had no flags that are unknown here.
+    pub async fn start_until<T>(
+        &self,
+        was_blank: bool,
+        check: impl AsyncFn() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let role = self.role();
+        let unit = if role == "server" { "coracle.service" } else { "coracle-agent.service" };
+        let log = self.data_dir().join(format!("{role}.log"));
+        let mut child = None;
+        if self.is_unit() {
+            println!("Starting {unit}.");
+            self.systemctl("restart")?;
+        } else if self.process_runs() {
+            println!("Waiting for the {role}.");
+        } else if was_blank || self.process().is_some() {
+            let id = child.insert(self.spawn(&log).with_context(|| format!("cannot start the {role}"))?).id();
+            println!("This machine has no {unit}. The {role} runs as process {id}, and logs to {}.", log.display());
+        } else {
+            println!("This machine has no {unit}. Start the {role} as usual; this command waits for it.");
+        }
+
+        until(PATIENCE, async || match child.as_mut().and_then(|child| child.try_wait().ok()?) {
+            Some(status) => Ok(Err(anyhow!("the {role} has ended with {status}; see {}", log.display()))),
+            None => check().await.map(Ok),
+        })
+        .await?
+    }
+
+    fn systemctl(&self, verb: &str) -> anyhow::Result<()> {
+        let unit = self.invocation.source.as_str();
+        let status = Command::new("systemctl").args([verb, unit]).stdin(Stdio::null()).status().context("systemctl")?;
+        ensure!(status.success(), "`systemctl {verb} {unit}` has failed; see `journalctl -u {unit}`");
+        Ok(())
+    }
+
+    /// In a process group of its own, the service outlives this command and gets no Ctrl-C.
+    fn spawn(&self, log: &Path) -> std::io::Result<Child> {
+        let ServiceInvocation { arguments, environment, directory, .. } = &self.invocation;
+        let log = File::options().create(true).append(true).mode(0o600).open(log)?;
+        let mut command = Command::new(std::env::current_exe()?);
+        command.args(arguments).env_clear().envs(environment).current_dir(directory).process_group(0);
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()
+    }
+}
+
+/// Repeats a check of processes or machines, which have no watch. After `limit`, it returns the last error.
+pub async fn until<T>(limit: Duration, mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    const PAUSE: Duration = Duration::from_millis(500);
+    let begun = tokio::time::Instant::now();
+    loop {
+        match check().await {
+            Err(_) if begun.elapsed() < limit => tokio::time::sleep(PAUSE).await,
+            outcome => return outcome,
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The data in this machine's data directory that no installation brings back. It needs no running server.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use sorting::Sort as _;
+use volume_api::inventory::DataRole;
+use volume_api::location::{COPIES, SET_ASIDE, STAMPS};
+use volume_copy::holdings;
+
+use crate::output::printable;
+use crate::volume::survey::path_of;
+
+/// A description, and the place.
+type LocalItem = (String, PathBuf);
+
+pub fn print(data_dir: &Path) -> anyhow::Result<()> {
+    let items = all(&std::path::absolute(data_dir)?).with_context(|| data_dir.display().to_string())?;
+    print_items(&items);
+    Ok(())
+}
+
+pub fn print_items(items: &[LocalItem]) {
+    for (what, path) in items {
+        println!("  {}", printable(&format!("{what}: {}", path.display())));
+    }
+}
+
+fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = match fs::read_dir(directory) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
+        listed => listed?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
+    };
+    paths.sort_stable();
+    Ok(paths)
+}
+
+fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
+    let mut items = volumes(data_dir)?;
+    let server = data_dir.join("server");
+    if membership::ServerDirectory::of(data_dir).has_joined() {
+        items
+            .push(("the cluster's objects and keys, of which only further servers have a copy".into(), server.clone()));
+    }
+    items.extend(backup::mounted::user_files(&server).into_iter().map(|path| ("your own files".into(), path)));
+
+    for path in entries(data_dir)? {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let what = match &*name {
+            "agent" | "server" | "settings-files" | "storage" | "lost+found" => continue,
+            _ if entries(&path)?.is_empty() => continue,
+            "snapshots" => "snapshots and local backups",
+            _ if name.contains("-old-") => "the data from before a reset, restore or join",
+            _ => "other files",
+        };
+        items.push((what.to_owned(), path));
+    }
+    Ok(items)
+}
+
+/// The local volumes at their default place.
+pub fn volumes(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
+    let root = data_dir.join("storage");
+    let mut items = Vec::new();
+    for held in holdings::list(&root, &[], true)?.into_iter().map(|found| found.held).filter(|held| !held.is_empty) {
+        let claim = held.stamp.as_ref().map(|stamp| format!("{}/{}", stamp.claim.namespace, stamp.claim.name));
+        let what = match held.role {
+            DataRole::Live => "the volume",
+            DataRole::Copy { .. } => "a standby copy",
+            DataRole::SetAside { .. } => "earlier data",
+        };
+        items.push((format!("{what} of {}", claim.as_deref().unwrap_or("a claim")), path_of(&held)));
+    }
+
+    // A volume of version 0.3.0 has no stamp, and its class may have given it any name.
+    for path in entries(&root)? {
+        let is_known = [COPIES, SET_ASIDE, STAMPS].iter().any(|own| path.ends_with(own))
+            || items.iter().any(|(_, known)| *known == path);
+        if !is_known && !entries(&path)?.is_empty() {
+            items.push(("a directory of volumes".to_owned(), path));
+        }
+    }
+    Ok(items)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn everything_but_the_nodes_own_state_is_named() {
+        let root = tempfile::tempdir().unwrap();
+        let put = |directory: &str| {
+            fs::create_dir_all(root.path().join(directory)).unwrap();
+            fs::write(root.path().join(directory).join("file"), "").unwrap();
+        };
+        put("agent/kubelet");
+        fs::create_dir_all(root.path().join("storage/pvc-2_shop_empty")).unwrap();
+        assert_eq!(all(root.path()).unwrap(), []);
+
+        let places = ["storage/pvc-1_shop_db", "storage/shop", "server/manifests", "server-old-1", "snapshots"];
+        for place in places {
+            put(place);
+        }
+        let named: Vec<_> = all(root.path()).unwrap().into_iter().map(|(_, path)| path).collect();
+        assert_eq!(named, places.map(|place| root.path().join(place)));
+    }
+}

@@ -1,0 +1,181 @@
+//! `coracle machine rejoin`: checks that the cluster would take this machine, sets its old data aside, and restarts it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use client::raw;
+use component_base::clock::{Clock as _, SystemClock};
+use config::joining::TokenOptions;
+use config::machine::RejoinOptions;
+use join::ClusterClient;
+use join::protocol::{ClusterInfoResponse, ClusterLineage};
+use join::redirection::{self, JoinRedirection};
+use membership::reset::describe_aside;
+
+use super::local_data;
+use crate::local_service::{LocalService, until};
+use crate::question::ask;
+use crate::set_aside;
+
+/// The time for the other servers to elect a leader.
+const ELECTION_LIMIT: Duration = Duration::from_secs(15);
+/// A member gives its name to a new one after five seconds of silence.
+const SILENCE: Duration = Duration::from_secs(7);
+
+struct Rejoin {
+    service: LocalService,
+    data_dir: PathBuf,
+    url: String,
+    token: String,
+    cluster: ClusterClient,
+    lineage: ClusterLineage,
+    is_confirmed: bool,
+}
+
+pub async fn run(options: &RejoinOptions) -> anyhow::Result<()> {
+    let rejoin = Rejoin::check(options).await.context("nothing was changed")?;
+    match rejoin.service.role() {
+        "server" => rejoin.prepare_server().await?,
+        _ => rejoin.prepare_agent().await?,
+    }
+
+    let Rejoin { service, data_dir, url, .. } = &rejoin;
+    if !service.can_start() {
+        println!("Now start the {} as usual. It then joins {url}.", service.role());
+        return Ok(());
+    }
+    let has_joined = async || {
+        ensure!(!JoinRedirection::is_pending(data_dir)?, "it has not joined; see its log");
+        Ok(())
+    };
+    service.start_until(false, has_joined).await.context("the next start tries the join again")?;
+    println!("This {} has joined {url}.", service.role());
+    Ok(())
+}
+
+/// A server's own file follows `coracle token rotate`, so it comes before the service's settings.
+fn known_token(service: &LocalService) -> anyhow::Result<Option<String>> {
+    let files = [service.data_dir().join("server/token"), service.setting("token-file").into()];
+    let token_file = files.into_iter().find(|file| file.exists());
+    let token = TokenOptions { token: Some(service.setting("token")), token_file }.read()?;
+    Ok(token.filter(|token| !token.is_empty()))
+}
+
+impl Rejoin {
+    async fn check(options: &RejoinOptions) -> anyhow::Result<Self> {
+        let service = LocalService::only(options.data_dir.as_deref())?;
+        let data_dir = service.data_dir();
+        std::fs::read_dir(&data_dir)
+            .with_context(|| format!("{}; run this as root on a machine that has run", data_dir.display()))?;
+        host::k3s_directory::refuse(&data_dir)?;
+        ensure!(!backup::rehearsal::is_marked(&data_dir), "this machine is a rehearsal, which joins no cluster");
+        let problems = &service.settings.problems;
+        ensure!(problems.is_empty(), "the service would not start: {}", problems.join("; "));
+        service.check_can_stop()?;
+
+        let configured = service.settings.values.get("server").and_then(|value| value.texts.first().cloned());
+        let earlier = JoinRedirection::find(&data_dir, configured.as_deref())?;
+        let (earlier_url, earlier_token) = earlier.map(|earlier| (earlier.server, earlier.token)).unzip();
+        let url = options.server.clone().or(earlier_url).or(configured).context("give a working server as --server")?;
+        let token = match options.token.read()?.or(earlier_token.flatten()) {
+            Some(token) => token,
+            None => known_token(&service)?.ok_or(join::Error::TokenNeeded)?,
+        };
+
+        let cluster = ClusterClient::find(&url, &token, None).await?;
+        let lineage = cluster.cluster_info::<ClusterInfoResponse>().await?.lineage;
+        if service.role() == "server" {
+            cluster.check_server_token().await?;
+        }
+        Ok(Self { service, data_dir, url, token, cluster, lineage, is_confirmed: options.yes })
+    }
+
+    async fn prepare_server(&self) -> anyhow::Result<()> {
+        let directory = membership::ServerDirectory::of(&self.data_dir);
+        // A damaged store is a reason to join again.
+        let own = membership::store_owner(&self.data_dir.join("server/db")).ok().flatten();
+        let is_member = own.as_ref().is_none_or(|own| self.lineage.members.contains(&own.member));
+        let has_data = directory.has_files() && !directory.is_joining();
+
+        if has_data {
+            let ours = own.as_ref().and_then(|own| own.cluster);
+            if ours.is_some_and(|id| self.lineage.earlier.contains(&id)) {
+                println!("The cluster was restored or reset. Only its old servers have the changes that it has lost.");
+            } else if ours.is_some() && ours != self.lineage.cluster {
+                self.print_other_cluster()?;
+            }
+            self.confirm(&format!("Set this server's store and keys aside, and join {}?", self.url))?;
+        }
+
+        self.service.stop().await?;
+        let reviewed = self.check_works_alone().await.and_then(|()| match has_data {
+            true => set_aside::review_older(&self.data_dir, "server", !self.is_confirmed),
+            false => Ok(()),
+        });
+        if let Err(error) = reviewed {
+            if self.service.can_start() {
+                self.service.start_until(false, async || Ok(())).await.with_context(|| format!("{error:#}"))?;
+            }
+            return Err(error);
+        }
+
+        server::successor::forget(&self.data_dir)?;
+        // Without data and without this request, a start would begin a new cluster.
+        JoinRedirection::request(&self.data_dir, &self.url, &self.token)?;
+        if has_data {
+            let aside = backup::restore::set_aside(&self.data_dir, SystemClock.wall().as_secs())?;
+            println!("The server has stopped{}.", describe_aside(Some(&aside)));
+        }
+        if has_data && is_member {
+            tokio::time::sleep(SILENCE).await;
+        }
+        Ok(())
+    }
+
+    /// The URL may have led to this very server, or the others may need its vote.
+    async fn check_works_alone(&self) -> anyhow::Result<()> {
+        let client = self.cluster.with_token()?;
+        let is_ready = async || Ok(tokio::time::timeout(ELECTION_LIMIT, raw::get(&client, "/readyz")).await??);
+        if until(ELECTION_LIMIT, is_ready).await.is_err() {
+            bail!(
+                "{} is not ready without this server, so the data stays; first run `coracle server remove` on another server",
+                self.url
+            );
+        }
+        Ok(())
+    }
+
+    async fn prepare_agent(&self) -> anyhow::Result<()> {
+        let name = self.service.setting("node-name");
+        let is_new = redirection::needs_new_identity(&self.data_dir, &name, &self.token, &self.lineage)?;
+        if is_new {
+            self.print_other_cluster()?;
+            self.confirm(&format!("Set this agent's keys aside, and join {} as a new node?", self.url))?;
+        }
+
+        self.service.stop().await?;
+        JoinRedirection::request(&self.data_dir, &self.url, &self.token)?;
+        redirection::forget_servers(&self.data_dir)?;
+        if is_new {
+            let aside = redirection::set_identity_aside(&self.data_dir, SystemClock.wall().as_secs())?;
+            println!("The agent has stopped; its old keys are in {}.", aside.display());
+        }
+        Ok(())
+    }
+
+    fn print_other_cluster(&self) -> anyhow::Result<()> {
+        println!("That cluster does not continue this machine's data. Pods that it does not know will stop.");
+        let volumes = local_data::volumes(&self.data_dir)?;
+        if !volumes.is_empty() {
+            println!("These stay on the disk:");
+            local_data::print_items(&volumes);
+        }
+        Ok(())
+    }
+
+    fn confirm(&self, question: &str) -> anyhow::Result<()> {
+        ensure!(self.is_confirmed || ask(question), "nothing was changed: confirm the join, or give --yes");
+        Ok(())
+    }
+}

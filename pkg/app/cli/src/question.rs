@@ -1,0 +1,29 @@
+//! Questions at a terminal.
+
+use std::io::IsTerminal as _;
+
+/// Whether a person would see a question, and could answer it.
+pub fn is_at_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+/// Returns the word that the user has typed, in full or by its first letter. Any other answer cancels.
+pub fn choose<'a>(question: &str, words: &[&'a str]) -> Option<&'a str> {
+    let answer = answer_to(&format!("{question} [{}/Cancel]", words.join("/")))?;
+    words.iter().copied().find(|word| answer == *word || answer == word[..1])
+}
+
+/// Without a terminal, the answer is no.
+pub fn ask(question: &str) -> bool {
+    answer_to(&format!("{question} [y/N]")).is_some_and(|answer| answer == "y" || answer == "yes")
+}
+
+fn answer_to(prompt: &str) -> Option<String> {
+    if !std::io::stdin().is_terminal() {
+        return None;
+    }
+    eprint!("{prompt} ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).ok()?;
+    Some(answer.trim().to_lowercase())
+}

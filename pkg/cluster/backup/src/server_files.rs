@@ -1,0 +1,35 @@
+//! Tells Coracle's files in a server's directory from those of the user, such as manifests and audit policies. The user's
+//! files stay in their place during a join or a restore.
+
+use std::fs;
+use std::path::Path;
+
+use component_base::durable;
+
+const OWN: &[&str] = &[
+    "cluster-settings",
+    "db",
+    "identity",
+    "joining",
+    "last-known",
+    "lost+found",
+    "reset-flag",
+    "settings.json",
+    "tls",
+    "token",
+];
+const OWN_PREFIXES: [&str; 2] = ["db.", "db-old-"];
+
+/// Whether `path` lies directly in a server's directory, and Coracle has not written it.
+pub(crate) fn is_of_user(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_own = OWN.contains(&&*name)
+        || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || durable::is_temporary(&name);
+    !is_own && path.parent().is_some_and(|parent| parent.ends_with("server"))
+}
+
+/// Every server creates an empty directory for manifests.
+pub(crate) fn is_empty_directory(path: &Path) -> bool {
+    !path.is_symlink() && fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
+}
