@@ -10,8 +10,8 @@ use agent::permits;
 use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::availability::{self, OutagePredicted};
 use cli::{
-    check_config, cluster, dev, image, import, installed_programs, keys, loops, output, recover, reset, settings,
-    snapshot, status, store, token, volume,
+    check_config, cluster, dev, image, import, installed_programs, keys, kubeconfig, loops, machine, next_start,
+    output, recover, reset, settings, snapshot, status, store, token, volume,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
@@ -50,10 +50,13 @@ fn main() -> ExitCode {
 fn run() -> anyhow::Result<()> {
     let ExpandedCommandLine { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
     match parse(arguments).command {
-        Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name }), .. }) => {
-            on_runtime("warn", status::remove(&admin, &name))
+        Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name, yes }), .. }) => {
+            on_runtime("warn", machine::remove_server(&admin, &name, yes))
         }
+        Command::Machine(command) => on_runtime("warn", machine::run(command)),
+        Command::Kubeconfig(options) => on_runtime("error", kubeconfig::run(options)),
         Command::Status(options) => on_runtime("warn", status::run(&options)),
+        Command::Reconnect(options) => cli::reconnect::run(&options),
         Command::Availability(options) => on_runtime("warn", availability::run(&options)),
         Command::Server(options) if options.reset.cluster_reset => {
             on_runtime(&options.common.log_level, Box::pin(async { reset::run(&options) }))
@@ -71,7 +74,8 @@ fn run() -> anyhow::Result<()> {
             Ok(())
         }
         Command::Cluster(arguments) => on_runtime("error", cluster::run(arguments)),
-        Command::CheckSettings { role, file } => cluster::check_settings(&role, &file),
+        Command::CheckSettings { role, file } => on_runtime("error", next_start::run_for_file(&role, &file)),
+        Command::CheckStart { command } => on_runtime("error", next_start::run(command)),
         Command::Image(arguments) => on_runtime("warn", image::run(arguments)),
         Command::Snapshot(arguments) => on_runtime("warn", snapshot::run(arguments)),
         Command::Volume(arguments) => on_runtime("error", volume::run(arguments)),
@@ -89,6 +93,9 @@ fn run() -> anyhow::Result<()> {
         Command::Crictl(arguments) => installed_programs::crictl(&arguments),
         Command::Ctr(arguments) => installed_programs::ctr(&arguments),
         Command::CheckConfig(options) => check_config::run(&options),
+        Command::Settings(config::SettingsOptions { action: Some(action), .. }) => {
+            on_runtime("error", cli::shared_settings::run(action))
+        }
         Command::Settings(options) => settings::run(options),
         Command::Completion { shell } => {
             let mut script = Vec::new();

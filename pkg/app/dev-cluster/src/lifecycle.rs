@@ -19,7 +19,7 @@ pub fn up<'a>(
         if let Some(cluster) = DevCluster::find(name)? {
             ensure!(
                 options == DevClusterOptions::default() || options == cluster.options,
-                "the cluster {name} exists with other options; remove it with `coracle dev down {name}`, or give another name"
+                "the cluster {name} exists with other options; give another name, or its own options. `coracle dev down {name}` would delete it with its volumes"
             );
             return start(cluster, progress).await;
         }

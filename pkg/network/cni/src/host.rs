@@ -150,7 +150,7 @@ fn warn_of_others(conf_dir: &Path) {
         let file = conf_dir.join(first);
         tracing::warn!(
             file = %file.display(),
-            "the runtime uses this network configuration instead of Coracle's; remove it, or set --flannel-backend=none"
+            "the runtime uses this network configuration instead of Coracle's; move it to another directory, or set --flannel-backend=none"
         );
     }
 }

@@ -4,12 +4,15 @@
 //! `/var/lib/coracle` and `/etc/coracle` are directories of the host, and `/run` starts empty. The test sees the hosts'
 //! processes and can kill or pause them.
 
+mod address_flags;
+mod add_ons;
 mod addresses;
 pub mod application;
 mod availability;
 mod backup;
 mod balancers;
 mod clocks;
+mod cluster_settings;
 pub mod dev;
 mod faults;
 mod fleet;
@@ -24,8 +27,11 @@ mod keys;
 pub mod lanes;
 mod life;
 mod lockouts;
+mod lone_guard;
 mod losses;
 mod lossy;
+mod machine_changes;
+mod machines;
 mod manual;
 mod monitoring;
 mod moving;
@@ -37,6 +43,7 @@ mod policies;
 mod power;
 mod pulls;
 pub mod registry;
+mod renumbering;
 pub mod s3;
 mod scenarios;
 mod secrets;
@@ -48,6 +55,7 @@ mod stateful;
 mod store;
 mod store_faults;
 pub mod suites;
+mod terminal;
 mod together;
 mod topologies;
 pub mod traffic;
