@@ -62,7 +62,7 @@ impl ServerContext {
         let api_server = names.api_server.clone();
         let key_file = options.encryption.secrets_encryption_key_file.as_deref();
         let pki = Pki::load_with_key_file(&data_dir.join("server/tls"), &api_server, key_file)?;
-        if options.member.server.is_none() && !data_dir.join("server/db").exists() {
+        if options.member.server.is_none() && !data_dir.join("server/db/FORMAT").exists() {
             encrypt_new_cluster(&pki)?;
         }
         let certificates = ServerCertificates::load_or_issue(&pki, names)?;

@@ -46,7 +46,7 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
         silent_nodes: reachability::SilentNodes::default(),
     };
 
-    let is_new_cluster = options.member.server.is_none() && !node.data_dir.join("server/db").exists();
+    let is_new_cluster = options.member.server.is_none() && !node.data_dir.join("server/db/FORMAT").exists();
     if is_new_cluster && !options.disable_agent {
         agent::address_conflicts::check_new_cluster(&node)?;
     }
