@@ -52,11 +52,11 @@ impl apiserver::ClusterAdminApi for FakeHost {
         self.has_started.load(Ordering::Relaxed)
     }
 
-    async fn settings(&self) -> ApiResult<Value> {
+    async fn settings(&self) -> apimachinery::ApiResult<Value> {
         Ok(Value::Null)
     }
 
-    async fn change_settings(&self, _: &Value) -> ApiResult<u64> {
+    async fn change_settings(&self, _: &Value) -> apimachinery::ApiResult<u64> {
         Ok(0)
     }
 

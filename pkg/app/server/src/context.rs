@@ -57,7 +57,6 @@ impl ServerContext {
         std::fs::set_permissions(data_dir, std::fs::Permissions::from_mode(0o700))
             .with_context(|| format!("--data-dir {}", data_dir.display()))?;
         let earlier_flags = addresses::earlier_flags(&options)?;
-        earlier_flags.save(data_dir);
         let names = server_names(&options, node);
         let api_server = names.api_server.clone();
         let key_file = options.encryption.secrets_encryption_key_file.as_deref();

@@ -69,6 +69,8 @@ pub async fn open(
     if let Some(joining) = joining {
         joining.finish(&storage, &advertise, options.member.non_voting).await?;
     }
+    // A refused join must leave no file behind.
+    context.earlier_flags.save(&options.common.data_dir);
     if options.member.non_voting && storage.voter_ids().contains(&storage.node_id()) {
         tracing::warn!(
             "this server has a vote and keeps it; for --non-voting, run `coracle server remove`, then `coracle machine rejoin`"

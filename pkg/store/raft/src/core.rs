@@ -16,9 +16,9 @@ use sorting::CollectTree as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::address_hints::AddressHints;
 use crate::batch::{self, Answer, ProposalBatches};
 use crate::config::Config;
-use crate::discovery::AddressHints;
 use crate::errors::{ProposeError, not_sent};
 use crate::identity::MemberIdentity;
 use crate::integrity_state::IntegrityState;

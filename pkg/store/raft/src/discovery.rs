@@ -13,8 +13,6 @@ use component_base::backoff::Backoff;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::core::MemberCore;
@@ -30,31 +28,6 @@ const CALLS_MAX: usize = 64;
 /// The log names the remedy after this time, and then at this interval.
 const ADVICE_AFTER: Duration = Duration::from_secs(15);
 const ADVICE_EVERY: Duration = Duration::from_secs(300);
-
-/// Places where members may be, besides those in the membership.
-#[derive(Default)]
-pub(crate) struct AddressHints {
-    /// Names or addresses of machines, without ports.
-    hosts: Mutex<Vec<String>>,
-    /// The addresses of members that have called from elsewhere than their links lead.
-    callers: Mutex<BTreeSet<String>>,
-    news: Notify,
-}
-
-impl AddressHints {
-    pub(crate) fn set_hosts(&self, hosts: Vec<String>) {
-        *self.hosts.lock() = hosts;
-        self.news.notify_one();
-    }
-
-    fn add_caller(&self, address: String) {
-        let mut callers = self.callers.lock();
-        if callers.len() < CALLS_MAX {
-            callers.insert(address);
-        }
-        self.news.notify_one();
-    }
-}
 
 impl MemberCore {
     /// Answers the call of a member that searches, and says that it listens at `address`.

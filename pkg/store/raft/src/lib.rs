@@ -42,6 +42,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod address_hints;
 mod batch;
 mod checkpoint;
 mod checkpointer;

@@ -137,10 +137,8 @@ pub const CLUSTER_BINDINGS: &[BindingRow] = &[
 
 /// In `kube-system`.
 pub const ROLES: &[RoleRow] = &[
-    role(
-        "coracle:local-path-provisioner",
-        &[("create,delete,get", "", "configmaps", ""), ("update", "", "configmaps", "local-path-config")],
-    ),
+    role("coracle:local-path-provisioner", &[("create,delete,get", "", "configmaps", "")]),
+    role("coracle:local-path-config", &[("update", "", "configmaps", "local-path-config")]),
     role(
         "coracle:volume-copy-controller",
         &[("create", "", "secrets", ""), ("get", "", "secrets", "coracle-volume-key")],
@@ -151,6 +149,7 @@ pub const ROLES: &[RoleRow] = &[
 
 /// In `kube-system`.
 pub const BINDINGS: &[BindingRow] = &[
+    bound("coracle:local-path-config", "coracle:local-path-config", &[LOCAL_PATH, MANAGER]),
     bound("coracle:local-path-provisioner", "coracle:local-path-provisioner", &[LOCAL_PATH, MANAGER]),
     bound("coracle:volume-copy-controller", "coracle:volume-copy-controller", &[VOLUME_COPIES, MANAGER]),
     bound("coracle:dns", "coracle:dns", &[NODES, BindingSubject::Account("kube-system", "coredns")]),
