@@ -88,7 +88,7 @@ pub fn join_again() -> anyhow::Result<()> {
         step("one member of three joins again", || {
             first.coracle("machine remove --yes agent-1")?;
             agent.run("coracle-uninstall")?;
-            install(agent, "server --disable-agent", Some(first))?;
+            install(agent, "server", Some(first))?;
             wait_members(first, 3)?;
             shell(agent, "coracle machine rejoin --yes")?;
             wait_members(first, 3)
