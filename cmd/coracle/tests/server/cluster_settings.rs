@@ -14,6 +14,9 @@ async fn a_wrong_value_changes_nothing() {
     let cases = [
         ("log-archive=true", "need --etcd-s3"),
         ("enable-admission-plugins=Nothing", "no admission plugin"),
+        ("store-quota=1Ki", "bytes already"),
+        ("cluster-domain=a/b", "must be a DNS name"),
+        ("tls-san=https://a", "neither a DNS name"),
         ("vip-spread=true", "--vip"),
         ("service-cidr=10.99.0.0/16", "is in use"),
         ("cluster-dns=10.1.1.1", "is not in --service-cidr"),

@@ -2,11 +2,18 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed expectation is what a test is for")]
 
+mod add_ons;
 mod backups;
+mod cluster_settings;
 mod encryption;
 mod envtest;
+mod import;
+mod installer;
 mod issuers;
 mod k3s_directory;
+mod keys;
+mod lab;
+mod next_start;
 mod output;
 mod programs;
 mod ready;

@@ -20,3 +20,18 @@ pub async fn get<T: DeserializeOwned>(admin: &AdminOptions, path: &str) -> anyho
     })?;
     apimachinery::json::from_str(&text).with_context(|| format!("response of {path}"))
 }
+
+/// The kubeconfig without the credentials of other clusters.
+pub fn current_context(admin: &AdminOptions) -> anyhow::Result<kube::config::Kubeconfig> {
+    let mut config = client::read_kubeconfig(&admin.kubeconfig).context("run this on a server, as root")?;
+    config.contexts.retain(|named| Some(&named.name) == config.current_context.as_ref());
+    let context = config.contexts.first().and_then(|named| named.context.clone()).unwrap_or_default();
+    config.clusters.retain(|named| named.name == context.cluster);
+    config.auth_infos.retain(|named| Some(&named.name) == context.user.as_ref());
+    Ok(config)
+}
+
+/// The host and the port of a URL or an address.
+pub fn split_url(url: &str) -> (&str, Option<&str>) {
+    fleet::host_and_port(url.trim_start_matches("https://").trim_end_matches('/'))
+}

@@ -21,21 +21,19 @@ pub fn run(
     KubeconfigOptions { admin, address, output }: KubeconfigOptions,
 ) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
-        // The file may have the credentials of other clusters.
-        let mut config = client::read_kubeconfig(&admin.kubeconfig).context("run this on a server, as root")?;
-        config.contexts.retain(|named| Some(&named.name) == config.current_context.as_ref());
-        let context = config.contexts.first().and_then(|named| named.context.clone()).unwrap_or_default();
-        config.clusters.retain(|named| named.name == context.cluster);
-        config.auth_infos.retain(|named| Some(&named.name) == context.user.as_ref());
-
+        let mut config = admin::current_context(&admin)?;
         let server = config.clusters.first_mut().and_then(|named| named.cluster.as_mut()?.server.as_mut());
         let server = server.context("the kubeconfig names no server")?;
         let address = match address {
             Some(address) => address,
             None => outside_host(&admin).await?,
         };
-        let (host, port) = split(&address);
-        *server = format!("https://{}", with_port(host, port.or(split(server).1).unwrap_or("443")));
+        let (host, port) = admin::split_url(&address);
+        anyhow::ensure!(
+            !host.is_empty() && port.is_none_or(|port| port.parse::<u16>().is_ok()),
+            "--address {address:?}: expected HOST or HOST:PORT"
+        );
+        *server = format!("https://{}", with_port(host, port.or(admin::split_url(server).1).unwrap_or("443")));
 
         let text = serde_saphyr::to_string(&config)?;
         check(&text, host).await?;
@@ -45,10 +43,6 @@ pub fn run(
         }
         Ok(())
     })
-}
-
-fn split(url: &str) -> (&str, Option<&str>) {
-    host_and_port(url.trim_start_matches("https://").trim_end_matches('/'))
 }
 
 async fn outside_host(admin: &AdminOptions) -> anyhow::Result<String> {

@@ -58,7 +58,7 @@ pub fn restore_archive(
     }
     println!("Now start the server as usual: coracle server");
     println!(
-        "Agents look for the former servers. If this machine has a new address, give them --server https://THIS:6443."
+        "Agents look for the former servers. If this machine has a new address, run `coracle reconnect ADDRESS` on them."
     );
     println!(
         "Other servers join again with `coracle machine rejoin`. Stop those that still run: they do not notice the"

@@ -93,6 +93,16 @@ async fn change(admin: &AdminOptions, change: SettingsChange) -> anyhow::Result<
         println!("{key}: {}", printable(&RULES.describe(key, value.as_ref())));
     }
 
+    if let (Some(old), Some(new)) = (before.value_of("vip"), change.values.get("vip"))
+        && new.as_ref().is_none_or(|new| new.joined() != old)
+        && leads_to(admin, old)?
+    {
+        println!(
+            "The settings are stored. This kubeconfig has the old address; `coracle kubeconfig` on a server writes a new one."
+        );
+        return Ok(());
+    }
+
     let any_key = |property| change.values.keys().any(|key| RULES.has(key, property));
     let are_all_up = before.servers.iter().all(|server| server.absence.is_none());
     if are_all_up && any_key(|rules| rules.effect == SettingEffect::Restart) {
@@ -107,6 +117,12 @@ async fn change(admin: &AdminOptions, change: SettingsChange) -> anyhow::Result<
         println!("Agents follow at their next start.");
     }
     Ok(())
+}
+
+fn leads_to(admin: &AdminOptions, address: &str) -> anyhow::Result<bool> {
+    let mut config = admin::current_context(admin)?;
+    let server = config.clusters.pop().and_then(|named| named.cluster?.server).unwrap_or_default();
+    Ok(admin::split_url(&server).0 == address)
 }
 
 /// While a server is down, no other one restarts.

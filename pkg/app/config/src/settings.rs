@@ -79,6 +79,11 @@ pub fn to_values(pairs: &[String], file: Option<&PathBuf>) -> anyhow::Result<Set
     settings.extend(of_arguments);
 
     for (key, (value, _)) in &settings {
+        if let ConfigValue::Texts(texts) = value
+            && RULES.defaults.get(key).is_some_and(|default| default.is_off())
+        {
+            ensure!(k3s::boolean(&texts.join(",")).is_some(), "{key} is either true or false");
+        }
         let is_empty = matches!(value, ConfigValue::Texts(texts) if texts.concat().is_empty());
         ensure!(!is_empty, "{key} has no value; `coracle settings unset {key}` gives it its default");
     }
@@ -156,6 +161,7 @@ mod tests {
             ("disable=peer-checks", "setting of each machine"),
             ("audit-policy-file=/no/such/file", "is no file"),
             ("vip=", "settings unset vip"),
+            ("volume-backups=maybe", "either true or false"),
             ("vip", "KEY=VALUE"),
         ];
         for (line, expected) in cases {

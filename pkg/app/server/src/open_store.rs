@@ -61,6 +61,8 @@ pub async fn open(
     config.version = store_report::version();
     config.quota_bytes = options.store.store_quota;
     config.quota_exempt = registry::VITAL_KEYS.map(str::to_owned).into();
+    // The quota of a full store must be able to grow.
+    config.quota_exempt.push(cluster_settings::STORE_KEY.to_owned());
     let storage = open_when_there_is_space(config).await.inspect_err(|_| {
         if let Some(joining) = &joining {
             joining.give_up();

@@ -50,9 +50,10 @@ pub async fn reach(
     Ok(())
 }
 
-/// Returns `error` unless other servers may be its cause.
+/// Returns `error` unless another attempt may succeed.
 async fn wait_to_retry(storage: &Storage, code: Option<u16>, error: anyhow::Error) -> anyhow::Result<()> {
-    if storage.is_alone() || !matches!(code, Some(409 | 503 | 504)) {
+    // A full store drops its history at once, also between a list and its watch.
+    if code != Some(410) && (storage.is_alone() || !matches!(code, Some(409 | 503 | 504))) {
         return Err(removal(storage).map_or(error, Into::into));
     }
     if client::should_log("start of the server") {

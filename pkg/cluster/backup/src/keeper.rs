@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use component_base::clock::{Clock as _, SystemClock};
@@ -64,7 +65,7 @@ pub struct SnapshotSource {
     pub node: String,
     /// The settings that all servers of the cluster share, by flag.
     pub settings: BTreeMap<String, String>,
-    /// Whether the snapshots go to a bucket too.
+    /// Whether the snapshots go to a bucket too, until [`SnapshotKeeper::set_uploads`].
     pub uploads: bool,
 }
 
@@ -78,6 +79,7 @@ struct KeeperState {
     saving: tokio::sync::Mutex<()>,
     saved: watch::Sender<()>,
     health: BackupHealth,
+    uploads: AtomicBool,
 }
 
 impl SnapshotKeeper {
@@ -88,6 +90,7 @@ impl SnapshotKeeper {
         }
         LazyLock::force(&SAVED_AT);
         Self(Arc::new(KeeperState {
+            uploads: source.uploads.into(),
             source,
             saving: Default::default(),
             saved: Default::default(),
@@ -107,6 +110,10 @@ impl SnapshotKeeper {
 
     pub fn storage(&self) -> &Storage {
         &self.0.source.storage
+    }
+
+    pub fn set_uploads(&self, uploads: bool) {
+        self.0.uploads.store(uploads, Ordering::Relaxed);
     }
 
     pub fn health(&self) -> &BackupHealth {
@@ -135,7 +142,7 @@ impl SnapshotKeeper {
 
     /// Saves a snapshot whose name begins with `name`. With a bucket, it is among [`Self::awaiting_upload`] from then on.
     pub async fn save(&self, name: &str, saving: Arc<SaveHandle>) -> Result<ListedSnapshot, Error> {
-        self.save_counted(name, saving, self.0.source.uploads).await
+        self.save_counted(name, saving, self.0.uploads.load(Ordering::Relaxed)).await
     }
 
     /// Saves a snapshot that the caller uploads and deletes.

@@ -111,9 +111,9 @@ impl Lineage {
     }
 }
 
-/// The number of objects in a state, without the lineage.
+/// The number of objects in a state, without the servers' own records.
 pub fn count_objects(state: &mvcc::Snapshot) -> usize {
-    state.len() - usize::from(state.get(KEY.as_bytes()).is_some())
+    state.len() - usize::from(state.get(KEY.as_bytes()).is_some()) - state.range(b"/coracle/private/", None).count()
 }
 
 /// Keeps the earlier IDs in the store and in this server's directory the same. Runs until it is dropped.

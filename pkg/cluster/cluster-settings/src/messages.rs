@@ -47,6 +47,10 @@ pub struct ServerSettingsReport {
 }
 
 impl SettingsReport {
+    pub fn value_of(&self, key: &str) -> Option<&str> {
+        Some(&self.settings.iter().find(|row| row.key == key)?.value)
+    }
+
     /// A sentence for each difference between the servers.
     pub fn differences(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -54,7 +58,9 @@ impl SettingsReport {
             lines.extend(differences.iter().map(|difference| format!("server {name} {difference}")));
             if !pending.is_empty() && problem.is_none() {
                 let keys = pending.join(", ");
-                lines.push(format!("server {name} restarts for {keys} when all servers are up and upgraded"));
+                let are_all_up = self.servers.iter().all(|server| server.absence.is_none());
+                let when = if are_all_up { "in its turn" } else { "when all servers are up and upgraded" };
+                lines.push(format!("server {name} restarts for {keys} {when}"));
             }
         }
         lines

@@ -119,7 +119,7 @@ impl MemberIdentity {
     /// Records that this member was removed, because the others said so or because it has seen the change committed.
     pub(crate) fn note_removed(&self) {
         if self.note(MembershipStatus::Removed) {
-            tracing::error!("this server was removed from the group; to join again it needs an empty data directory");
+            tracing::error!("this server was removed from the group; `coracle machine rejoin` lets it join again");
         }
     }
 

@@ -41,8 +41,7 @@ fn all(data_dir: &Path) -> io::Result<Vec<LocalItem>> {
     let mut items = volumes(data_dir)?;
     let server = data_dir.join("server");
     if membership::ServerDirectory::of(data_dir).has_joined() {
-        items
-            .push(("the cluster's objects and keys, of which only further servers have a copy".into(), server.clone()));
+        items.push(("the cluster's objects and keys (other servers, if any, have them too)".into(), server.clone()));
     }
     items.extend(backup::mounted::user_files(&server).into_iter().map(|path| ("your own files".into(), path)));
 

@@ -84,7 +84,9 @@ impl<'a> MachineRemoval<'a> {
             if member.is_some() {
                 unless_gone(self.delete_member().await)?;
             }
-            self.delete_node().await?;
+            if node.is_some() {
+                self.delete_node().await?;
+            }
             println!("{name} is removed from the cluster.");
         }
         self.print_rest(&left);

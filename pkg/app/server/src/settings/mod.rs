@@ -8,6 +8,7 @@ mod follower;
 mod peers;
 mod start;
 pub mod stored;
+mod surroundings;
 
 pub use follower::SettingsFollower;
 pub use peers::SettingsPeers;

@@ -15,18 +15,17 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sorting::Sort as _;
-use storage::{Member, Storage};
+use storage::{Member, Storage, UpdateError};
 
 use super::start::StartSettings;
-use super::{check, stored};
+use super::{check, stored, surroundings};
 use crate::authentication::AuthenticationSetup;
 use crate::context::ServerContext;
-use crate::virtual_addresses;
 
 /// Tells these messages from those of other parts. Earlier versions answer them with an error.
 const TOPIC: &[u8] = b"settings:";
 const REPORT_LIMIT: Duration = Duration::from_secs(3);
-const BUCKET_LIMIT: Duration = Duration::from_secs(20);
+const ATTEMPTS_MAX: usize = 10;
 const CHECK_LIMIT: Duration = Duration::from_secs(25);
 
 #[derive(Serialize, Deserialize)]
@@ -44,6 +43,11 @@ enum NoAnswer {
     Silent,
     #[error("it runs an earlier version of Coracle")]
     Earlier,
+}
+
+/// The user has never seen the paths of the copies in `files`.
+fn without_paths(message: String, files: &Path) -> String {
+    RULES.rules.keys().fold(message, |message, key| message.replace(&format!(" {}:", files.join(key).display()), ":"))
 }
 
 pub struct SettingsPeers {
@@ -146,13 +150,20 @@ impl SettingsPeers {
     /// Stores a change that no server objects to, and returns its revision. A server that is down checks it when it returns.
     pub async fn change(&self, change: &SettingsChange) -> ApiResult<u64> {
         let unavailable = |error: &dyn std::fmt::Display| ApiError::service_unavailable(error.to_string());
-        self.storage.read_barrier().await.map_err(|error| unavailable(&error))?;
-        let (revision, record) = stored::read(&self.storage);
-        let record = self.checked(record.map_err(ApiError::internal)?, change).await;
-        let record = record.map_err(|error| ApiError::new(422, "Invalid", format!("nothing is changed: {error:#}")))?;
+        for _ in 0..ATTEMPTS_MAX {
+            self.storage.read_barrier().await.map_err(|error| unavailable(&error))?;
+            let (revision, record) = stored::read(&self.storage);
+            let record = self.checked(record.map_err(ApiError::internal)?, change).await;
+            let record =
+                record.map_err(|error| ApiError::new(422, "Invalid", format!("nothing is changed: {error:#}")))?;
 
-        stored::replace(&self.storage, revision, &record).await.map_err(|error| unavailable(&error))?;
-        Ok(stored::read(&self.storage).0)
+            match stored::replace(&self.storage, revision, &record).await {
+                Ok(()) => return Ok(stored::read(&self.storage).0),
+                Err(UpdateError::Refused(_)) => {}
+                Err(error) => return Err(unavailable(&error)),
+            }
+        }
+        Err(unavailable(&stored::ConcurrentChange))
     }
 
     async fn checked(&self, mut record: SettingsRecord, change: &SettingsChange) -> anyhow::Result<SettingsRecord> {
@@ -200,8 +211,7 @@ impl SettingsPeers {
         values: &SettingValues,
         files: &Path,
     ) -> anyhow::Result<(ServerOptions, AuthenticationSetup)> {
-        let without_copies =
-            |error: anyhow::Error| anyhow!(format!("{error:#}").replace(&format!("{}/", files.display()), ""));
+        let without_copies = |error: anyhow::Error| anyhow!(without_paths(format!("{error:#}"), files));
         let options = own.options_with(values, files).map_err(without_copies)?;
         let authentication = check::control_plane(&options).await.map_err(without_copies)?;
         ensure!(
@@ -214,24 +224,10 @@ impl SettingsPeers {
         Ok((options, authentication))
     }
 
-    /// A command is also refused for an address or a bucket that this server cannot reach.
     async fn check_change(&self, record: &SettingsRecord, keys: &[String]) -> anyhow::Result<()> {
         let own = self.own.lock().clone();
         let files = self.scratch_directory()?;
         let (options, _) = self.try_values(&own, &own.values_in(record), files.path()).await?;
-
-        let node_ips = *self.context.node_ips.borrow();
-        let has_new_address = virtual_addresses::KEYS.iter().any(|key| keys.iter().any(|changed| changed == key));
-        if has_new_address || virtual_addresses::check(&self.context.current_options(), &node_ips).await.is_ok() {
-            virtual_addresses::check(&options, &node_ips).await?;
-        }
-
-        if keys.iter().any(|key| RULES.has(key, |rules| rules.is_of_bucket))
-            && let Some(bucket) = options.offsite.bucket.open()?
-        {
-            let survey = tokio::time::timeout(BUCKET_LIMIT, bucket.survey()).await;
-            survey.map_err(|_| anyhow!("{} does not answer", bucket.location("")))??;
-        }
-        Ok(())
+        surroundings::check(&self.context, &self.storage, &options, keys).await
     }
 }

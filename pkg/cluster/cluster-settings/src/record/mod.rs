@@ -90,7 +90,7 @@ impl SettingsRecord {
         let row = |(key, history): (&String, &KeyHistory)| {
             let source = match &history.latest("")?.source {
                 StatementSource::Server(name) => format!("server {name}"),
-                StatementSource::FormerServer => "a former server".to_owned(),
+                StatementSource::FormerServer => "a former server, or before a restore".to_owned(),
                 StatementSource::Command => "a command".to_owned(),
             };
             Some(SettingRow { key: key.clone(), value: book.describe(key, Some(values.get(key)?)), source })

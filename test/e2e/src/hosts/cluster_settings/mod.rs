@@ -77,10 +77,14 @@ fn change_live(hosts: &[Host], bucket: &str) -> anyhow::Result<()> {
     let server = &hosts[1];
     server.write("etc/bucket", bucket)?;
     refused(server, "settings set vip=172.31.0.9", &["nothing is changed", "--vip"])?;
+    refused(server, &format!("settings set vip={}", hosts[3].address), &["the node agent-1"])?;
+    refused(server, "settings set vip=172.30.8.255", &["no machine"])?;
     refused(server, "settings set -f /etc/coracle/bucket etcd-s3-bucket=missing", &["nothing is changed"])?;
 
     server.coracle("settings set -f /etc/coracle/bucket vip=172.30.8.201")?;
-    server.coracle("settings set vip=172.30.8.202")?;
+    server.kubectl_at("172.30.8.201")?.until_ok("get --raw /readyz")?;
+    server.coracle("kubeconfig --output /etc/coracle/by-vip")?;
+    server.coracle("settings set vip=172.30.8.202 --kubeconfig /etc/coracle/by-vip")?;
     server.kubectl_at("172.30.8.202")?.until_ok("get --raw /readyz")?;
     server.coracle("secrets-encrypt rotate-keys")?;
     server.coracle("volume backup -A")?;

@@ -1,0 +1,80 @@
+//! Further checks for `coracle settings set`. A start leaves them out: it must not depend on other machines, and must accept
+//! every file that it has accepted before.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use apimachinery::meta::ObjectExt as _;
+use apimachinery::validation::is_dns1123_subdomain;
+use config::ServerOptions;
+use config::cluster_wide::RULES;
+use storage::{ListOptions, Storage};
+
+use crate::context::ServerContext;
+use crate::virtual_addresses;
+
+const BUCKET_LIMIT: Duration = Duration::from_secs(20);
+
+/// `keys` have new values in `options`.
+pub async fn check(
+    context: &ServerContext,
+    storage: &Storage,
+    options: &ServerOptions,
+    keys: &[String],
+) -> anyhow::Result<()> {
+    let is_new = |key: &str| keys.iter().any(|changed| changed == key);
+    let is_name = |text: &str| is_dns1123_subdomain(text.to_lowercase().trim_end_matches('.')).is_empty();
+    if is_new("cluster-domain") {
+        ensure!(is_name(&options.network.cluster_domain), "--cluster-domain must be a DNS name");
+    }
+    if is_new("tls-san") {
+        for name in &options.api.tls_san {
+            let is_valid = is_name(name.trim_start_matches("*.")) || name.parse::<IpAddr>().is_ok();
+            ensure!(is_valid, "--tls-san {name:?} is neither a DNS name nor an IP address");
+        }
+    }
+    if is_new("store-quota") && options.store.store_quota != 0 {
+        let bytes = storage.states().await.into_iter().filter_map(|(_, report)| Some(report?.bytes)).max().unwrap_or(0);
+        ensure!(options.store.store_quota > bytes, "--store-quota: the store has {bytes} bytes already");
+    }
+
+    let node_ips = *context.node_ips.borrow();
+    let has_new_address = virtual_addresses::KEYS.into_iter().any(is_new);
+    if has_new_address || virtual_addresses::check(&context.current_options(), &node_ips).await.is_ok() {
+        virtual_addresses::check(options, &node_ips).await?;
+    }
+    if has_new_address {
+        check_addresses_are_free(storage, options).await?;
+    }
+
+    if keys.iter().any(|key| RULES.has(key, |rules| rules.is_of_bucket))
+        && let Some(bucket) = options.offsite.bucket.open()?
+    {
+        let survey = tokio::time::timeout(BUCKET_LIMIT, bucket.survey()).await;
+        survey.map_err(|_| anyhow!("{} does not answer", bucket.location("")))??;
+    }
+    Ok(())
+}
+
+async fn check_addresses_are_free(storage: &Storage, options: &ServerOptions) -> anyhow::Result<()> {
+    let flags = &options.virtual_addresses;
+    for node in storage.list("/registry/core/nodes/", &ListOptions::default())?.items.iter().map(|node| node.decode()) {
+        let internal = node.array_at("status/addresses").iter().filter(|address| address["type"] == "InternalIP");
+        for address in internal.filter_map(|address| address.str_at("address").parse().ok()) {
+            let is_wanted = flags.vip == Some(address)
+                || flags.load_balancer_addresses.iter().any(|range| range.contains(&address));
+            ensure!(!is_wanted, "{address} is the address of the node {}", node.name());
+        }
+    }
+
+    let Some(vip @ IpAddr::V4(_)) = flags.vip else { return Ok(()) };
+    for (_, net) in host::interfaces::outer_networks().await.iter().filter(|(_, net)| net.prefix_len() < 31) {
+        ensure!(
+            ![net.network(), net.broadcast()].contains(&vip),
+            "--vip {vip}: no machine of {} can have it",
+            net.trunc()
+        );
+    }
+    Ok(())
+}
