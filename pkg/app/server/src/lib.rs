@@ -173,7 +173,8 @@ async fn check(
     let node = local_node::describe(options)?;
     node.proxies().install();
     // Otherwise the machine may be in a new network, and only a running cluster can change the addresses.
-    if virtual_addresses::KEYS.iter().any(|key| settings.is_new(key)) {
+    let names_interface = options.virtual_addresses.vip_interface.is_some();
+    if names_interface || virtual_addresses::KEYS.iter().any(|key| settings.is_new(key)) {
         virtual_addresses::check(options, &node.ips).await?;
     }
     let runnable_node = match options.disable_agent {

@@ -4,8 +4,8 @@
 //! `/var/lib/coracle` and `/etc/coracle` are directories of the host, and `/run` starts empty. The test sees the hosts'
 //! processes and can kill or pause them.
 
-mod address_flags;
 mod add_ons;
+mod address_flags;
 mod addresses;
 pub mod application;
 mod availability;
