@@ -31,7 +31,7 @@ pub const ALL: [Protocols; 5] = [
         configure: |builder| builder.build_server(false).btree_map("."),
     },
     Protocols {
-        package: "node/csi",
+        package: "volumes/csi",
         directory: "csi",
         files: &["csi.proto", "registration.proto"],
         configure: |builder| builder.btree_map("."),

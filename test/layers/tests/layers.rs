@@ -73,6 +73,10 @@ const LAYERS: &[(u8, &[&str])] = &[
     (11, &["coracle"]),
 ];
 
+/// The directories of `pkg`, lowest first. A directory may only depend on those of earlier rows.
+const DIRECTORIES: &[&[&str]] =
+    &[&["base"], &["store"], &["api"], &["network", "volumes"], &["control", "node"], &["cluster"], &["app"]];
+
 /// Depends on no crate of ours, so every crate may use it.
 const FOR_ALL: &str = "sorting";
 
@@ -193,6 +197,30 @@ fn crates_depend_only_on_lower_layers() {
         }
     }
     assert!(wrong.is_empty(), "dependencies on the same or a higher layer: {wrong:#?}");
+}
+
+#[test]
+fn directories_depend_only_on_lower_directories() {
+    let place_of = |package: &str| {
+        DIRECTORIES.iter().enumerate().find_map(|(row, directories)| {
+            let holds = |directory: &&&str| root().join(format!("pkg/{directory}/{package}/Cargo.toml")).exists();
+            directories.iter().find(holds).map(|directory| (row, *directory))
+        })
+    };
+    let unplaced: Vec<_> = layers().into_keys().filter(|package| place_of(package).is_none()).collect();
+    assert_eq!(unplaced, ["coracle"], "add their directories to DIRECTORIES");
+
+    let mut wrong = Vec::new();
+    for (package, needs) in dependencies() {
+        let Some((own_row, own)) = place_of(&package) else { continue };
+        for need in &needs {
+            let Some((row, other)) = place_of(need) else { continue };
+            if other != own && row >= own_row {
+                wrong.push(format!("{own}/{package} depends on {other}/{need}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "move the shared parts to a lower directory: {wrong:#?}");
 }
 
 #[test]

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use apimachinery::image::stored_name;
 use apimachinery::tree::json;
 use client::Client;
 use futures::future::LocalBoxFuture;
 use futures::future::try_join_all;
-use kubelet_images::names::stored_name;
 use serde_json::Value;
 
 use crate::control::{self, NodeRequest};

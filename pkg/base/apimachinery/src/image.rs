@@ -41,9 +41,56 @@ fn is_digest(digest: &str) -> bool {
     digest.split_once(':').is_some_and(|(algorithm, sum)| consists_of(algorithm, "._-+") && consists_of(sum, ""))
 }
 
+/// The registry of an image, and the rest of its name.
+pub fn split_registry(name: &str) -> (&str, &str) {
+    match name.split_once('/') {
+        Some(("index.docker.io", rest)) => ("docker.io", rest),
+        Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
+        _ => ("docker.io", name),
+    }
+}
+
+/// The name with its registry, its tag and, for Docker's official images, `library/`.
+pub fn full_name(name: &str) -> String {
+    let tagged = normalize(name).unwrap_or_else(|| name.to_owned());
+    match split_registry(&tagged) {
+        ("docker.io", rest) if !rest.contains('/') => format!("docker.io/library/{rest}"),
+        (registry, rest) => format!("{registry}/{rest}"),
+    }
+}
+
+/// The name without tag and digest.
+pub fn repository(name: &str) -> &str {
+    let tagged = name.split_once('@').map_or(name, |(tagged, _)| tagged);
+    tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |(repository, _)| repository)
+}
+
+/// The name under which containerd keeps an image: complete, and without a tag if it has a digest.
+pub fn stored_name(name: &str) -> Option<String> {
+    let name = full_name(&normalize(name)?);
+    let Some((_, digest)) = name.split_once('@') else { return Some(name) };
+    Some(format!("{}@{digest}", repository(&name)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_are_those_of_containerd() {
+        for (name, stored) in [
+            ("busybox", "docker.io/library/busybox:latest"),
+            ("docker.io/busybox:1", "docker.io/library/busybox:1"),
+            ("index.docker.io/library/x:1", "docker.io/library/x:1"),
+            ("a/b:1", "docker.io/a/b:1"),
+            ("localhost/a:1", "localhost/a:1"),
+            ("reg:5000/a", "reg:5000/a:latest"),
+            ("reg:5000/a:1@sha256:00", "reg:5000/a@sha256:00"),
+            ("reg:5000/a@sha256:00", "reg:5000/a@sha256:00"),
+        ] {
+            assert_eq!(stored_name(name).as_deref(), Some(stored));
+        }
+    }
 
     #[test]
     fn names_and_policies() {

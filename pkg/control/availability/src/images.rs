@@ -3,8 +3,8 @@
 //! No registry is asked. An image that was pulled is taken to be there still. An imported one has no digest of its
 //! repository, or its node lists its id among its names.
 
+use apimachinery::image::stored_name;
 use k8s_openapi::api::core::v1::{Container, Node, Pod};
-use kubelet_images::names::stored_name;
 
 use crate::fate::FailoverObstacle;
 use crate::snapshot::ClusterSnapshot;

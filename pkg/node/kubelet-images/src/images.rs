@@ -239,7 +239,7 @@ impl ImageManager {
 
     fn is_preferred(&self, image: &str) -> bool {
         let is_imported = |name| import::directory::imported_by_command(&self.root_dir).contains(&name);
-        self.sources.prefers_imported && names::stored_name(image).is_some_and(is_imported)
+        self.sources.prefers_imported && apimachinery::image::stored_name(image).is_some_and(is_imported)
     }
 
     /// Waits until the request can have its image without a pull.

@@ -13,6 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::image::repository;
 use component_base::task::spawn_blocking;
 use cri::ImageService;
 use cri::bytes_source::BlobSource;
@@ -21,7 +22,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 pub use self::directory::imported;
-use crate::names::{alias, repository};
+use crate::names::alias;
 use crate::pause;
 
 #[derive(Debug, thiserror::Error)]

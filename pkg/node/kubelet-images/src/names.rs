@@ -1,41 +1,12 @@
-//! The names of images as containerd stores them, and the names of Coracle's own images.
+//! The names of Coracle's own images.
+
+use apimachinery::image::{full_name, repository, split_registry, stored_name};
 
 /// The registry in the names of Coracle's own images. RFC 6761 reserves `.invalid`, so nobody can own it.
 pub const OWN_REGISTRY: &str = "coracle.invalid";
 /// Up to 0.2.0, these images had names in a namespace of Docker Hub that is not ours. Manifests still use them.
 const FORMER_NAMESPACE: &str = "docker.io/coracle";
 const RENAMED: [&str; 5] = ["pause:1", "web:v1", "web:v2", "busybox:test", "extension:test"];
-
-/// The registry of an image, and the rest of its name.
-pub(crate) fn split_registry(name: &str) -> (&str, &str) {
-    match name.split_once('/') {
-        Some(("index.docker.io", rest)) => ("docker.io", rest),
-        Some((first, rest)) if first.contains(['.', ':']) || first == "localhost" => (first, rest),
-        _ => ("docker.io", name),
-    }
-}
-
-/// The name with its registry, its tag and, for Docker's official images, `library/`.
-pub fn full_name(name: &str) -> String {
-    let tagged = apimachinery::image::normalize(name).unwrap_or_else(|| name.to_owned());
-    match split_registry(&tagged) {
-        ("docker.io", rest) if !rest.contains('/') => format!("docker.io/library/{rest}"),
-        (registry, rest) => format!("{registry}/{rest}"),
-    }
-}
-
-/// The name without tag and digest.
-pub(crate) fn repository(name: &str) -> &str {
-    let tagged = name.split_once('@').map_or(name, |(tagged, _)| tagged);
-    tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |(repository, _)| repository)
-}
-
-/// The name under which containerd keeps an image: complete, and without a tag if it has a digest.
-pub fn stored_name(name: &str) -> Option<String> {
-    let name = full_name(&apimachinery::image::normalize(name)?);
-    let Some((_, digest)) = name.split_once('@') else { return Some(name) };
-    Some(format!("{}@{digest}", repository(&name)))
-}
 
 /// The former name of a renamed image of Coracle for its present one, and the reverse.
 pub(crate) fn alias(name: &str) -> Option<String> {
@@ -67,22 +38,6 @@ pub(crate) fn is_own(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_are_those_of_containerd() {
-        for (name, stored) in [
-            ("busybox", "docker.io/library/busybox:latest"),
-            ("docker.io/busybox:1", "docker.io/library/busybox:1"),
-            ("index.docker.io/library/x:1", "docker.io/library/x:1"),
-            ("a/b:1", "docker.io/a/b:1"),
-            ("localhost/a:1", "localhost/a:1"),
-            ("reg:5000/a", "reg:5000/a:latest"),
-            ("reg:5000/a:1@sha256:00", "reg:5000/a@sha256:00"),
-            ("reg:5000/a@sha256:00", "reg:5000/a@sha256:00"),
-        ] {
-            assert_eq!(stored_name(name).as_deref(), Some(stored));
-        }
-    }
 
     #[test]
     fn a_status_keeps_the_former_name_of_its_pod() {

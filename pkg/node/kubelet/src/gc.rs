@@ -183,7 +183,7 @@ impl ImageGc {
     async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> Result<u64, cri::Error> {
         let mut kept = kubelet_images::import::imported(&kubelet.config.root_dir);
         if let crate::config::RuntimeChoice::Private(options) = &kubelet.config.runtime {
-            kept.extend(options.pause_image.as_deref().and_then(kubelet_images::names::stored_name));
+            kept.extend(options.pause_image.as_deref().and_then(apimachinery::image::stored_name));
         }
         unused.retain(|i| {
             !i.repo_tags.iter().chain(&i.repo_digests).any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t))

@@ -131,7 +131,7 @@ impl ContainerdOptions {
     /// The logins of `registries.yaml` for the hosts that may have an image. They go with each pull, because containerd has
     /// deprecated logins in its configuration.
     pub(crate) fn logins(&self, image: &str) -> Vec<cri::v1::AuthConfig> {
-        let hosts = hosts::asked_for(&self.registry_config_dir, crate::names::split_registry(image).0);
+        let hosts = hosts::asked_for(&self.registry_config_dir, apimachinery::image::split_registry(image).0);
         hosts.iter().filter_map(|host| self.registries.in_use().login(host)).collect()
     }
 

@@ -4,13 +4,13 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use apimachinery::image::{full_name, split_registry};
 use apimachinery::text::{SettingsError, read_settings};
 use k8s_openapi::api::core::v1::Secret;
 use sorting::Sort as _;
 
 use super::docker_config;
 use super::records::Credential;
-use crate::names::{full_name, split_registry};
 use crate::registries::real_host;
 
 const DOCKERCFG: &str = ".dockercfg";

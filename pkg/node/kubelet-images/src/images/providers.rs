@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use apimachinery::duration::parse_go_duration;
+use apimachinery::image::{full_name, split_registry};
 use apimachinery::json;
 use apimachinery::text::{SettingsError, parse_settings};
 use cri::v1;
@@ -16,7 +17,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::credentials::matches_registry;
 use super::records::Credential;
-use crate::names::{full_name, split_registry};
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;

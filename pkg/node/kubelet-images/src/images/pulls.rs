@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use apimachinery::image::stored_name;
 use component_base::backoff::exponential_delay;
 use cri::v1;
 use futures::FutureExt as _;
@@ -18,7 +19,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::progress::{PullProgress, StalledPull};
 use super::records::Credential;
-use crate::names::stored_name;
 
 /// The number of pulls that begin at once; more would only share the same bandwidth.
 const PARALLEL_PULLS: usize = 5;

@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use apimachinery::image::stored_name;
 use apimachinery::json;
 use component_base::durable;
 use cri::v1;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-
-use crate::names::stored_name;
 
 /// The number of proofs that are kept for an image. Pods with others ask the registry again.
 const PROOFS_MAX: usize = 200;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use apimachinery::image::stored_name;
 use futures::StreamExt as _;
 
 use super::ImageManager;
 use super::records::Credential;
 use crate::import::{self, Error};
-use crate::names::stored_name;
 use crate::peers::{self, OfferedImage, Peer, PeerOffer, tree};
 
 impl ImageManager {

@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
+use apimachinery::image::{full_name, repository, stored_name};
 use cri::{ImageService as _, RemoteRuntime, RuntimeService as _, v1};
 
 use super::directory::{edit_record, file_with};
 use super::{Error, Progress, add_archive, read_archive};
-use crate::names::{full_name, repository, stored_name};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {

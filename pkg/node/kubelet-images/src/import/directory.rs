@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use apimachinery::image::stored_name;
 use apimachinery::json;
 use apimachinery::text::{SettingsError, read_settings};
 use component_base::durable;
@@ -20,7 +21,6 @@ use sorting::CollectTree as _;
 
 use super::compression::ENDINGS;
 use super::{Error, add_archive, add_other_names, read_archive};
-use crate::names::stored_name;
 
 const OF_DIRECTORY: &str = "imported-images.json";
 /// Another file, because another process writes it.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::image::full_name;
 use apimachinery::json;
 use cri::bytes_source::BlobSource;
 use cri::containerd::Descriptor;
@@ -11,7 +12,6 @@ use serde_json::json;
 
 use super::archive::{Archive, ArchiveContents};
 use super::{Error, ImageBlob, oci};
-use crate::names::full_name;
 use crate::pause::digest;
 
 #[derive(Deserialize)]

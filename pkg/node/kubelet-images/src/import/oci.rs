@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::image::full_name;
 use apimachinery::json;
 use cri::containerd::Descriptor;
 use serde_json::Value;
@@ -9,7 +10,6 @@ use sorting::CollectTree as _;
 
 use super::archive::{Archive, ArchiveContents};
 use super::{Error, ImageBlob};
-use crate::names::full_name;
 
 /// The label by which a manifest refers to its config.
 pub const CONFIG_REFERENCE: &str = "containerd.io/gc.ref.content.config";
