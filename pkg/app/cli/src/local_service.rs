@@ -1,6 +1,6 @@
 //! This machine's server or agent: its settings, and how a command stops and starts it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -81,11 +81,8 @@ impl LocalService {
     }
 
     pub fn check_can_stop(&self) -> anyhow::Result<()> {
-        // The first process of a development node is this program too, and ends with its server.
-        let is_init =
-            matches!((fs::read_link("/proc/1/exe"), std::env::current_exe()), (Ok(init), Ok(own)) if init == own);
         ensure!(
-            self.process().is_none_or(|process| process != Pid::INIT && !is_init),
+            self.process() != Some(Pid::INIT),
             "this container would end with its server; stop it, and run this in a new one with the same volumes"
         );
         Ok(())

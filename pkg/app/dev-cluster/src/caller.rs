@@ -1,5 +1,7 @@
 //! The user who runs the command, and the places of their files.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -7,7 +9,7 @@ use anyhow::Context as _;
 /// Has root's clusters, and the nodes of the driver `namespaces`.
 pub(crate) const SYSTEM_DIRECTORY: &str = "/var/lib/coracle-dev";
 
-pub(crate) fn is_root() -> bool {
+pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
@@ -24,15 +26,37 @@ pub(crate) fn clusters_directory() -> anyhow::Result<PathBuf> {
     Ok(std::path::absolute(state.context("HOME is not set")?)?.join("coracle-dev"))
 }
 
+/// The parent of the directories that stand in for Docker's named volumes.
+pub fn volumes_directory() -> anyhow::Result<PathBuf> {
+    Ok(clusters_directory()?.with_file_name("coracle-dev-volumes"))
+}
+
+/// Keeps the logs of a cluster that could not be created.
+pub fn failed_directory(name: &str) -> anyhow::Result<PathBuf> {
+    Ok(clusters_directory()?.join(format!("{name}.failed")))
+}
+
 /// The IDs of the user and the group behind `sudo`.
 pub(crate) fn sudo_user() -> Option<(u32, u32)> {
     let id = |name| std::env::var(name).ok()?.parse().ok();
     id("SUDO_UID").zip(id("SUDO_GID")).filter(|_| is_root())
 }
 
+/// The `KUBECONFIG` of the user's shell. sudo drops the variable, but its own process still has it.
+pub(crate) fn kubeconfig_variable() -> Option<PathBuf> {
+    let of_sudo = || {
+        let parent = format!("/proc/{}", sudo_user().map(|_| std::os::unix::process::parent_id())?);
+        std::fs::read_to_string(format!("{parent}/comm")).ok().filter(|name| name == "sudo\n")?;
+        let variables = std::fs::read(format!("{parent}/environ")).ok()?;
+        let value = variables.split(|byte| *byte == 0).find_map(|pair| pair.strip_prefix(b"KUBECONFIG="))?;
+        Some(OsStr::from_bytes(value).into())
+    };
+    variable("KUBECONFIG").or_else(of_sudo)
+}
+
 /// The file to which kubectl would add a context.
 pub(crate) fn kubeconfig() -> anyhow::Result<PathBuf> {
-    let listed: Vec<PathBuf> = variable("KUBECONFIG").iter().flat_map(std::env::split_paths).collect();
+    let listed: Vec<PathBuf> = kubeconfig_variable().iter().flat_map(std::env::split_paths).collect();
     let listed = listed.iter().filter(|file| !file.as_os_str().is_empty());
     let file = match listed.clone().find(|file| file.exists()).or(listed.clone().next_back()) {
         Some(file) => file.clone(),
@@ -41,7 +65,7 @@ pub(crate) fn kubeconfig() -> anyhow::Result<PathBuf> {
     Ok(std::path::absolute(file)?)
 }
 
-fn sudo_home() -> Option<PathBuf> {
+pub(crate) fn sudo_home() -> Option<PathBuf> {
     let user = sudo_user()?.0.to_string();
     let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let entry = users.lines().find(|line| line.split(':').nth(2) == Some(&user));

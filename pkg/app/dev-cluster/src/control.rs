@@ -17,12 +17,17 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 
 const MESSAGE_BYTES_MAX: u64 = 4 << 20;
-/// For everything but imports.
+/// For imports, and for the end of a node, whose pods have their own grace period.
+pub(crate) const IMPORT_LIMIT: Duration = Duration::from_secs(3600);
+pub(crate) const STOP_LIMIT: Duration = Duration::from_secs(180);
+/// For everything else.
 pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// After a failed accept, most likely for lack of file descriptors.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The name of the forwarder's socket and log. Those of a node have its name.
 pub(crate) const FORWARDER: &str = "forwarder";
+/// The socket that leads to the host's localhost. A connection begins with the port.
+pub(crate) const HOST_SERVICES: &str = "forwarder.localhost";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum NodeRequest {
@@ -33,6 +38,25 @@ pub(crate) enum NodeRequest {
     Import {
         file: PathBuf,
     },
+    /// Returns a [`NodeStatus`]. Nodes of 0.3.0 know neither this request nor the following ones.
+    Status,
+    /// Follows the record. Returns the time at which that has restarted the server or agent, if it has.
+    Apply,
+    /// Catches up with the loads and pushes of images.
+    SyncImages,
+    /// Returns the name and the size of each image.
+    Images,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeStatus {
+    /// Its server or agent runs.
+    pub is_running: bool,
+    /// Its binary has not been replaced since the boot.
+    pub can_restart: bool,
+    pub has_kubelet: bool,
+    /// It is Ready only when the user has installed a network plugin.
+    pub needs_network_plugin: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,11 +68,18 @@ pub(crate) enum ForwarderRequest {
         is_udp: bool,
     },
     Quit,
+    /// Follows the record. Returns the sockets that only root can open.
+    Reload,
 }
 
 /// The path of a socket has at most 107 bytes, so it leads through an open directory.
-fn socket_path(directory: &File, name: &str) -> PathBuf {
+pub(crate) fn socket_path(directory: &File, name: &str) -> PathBuf {
     format!("/proc/self/fd/{}/{name}.sock", directory.as_raw_fd()).into()
+}
+
+pub(crate) async fn connect(directory: &Path, name: &str) -> std::io::Result<UnixStream> {
+    let directory = File::open(directory)?;
+    UnixStream::connect(socket_path(&directory, name)).await
 }
 
 pub(crate) async fn call<T: DeserializeOwned>(
@@ -58,8 +89,7 @@ pub(crate) async fn call<T: DeserializeOwned>(
     limit: Duration,
 ) -> anyhow::Result<T> {
     let exchange = async {
-        let directory = File::open(directory)?;
-        let mut stream = UnixStream::connect(socket_path(&directory, process)).await?;
+        let mut stream = connect(directory, process).await?;
         send(&mut stream, request).await?;
         receive::<Result<T, String>>(&mut stream).await
     };

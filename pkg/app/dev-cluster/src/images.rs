@@ -1,7 +1,7 @@
-//! Takes images to all nodes, and restarts the workloads that use them.
+//! Takes images to all nodes, lists and prunes them, and restarts the workloads that use them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use apimachinery::image::stored_name;
@@ -11,14 +11,15 @@ use futures::future::LocalBoxFuture;
 use futures::future::try_join_all;
 use serde_json::Value;
 
-use crate::control::{self, NodeRequest};
+use crate::control::{self, IMPORT_LIMIT, NodeRequest};
 use crate::record::{DevCluster, DevNode};
-use crate::{Progress, program};
+use crate::registry::RegistryFiles;
+use crate::{Progress, image_ledger, program};
 
-const IMPORT_LIMIT: Duration = Duration::from_secs(3600);
 const WORKLOADS: [&str; 3] = ["deployments", "statefulsets", "daemonsets"];
 
-/// Imports a file, or an image of Docker or Podman, on these nodes. Returns the names that pods can use.
+/// Imports a file, or an image of Docker or Podman, on these nodes; the others get it when they start.
+/// Returns the names that pods can use.
 pub fn load<'a>(
     cluster: &'a DevCluster,
     nodes: &'a [DevNode],
@@ -31,20 +32,80 @@ pub fn load<'a>(
         progress(&format!("reading {image}"));
         // After a build, `web` may be a program as well as an image.
         if Path::new(image).is_file() && (image.contains('.') || image.starts_with('/')) {
-            let real = std::fs::canonicalize(image)?;
-            let linked = std::fs::hard_link(&real, &archive).or_else(|_| std::fs::copy(&real, &archive).map(drop));
-            linked.with_context(|| image.to_owned())?;
+            std::fs::copy(image, &archive).with_context(|| image.to_owned())?;
         } else {
             save(image, &archive).await?;
         }
         progress(&format!("importing {image}"));
-        let request = NodeRequest::Import { file: archive.strip_prefix(&cluster.directory)?.to_owned() };
+        let file = archive.strip_prefix(&cluster.directory)?;
+        let request = NodeRequest::Import { file: file.to_owned() };
         let import = async |node: &DevNode| {
             let names = control::call::<Vec<String>>(&cluster.directory, &node.name, &request, IMPORT_LIMIT).await;
             names.with_context(|| format!("importing {image} on {}", node.name))
         };
-        Ok(try_join_all(nodes.iter().map(import)).await?.pop().unwrap_or_default())
+        let names = try_join_all(nodes.iter().map(import)).await?.into_iter().max_by_key(Vec::len).unwrap_or_default();
+
+        image_ledger::note_load(&cluster.directory, file, names.clone())?;
+        // The ledger owns the archive now.
+        let _ = scratch.keep();
+        Ok(names)
     })
+}
+
+#[derive(Default, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedImage {
+    pub name: String,
+    pub bytes: u64,
+    pub in_registry: bool,
+    pub nodes: Vec<String>,
+}
+
+/// The images of these nodes and of the registry.
+pub async fn list(cluster: &DevCluster, nodes: &[DevNode]) -> anyhow::Result<Vec<ListedImage>> {
+    let mut all = BTreeMap::new();
+    for (tag, bytes) in RegistryFiles::of(&cluster.directory).sizes() {
+        let name = format!("localhost:{}/{tag}", cluster.registry_port);
+        all.insert(name.clone(), ListedImage { name, bytes, in_registry: true, nodes: Vec::new() });
+    }
+    for node in nodes {
+        ensure!(
+            cluster.status(node).await.is_some(),
+            "{} runs an older Coracle; stop and start the cluster",
+            node.name
+        );
+        let found: Vec<(String, u64)> =
+            control::call(&cluster.directory, &node.name, &NodeRequest::Images, control::ANSWER_LIMIT).await?;
+        for (name, bytes) in found {
+            all.entry(name.clone())
+                .or_insert(ListedImage { name, bytes, ..ListedImage::default() })
+                .nodes
+                .push(node.name.clone());
+        }
+    }
+    Ok(all.into_values().collect())
+}
+
+/// Removes the registry's images that no workload names, except the newest of each repository. Returns the freed bytes.
+pub async fn prune(cluster: &DevCluster) -> anyhow::Result<u64> {
+    let client = client::from_kubeconfig(&cluster.own_kubeconfig()).await?;
+    let others = ["/api/v1/pods", "/apis/apps/v1/replicasets", "/apis/batch/v1/jobs", "/apis/batch/v1/cronjobs"];
+    let mut used = Vec::new();
+    for path in WORKLOADS.map(|plural| format!("/apis/apps/v1/{plural}")).into_iter().chain(others.map(str::to_owned)) {
+        collect_images(&apimachinery::tree::parse_text(&client::raw::get(&client, &path).await?)?, &mut used);
+    }
+    Ok(RegistryFiles::of(&cluster.directory).prune(&used)?)
+}
+
+/// Finds the images of containers and of volumes at any depth.
+fn collect_images(value: &Value, images: &mut Vec<String>) {
+    let named = [&value["image"], &value["imageID"], &value["image"]["reference"]];
+    images.extend(named.into_iter().filter_map(|image| apimachinery::image::normalize(image.as_str()?)));
+    for inner in
+        value.as_object().into_iter().flat_map(|map| map.values()).chain(value.as_array().into_iter().flatten())
+    {
+        collect_images(inner, images);
+    }
 }
 
 /// Asks the caller's own engines, whatever runs the nodes.

@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use apimachinery::tree::json;
 use component_base::durable;
 use serde_json::{Map, Value};
 
@@ -13,6 +14,7 @@ use crate::{caller, record};
 
 const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 const CURRENT: &str = "current-context";
+const AUTHORITY: &str = "certificate-authority-data";
 
 pub(crate) type Kubeconfig = Map<String, Value>;
 
@@ -89,20 +91,43 @@ fn entries<'a>(config: &'a Kubeconfig, list: &str) -> impl Iterator<Item = &'a V
     config.get(list).and_then(Value::as_array).into_iter().flatten()
 }
 
+/// A server's kubeconfig with one name for all entries, whatever its settings have called them.
+pub(crate) fn renamed(of_server: &str, name: &str, server: &str) -> anyhow::Result<String> {
+    let given: Value = apimachinery::text::parse_settings(of_server.as_bytes())?;
+    let authority = given["clusters"][0]["cluster"][AUTHORITY].as_str().context("the server's kubeconfig has no CA")?;
+    Ok(serde_saphyr::to_string(&json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": name, "cluster": {"server": server, "certificate-authority-data": authority}}],
+        "users": [{"name": name, "user": given["users"][0]["user"]}],
+        "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
+        "current-context": name,
+    }))?)
+}
+
+/// The CA of the cluster with this name.
+pub(crate) fn authority<'a>(config: &'a Kubeconfig, name: &str) -> Option<&'a str> {
+    entries(config, "clusters").find(|entry| entry["name"] == name)?["cluster"][AUTHORITY].as_str()
+}
+
 /// Adds the entries of `own`, which all have this name, and makes its context the current one.
 pub(crate) fn add(config: &mut Kubeconfig, own: &Kubeconfig, name: &str) {
     config.entry("apiVersion").or_insert("v1".into());
     config.entry("kind").or_insert("Config".into());
+    replace_entries(config, own, name);
+    config.insert(CURRENT.to_owned(), name.into());
+}
+
+pub(crate) fn replace_entries(config: &mut Kubeconfig, own: &Kubeconfig, name: &str) {
     for list in LISTS {
         // The user may have chosen a namespace.
-        if list == "contexts" && has(config, list, name) {
+        if entries(config, list).any(|entry| entry["name"] == name && entry["context"]["cluster"] == name) {
             continue;
         }
         let others = entries(config, list).filter(|entry| entry["name"] != name);
         let all = others.chain(entries(own, list)).cloned().collect();
         config.insert(list.to_owned(), all);
     }
-    config.insert(CURRENT.to_owned(), name.into());
 }
 
 /// If the context was the current one, the first of `earlier` that still exists takes its place.
@@ -151,9 +176,9 @@ mod tests {
     #[test]
     fn a_second_start_keeps_the_namespace() {
         let mut config = own("a");
-        config["contexts"][0]["context"] = json!({"namespace": "shop"});
+        config["contexts"][0]["context"] = json!({"cluster": "a", "namespace": "shop"});
         add(&mut config, &own("a"), "a");
-        assert_eq!(config["contexts"], json!([{"name": "a", "context": {"namespace": "shop"}}]));
+        assert_eq!(config["contexts"], json!([{"name": "a", "context": {"cluster": "a", "namespace": "shop"}}]));
     }
 
     #[test]

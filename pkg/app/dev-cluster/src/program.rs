@@ -2,8 +2,11 @@
 
 use std::ffi::OsStr;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 
 use crate::caller;
@@ -45,4 +48,12 @@ pub(crate) async fn output(command: &mut Command) -> anyhow::Result<String> {
         bail!("{name}: {}", message.trim().trim_start_matches("error: "));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Returns false if the process still runs after the limit.
+// The condition of the deprecated `AsyncFd::new` holds: an `OwnedFd` stays open as long as its owner.
+#[allow(deprecated)]
+pub(crate) async fn wait_for_end(process: Pid, limit: Duration) -> bool {
+    let Ok(Ok(process)) = pidfd_open(process, PidfdFlags::NONBLOCK).map(AsyncFd::new) else { return true };
+    tokio::time::timeout(limit, process.readable()).await.is_ok()
 }

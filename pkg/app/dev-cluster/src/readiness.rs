@@ -1,19 +1,18 @@
 //! Waits until pods can run on a cluster that has just been started. It also looks for nodes that end, which no watch reports.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use apimachinery::tree::json;
 use client::{Api, Cached as _, Client};
 use component_base::durable;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, ServiceAccount};
-use kube::api::{Patch, PatchParams};
 
-use crate::Progress;
 use crate::control::{self, NodeRequest};
-use crate::record::{API_PORT, DevCluster, DevNode};
+use crate::record::{DevCluster, DevNode};
+use crate::{Progress, kubeconfig, objects};
 
 const PAUSE: Duration = Duration::from_millis(40);
 /// For the first process of a node, for one request, and for the whole start.
@@ -23,27 +22,56 @@ const START_LIMIT: Duration = Duration::from_secs(300);
 /// The first process of a node begins its last line like this.
 const ENDED: &str = "error: ";
 
-/// `started` are the nodes that were switched on at `begun`. Their Nodes may still be Ready from their last run.
+/// How far a cluster has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterReadiness {
+    Ready,
+    /// The nodes have registered, and the caller does not wait for more.
+    Registered,
+    NeedsNetworkPlugin,
+}
+
+/// `started` has the nodes that have just started, each with the time. Their Nodes may still be Ready from their last run.
 pub(crate) async fn wait(
     cluster: &DevCluster,
-    started: &[DevNode],
-    begun: Timestamp,
+    started: &BTreeMap<String, Timestamp>,
+    limit: Option<Duration>,
     progress: Progress<'_>,
-) -> anyhow::Result<()> {
-    wait_until_on(cluster, started).await?;
+) -> anyhow::Result<ClusterReadiness> {
+    let deadline = Instant::now() + limit.filter(|limit| !limit.is_zero()).unwrap_or(START_LIMIT);
+    wait_until_on(cluster, &cluster.nodes()).await?;
     progress("waiting for the API server");
-    let client = until(cluster, async || connect(cluster).await).await?;
+    let client = until(cluster, deadline, async || connect(cluster).await).await?;
+
+    let goal = match cluster.status(&cluster.first_server()?).await {
+        Some(status) if status.needs_network_plugin => ClusterReadiness::NeedsNetworkPlugin,
+        _ if limit == Some(Duration::ZERO) => ClusterReadiness::Registered,
+        _ => ClusterReadiness::Ready,
+    };
+    let mut are_all_ready = true;
     for node in cluster.nodes() {
+        if cluster.status(&node).await.is_some_and(|status| !status.has_kubelet) {
+            continue;
+        }
         progress(&format!("waiting for {}", node.name));
-        let since = started.iter().any(|own| own.name == node.name).then_some(begun);
-        until(cluster, async || is_ready(&client, &node.name, since).await).await?;
+        let attempt = async || {
+            let found = reporting_node(&client, &node.name, started.get(&node.name).copied()).await?;
+            if goal == ClusterReadiness::Ready {
+                check_ready(&found)?;
+            }
+            objects::mark_node(&client, &found, &node.description).await?;
+            Ok(check_ready(&found).is_ok())
+        };
+        are_all_ready &= until(cluster, deadline, attempt).await?;
     }
-    until(cluster, async || {
+
+    until(cluster, deadline, async || {
         Api::<ServiceAccount>::namespaced(client.clone(), "default").get("default").unread().await?;
         Api::<ConfigMap>::namespaced(client.clone(), "default").get("kube-root-ca.crt").unread().await?;
-        announce_registry(&client, cluster.registry_port).await
+        objects::announce_registry(&client, cluster.registry_port).await
     })
-    .await
+    .await?;
+    Ok(if are_all_ready { ClusterReadiness::Ready } else { goal })
 }
 
 pub(crate) async fn wait_until_on(cluster: &DevCluster, nodes: &[DevNode]) -> anyhow::Result<()> {
@@ -60,31 +88,39 @@ pub(crate) async fn wait_until_on(cluster: &DevCluster, nodes: &[DevNode]) -> an
 }
 
 /// Repeats `attempt` while all nodes run.
-async fn until<T>(cluster: &DevCluster, attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + START_LIMIT;
+async fn until<T>(
+    cluster: &DevCluster,
+    deadline: Instant,
+    attempt: impl AsyncFn() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     loop {
         let error = match tokio::time::timeout(REQUEST_LIMIT, attempt()).await.map_err(Into::into).flatten() {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
-        if let Some(ended) = cluster.nodes_by_power().await.1.first() {
-            bail!("{} has ended. Its log ends:\n{}", ended.name, cluster.log_tail(&ended.name));
+        for node in cluster.nodes() {
+            ensure!(
+                cluster.is_running(&node).await,
+                "{} has ended. Its log ends:\n{}",
+                node.name,
+                cluster.log_tail(&node.name)
+            );
         }
-        let tail = || cluster.log_tail("server-1");
-        ensure!(
-            Instant::now() < deadline,
-            "the cluster is not ready: {error:#}. The log of server-1 ends:\n{}",
-            tail()
-        );
+        ensure!(Instant::now() < deadline, "the cluster is not ready in time: {}", error.root_cause());
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Fetches the kubeconfig at each start, because its certificate may have been renewed.
 async fn connect(cluster: &DevCluster) -> anyhow::Result<Client> {
-    let text: String =
-        control::call(&cluster.directory, "server-1", &NodeRequest::Kubeconfig, control::ANSWER_LIMIT).await?;
-    let text = text.replace(&format!("//127.0.0.1:{API_PORT}"), &format!("//127.0.0.1:{}", cluster.api_port));
+    let text: String = control::call(
+        &cluster.directory,
+        &cluster.first_server()?.name,
+        &NodeRequest::Kubeconfig,
+        control::ANSWER_LIMIT,
+    )
+    .await?;
+    let text = kubeconfig::renamed(&text, &cluster.context(), &format!("https://{}", cluster.api_endpoint()))?;
     let file = cluster.own_kubeconfig();
     if std::fs::read_to_string(&file).ok().as_ref() != Some(&text) {
         durable::write_private(&file, text.as_bytes())?;
@@ -94,33 +130,22 @@ async fn connect(cluster: &DevCluster) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-async fn is_ready(client: &Client, name: &str, since: Option<Timestamp>) -> anyhow::Result<()> {
-    let node = Api::<Node>::all(client.clone()).get(name).await?;
+fn check_ready(node: &Node) -> anyhow::Result<()> {
+    let name = node.name();
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let ready = conditions.find(|condition| condition.type_ == "Ready").context("the node has no status")?;
-    ensure!(ready.status == "True", "{}: {}", node.name(), ready.message.as_deref().unwrap_or_default());
+    ensure!(ready.status == "True", "{name}: {}", ready.message.as_deref().unwrap_or_default());
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let is_passing = |key: &str| key.starts_with("node.kubernetes.io/") && !key.ends_with("/unschedulable");
     if let Some(taint) = taints.find(|taint| is_passing(&taint.key)) {
         bail!("{name} has the taint {}", taint.key);
     }
-    let lease = Api::<Lease>::namespaced(client.clone(), "kube-node-lease").get(name).await?;
-    let renewed = lease.spec.and_then(|spec| spec.renew_time).map(|time| time.0);
-    ensure!(renewed >= since, "{name} has not reported since its start");
     Ok(())
 }
 
-/// See <https://github.com/kubernetes/enhancements/tree/master/keps/sig-cluster-lifecycle/generic/1755-communicating-a-local-registry>.
-async fn announce_registry(client: &Client, port: u16) -> anyhow::Result<()> {
-    const NAME: &str = "local-registry-hosting";
-    let hosts = format!("host: \"localhost:{port}\"\nhostFromContainerRuntime: \"localhost:{port}\"\n");
-    let announcement = json!({
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": { "name": NAME },
-        "data": { "localRegistryHosting.v1": hosts },
-    });
-    let api = Api::<ConfigMap>::namespaced(client.clone(), "kube-public");
-    api.patch(NAME, &PatchParams::apply("coracle-dev").force(), &Patch::Apply(announcement)).unread().await?;
-    Ok(())
+async fn reporting_node(client: &Client, name: &str, since: Option<Timestamp>) -> anyhow::Result<Node> {
+    let lease = Api::<Lease>::namespaced(client.clone(), "kube-node-lease").get(name).await?;
+    let renewed = lease.spec.and_then(|spec| spec.renew_time).map(|time| time.0);
+    ensure!(renewed >= since, "{name} has not reported since its start");
+    Ok(Api::<Node>::all(client.clone()).get(name).await?)
 }

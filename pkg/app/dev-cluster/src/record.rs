@@ -1,21 +1,23 @@
 //! The record of a cluster, and what follows from it: its nodes, addresses and names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use component_base::durable;
-use config::dev::{DevClusterOptions, DevDriver};
+use config::dev::{DevDriver, HostMount};
+use dev_description::{ClusterDescription, NodeDescription, NodeRole};
 use futures::future::LocalBoxFuture;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use sorting::{CollectTree as _, Sort as _};
+use sorting::Sort as _;
 
 use crate::caller;
-use crate::control::{self, NodeRequest};
+use crate::control::{self, NodeRequest, NodeStatus};
+use crate::host_settings::HostSettings;
 
 const FILE: &str = "cluster.json";
 /// The networks are 198.19.N.0/24. The range is set aside for test labs, so LANs and VPNs avoid it:
@@ -23,12 +25,9 @@ const FILE: &str = "cluster.json";
 const NETWORKS: [u8; 2] = [198, 19];
 /// On the servers.
 pub(crate) const API_PORT: u16 = 6443;
-const FIRST_API_PORT: u16 = 6550;
-const FIRST_REGISTRY_PORT: u16 = 5001;
 /// The last part of a node's address is its number plus one of these.
 const SERVERS_FROM: u8 = 10;
 const AGENTS_FROM: u8 = 100;
-const PROXY_VARIABLES: [&str; 3] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DevCluster {
@@ -38,19 +37,57 @@ pub struct DevCluster {
     /// Tells the cluster's containers and links from those of another user's cluster with the same name.
     pub(crate) suffix: u16,
     pub driver: DevDriver,
-    pub options: DevClusterOptions,
-    /// The binary that has created the cluster. Containers keep running the file with this path.
-    pub(crate) binary: PathBuf,
+    #[serde(default)]
+    pub description: ClusterDescription,
+    /// Version 0.3.0 reads only these two, and the description of its clusters follows from the first.
+    options: FirstOptions,
+    binary: PathBuf,
     network: u8,
-    /// On 127.0.0.1.
+    /// On the host.
     pub api_port: u16,
     pub registry_port: u16,
+    /// Pods may still name their images by these.
+    #[serde(default)]
+    pub(crate) earlier_registry_ports: BTreeSet<u16>,
     pub(crate) token: String,
-    pub(crate) proxies: BTreeMap<String, String>,
-    /// The caller's file.
+    #[serde(flatten)]
+    pub(crate) host: HostSettings,
+    /// The caller's file at the last start.
     pub kubeconfig: PathBuf,
     /// The current contexts before this cluster's, the newest first.
     pub(crate) earlier_contexts: Vec<String>,
+    /// The files of earlier starts, each with its earlier contexts.
+    #[serde(default)]
+    pub(crate) other_kubeconfigs: BTreeMap<PathBuf, Vec<String>>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct FirstOptions {
+    servers: u8,
+    agents: u8,
+    mount: Vec<HostMount>,
+    image: Option<String>,
+    server_flags: Vec<String>,
+}
+
+impl FirstOptions {
+    fn of(description: &ClusterDescription) -> Self {
+        Self {
+            servers: description.count(NodeRole::Server),
+            agents: description.count(NodeRole::Agent),
+            mount: description.nodes.first().map(|node| node.mounts.clone()).unwrap_or_default(),
+            image: description.image.clone(),
+            server_flags: description.server_flags.clone(),
+        }
+    }
+
+    fn description(&self) -> ClusterDescription {
+        let mut description = ClusterDescription::with_nodes(self.servers, self.agents);
+        for node in &mut description.nodes {
+            node.mounts.clone_from(&self.mount);
+        }
+        ClusterDescription { image: self.image.clone(), server_flags: self.server_flags.clone(), ..description }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -58,11 +95,17 @@ pub struct DevNode {
     pub name: String,
     pub is_server: bool,
     pub address: Ipv4Addr,
+    pub description: NodeDescription,
 }
 
 impl DevCluster {
-    /// Chooses a free network and free ports, and creates the directory.
-    pub(crate) async fn create(name: &str, driver: DevDriver, options: DevClusterOptions) -> anyhow::Result<Self> {
+    /// Chooses a free network, and creates the directory. `choose_ports` runs while no other cluster is being created.
+    pub(crate) async fn create(
+        name: &str,
+        driver: DevDriver,
+        description: ClusterDescription,
+        choose_ports: impl FnOnce(&mut Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Self> {
         let parent = caller::clusters_directory()?;
         let private = || fs::DirBuilder::new().recursive(true).mode(0o700).create(&parent);
         private().with_context(|| parent.display().to_string())?;
@@ -75,21 +118,26 @@ impl DevCluster {
             others.iter().all(|other| other.network != *number) && !addresses.iter().any(is_taken)
         };
 
-        let cluster = Self {
+        let mut cluster = Self {
             directory: parent.join(name),
             name: name.to_owned(),
             suffix: rand::random(),
             driver,
-            options,
+            description,
+            options: FirstOptions::default(),
             binary: std::env::current_exe()?,
             network: (0..=u8::MAX).find(is_free).context("this machine uses all networks of 198.19.0.0/16")?,
-            api_port: free_port(FIRST_API_PORT, &others)?,
-            registry_port: free_port(FIRST_REGISTRY_PORT, &others)?,
+            api_port: 0,
+            registry_port: 0,
+            earlier_registry_ports: BTreeSet::new(),
             token: pki::random_secret()?,
-            proxies: PROXY_VARIABLES.into_iter().filter_map(proxy_variable).collect_tree(),
+            host: HostSettings::present(&HostSettings::default()),
             kubeconfig: caller::kubeconfig()?,
             earlier_contexts: Vec::new(),
+            other_kubeconfigs: BTreeMap::new(),
         };
+        choose_ports(&mut cluster)?;
+
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&cluster.directory)?;
         cluster.save()?;
         Ok(cluster)
@@ -98,34 +146,49 @@ impl DevCluster {
     pub(crate) fn read(directory: PathBuf) -> anyhow::Result<Self> {
         let file = directory.join(FILE);
         let read = || anyhow::Ok(apimachinery::json::from_slice::<Self>(&fs::read(&file)?)?);
-        let cluster = read().with_context(|| file.display().to_string())?;
-        // Root removes directories by this name.
-        ensure!(apimachinery::validation::is_dns1123_label(&cluster.name).is_empty(), "{} is damaged", file.display());
+        let mut cluster = read().with_context(|| file.display().to_string())?;
+        if cluster.description.nodes.is_empty() {
+            cluster.description = cluster.options.description();
+        }
+        cluster.description.driver = Some(cluster.driver);
+
+        // Root removes directories by these names.
+        let is_label = |name: &str| apimachinery::validation::is_dns1123_label(name).is_empty();
+        ensure!(
+            is_label(&cluster.name) && cluster.description.nodes.iter().all(|node| is_label(&node.name)),
+            "{} is damaged",
+            file.display()
+        );
         Ok(Self { directory, ..cluster })
     }
 
     pub(crate) fn save(&self) -> anyhow::Result<()> {
-        Ok(durable::write_private(&self.directory.join(FILE), &serde_json::to_vec_pretty(self)?)?)
+        let whole = Self { options: FirstOptions::of(&self.description), ..self.clone() };
+        Ok(durable::write_private(&self.directory.join(FILE), &serde_json::to_vec_pretty(&whole)?)?)
+    }
+
+    /// The names of the clusters in a directory, in order.
+    pub(crate) fn names_in(parent: &Path) -> Vec<String> {
+        let entries =
+            fs::read_dir(parent).into_iter().flatten().flatten().filter(|entry| entry.path().join(FILE).exists());
+        let mut names: Vec<String> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        names.sort_stable();
+        names
+    }
+
+    pub fn names() -> Vec<String> {
+        caller::clusters_directory().map(|parent| Self::names_in(&parent)).unwrap_or_default()
     }
 
     /// The caller's clusters, by name.
     pub fn all() -> anyhow::Result<Vec<Self>> {
-        let entries = fs::read_dir(caller::clusters_directory()?).into_iter().flatten().flatten();
-        let mut directories: Vec<_> = entries.map(|entry| entry.path()).filter(|it| it.join(FILE).exists()).collect();
-        directories.sort_stable();
-        directories.into_iter().map(Self::read).collect()
+        let parent = caller::clusters_directory()?;
+        Self::names_in(&parent).into_iter().map(|name| Self::read(parent.join(name))).collect()
     }
 
     pub fn find(name: &str) -> anyhow::Result<Option<Self>> {
         let directory = caller::clusters_directory()?.join(name);
         directory.join(FILE).exists().then(|| Self::read(directory)).transpose()
-    }
-
-    pub fn require(name: &str) -> anyhow::Result<Self> {
-        Self::find(name)?.with_context(|| {
-            let hint = if caller::is_root() { "without" } else { "with" };
-            format!("there is no cluster {name}; see `coracle dev list`. One that was made {hint} sudo is only seen {hint} it")
-        })
     }
 
     /// Held by a command that starts or stops nodes.
@@ -150,6 +213,36 @@ impl DevCluster {
         address(self.network, 1)
     }
 
+    /// Where the host's programs reach the API.
+    pub fn api_endpoint(&self) -> SocketAddr {
+        let chosen = self.description.api_address.filter(|address| !address.is_unspecified());
+        (chosen.unwrap_or(Ipv4Addr::LOCALHOST.into()), self.api_port).into()
+    }
+
+    /// The further names of the registry, each with a port.
+    pub(crate) fn registry_aliases(&self) -> impl Iterator<Item = String> {
+        let with_port =
+            |name: &String| if name.contains(':') { name.clone() } else { format!("{name}:{}", self.registry_port) };
+        self.description.registry_names.iter().map(with_port)
+    }
+
+    /// Everything that stands for the registry in the name of an image.
+    pub(crate) fn registry_hosts(&self) -> Vec<String> {
+        let ports = self.earlier_registry_ports.iter().chain([&self.registry_port]);
+        let local = ports.flat_map(|port| [format!("localhost:{port}"), format!("127.0.0.1:{port}")]);
+        let own = format!("http://{}:{}", dev_description::HOST_NAME, self.registry_port);
+        let mirrors = self.description.registries["mirrors"].as_object().into_iter().flatten();
+        let mirrored = mirrors.filter(|(_, mirror)| mirror["endpoint"][0] == own).map(|(name, _)| name.clone());
+        local.chain(self.registry_aliases()).chain(mirrored).collect()
+    }
+
+    /// The ports on the host's localhost that nodes may reach.
+    pub(crate) fn host_services(&self) -> BTreeSet<u16> {
+        let mut ports = self.description.host_services.clone();
+        ports.extend(self.host.proxy_ports());
+        ports
+    }
+
     /// An address with the length of the nodes' network.
     pub(crate) fn in_network(address: Ipv4Addr) -> IpNet {
         IpNet::new_assert(address.into(), 24)
@@ -161,17 +254,23 @@ impl DevCluster {
 
     /// The servers come first.
     pub fn nodes(&self) -> Vec<DevNode> {
-        let node = |is_server, number: u8| {
-            let (role, from) = if is_server { ("server", SERVERS_FROM) } else { ("agent", AGENTS_FROM) };
-            DevNode { name: format!("{role}-{number}"), is_server, address: address(self.network, from + number) }
+        let node = |node: &NodeDescription| DevNode {
+            name: node.name.clone(),
+            is_server: node.is_server(),
+            address: address(self.network, node.number + if node.is_server() { SERVERS_FROM } else { AGENTS_FROM }),
+            description: node.clone(),
         };
-        let servers = (1..=self.options.servers).map(|number| node(true, number));
-        servers.chain((1..=self.options.agents).map(|number| node(false, number))).collect()
+        self.description.nodes.iter().map(node).collect()
     }
 
+    pub(crate) fn first_server(&self) -> anyhow::Result<DevNode> {
+        self.node("server-1")
+    }
+
+    /// A node with another name is also found as `server-1` or `agent-2`.
     pub fn node(&self, name: &str) -> anyhow::Result<DevNode> {
         let nodes = self.nodes();
-        let Some(node) = nodes.iter().find(|node| node.name == name) else {
+        let Some(node) = nodes.iter().find(|node| node.name == name || node.description.slot() == name) else {
             let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
             bail!("the cluster {} has no node {name}; it has {}", self.name, names.join(", "));
         };
@@ -180,6 +279,19 @@ impl DevCluster {
 
     pub async fn is_on(&self, node: &DevNode) -> bool {
         control::call::<()>(&self.directory, &node.name, &NodeRequest::Ping, control::ANSWER_LIMIT).await.is_ok()
+    }
+
+    /// `None` if the node is off, or still runs version 0.3.0.
+    pub(crate) async fn status(&self, node: &DevNode) -> Option<NodeStatus> {
+        control::call(&self.directory, &node.name, &NodeRequest::Status, control::ANSWER_LIMIT).await.ok()
+    }
+
+    /// Whether the node is on, and its server or agent runs.
+    pub async fn is_running(&self, node: &DevNode) -> bool {
+        match self.status(node).await {
+            Some(status) => status.is_running,
+            None => self.is_on(node).await,
+        }
     }
 
     /// The nodes that are on, and the others.
@@ -198,7 +310,7 @@ impl DevCluster {
         self.directory.join("kubeconfig")
     }
 
-    pub(crate) fn log_path(&self, process: &str) -> PathBuf {
+    pub fn log_path(&self, process: &str) -> PathBuf {
         self.directory.join(format!("{process}.log"))
     }
 
@@ -219,26 +331,48 @@ fn address(network: u8, host: u8) -> Ipv4Addr {
     Ipv4Addr::new(NETWORKS[0], NETWORKS[1], network, host)
 }
 
-fn proxy_variable(name: &str) -> Option<(String, String)> {
-    let value = std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).ok()?;
-    let host = value.rsplit('@').next()?.rsplit("//").next()?;
-    if name != "NO_PROXY" && ["localhost", "127.", "[::1]"].iter().any(|own| host.starts_with(own)) {
-        tracing::warn!("nodes cannot reach a proxy on this machine's loopback, so they do without {name}");
-        return None;
-    }
-    Some((name.to_owned(), value))
-}
-
-fn free_port(first: u16, others: &[DevCluster]) -> anyhow::Result<u16> {
-    let is_free = |port: &u16| {
-        others.iter().all(|other| ![other.api_port, other.registry_port].contains(port))
-            && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
+/// Reads a file of JSON. A missing one gives the default.
+pub(crate) fn read_or_default<T: serde::de::DeserializeOwned + Default>(file: &Path) -> anyhow::Result<T> {
+    let parsed = match fs::read(file) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(T::default()),
+        read => read.and_then(|bytes| Ok(apimachinery::json::from_slice(&bytes)?)),
     };
-    (first..first + 1000).find(is_free).with_context(|| format!("no port from {first} on is free on 127.0.0.1"))
+    parsed.with_context(|| file.display().to_string())
 }
 
 /// Waits for the lock of a directory.
 pub(crate) fn lock(directory: &Path) -> anyhow::Result<File> {
     let locked = File::open(directory).and_then(|file| file.lock().map(|()| file));
     locked.with_context(|| format!("locking {}", directory.display()))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// As version 0.3.0 wrote it.
+    const FIRST_RECORD: &str = r#"{"name": "dev", "suffix": 1, "driver": "podman", "binary": "/coracle", "network": 2,
+        "options": {"servers": 1, "agents": 1, "driver": null, "image": null, "server_flags": ["--config", "/a.yaml", "--debug"],
+            "mount": [{"source": "/usr", "target": "/a", "is_read_only": true}]},
+        "api_port": 6550, "registry_port": 5001, "token": "t", "proxies": {"HTTP_PROXY": "http://proxy.test"},
+        "kubeconfig": "/nowhere", "earlier_contexts": []}"#;
+
+    pub(crate) fn example(directory: &Path) -> DevCluster {
+        fs::write(directory.join(FILE), FIRST_RECORD).unwrap();
+        DevCluster::read(directory.to_owned()).unwrap()
+    }
+
+    #[test]
+    fn a_record_of_the_first_version_keeps_its_nodes() {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster = example(directory.path());
+        let agent = cluster.node("agent-1").unwrap();
+        assert_eq!(agent.address, Ipv4Addr::new(198, 19, 2, 101));
+        assert_eq!(agent.description.mounts[0].to_string(), "/usr:/a:ro");
+
+        cluster.save().unwrap();
+        let saved: serde_json::Value = read_or_default(&directory.path().join(FILE)).unwrap();
+        assert_eq!(saved["options"]["agents"], 1);
+        assert_eq!(saved["proxies"]["HTTP_PROXY"], "http://proxy.test");
+    }
 }

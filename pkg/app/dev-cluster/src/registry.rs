@@ -3,11 +3,12 @@
 //! See <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>.
 
 mod files;
+mod pruning;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use apimachinery::tree::json;
 use axum::Router;
@@ -21,7 +22,10 @@ use futures::FutureExt as _;
 use tokio::net::TcpListener;
 use tokio_util::io::ReaderStream;
 
-use self::files::{RegistryError, RegistryFiles};
+use self::files::RegistryError;
+pub(crate) use self::files::RegistryFiles;
+use crate::image_ledger;
+use crate::record::DevCluster;
 
 const DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 const MANIFEST_BYTES_MAX: usize = 4 << 20;
@@ -45,17 +49,18 @@ pub(crate) fn serve(
 
 fn router(directory: &Path, access: RegistryAccess) -> Router {
     // The name of a repository has slashes, so no route can match it.
-    Router::new().fallback(handle).with_state((RegistryFiles(directory.join("registry")), access))
+    Router::new().fallback(handle).with_state((directory.to_owned(), access))
 }
 
 async fn handle(
-    State((files, access)): State<(RegistryFiles, RegistryAccess)>,
+    State((directory, access)): State<(PathBuf, RegistryAccess)>,
     Query(query): Query<HashMap<String, String>>,
     request: Request,
 ) -> Outcome {
+    let files = RegistryFiles::of(&directory);
     let (parts, body) = request.into_parts();
     let reads = matches!(parts.method, Method::GET | Method::HEAD);
-    if !is_local_tool(&parts.headers) || !reads && access == RegistryAccess::Pull {
+    if !is_local_tool(&parts.headers, &directory) || !reads && access == RegistryAccess::Pull {
         return Err(RegistryError::Denied);
     }
     let words: Vec<&str> = parts.uri.path().split('/').collect();
@@ -84,7 +89,13 @@ async fn handle(
             let name = name.join("/");
             let media_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
             let bytes = axum::body::to_bytes(body, MANIFEST_BYTES_MAX).await.map_err(|_| RegistryError::TooLarge)?;
-            Ok(created(&name, "manifests", &files.put_manifest(&name, reference, media_type, &bytes)?))
+            let digest = files.put_manifest(&name, reference, media_type, &bytes)?;
+            if !reference.contains(':') {
+                image_ledger::note_push(directory, &format!("{name}:{reference}"))
+                    .await
+                    .map_err(std::io::Error::other)?;
+            }
+            Ok(created(&name, "manifests", &digest))
         }
         (_, ["", "v2", name @ .., "tags", "list"]) if reads => {
             Ok(axum::Json(json!({"name": name.join("/"), "tags": files.tags(&name.join("/"))?})).into_response())
@@ -94,9 +105,13 @@ async fn handle(
 }
 
 /// A page in a browser can reach localhost too: from its own origin, or under a name of its own that leads here.
-fn is_local_tool(headers: &HeaderMap) -> bool {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.split(':').next());
-    matches!(host, Some("localhost" | "127.0.0.1")) && !headers.contains_key(ORIGIN)
+fn is_local_tool(headers: &HeaderMap, directory: &Path) -> bool {
+    let Some(host) = headers.get(HOST).and_then(|host| host.to_str().ok()?.split(':').next()) else { return false };
+    let is_named =
+        |cluster: DevCluster| cluster.registry_hosts().iter().any(|name| name.split(':').next() == Some(host));
+    let is_own = matches!(host, "localhost" | "127.0.0.1" | dev_description::HOST_NAME)
+        || DevCluster::read(directory.to_owned()).is_ok_and(is_named);
+    is_own && !headers.contains_key(ORIGIN)
 }
 
 async fn begin(files: &RegistryFiles, name: &str, query: &HashMap<String, String>, body: Body) -> Outcome {

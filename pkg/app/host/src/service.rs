@@ -9,6 +9,8 @@ use component_base::Shutdown;
 use futures::future::BoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 
+/// The first process of a development node creates this file before it shuts the node down.
+pub const STOPPING_MARKER: &str = "/run/coracle-dev/stopping";
 /// How long each component may take to stop.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 /// How long systemd may take to report its state.
@@ -61,8 +63,12 @@ pub fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettin
     })
 }
 
-/// Whether systemd is shutting down the machine.
+/// Whether systemd, or the first process of a development node, is shutting down the machine.
 async fn machine_is_stopping() -> bool {
+    if std::path::Path::new(STOPPING_MARKER).exists() {
+        return true;
+    }
+
     let asked = tokio::process::Command::new("systemctl")
         .arg("is-system-running")
         .stdin(Stdio::null())

@@ -221,6 +221,16 @@ fn reference(file: &str) -> ObjectReference {
     }
 }
 
+/// Names the objects of a manifest that were not applied.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ManifestRefused(String);
+
+/// Applies a manifest that no server keeps.
+pub fn apply_once<'a>(client: &'a Client, text: &'a str) -> BoxFuture<'a, Result<(), ManifestRefused>> {
+    Box::pin(async move { apply_file(client, text.as_bytes()).await.map_err(ManifestRefused) })
+}
+
 /// Applies all objects that it can, and names the others.
 async fn apply_file(client: &Client, bytes: &[u8]) -> Result<(), String> {
     let text = apimachinery::text::read(bytes).map_err(|error| error.to_string())?;

@@ -40,7 +40,8 @@ impl K3sTranslation {
         self.assignments[before..].iter_mut().for_each(|assignment| assignment.is_of_file = true);
     }
 
-    fn field(&mut self, path: &str, value: &Value, file: &str) {
+    /// Adds one field of a KubeletConfiguration.
+    pub fn field(&mut self, path: &str, value: &Value, file: &str) {
         let source = format!("{file}: {path}");
         match (ROWS.iter().find(|row| row.field == path && !path.is_empty()), value) {
             (_, Value::Null) => {}

@@ -4,24 +4,22 @@
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use apimachinery::tree::json;
-use config::dev::NodeAction;
+use config::dev::{HostMount, NodeAction};
 use futures::future::join_all;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::process::Pid;
 use serde_json::Value;
-use tokio::io::unix::AsyncFd;
 use tokio::process::Command;
 
 use super::host_network::{self, RUN_DIRECTORY};
 use super::root_fs;
 use crate::caller::SYSTEM_DIRECTORY;
+use crate::control::STOP_LIMIT;
 use crate::program::{self, output};
 use crate::record::{DevCluster, DevNode};
 
-const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// In the order of their numbers.
 const CAPABILITIES: &str = "CHOWN DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID KILL SETGID SETUID SETPCAP LINUX_IMMUTABLE \
     NET_BIND_SERVICE NET_BROADCAST NET_ADMIN NET_RAW IPC_LOCK IPC_OWNER SYS_MODULE SYS_RAWIO SYS_CHROOT SYS_PTRACE SYS_PACCT \
@@ -38,7 +36,8 @@ pub(crate) async fn act(cluster: &DevCluster, action: NodeAction, names: &[Strin
     }
     let act = async |node: &NodeSandbox<'_>| match action {
         NodeAction::Start => node.start().await.with_context(|| format!("starting {}", node.node.name)),
-        NodeAction::Stop => node.stop().await,
+        NodeAction::Stop | NodeAction::ShutDown => node.stop().await,
+        NodeAction::Erase => node.erase().await,
         NodeAction::Kill | NodeAction::Remove => node.kill().await,
     };
     join_all(nodes.iter().map(act)).await.into_iter().collect::<anyhow::Result<()>>()?;
@@ -52,6 +51,20 @@ pub(crate) async fn act(cluster: &DevCluster, action: NodeAction, names: &[Strin
         let _ = fs::remove_dir(SYSTEM_DIRECTORY);
     }
     Ok(())
+}
+
+/// Returns the beginning of `runc exec`.
+pub(super) fn exec(cluster: &DevCluster) -> Command {
+    let mut command = runc(cluster);
+    command.arg("exec");
+    command
+}
+
+fn runc(cluster: &DevCluster) -> Command {
+    let mut command = program::as_root("runc");
+    command.arg("--root").arg(Path::new(RUN_DIRECTORY).join(cluster.id()));
+    command.args(has_systemd().then_some("--systemd-cgroup"));
+    command
 }
 
 fn files(cluster: &DevCluster) -> PathBuf {
@@ -73,9 +86,8 @@ impl NodeSandbox<'_> {
     }
 
     fn runc(&self, words: &[&str]) -> Command {
-        let mut command = program::command("runc");
-        command.arg("--root").arg(Path::new(RUN_DIRECTORY).join(self.cluster.id()));
-        command.args(has_systemd().then_some("--systemd-cgroup")).args(words).arg(self.id());
+        let mut command = runc(self.cluster);
+        command.args(words).arg(self.id());
         command
     }
 
@@ -104,19 +116,25 @@ impl NodeSandbox<'_> {
         self.kill().await
     }
 
+    async fn erase(&self) -> anyhow::Result<()> {
+        self.kill().await?;
+        let bundle = files(self.cluster).join(&self.node.name);
+        if bundle.exists() {
+            fs::remove_dir_all(&bundle).with_context(|| bundle.display().to_string())?;
+        }
+        Ok(())
+    }
+
     fn is_created(&self) -> bool {
         Path::new(RUN_DIRECTORY).join(self.cluster.id()).join(self.id()).exists()
     }
 
     /// Waits, up to a limit, until the last process of the node is gone. runc calls a node stopped as soon as one thread has
     /// ended, and would then fail to remove its cgroups without a word.
-    // The condition of the deprecated `AsyncFd::new` holds: an `OwnedFd` stays open as long as its owner.
-    #[allow(deprecated)]
     async fn ended(&self) -> Option<()> {
         let file = self.is_created().then(|| files(self.cluster).join(&self.node.name).join("pid"))?;
         let first = Pid::from_raw(fs::read_to_string(file).ok()?.trim().parse().ok()?)?;
-        let process = AsyncFd::new(pidfd_open(first, PidfdFlags::NONBLOCK).ok()?).ok()?;
-        tokio::time::timeout(STOP_LIMIT, process.readable()).await.ok().map(drop)
+        program::wait_for_end(first, STOP_LIMIT).await.then_some(())
     }
 
     /// The cable goes first, so that no other node learns of closed connections.
@@ -134,9 +152,10 @@ impl NodeSandbox<'_> {
     /// A privileged container.
     fn spec(&self) -> anyhow::Result<Value> {
         let own = |kind: &str, target: &str, options: &str| json!({"destination": target, "type": kind, "source": kind, "options": options.split(',').collect::<Vec<_>>()});
-        let bind = |source: &Path, target: &Path, is_read_only| {
-            let options = ["rbind", "rprivate", if is_read_only { "ro" } else { "rw" }];
-            json!({"destination": target, "type": "bind", "source": source, "options": options})
+        let bind = |mount: HostMount| {
+            let propagation = if mount.follows_host { "rslave" } else { "rprivate" };
+            let options = ["rbind", propagation, if mount.is_read_only { "ro" } else { "rw" }];
+            json!({"destination": mount.target, "type": "bind", "source": mount.source, "options": options})
         };
         let mut mounts = vec![
             own("proc", "/proc", "rw"),
@@ -148,8 +167,8 @@ impl NodeSandbox<'_> {
             own("tmpfs", "/run", "nosuid,mode=755"),
         ];
         let devices = DEVICES.into_iter().map(Path::new).filter(|device| device.exists());
-        mounts.extend(devices.map(|device| bind(device, device, false)));
-        mounts.extend(root_fs::mounts(self.cluster)?.iter().map(|it| bind(&it.source, &it.target, it.is_read_only)));
+        mounts.extend(devices.flat_map(|device| HostMount::new(device.to_owned(), device)).map(bind));
+        mounts.extend(root_fs::mounts(self.cluster, &self.node)?.into_iter().map(bind));
         let held = rustix::thread::capabilities(None)?.effective.bits();
         let names = (0..).zip(CAPABILITIES.split_whitespace()).filter(|(number, _)| held >> number & 1 == 1);
         let all: Vec<String> = names.map(|(_, name)| format!("CAP_{name}")).collect();
@@ -161,6 +180,7 @@ impl NodeSandbox<'_> {
             "mounts": mounts,
             "process": {
                 "args": root_fs::init(&self.node),
+                "env": [<[&str; 2]>::from(root_fs::CONFIG_VARIABLE).join("=")],
                 "cwd": "/",
                 "user": {"uid": 0, "gid": 0},
                 "capabilities": {"bounding": all, "effective": all, "permitted": all},

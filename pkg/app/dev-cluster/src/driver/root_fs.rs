@@ -11,14 +11,21 @@ use crate::record::{DevCluster, DevNode};
 pub(crate) const SHARED: &str = "/coracle/cluster";
 pub(crate) const DATA_DIR: &str = "/var/lib/coracle";
 pub(crate) const PATH: &str = "/coracle/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
-const BINARY: &str = "/coracle/bin/coracle";
+/// Has the generated settings, apart from the user's in `/etc/coracle`.
+pub(crate) const GENERATED: &str = "/run/coracle-dev";
+/// Commands on the node find the settings by this variable.
+pub(crate) const CONFIG_VARIABLE: (&str, &str) = ("CORACLE_CONFIG_FILE", "/run/coracle-dev/config.yaml");
+/// What the first process keeps across boots.
+pub(crate) const NODE_STATE: &str = "/var/lib/coracle/dev-node";
+pub(crate) const BINARY: &str = "/coracle/bin/coracle";
 const PROGRAMS: [&str; 5] = ["containerd", "containerd-shim-runc-v2", "runc", "nft", "mount"];
-/// Those that exist: programs, their libraries, and the certificates of registries.
-const OF_HOST: [&str; 8] = [
+/// Those that exist: programs, their libraries, the time zone, and the certificates of registries.
+const OF_HOST: [&str; 9] = [
     "/usr",
     "/etc/alternatives",
     "/etc/ca-certificates",
     "/etc/ld.so.cache",
+    "/etc/localtime",
     "/etc/pki",
     "/etc/protocols",
     "/etc/services",
@@ -72,13 +79,42 @@ pub(super) fn skeleton() -> std::io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-pub(super) fn mounts(cluster: &DevCluster) -> anyhow::Result<Vec<HostMount>> {
-    let mount = |source: PathBuf, target: &str, is_read_only| HostMount { source, target: target.into(), is_read_only };
-    let of_host = OF_HOST.into_iter().filter(|path| cluster.options.image.is_none() && Path::new(path).exists());
+/// The mounts that this program needs to run.
+pub(super) fn base_mounts(cluster: &DevCluster) -> anyhow::Result<Vec<HostMount>> {
+    let mount = |source, target: &str, is_read_only| HostMount {
+        source,
+        target: target.into(),
+        is_read_only,
+        follows_host: false,
+    };
+    let of_host = OF_HOST.into_iter().filter(|path| cluster.description.image.is_none() && Path::new(path).exists());
     let mut all: Vec<HostMount> = of_host.map(|path| mount(path.into(), path, true)).collect();
     all.extend([mount(std::env::current_exe()?, BINARY, true), mount(cluster.directory.clone(), SHARED, false)]);
-    all.extend(cluster.options.mount.iter().cloned());
     Ok(all)
+}
+
+pub(super) fn mounts(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<Vec<HostMount>> {
+    let mut all = base_mounts(cluster)?;
+    for (number, mount) in node.description.mounts.iter().enumerate() {
+        let is_staged = host_tree_of(&mount.target).is_some();
+        all.push(HostMount {
+            target: if is_staged { staging_place(number) } else { mount.target.clone() },
+            ..mount.clone()
+        });
+    }
+    Ok(all)
+}
+
+/// The read-only mount of the host in which a path of the node lies.
+pub(crate) fn host_tree_of(path: &Path) -> Option<&'static str> {
+    let is_linked =
+        LINKS.iter().any(|(link, target)| target.contains("usr/") && path.starts_with(Path::new("/").join(link)));
+    OF_HOST.into_iter().find(|tree| path.starts_with(tree)).or(is_linked.then_some("/usr"))
+}
+
+/// A runtime cannot create a target in a read-only tree. The first process takes such a mount from here.
+pub(crate) fn staging_place(number: usize) -> PathBuf {
+    format!("/coracle/mounts/{number}").into()
 }
 
 /// The command line of the first process.

@@ -1,12 +1,18 @@
-//! The one process of a cluster on the host. It runs as the caller, and listens only on 127.0.0.1: for the API, the
-//! registry, and the ports of Services. It also resolves the names that nodes ask for.
+//! The one process of a cluster on the host. It runs as the caller, and listens on 127.0.0.1 unless the description names
+//! another address: for the API, the registry, and the ports of the nodes. For the nodes, it resolves names and connects
+//! to the host's localhost.
 
+mod assignments;
+mod datagrams;
 mod ports;
+pub(crate) mod privileged;
+mod redirects;
 mod relay;
 mod resolver;
+mod wanted;
 
 use std::fs::File;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,31 +20,43 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use apimachinery::tree::json;
 use component_base::task::spawn;
+use component_base::watcher::PathWatcher;
+use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use serde_json::Value;
-use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::{Mutex, Notify, watch};
 
 pub use self::ports::ForwardedPort;
-use self::relay::NodeDialer;
-use crate::control::{self, FORWARDER, ForwarderRequest};
-use crate::record::{API_PORT, DevCluster};
-use crate::registry;
+use self::ports::PortTable;
+use crate::control::{self, FORWARDER, ForwarderRequest, HOST_SERVICES};
+use crate::host_ports::HostSocket;
+use crate::record::DevCluster;
 
 const PAUSE: Duration = Duration::from_millis(10);
 const START_LIMIT: Duration = Duration::from_secs(30);
 
-/// The ports that lead to Services, Ingresses and Gateways. Fails if the forwarder does not run.
+/// The ports that lead to the nodes. Fails if the forwarder does not run.
 pub fn ports(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<Vec<ForwardedPort>>> {
     Box::pin(async move {
         control::call(&cluster.directory, FORWARDER, &ForwarderRequest::Ports, control::ANSWER_LIMIT).await
     })
 }
 
-pub(crate) async fn ensure_running(cluster: &DevCluster) -> anyhow::Result<()> {
-    if ports(cluster).await.is_ok() {
-        return Ok(());
+/// Makes the forwarder follow the record. Returns whether some of its ports wait for root.
+pub(crate) async fn follow_record(cluster: &DevCluster) -> anyhow::Result<bool> {
+    // A forwarder of version 0.3.0 lacks this socket, and cannot follow.
+    if control::connect(&cluster.directory, HOST_SERVICES).await.is_err() {
+        quit(cluster).await?;
+        start(cluster).await?;
     }
+    let denied: Vec<HostSocket> =
+        control::call(&cluster.directory, FORWARDER, &ForwarderRequest::Reload, control::ANSWER_LIMIT).await?;
+    Ok(!denied.is_empty())
+}
+
+async fn start(cluster: &DevCluster) -> anyhow::Result<()> {
     let log = cluster.open_log(FORWARDER)?;
     log.set_len(0)?;
     let mut command = tokio::process::Command::new(std::env::current_exe()?);
@@ -72,39 +90,72 @@ pub(crate) async fn run(cluster: DevCluster) -> anyhow::Result<()> {
     running.try_lock().context("the forwarder runs already")?;
     // Only the end of the process releases the lock.
     std::mem::forget(running);
-    let nodes = cluster.nodes();
-    let servers = NodeDialer::new(nodes.iter().filter(|node| node.is_server).map(|node| node.address), API_PORT);
-    spawn(relay::serve(listen(cluster.api_port, "API").await?, servers));
-    let pushes = listen(cluster.registry_port, "registry").await?;
-    spawn(registry::serve(pushes, &cluster.directory, registry::RegistryAccess::Push));
 
-    let (publisher, forwarded) = watch::channel(Vec::new());
-    let names = Arc::new(resolver::for_nodes(cluster.gateway())?);
-    let quit = Arc::new(Notify::new());
-    let asked = quit.clone();
-    let answer = move |request| {
-        let forwarded = forwarded.clone();
-        let names = names.clone();
-        let asked = asked.clone();
-        async move {
-            Ok(match request {
-                ForwarderRequest::Ports => json!(*forwarded.borrow()),
-                ForwarderRequest::Resolve { query, is_udp } => json!(names.respond(&query, is_udp).await),
-                ForwarderRequest::Quit => {
-                    asked.notify_one();
-                    Value::Null
+    let table = Mutex::new(PortTable::new(cluster.clone())?);
+    let state = Arc::new(ForwarderState { table, names: resolver::for_nodes()?, quit: Notify::new() });
+    let host_services = control::listen(&cluster.directory, HOST_SERVICES)?;
+    let hosts_file = PathWatcher::new([resolver::HOSTS_FILE])?;
+    let answering = state.clone();
+    spawn(control::serve(control::listen(&cluster.directory, FORWARDER)?, move |request| {
+        answering.clone().answer(request)
+    }));
+
+    let (publisher, mut wanted) = watch::channel(wanted::WantedPorts::new());
+    let kubeconfig = cluster.own_kubeconfig();
+    let mut following = std::pin::pin!(wanted::follow(&kubeconfig, publisher));
+    loop {
+        tokio::select! {
+            outcome = &mut following => return outcome,
+            () = state.quit.notified() => return Ok(()),
+            Ok(()) = hosts_file.changed() => resolver::refresh(&state.names, &state.table.lock().await.cluster),
+            Ok(()) = wanted.changed() => {
+                let mut table = state.table.lock().await;
+                table.wanted = wanted.borrow_and_update().clone();
+                if let Err(error) = table.reconcile().await {
+                    tracing::warn!("{error:#}");
                 }
-            })
+            }
+            accepted = host_services.accept() => match accepted {
+                Ok((node, _)) => drop(spawn(state.clone().carry_to_localhost(node).map(drop))),
+                Err(_) => tokio::time::sleep(control::ACCEPT_PAUSE).await,
+            },
         }
-    };
-    spawn(control::serve(control::listen(&cluster.directory, FORWARDER)?, answer));
-    tokio::select! {
-        outcome = ports::follow(&cluster, &publisher) => outcome,
-        () = quit.notified() => Ok(()),
     }
 }
 
-async fn listen(port: u16, purpose: &str) -> anyhow::Result<TcpListener> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
-    listener.with_context(|| format!("the cluster's {purpose} needs the port {port} of 127.0.0.1"))
+struct ForwarderState {
+    table: Mutex<PortTable>,
+    names: dns::server::Server<resolver::NoCluster>,
+    quit: Notify,
+}
+
+impl ForwarderState {
+    async fn answer(self: Arc<Self>, request: ForwarderRequest) -> anyhow::Result<Value> {
+        Ok(match request {
+            ForwarderRequest::Ports => serde_json::to_value(self.table.lock().await.list())?,
+            ForwarderRequest::Resolve { query, is_udp } => json!(self.names.respond(&query, is_udp).await),
+            ForwarderRequest::Reload => {
+                let mut table = self.table.lock().await;
+                table.cluster = DevCluster::read(table.cluster.directory.clone())?;
+                resolver::refresh(&self.names, &table.cluster);
+                serde_json::to_value(table.reconcile().await?)?
+            }
+            ForwarderRequest::Quit => {
+                self.quit.notify_one();
+                Value::Null
+            }
+        })
+    }
+
+    async fn carry_to_localhost(self: Arc<Self>, mut node: UnixStream) -> anyhow::Result<()> {
+        let port = tokio::time::timeout(control::ANSWER_LIMIT, node.read_u16()).await??;
+        ensure!(self.table.lock().await.cluster.host_services().contains(&port), "the description lacks this port");
+
+        let addresses =
+            [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()].map(|ip| SocketAddr::new(ip, port));
+        let mut service = tokio::time::timeout(control::ANSWER_LIMIT, TcpStream::connect(&addresses[..])).await??;
+        service.set_nodelay(true)?;
+        tokio::io::copy_bidirectional(&mut node, &mut service).await?;
+        Ok(())
+    }
 }

@@ -1,200 +1,238 @@
-//! Opens a port on localhost for each port that the nodes serve: NodePorts, LoadBalancers, Ingresses and Gateways.
+//! The host's sockets of a cluster: those that its description fixes, and one for each other port that the nodes serve.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use client::{Cached, Informer, Informers, WatchScope};
-use component_base::Shutdown;
 use component_base::task::spawn;
-use component_base::watcher::PathWatcher;
-use component_helpers::meta::ObjectMeta;
-use component_helpers::services::Service;
-use k8s_openapi::api::networking::v1::Ingress;
+use config::dev::{PortMapping, PortProtocol};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
-use tokio::sync::{Notify, watch};
-use tokio_util::task::AbortOnDropHandle;
+use sorting::{CollectTree as _, Sort as _};
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::task::JoinHandle;
 
+use super::assignments::{PortAssignment, PortAssignments};
+use super::datagrams;
+use super::privileged::SocketInbox;
 use super::relay::{self, NodeDialer};
-use crate::record::DevCluster;
-
-/// A privileged port gives way to this one higher, as 80 to 8080. A taken one gives way to one a step higher.
-const ABOVE_PRIVILEGED: u16 = 8000;
-const STEP: usize = 10_000;
+use super::wanted::WantedPorts;
+use crate::control::{self, FORWARDER};
+use crate::host_ports::HostSocket;
+use crate::record::{API_PORT, DevCluster};
+use crate::registry::{self, RegistryAccess};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ForwardedPort {
-    /// On 127.0.0.1; `None` for a protocol other than TCP.
+    /// On the host; `None` if it is not forwarded.
     pub local: Option<u16>,
+    /// The host's address, unless it is 127.0.0.1.
+    pub address: Option<IpAddr>,
     /// On the nodes.
     pub port: u16,
-    pub protocol: String,
+    pub protocol: PortProtocol,
     /// Such as `Service default/web`.
     pub users: BTreeSet<String>,
+    /// The description has it.
+    #[serde(default)]
+    pub is_chosen: bool,
 }
 
-/// A view of its own: the shared one has no listeners.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct GatewayListeners {
-    metadata: ObjectMeta,
-    spec: GatewayListenersSpec,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PortPurpose {
+    Api,
+    Registry,
+    Chosen,
+    Automatic,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct GatewayListenersSpec {
-    listeners: Vec<GatewayListener>,
+/// With the host's port 0, any port will do.
+type PortKey = (PortPurpose, PortMapping);
+
+/// Every port that should be open, with its nodes.
+type PortTargets = BTreeMap<PortKey, Vec<Ipv4Addr>>;
+
+struct OpenPort {
+    local: u16,
+    dialer: Arc<NodeDialer>,
+    task: JoinHandle<()>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct GatewayListener {
-    port: u16,
-    protocol: String,
+pub(super) struct PortTable {
+    pub cluster: DevCluster,
+    pub wanted: WantedPorts,
+    assignments: PortAssignments,
+    inbox: SocketInbox,
+    open: BTreeMap<PortKey, OpenPort>,
 }
 
-client::cached!(GatewayListeners, "gateway.networking.k8s.io", "v1", "gateways", at metadata);
+impl PortTable {
+    pub fn new(cluster: DevCluster) -> anyhow::Result<Self> {
+        Ok(Self {
+            wanted: WantedPorts::new(),
+            assignments: PortAssignments::read(&cluster.directory)?,
+            inbox: SocketInbox::open(&cluster.directory)?,
+            open: BTreeMap::new(),
+            cluster,
+        })
+    }
 
-/// The users of each port and protocol.
-type WantedPorts = BTreeMap<(u16, String), BTreeSet<String>>;
-
-/// The listeners by the port on the nodes, each with its own port.
-type OpenPorts = BTreeMap<u16, (u16, AbortOnDropHandle<()>)>;
-
-/// Follows the cluster with each new kubeconfig. The first one appears during the cluster's first start.
-pub(super) async fn follow(cluster: &DevCluster, publisher: &watch::Sender<Vec<ForwardedPort>>) -> anyhow::Result<()> {
-    let file = cluster.own_kubeconfig();
-    let watcher = PathWatcher::new([&file])?;
-    let mut open = OpenPorts::new();
-    loop {
-        let Ok(client) = client::from_kubeconfig(&file).await else {
-            watcher.changed().await?;
-            continue;
+    pub fn list(&self) -> Vec<ForwardedPort> {
+        let forwarded = |key @ (purpose, mapping): PortKey| ForwardedPort {
+            local: self.open.get(&key).map(|open| open.local),
+            address: (mapping.host.ip() != Ipv4Addr::LOCALHOST).then_some(mapping.host.ip()),
+            port: mapping.node_port,
+            protocol: mapping.protocol,
+            users: self
+                .wanted
+                .get(&(mapping.node_port, mapping.protocol))
+                .map(|it| it.objects.clone())
+                .unwrap_or_default(),
+            is_chosen: purpose == PortPurpose::Chosen,
         };
-        let term = Shutdown::new();
-        let informers = Informers::new(client, term.clone());
-        tokio::select! {
-            changed = watcher.changed() => changed?,
-            () = maintain(cluster, &informers, &mut open, publisher) => {}
-        }
-        term.trigger();
+        let mut all: Vec<_> =
+            self.targets().into_keys().filter(|key| key.0 >= PortPurpose::Chosen).map(forwarded).collect();
+        all.sort_stable_by_key(|it| (it.port, it.protocol));
+        all
     }
-}
 
-async fn maintain(
-    cluster: &DevCluster,
-    informers: &Informers,
-    open: &mut OpenPorts,
-    publisher: &watch::Sender<Vec<ForwardedPort>>,
-) {
-    fn notifying<T: Cached>(informer: &Informer<T>, changed: &Arc<Notify>) -> client::Handler<T> {
-        let changed = changed.clone();
-        informer.handle(move |_| changed.notify_one())
-    }
-    let services = informers.get::<Service>(WatchScope::all());
-    let ingresses = informers.get::<Ingress>(WatchScope::all());
-    let gateways = informers.get::<GatewayListeners>(WatchScope::all());
-    let changed = Arc::new(Notify::new());
-    let _handlers = (notifying(&services, &changed), notifying(&ingresses, &changed), notifying(&gateways, &changed));
-    tokio::join!(services.synced(), ingresses.synced(), gateways.synced_if_served());
-    loop {
-        let wanted = wanted_ports(&services.store().list(), &ingresses.store().list(), &gateways.store().list());
-        open.retain(|port, _| wanted.contains_key(&(*port, "TCP".to_owned())));
-        let mut forwarded = Vec::new();
-        for ((port, protocol), users) in wanted {
-            if protocol == "TCP" && !open.contains_key(&port) {
-                open.extend(forward(cluster, port).await.map(|listening| (port, listening)));
-            }
-            let local = open.get(&port).filter(|_| protocol == "TCP").map(|(local, _)| *local);
-            forwarded.push(ForwardedPort { local, port, protocol, users });
-        }
-        publisher.send_replace(forwarded);
-        changed.notified().await;
-    }
-}
+    fn targets(&self) -> PortTargets {
+        let nodes = self.cluster.nodes();
+        let named = |names: &BTreeSet<String>| {
+            nodes
+                .iter()
+                .filter(|node| names.is_empty() || names.contains(&node.name))
+                .map(|node| node.address)
+                .collect()
+        };
+        let mapping =
+            |socket: HostSocket, node_port| PortMapping { host: socket.address, node_port, protocol: socket.protocol };
+        let servers = nodes.iter().filter(|node| node.is_server).map(|node| node.address).collect();
+        let mut all = BTreeMap::new();
+        all.insert((PortPurpose::Api, mapping(HostSocket::of_api(&self.cluster), API_PORT)), servers);
+        all.insert((PortPurpose::Registry, mapping(HostSocket::of_registry(&self.cluster), 0)), Vec::new());
 
-async fn forward(cluster: &DevCluster, port: u16) -> Option<(u16, AbortOnDropHandle<()>)> {
-    // Those of a stopped cluster must stay free too.
-    let reserved: Vec<u16> =
-        DevCluster::all().iter().flatten().flat_map(|it| [it.api_port, it.registry_port]).collect();
-    for local in candidates(port).filter(|local| !reserved.contains(local)) {
-        let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, local)).await else { continue };
-        let local = listener.local_addr().ok()?.port();
-        let nodes = NodeDialer::new(cluster.nodes().iter().map(|node| node.address), port);
-        return Some((local, AbortOnDropHandle::new(spawn(relay::serve(listener, nodes)))));
-    }
-    None
-}
-
-/// The last one lets the kernel choose.
-fn candidates(port: u16) -> impl Iterator<Item = u16> {
-    let unprivileged = if port < 1024 { port + ABOVE_PRIVILEGED } else { port };
-    std::iter::once(port).chain((unprivileged..=u16::MAX).step_by(STEP)).chain([0])
-}
-
-fn wanted_ports(
-    services: &[Arc<Service>],
-    ingresses: &[Arc<Ingress>],
-    gateways: &[Arc<GatewayListeners>],
-) -> WantedPorts {
-    fn named(kind: &str, object: &impl Cached) -> String {
-        format!("{kind} {}/{}", object.namespace(), object.name())
-    }
-    let mut wanted = WantedPorts::new();
-    let mut add = |port: u16, protocol: &str, user: String| {
-        let protocol = if matches!(protocol, "UDP" | "SCTP") { protocol } else { "TCP" };
-        if port != 0 {
-            wanted.entry((port, protocol.to_owned())).or_default().insert(user);
-        }
-    };
-    for service in services {
-        // A load balancer without an address waits for a port that another one has.
-        let is_balanced = service.spec.kind == "LoadBalancer" && !service.status.load_balancer.ingress.is_empty();
-        for port in &service.spec.ports {
-            for number in [port.node_port].into_iter().chain(is_balanced.then_some(port.port)) {
-                add(number, &port.protocol, named("Service", &**service));
+        let chosen = self.cluster.description.all_ports();
+        all.extend(chosen.iter().map(|(port, names)| ((PortPurpose::Chosen, *port), named(names))));
+        for (&(port, protocol), users) in &self.wanted {
+            if !chosen.keys().any(|it| (it.node_port, it.protocol) == (port, protocol)) {
+                all.insert(
+                    (PortPurpose::Automatic, mapping(HostSocket::local(0, protocol), port)),
+                    named(&users.nodes),
+                );
             }
         }
+        all
     }
-    for ingress in ingresses {
-        [80, 443].into_iter().for_each(|port| add(port, "TCP", named("Ingress", &**ingress)));
+
+    /// Opens and closes ports. Returns those that only root may open.
+    pub async fn reconcile(&mut self) -> anyhow::Result<Vec<HostSocket>> {
+        let targets = self.targets();
+        let fixed: BTreeSet<_> = HostSocket::fixed(&self.cluster).into_iter().map(HostSocket::port).collect_tree();
+        for (key @ (_, mapping), open) in std::mem::take(&mut self.open) {
+            let is_in_the_way = mapping.host.port() == 0 && fixed.contains(&(open.local, mapping.protocol));
+            if targets.contains_key(&key) && !is_in_the_way {
+                self.open.insert(key, open);
+            } else {
+                open.task.abort();
+                // The port is free only after the task has ended.
+                let _ = open.task.await;
+            }
+        }
+
+        let missing = targets.keys().filter(|key| !self.open.contains_key(key));
+        let (flexible, exact): (Vec<PortKey>, Vec<PortKey>) =
+            missing.partition(|(_, mapping)| mapping.host.port() == 0);
+        let mut denied = Vec::new();
+        let mut outcome = self.open_anywhere(flexible, fixed, &targets).await;
+        for key @ (_, mapping) in exact {
+            let socket = HostSocket { address: mapping.host, protocol: mapping.protocol };
+            match self.open_at(key, socket, &targets) {
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => denied.push(socket),
+                Err(error) => outcome = Err(socket.explain(&error)),
+            }
+        }
+
+        let leads_to =
+            |(_, mapping): &PortKey, port| (mapping.node_port, mapping.protocol) == (port, PortProtocol::Tcp);
+        let https_port = self.open.iter().find(|(key, _)| leads_to(key, 443)).map_or(0, |(_, open)| open.local);
+        for (key, open) in &self.open {
+            open.dialer.nodes.lock().clone_from(&targets[key]);
+            if leads_to(key, 80) {
+                open.dialer.https_port.store(https_port, Ordering::Relaxed);
+            }
+        }
+        outcome.map(|()| denied)
     }
-    for gateway in gateways {
-        gateway.spec.listeners.iter().for_each(|it| add(it.port, &it.protocol, named("Gateway", &**gateway)));
+
+    async fn open_anywhere(
+        &mut self,
+        keys: Vec<PortKey>,
+        mut reserved: BTreeSet<(u16, PortProtocol)>,
+        targets: &PortTargets,
+    ) -> anyhow::Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        reserved.extend(self.cluster.host_services().into_iter().map(|port| (port, PortProtocol::Tcp)));
+        let of_others = ports_of_stopped_clusters().await;
+
+        let before = self.assignments.clone();
+        for key @ (_, PortMapping { host, node_port, protocol }) in keys {
+            let is_own = |local: u16| before.of(node_port, protocol).any(|own| own == local);
+            let mut candidates = self.assignments.candidates(node_port, protocol);
+            candidates.retain(|&local| {
+                !reserved.contains(&(local, protocol)) && (is_own(local) || !of_others.contains(&(local, protocol)))
+            });
+
+            let open = |local| {
+                self.open_at(key, HostSocket { address: SocketAddr::new(host.ip(), local), protocol }, targets).ok()
+            };
+            if let Some(local) = candidates.into_iter().find_map(open) {
+                self.assignments.remember(PortAssignment { local, node_port, protocol });
+            }
+        }
+        if self.assignments == before { Ok(()) } else { self.assignments.save(&self.cluster.directory) }
     }
-    wanted
+
+    /// Returns the host's port.
+    fn open_at(
+        &mut self,
+        key @ (purpose, mapping): PortKey,
+        wanted: HostSocket,
+        targets: &PortTargets,
+    ) -> io::Result<u16> {
+        let socket = socket2::Socket::from(self.inbox.take(wanted).map_or_else(|| wanted.bind(), Ok)?);
+        socket.set_nonblocking(true)?;
+        let local = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?.port();
+
+        let directory = &self.cluster.directory;
+        let dialer = NodeDialer::new(targets[&key].iter().copied(), mapping.node_port);
+        let task = match (purpose, mapping.protocol) {
+            (PortPurpose::Registry, _) => {
+                spawn(registry::serve(TcpListener::from_std(socket.into())?, directory, RegistryAccess::Push))
+            }
+            (_, PortProtocol::Udp) => {
+                spawn(datagrams::serve(UdpSocket::from_std(socket.into())?, dialer.clone(), directory.clone()))
+            }
+            _ => spawn(relay::serve(TcpListener::from_std(socket.into())?, dialer.clone())),
+        };
+        self.open.insert(key, OpenPort { local, dialer, task });
+        Ok(local)
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn the_nodes_ports_are_wanted() {
-        let service = |kind: &str, port: u16, node_port: u16, protocol: &str, addresses: &[&str]| {
-            let spec = json!({"type": kind, "ports": [{"port": port, "nodePort": node_port, "protocol": protocol}]});
-            let ingress: Vec<_> = addresses.iter().map(|ip| json!({"ip": ip})).collect();
-            let object = json!({"spec": spec, "status": {"loadBalancer": {"ingress": ingress}}});
-            Arc::new(serde_json::from_value(object).unwrap())
-        };
-        let services = [
-            service("ClusterIP", 1000, 0, "TCP", &[]),
-            service("NodePort", 2000, 30002, "UDP", &[]),
-            service("LoadBalancer", 3000, 30003, "TCP", &[]),
-            service("LoadBalancer", 4000, 0, "TCP", &["192.0.2.1"]),
-        ];
-        let wanted = wanted_ports(&services, &[Arc::default()], &[]);
-        let found: Vec<_> = wanted.keys().map(|(port, protocol)| format!("{port}/{protocol}")).collect();
-        assert_eq!(found, ["80/TCP", "443/TCP", "4000/TCP", "30002/UDP", "30003/TCP"]);
+/// They need their ports again at their next start.
+async fn ports_of_stopped_clusters() -> BTreeSet<(u16, PortProtocol)> {
+    let mut ports = BTreeSet::new();
+    for cluster in DevCluster::all().unwrap_or_default() {
+        if control::connect(&cluster.directory, FORWARDER).await.is_err() {
+            ports.extend(HostSocket::fixed(&cluster).into_iter().map(HostSocket::port));
+            let assigned = PortAssignments::read(&cluster.directory).unwrap_or_default();
+            ports.extend(assigned.0.iter().map(|it| (it.local, it.protocol)));
+        }
     }
-
-    #[test]
-    fn a_taken_port_gives_way_to_a_similar_one() {
-        assert_eq!(candidates(80).take(3).collect::<Vec<_>>(), [80, 8080, 18080]);
-        assert_eq!(candidates(50080).collect::<Vec<_>>(), [50080, 50080, 60080, 0]);
-    }
+    ports
 }

@@ -3,16 +3,18 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use component_base::task::spawn;
 use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::redirects;
 use crate::control::ACCEPT_PAUSE;
 
 /// A node without power refuses nothing, so the next one is tried this much later.
@@ -23,23 +25,31 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBES: u32 = 3;
 
 pub(super) struct NodeDialer {
-    nodes: Vec<Ipv4Addr>,
-    port: u16,
+    pub nodes: Mutex<Vec<Ipv4Addr>>,
+    pub port: u16,
+    /// The host's port to which redirects to HTTPS must lead; 0 leaves them as they are.
+    pub https_port: AtomicU16,
     /// The node that answered last is tried first.
     last: AtomicUsize,
 }
 
 impl NodeDialer {
     pub fn new(nodes: impl Iterator<Item = Ipv4Addr>, port: u16) -> Arc<Self> {
-        Arc::new(Self { nodes: nodes.collect(), port, last: AtomicUsize::new(0) })
+        Arc::new(Self {
+            nodes: Mutex::new(nodes.collect()),
+            https_port: AtomicU16::new(0),
+            port,
+            last: AtomicUsize::new(0),
+        })
     }
 
     async fn connect(&self) -> io::Result<TcpStream> {
+        let nodes = &self.nodes.lock().clone();
         let first = self.last.load(Ordering::Relaxed);
-        let mut waiting = (0..self.nodes.len()).map(|step| (first + step) % self.nodes.len());
+        let mut waiting = (0..nodes.len()).map(|step| (first + step) % nodes.len());
         let mut attempts = FuturesUnordered::new();
         loop {
-            let attempt = |at: usize| async move { (at, TcpStream::connect((self.nodes[at], self.port)).await) };
+            let attempt = |at: usize| async move { (at, TcpStream::connect((nodes[at], self.port)).await) };
             attempts.extend(waiting.next().map(attempt));
             match tokio::time::timeout(HEAD_START, attempts.next()).await {
                 Ok(Some((at, Ok(stream)))) => {
@@ -70,7 +80,10 @@ async fn carry(mut client: TcpStream, nodes: Arc<NodeDialer>) -> io::Result<()> 
     node.set_nodelay(true)?;
     let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL).with_retries(PROBES);
     SockRef::from(&node).set_tcp_keepalive(&probes)?;
-    tokio::io::copy_bidirectional(&mut client, &mut node).await.map(drop)
+    match nodes.https_port.load(Ordering::Relaxed) {
+        0 | 443 => tokio::io::copy_bidirectional(&mut client, &mut node).await.map(drop),
+        https_port => redirects::carry(client, node, https_port).await,
+    }
 }
 
 #[cfg(test)]

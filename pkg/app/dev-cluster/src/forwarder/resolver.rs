@@ -1,7 +1,8 @@
-//! Resolves names for the nodes: the name of the host, and all others by the host's present resolvers.
+//! Resolves names for the nodes: the host, the nodes and the names in its `/etc/hosts`, and all others
+//! by the host's present resolvers.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -11,14 +12,46 @@ use dns::forward::Forwarder;
 use dns::server::Server;
 use dns::zone::{ClusterData, Zone};
 
-const HOST_NAME: &str = "host.coracle.internal";
+use crate::host_settings::HOST_NAMES;
+use crate::record::DevCluster;
 
-pub(super) fn for_nodes(host: Ipv4Addr) -> anyhow::Result<Server<NoCluster>> {
+pub(super) const HOSTS_FILE: &str = "/etc/hosts";
+
+pub(super) fn for_nodes() -> anyhow::Result<Server<NoCluster>> {
     let zone = Zone::new("coracle.invalid", &[]).context("not a domain")?;
-    let server = Server::new(zone, NoCluster, Forwarder::new("/etc/resolv.conf".into(), Vec::new()));
-    let hosts = format!("hosts {{\n{host} {HOST_NAME}\nfallthrough\n}}");
-    server.customize(CustomRules::read(&BTreeMap::from([("host.override".to_owned(), hosts)])).0);
-    Ok(server)
+    Ok(Server::new(zone, NoCluster, Forwarder::new("/etc/resolv.conf".into(), Vec::new())))
+}
+
+pub(super) fn refresh(server: &Server<NoCluster>, cluster: &DevCluster) {
+    let file = std::fs::read(HOSTS_FILE).unwrap_or_default();
+    let mut block = "hosts {\n".to_owned();
+    for (name, addresses) in known_hosts(cluster, &String::from_utf8_lossy(&file)) {
+        block.extend(addresses.iter().map(|address| format!("{address} {name}\n")));
+    }
+    server.customize(CustomRules::read(&BTreeMap::from([("host.override".to_owned(), block + "fallthrough\n}")])).0);
+}
+
+/// A name that the host has for itself leads to the host on a node, too.
+fn known_hosts(cluster: &DevCluster, hosts_file: &str) -> BTreeMap<String, Vec<IpAddr>> {
+    let host = IpAddr::from(cluster.gateway());
+    let is_usable = |name: &String| {
+        name.split('.').all(|label| apimachinery::validation::is_dns1123_label(label).is_empty())
+            && !name.starts_with("localhost")
+            && !name.starts_with("ip6-")
+    };
+    let mut all = BTreeMap::<String, Vec<IpAddr>>::new();
+    for line in hosts_file.lines() {
+        let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+        let Some(Ok(address)) = words.next().map(str::parse::<IpAddr>) else { continue };
+        for name in words.map(str::to_lowercase).filter(is_usable) {
+            all.entry(name).or_default().push(if address.is_loopback() { host } else { address });
+        }
+    }
+
+    all.extend(HOST_NAMES.map(|name| (name.to_owned(), vec![host])));
+    all.extend(cluster.nodes().into_iter().map(|node| (node.name, vec![node.address.into()])));
+    all.extend(cluster.description.hosts.iter().map(|(name, address)| (name.clone(), vec![*address])));
+    all
 }
 
 /// The nodes answer for the cluster's names themselves.
@@ -51,5 +84,23 @@ impl ClusterData for NoCluster {
 
     fn node(&self, _: &str) -> Option<Vec<IpAddr>> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_know_the_names_of_the_host() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = "127.0.0.1 localhost app.test\n192.0.2.1\tRegistry.corp.test } # old.test\nwrong line\n";
+        let all = known_hosts(&crate::record::tests::example(directory.path()), file);
+        for (name, address) in
+            [("app.test", "198.19.2.1"), ("registry.corp.test", "192.0.2.1"), ("server-1", "198.19.2.11")]
+        {
+            assert_eq!(all[name][0].to_string(), address);
+        }
+        assert!(["localhost", "}", "old.test", "line"].iter().all(|name| !all.contains_key(*name)));
     }
 }

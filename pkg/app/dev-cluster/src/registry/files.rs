@@ -18,7 +18,7 @@ const BLOB_BYTES_MAX: u64 = 100 << 30;
 const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RegistryError {
+pub(crate) enum RegistryError {
     #[error("blob unknown to registry")]
     NoBlob,
     #[error("manifest unknown")]
@@ -42,9 +42,14 @@ pub(super) enum RegistryError {
 type Result<T> = std::result::Result<T, RegistryError>;
 
 #[derive(Clone)]
-pub(super) struct RegistryFiles(pub PathBuf);
+pub(crate) struct RegistryFiles(pub(super) PathBuf);
 
 impl RegistryFiles {
+    /// `directory` is the cluster's.
+    pub fn of(directory: &Path) -> Self {
+        Self(directory.join("registry"))
+    }
+
     pub fn blob(&self, digest: &str) -> Result<PathBuf> {
         Ok(self.0.join("blobs").join(hex_of(digest)?))
     }

@@ -12,6 +12,7 @@ async fn send(router: &Router, host: &str, line: &str, body: &'static str) -> Re
 #[tokio::test]
 async fn nodes_serve_what_the_host_has_verified() {
     let directory = tempfile::tempdir().unwrap();
+    crate::record::tests::example(directory.path());
     let host = router(directory.path(), RegistryAccess::Push);
     let node = router(directory.path(), RegistryAccess::Pull);
     let digest = format!("sha256:{}", hex::encode(Sha256::digest("layer")));
@@ -38,4 +39,25 @@ async fn nodes_serve_what_the_host_has_verified() {
     ] {
         assert_eq!(send(router, name, line, "{}").await.status(), status, "{line}");
     }
+}
+
+#[test]
+fn pruning_keeps_the_newest_and_the_used_images_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = RegistryFiles::of(directory.path());
+    let digest = |text: &str| format!("sha256:{}", hex::encode(Sha256::digest(text)));
+    for (second, tag) in [(1, "old"), (2, "used"), (3, "new")] {
+        let manifest = json!({"config": {"digest": digest(tag)}, "layers": [{"digest": digest("shared")}]});
+        files.put_manifest("web", tag, "a/b", manifest.to_string().as_bytes()).unwrap();
+        let pushed = std::time::UNIX_EPOCH + std::time::Duration::from_secs(second);
+        std::fs::File::open(files.0.join("tags/web").join(tag)).unwrap().set_modified(pushed).unwrap();
+    }
+    let blobs = ["old", "used", "new", "shared", "of a push under way"].map(|text| files.blob(&digest(text)).unwrap());
+    for blob in &blobs {
+        std::fs::write(blob, "").unwrap();
+    }
+
+    files.prune(&["localhost:1/web:used".to_owned()]).unwrap();
+    assert_eq!(files.tags("web").unwrap(), ["new", "used"]);
+    assert_eq!(blobs.map(|blob| blob.exists()), [false, true, true, true, true]);
 }

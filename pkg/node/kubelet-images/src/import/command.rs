@@ -72,6 +72,18 @@ impl NodeImageStore {
         Ok(edit_record(&self.root_dir, |all| all.retain(|known| !tags.contains(known)))?)
     }
 
+    /// Takes these names from their images, so that the next pod pulls them. Containers keep running.
+    pub async fn forget(&self, names: &[String]) -> Result<(), RemoveError> {
+        edit_record(&self.root_dir, |all| all.retain(|known| !names.contains(known)))?;
+        let containerd = self.runtime.containerd();
+        for name in names {
+            if containerd.image(name).await?.is_some() {
+                containerd.delete_image_name(name).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the earlier versions of these images that have lost their tags, unless a container uses them.
     pub async fn remove_replaced(&self, names: &[String]) -> Result<(), cri::Error> {
         let is_named = |digest: &String| names.iter().any(|name| repository(name) == repository(digest));

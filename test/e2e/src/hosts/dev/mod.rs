@@ -1,5 +1,6 @@
 //! Development clusters on a host that plays a developer's laptop.
 
+pub mod project;
 pub mod scenario;
 
 use std::path::{Path, PathBuf};

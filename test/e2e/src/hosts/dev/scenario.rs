@@ -43,7 +43,8 @@ fn run(laptop: &Laptop) -> anyhow::Result<()> {
     used().inspect_err(|_| laptop.explain())?;
     let refusal = laptop.up("wrong -- --no-such-flag").err().map(|error| error.to_string()).unwrap_or_default();
     ensure!(refusal.contains("--no-such-flag"), "{refusal}");
-    laptop.sh("coracle dev down && coracle dev down big")?;
+    laptop.sh("coracle dev logs wrong | grep -e --no-such-flag")?;
+    laptop.sh("coracle dev down && coracle dev down --all")?;
     let after = laptop.sh(STATE)?;
     let only_in = |text: &str, other: &str| {
         text.lines().filter(|line| !other.lines().any(|same| same == *line)).collect::<Vec<_>>().join("\n")
