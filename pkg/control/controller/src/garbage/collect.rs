@@ -1,14 +1,12 @@
 //! Handles one object of the collector: reads it live, reads its owners live, then deletes it, patches it or waits.
 
-use std::sync::Arc;
-
 use client::EventType;
 use http::Request;
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
 
 use super::GarbageCollector;
-use super::graph::{FOREGROUND, ORPHAN, ObjectIdentity, Uid};
+use super::graph::{FOREGROUND, GcWork, ORPHAN, ObjectIdentity, Uid};
 use super::monitor::{GraphMeta, GraphMetaFields};
 use crate::discovery::DiscoveredResource;
 use crate::pod::PodOwner;
@@ -36,6 +34,12 @@ impl GarbageCollector {
         };
         let live = match self.get(&resource, &identity).await? {
             Some(live) if live.uid == uid => live,
+            // The reference that led here may be wrong, so each dependent looks for the owner by its own.
+            _ if is_virtual => {
+                let delete = self.graph.lock().dependents(&uid);
+                self.enqueue(GcWork { delete, ..GcWork::default() });
+                return Ok(None);
+            }
             _ => {
                 self.removed_live(&uid);
                 return Ok(None);
@@ -56,11 +60,11 @@ impl GarbageCollector {
         }
         let owners = self.classify(&identity, resource.namespaced, &live).await?;
         if !owners.solid.is_empty() {
-            let loose: Vec<&PodOwner> = owners.dangling.iter().chain(&owners.waiting).copied().collect();
+            let loose: Vec<&str> = owners.dangling.iter().chain(&owners.waiting).map(|owner| &*owner.uid).collect();
             if loose.is_empty() {
                 return Ok(None);
             }
-            return self.drop_references(&resource, &identity, &live, &loose).await;
+            return self.drop_references(&resource, &identity, &uid, &loose).await;
         }
         let (has_dependents, is_in_circle) = self.dependents(&uid);
         if is_in_circle && !owners.waiting.is_empty() && live.owners().iter().any(|owner| owner.blocks) {
@@ -130,29 +134,22 @@ impl GarbageCollector {
     ) -> Result<ClassifiedOwners<'a>, Error> {
         let mut owners = ClassifiedOwners::default();
         for owner in live.owners() {
+            let resource = self.mapper.resource(&owner.api_version, &owner.kind);
+            if !namespaced && resource.as_ref().is_some_and(|resource| resource.namespaced) {
+                // A cluster-scoped object cannot have a namespaced owner, because the reference does not say in which
+                // namespace.
+                self.report_wrong_namespace(identity, &live.uid, owner);
+                owners.solid.push(owner);
+                continue;
+            }
             if self.is_absent(&owner.uid) {
                 owners.dangling.push(owner);
                 continue;
             }
-            let Some(resource) = self.mapper.resource(&owner.api_version, &owner.kind) else {
+
+            let Some(resource) = resource else {
                 return Err(Error::Invalid(format!("unknown kind of owner {} {}", owner.api_version, owner.kind)));
             };
-            if resource.namespaced && !namespaced {
-                // A cluster-scoped object cannot have a namespaced owner, because the reference does not say in which
-                // namespace.
-                let text = format!(
-                    "ownerRef {}/{}, namespace: , name: {}, uid: {} does not exist in namespace \"\"",
-                    owner.api_version, owner.kind, owner.name, owner.uid
-                );
-                self.recorder.event(
-                    &reference(identity, &live.uid),
-                    EventType::Warning,
-                    "OwnerRefInvalidNamespace",
-                    &text,
-                );
-                owners.solid.push(owner);
-                continue;
-            }
             let wanted = ObjectIdentity {
                 api_version: owner.api_version.clone(),
                 kind: owner.kind.clone(),
@@ -165,7 +162,13 @@ impl GarbageCollector {
                     if waits { owners.waiting.push(owner) } else { owners.solid.push(owner) }
                 }
                 _ => {
-                    self.note_absent(owner.uid.clone());
+                    // The owner may live in another namespace, so this says nothing about its other dependents.
+                    if let Some((real, _, false)) = self.node(&owner.uid)
+                        && resource.namespaced
+                        && real.namespace != identity.namespace
+                    {
+                        self.report_wrong_namespace(identity, &live.uid, owner);
+                    }
                     owners.dangling.push(owner);
                 }
             }
@@ -173,29 +176,25 @@ impl GarbageCollector {
         Ok(owners)
     }
 
-    /// Removes references from an object that still has other owners.
+    fn report_wrong_namespace(&self, identity: &ObjectIdentity, uid: &str, owner: &PodOwner) {
+        let namespace = &identity.namespace;
+        let text = format!(
+            "ownerRef {}/{}, namespace: {namespace}, name: {}, uid: {} does not exist in namespace \"{namespace}\"",
+            owner.api_version, owner.kind, owner.name, owner.uid
+        );
+        self.recorder.event(&reference(identity, uid), EventType::Warning, "OwnerRefInvalidNamespace", &text);
+    }
+
+    /// Removes the references to the owners with the UIDs `loose`. An owner that was added meanwhile stays.
     async fn drop_references(
         &self,
         resource: &DiscoveredResource,
         identity: &ObjectIdentity,
-        live: &GraphMetaFields,
-        loose: &[&PodOwner],
-    ) -> SyncResult {
-        let kept: Vec<&str> =
-            live.owners().iter().map(|o| o.uid.as_str()).filter(|uid| loose.iter().all(|l| l.uid != *uid)).collect();
-        self.keep_references(resource, identity, &live.uid, &kept).await
-    }
-
-    /// Keeps only the references to the `kept` owners.
-    async fn keep_references(
-        &self,
-        resource: &DiscoveredResource,
-        identity: &ObjectIdentity,
         uid: &str,
-        kept: &[&str],
+        loose: &[&str],
     ) -> SyncResult {
-        let keep = |all: &mut Vec<Value>| all.retain(|owner| kept.iter().any(|uid| owner["uid"] == **uid));
-        self.change_references(resource, identity, uid, keep).await
+        let remove = |all: &mut Vec<Value>| all.retain(|owner| loose.iter().all(|uid| owner["uid"] != **uid));
+        self.change_references(resource, identity, uid, remove).await
     }
 
     /// Stops this object from blocking the deletion of its owners.
@@ -234,18 +233,16 @@ impl GarbageCollector {
     pub(super) async fn attempt_to_orphan(&self, uid: Uid) -> SyncResult {
         let Some((identity, _, _)) = self.node(&uid) else { return Ok(None) };
         let Some(resource) = self.mapper.resource(&identity.api_version, &identity.kind) else { return Ok(None) };
-        let dependents: Vec<(Uid, ObjectIdentity, Arc<[PodOwner]>)> = {
+        let dependents: Vec<(Uid, ObjectIdentity)> = {
             let graph = self.graph.lock();
-            let known =
-                |uid: Uid| graph.get(&uid).map(|node| (uid.clone(), node.identity.clone(), node.owners.clone()));
+            let known = |uid: Uid| graph.get(&uid).map(|node| (uid.clone(), node.identity.clone()));
             graph.dependents(&uid).into_iter().filter_map(known).collect()
         };
-        for (dependent, identity, owners) in dependents {
+        for (dependent, identity) in dependents {
             let Some(resource) = self.mapper.resource(&identity.api_version, &identity.kind) else {
                 return Err(Error::Invalid(format!("unknown kind {} {}", identity.api_version, identity.kind)));
             };
-            let kept: Vec<&str> = owners.iter().map(|o| o.uid.as_str()).filter(|other| *other != uid).collect();
-            self.keep_references(&resource, &identity, &dependent, &kept).await?;
+            self.drop_references(&resource, &identity, &dependent, &[&uid]).await?;
         }
         // Only now that all dependents are detached may the object be deleted.
         match self.get(&resource, &identity).await? {

@@ -38,6 +38,12 @@ pub(super) struct ObjectIdentity {
 }
 
 impl ObjectIdentity {
+    /// Whether a reference in `namespace` leads to this object. One with the right UID may still be wrong.
+    fn is_named_by(&self, reference: &PodOwner, namespace: &str) -> bool {
+        (&self.kind, &self.name) == (&reference.kind, &reference.name)
+            && (self.namespace.is_empty() || self.namespace == namespace)
+    }
+
     fn group(&self) -> &str {
         group_of(&self.api_version)
     }
@@ -113,9 +119,13 @@ impl OwnerGraph {
             Entry::Occupied(mut known) => {
                 let node = known.get_mut();
                 let began = waits && !node.waits;
+                let is_elsewhere = !identity.namespace.is_empty() && identity.namespace != node.identity.namespace;
+                if node.is_virtual && (is_elsewhere || identity.name != node.identity.name) {
+                    work.delete.extend(node.dependents.iter().cloned());
+                }
                 node.identity = identity;
                 node.deleting = seen.deleting;
-                node.waits |= waits;
+                node.waits = waits;
                 node.is_virtual = false;
                 (std::mem::replace(&mut node.owners, seen.owners.clone()), began)
             }
@@ -150,8 +160,6 @@ impl OwnerGraph {
     fn relink(&mut self, seen: &ObservedObject, before: &[PodOwner], work: &mut GcWork) {
         for owner in &*seen.owners {
             let entry = self.nodes.entry(owner.uid.clone()).or_insert_with(|| {
-                // Referenced but not seen: it may not have been listed yet, or be gone for good.
-                work.delete.push(owner.uid.clone());
                 Box::new(GraphNode {
                     identity: ObjectIdentity {
                         api_version: owner.api_version.clone(),
@@ -166,7 +174,17 @@ impl OwnerGraph {
                     is_virtual: true,
                 })
             });
-            entry.dependents.insert(seen.uid.clone());
+            if !entry.dependents.insert(seen.uid.clone()) {
+                continue;
+            }
+
+            // Referenced but not seen: it may not have been listed yet, or be gone for good.
+            if entry.is_virtual {
+                work.delete.push(owner.uid.clone());
+            }
+            if entry.waits || !entry.identity.is_named_by(owner, &seen.namespace) {
+                work.delete.push(seen.uid.clone());
+            }
         }
         for old in before {
             let kept = seen.owners.iter().find(|owner| owner.uid == old.uid);
@@ -177,6 +195,9 @@ impl OwnerGraph {
             // An owner that waited for this dependent may not have to wait any longer.
             if owner.waits && old.blocks && kept.is_none_or(|owner| !owner.blocks) {
                 work.delete.push(old.uid.clone());
+            }
+            if owner.is_virtual && owner.dependents.is_empty() {
+                self.nodes.remove(&old.uid);
             }
         }
     }
@@ -304,5 +325,25 @@ mod tests {
         let work =
             graph.upsert("apps/v1", "ReplicaSet", ObservedObject { deleting: true, orphan: true, ..seen("rs", &[]) });
         assert_eq!((work.orphan.as_slice(), work.delete.len()), (&[Uid::from("rs")][..], 0));
+    }
+
+    #[test]
+    fn a_dependent_in_another_namespace_is_looked_at_whichever_comes_first() {
+        let copy = || ObservedObject { namespace: "other".into(), ..seen("copy", &[owner("rs", true)]) };
+        let mut graph = OwnerGraph::default();
+        graph.upsert("v1", "Pod", copy());
+        assert_eq!(graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[])).delete, ["copy"]);
+
+        graph.remove("copy");
+        assert_eq!(graph.upsert("v1", "Pod", copy()).delete, ["copy"]);
+    }
+
+    #[test]
+    fn a_held_object_can_be_deleted_in_the_foreground_twice() {
+        let mut graph = OwnerGraph::default();
+        for foreground in [true, false, true] {
+            let work = graph.upsert("v1", "Pod", ObservedObject { deleting: true, foreground, ..seen("held", &[]) });
+            assert_eq!(work.delete.len(), usize::from(foreground));
+        }
     }
 }

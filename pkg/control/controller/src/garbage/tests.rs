@@ -250,3 +250,37 @@ async fn an_unknown_kind_of_owner_protects() {
     assert!(world.delete("a").await.is_empty());
     assert!(world.delete("t").await.is_empty());
 }
+
+#[tokio::test]
+async fn a_reference_from_another_namespace_does_not_doom_the_rightful_dependents() {
+    for is_owner_seen in [true, false] {
+        let world = World::new();
+        world.put("rs", "rs", &[], nothing(), is_owner_seen);
+        world.put("copy", "copy", &["rs"], json!({ "namespace": "other" }), true);
+        let copy = world.server.objects.lock().remove(&path("copy")).unwrap();
+        world.server.objects.lock().insert("/api/v1/namespaces/other/pods/copy".into(), copy);
+        world.put("a", "a", &["rs"], nothing(), true);
+
+        assert!(world.delete("rs").await.is_empty());
+        assert_eq!(world.delete("copy").await, ["delete copy Background"]);
+        assert!(world.delete("a").await.is_empty());
+        assert!(world.collector.graph.lock().dependents("rs").contains(&"a".into()));
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_scoped_object_outlives_a_namespaced_owner() {
+    let world = World::new();
+    let mapper = &world.collector.mapper;
+    let [sets, pods] = [("apps/v1", "ReplicaSet"), ("v1", "Pod")]
+        .map(|(api, kind)| DiscoveredResource::clone(&mapper.resource(api, kind).unwrap()));
+    mapper.learn(&[sets, DiscoveredResource { namespaced: false, ..pods }]);
+    world.put("rs", "rs", &[], nothing(), true);
+    world.put("a", "a", &["rs"], json!({ "namespace": "" }), true);
+    let dependent = world.server.objects.lock().remove(&path("a")).unwrap();
+    world.server.objects.lock().insert("/api/v1/pods/a".into(), dependent);
+
+    world.collector.removed("rs");
+    assert!(world.delete("a").await.is_empty());
+    assert!(world.collector.graph.lock().get("a").is_some(), "the collector has found it");
+}
