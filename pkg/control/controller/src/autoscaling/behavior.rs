@@ -114,27 +114,26 @@ impl ScalingHistory {
         let grows = desired >= current;
         let window = if grows { seconds(up).unwrap_or(Duration::ZERO) } else { seconds(down).unwrap_or(DOWN_WINDOW) };
         let recent = self.recommendations.iter().filter(|(at, _)| now.duration_since(*at) < window).map(|(_, n)| *n);
+        // The past only slows a change down, and never reverses it.
         let stable = if grows {
-            recent.min().map_or(desired, |n| n.min(desired))
+            recent.min().map_or(desired, |n| n.min(desired)).max(current)
         } else {
-            recent.max().map_or(desired, |n| n.max(desired))
+            recent.max().map_or(desired, |n| n.max(desired)).min(current)
         };
         keep(&mut self.recommendations, (now, desired));
         stable
     }
 
-    /// The sum of the changes in one direction within a period.
-    fn change_within(&self, seconds: i32, grows: bool, now: Instant) -> i32 {
+    /// The net change within a period.
+    fn change_within(&self, seconds: i32, now: Instant) -> i32 {
         let period = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-        let recent =
-            self.changes.iter().filter(|(at, change)| now.duration_since(*at) < period && (*change > 0) == grows);
-        recent.map(|(_, change)| change.abs()).sum()
+        self.changes.iter().filter(|(at, _)| now.duration_since(*at) < period).map(|(_, change)| change).sum()
     }
 
     /// The largest number that the rules allow now.
     fn most(&self, rules: &HPAScalingRules, current: i32, now: Instant) -> i32 {
         let limits = rules.policies.iter().flatten().map(|policy| {
-            let before = current - self.change_within(policy.period_seconds, true, now);
+            let before = current - self.change_within(policy.period_seconds, now);
             match policy.type_.as_str() {
                 "Pods" => before.saturating_add(policy.value),
                 _ => (f64::from(before) * (1.0 + f64::from(policy.value) / 100.0)).ceil() as i32,
@@ -150,7 +149,7 @@ impl ScalingHistory {
     /// The smallest number that the rules allow now.
     fn least(&self, rules: &HPAScalingRules, current: i32, now: Instant) -> i32 {
         let limits = rules.policies.iter().flatten().map(|policy| {
-            let before = current + self.change_within(policy.period_seconds, false, now);
+            let before = current - self.change_within(policy.period_seconds, now);
             match policy.type_.as_str() {
                 "Pods" => before - policy.value,
                 _ => (f64::from(before) * (1.0 - f64::from(policy.value) / 100.0)) as i32,

@@ -47,6 +47,16 @@ fn current(proposal: &ReplicaProposal) -> MetricValueStatus {
     }
 }
 
+/// Like [`current`], but memory is shown in Ki and Mi.
+pub(super) fn current_usage(resource: &str, proposal: &ReplicaProposal) -> MetricValueStatus {
+    let mut status = current(proposal);
+    if resource == "memory" {
+        status.average_value =
+            Some(Quantity(Amount::new(proposal.average / 1000, QuantityFormat::BinarySi).to_string()));
+    }
+    status
+}
+
 fn value(milli: i64) -> MetricValueStatus {
     MetricValueStatus { value: Some(quantity(milli)), ..MetricValueStatus::default() }
 }
@@ -181,7 +191,8 @@ impl MetricEvaluation<'_> {
         let failed = |cause| AutoscalerError::Utilization { resource: source.name.clone(), cause: Box::new(cause) };
         let proposal = self.usage(&source.name, None, &source.target, tolerance).await.map_err(failed)?;
         let of_request = if proposal.utilization.is_some() { " utilization (percentage of request)" } else { "" };
-        let status = ResourceMetricStatus { name: source.name.clone(), current: current(&proposal) };
+        let status =
+            ResourceMetricStatus { name: source.name.clone(), current: current_usage(&source.name, &proposal) };
         let status = MetricStatus { type_: "Resource".to_owned(), resource: Some(status), ..MetricStatus::default() };
         Ok((proposal.replicas, format!("{} resource{of_request}", source.name), status))
     }
@@ -195,7 +206,7 @@ impl MetricEvaluation<'_> {
         let status = ContainerResourceMetricStatus {
             name: source.name.clone(),
             container: source.container.clone(),
-            current: current(&proposal),
+            current: current_usage(&source.name, &proposal),
         };
         let status = MetricStatus {
             type_: "ContainerResource".to_owned(),

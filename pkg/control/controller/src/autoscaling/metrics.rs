@@ -184,5 +184,5 @@ pub async fn of_elsewhere(
     );
     let values: Vec<MetricValue> =
         read_some(client, &path, "external", format!("external metric {namespace}/{metric}")).await?;
-    Ok(values.iter().filter_map(|one| milli(&one.value)).sum())
+    Ok(values.iter().filter_map(|one| milli(&one.value)).fold(0, i64::saturating_add))
 }

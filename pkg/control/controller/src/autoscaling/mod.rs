@@ -30,11 +30,12 @@ use crate::autoscaling::error::AutoscalerError;
 use crate::autoscaling::evaluate::MetricEvaluation;
 use crate::autoscaling::report::AutoscalerReport;
 use crate::discovery::{self, KnownKind};
-use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, message};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_conflict, message};
 use crate::status::write_status;
 
 const NAME: &str = "horizontal-pod-autoscaler";
 const INTERVAL: Duration = Duration::from_secs(15);
+const RESCALE_ATTEMPTS: usize = 5;
 const WORKERS: usize = 5;
 
 struct Autoscaler {
@@ -81,6 +82,28 @@ struct ScaleTarget {
     selector: String,
 }
 
+impl ScaleTarget {
+    async fn rescale(&self, client: &Client, replicas: i32) -> Result<(), Error> {
+        let mut scale = self.scale.clone();
+        let mut attempts = 0;
+        loop {
+            scale["spec"]["replicas"] = json!(replicas);
+            attempts += 1;
+            match client::raw::send(client, "PUT", &self.path, &scale).await {
+                // A busy workload changes its status while the metrics are read.
+                Err(error) if is_conflict(&error) && attempts < RESCALE_ATTEMPTS => {
+                    scale = serde_json::from_str(&client::raw::get(client, &self.path).await?)?;
+                    // If somebody else has scaled it, the decision is outdated.
+                    if scale["spec"] != self.scale["spec"] {
+                        return Err(error.into());
+                    }
+                }
+                sent => return Ok(sent.map(drop)?),
+            }
+        }
+    }
+}
+
 impl Autoscaler {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(autoscaler) = self.store.get_key(&key) else {
@@ -109,7 +132,7 @@ impl Autoscaler {
         let current = target.replicas;
         let range = ReplicaRange { min: spec.min_replicas.unwrap_or(1), max: spec.max_replicas };
         let (desired, reason) = match () {
-            () if current == 0 && range.min != 0 => return report.is_disabled(),
+            () if current == 0 && !report.has_scaled_to_zero() => return report.is_disabled(),
             () if current > range.max => (range.max, "Current number of replicas above Spec.MaxReplicas".to_owned()),
             () if current < range.min => (range.min, "Current number of replicas below Spec.MinReplicas".to_owned()),
             () => {
@@ -136,7 +159,7 @@ impl Autoscaler {
         if desired == current {
             return report.stays(current);
         }
-        let outcome = self.rescale(&target, desired).await;
+        let outcome = target.rescale(self.client(), desired).await;
         if outcome.is_ok() {
             let mut histories = self.histories.lock();
             let now = Instant::now();
@@ -217,13 +240,6 @@ impl Autoscaler {
         let why =
             format!("pods by selector {} are controlled by multiple HPAs: [{}]", target.selector, names.join(" "));
         Err(("AmbiguousSelector", why))
-    }
-
-    async fn rescale(&self, target: &ScaleTarget, replicas: i32) -> Result<(), Error> {
-        let mut scale = target.scale.clone();
-        scale["spec"]["replicas"] = json!(replicas);
-        let sent = client::raw::send(&self.context.client, "PUT", &target.path, &scale).await;
-        sent.map(drop).map_err(Error::Client)
     }
 
     fn client(&self) -> &Client {

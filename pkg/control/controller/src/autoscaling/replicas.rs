@@ -167,7 +167,7 @@ pub fn by_pods(
     }
     let (adjusted, ..) = usage(&values, target)?;
     let replicas = ceil(adjusted * values.len() as f64);
-    let turns = (ratio < 1.0 && adjusted > 1.0) || (ratio > 1.0 && adjusted < 1.0);
+    let turns = (!grows && adjusted > 1.0) || (ratio > 1.0 && adjusted < 1.0);
     let contradicts = (adjusted < 1.0 && replicas > current) || (adjusted > 1.0 && replicas < current);
     Ok(proposal(if tolerance.covers(adjusted) || turns || contradicts { current } else { replicas }))
 }

@@ -13,6 +13,7 @@ use crate::skeleton::Error;
 
 const ABLE: &str = "AbleToScale";
 const ACTIVE: &str = "ScalingActive";
+const SCALED_TO_ZERO: &str = "ScaledToZero";
 const LIMITED: &str = "ScalingLimited";
 
 pub struct AutoscalerReport {
@@ -64,6 +65,18 @@ impl AutoscalerReport {
         self.set(ABLE, true, "SucceededGetScale", text.to_owned());
     }
 
+    /// Whether the autoscaler itself took the last replica away. If a person did, the workload is meant to stay off.
+    pub fn has_scaled_to_zero(&self) -> bool {
+        let find = |kind: &str| self.status.conditions.iter().flatten().find(|condition| condition.type_ == kind);
+        if let Some(condition) = find(SCALED_TO_ZERO) {
+            return condition.status == "True";
+        }
+
+        // Coracle 0.3 did not write that condition.
+        let is_disabled = find(ACTIVE).is_some_and(|condition| condition.reason.as_deref() == Some("ScalingDisabled"));
+        self.status.last_scale_time.is_some() && self.status.desired_replicas == 0 && !is_disabled
+    }
+
     pub fn is_disabled(&mut self) {
         self.status.desired_replicas = 0;
         let text = "scaling is disabled since the replica count of the target is zero";
@@ -105,6 +118,9 @@ impl AutoscalerReport {
                 self.status.last_scale_time = Some(Time(Timestamp::now()));
                 let text = format!("the HPA controller was able to update the target scale to {replicas}");
                 self.set(ABLE, true, "SucceededRescale", text);
+                let (why, verb) =
+                    if replicas == 0 { (SCALED_TO_ZERO, "scaled") } else { ("NotScaledToZero", "did not scale") };
+                self.set(SCALED_TO_ZERO, replicas == 0, why, format!("the HPA controller {verb} the workload to zero"));
                 let text = format!("New size: {replicas}; reason: {reason}");
                 self.events.push((EventType::Normal, "SuccessfulRescale", text));
             }

@@ -1,16 +1,23 @@
 //! Tables of loads and rules with the replicas that follow.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerBehavior;
 use k8s_openapi::api::core::v1::Pod;
+use kube::client::Body;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use super::ScaleTarget;
 use super::behavior::{ReplicaRange, ScalingHistory};
-use super::evaluate::requests;
-use super::replicas::{PodSample, Samples, ScalingTolerance, UsageTarget, by_pods, by_share, by_value};
+use super::evaluate::{current_usage, requests};
+use super::replicas::{
+    PodSample, ReplicaProposal, Samples, ScalingTolerance, UsageTarget, by_pods, by_share, by_value,
+};
+use super::report::AutoscalerReport;
 
 const TENTH: ScalingTolerance = ScalingTolerance { up: 0.1, down: 0.1 };
 
@@ -48,6 +55,7 @@ fn utilization_leads_to_replicas() {
         ("double load", vec!["ready"; 2], vec![Some(1000); 2], Ok(4)),
         ("half load", vec!["ready"; 4], vec![Some(250); 4], Ok(2)),
         ("a little more", vec!["ready"; 3], vec![Some(540); 3], Ok(3)),
+        ("exactly on target with a missing metric", vec!["ready"; 2], vec![Some(500), None], Ok(2)),
         ("a pod without a metric counts as idle", vec!["ready"; 2], vec![Some(1000), None], Ok(2)),
         ("a pod without a metric counts as busy", vec!["ready"; 4], vec![Some(100), Some(100), Some(100), None], Ok(3)),
         ("an unready pod counts as idle", vec!["ready", "ready", "unready"], vec![Some(1000); 3], Ok(4)),
@@ -150,4 +158,60 @@ fn a_request_of_the_pod_stands_for_those_of_its_containers() {
         requests(&pods, resource, container).map(|all| all["p"]).map_err(|error| error.to_string())
     };
     assert_eq!((of("cpu", None), of("cpu", Some("a")), of("memory", None)), (Ok(500), Ok(100), Ok(1_000_000)));
+}
+
+#[test]
+fn a_window_never_reverses_a_change() {
+    let window = json!({"stabilizationWindowSeconds": 300});
+    let rules = behavior(json!({"scaleUp": window, "scaleDown": window}));
+    let now = Instant::now();
+    for (earlier, desired) in [(2, 8), (8, 2)] {
+        let settled =
+            ScalingHistory::begin(earlier, now).settle(Some(&rules), 5, desired, ReplicaRange { min: 1, max: 20 }, now);
+        assert_eq!(settled.replicas, 5, "{earlier}, then {desired}");
+    }
+}
+
+#[test]
+fn a_policy_counts_from_the_size_at_the_start_of_its_period() {
+    let rules = behavior(json!({"scaleUp": {"policies": [{"type": "Pods", "value": 2, "periodSeconds": 60}]}}));
+    let now = Instant::now();
+    let mut history = ScalingHistory::default();
+    history.changed(10, 4, now);
+    assert_eq!(history.settle(Some(&rules), 4, 20, ReplicaRange { min: 1, max: 20 }, now).replicas, 12);
+}
+
+#[test]
+fn only_its_own_zero_lets_an_autoscaler_go_on() {
+    let mut report = AutoscalerReport::of(&Default::default());
+    assert!(!report.has_scaled_to_zero());
+    for replicas in [2, 0] {
+        report.rescaled(replicas, "", Ok(()));
+        assert_eq!(report.has_scaled_to_zero(), replicas == 0);
+    }
+
+    report.status.conditions = None;
+    assert!(report.has_scaled_to_zero(), "the status of an earlier release");
+}
+
+#[test]
+fn memory_is_shown_in_binary_units() {
+    let proposal = ReplicaProposal { replicas: 1, utilization: None, average: (3 << 20) * 1000 + 333 };
+    assert_eq!(current_usage("memory", &proposal).average_value.unwrap().0, "3Mi");
+}
+
+#[tokio::test]
+async fn a_rescale_is_repeated_after_a_conflict_unless_the_size_has_changed() {
+    let scale = |replicas: i32| json!({"spec": {"replicas": replicas}});
+    for (meanwhile, succeeds) in [(2, true), (0, false)] {
+        let conflict = json!({"kind": "Status", "status": "Failure", "code": 409, "reason": "Conflict"});
+        let answers = Arc::new(Mutex::new([(409, conflict), (200, scale(meanwhile)), (200, scale(5))].into_iter()));
+        let server = tower::service_fn(move |_: http::Request<Body>| {
+            let (code, body) = answers.lock().next().expect("at most three requests");
+            std::future::ready(http::Response::builder().status(code).body(Body::from(body.to_string().into_bytes())))
+        });
+
+        let target = ScaleTarget { path: "/scale".into(), scale: scale(2), replicas: 2, selector: String::new() };
+        assert_eq!(target.rescale(&client::in_process(server, "default"), 5).await.is_ok(), succeeds);
+    }
 }
