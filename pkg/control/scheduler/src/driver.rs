@@ -246,7 +246,12 @@ impl SchedulingLoop {
 
     /// Binds the pod, after its volumes are bound. Without a slot, it waits for one.
     fn commit(&mut self, assumed: AssumedPod, permit: Option<OwnedSemaphorePermit>) {
-        let AssumedPod { key, pod, node, volumes, .. } = assumed;
+        let AssumedPod { key, pod, node, volumes, nomination } = assumed;
+        // The room that was kept for it on another node is free.
+        if nomination.is_some_and(|nominated| nominated != node) {
+            self.note_about(ClusterEventKinds::POD_GONE, EventSubject::Pod(pod.clone()));
+        }
+
         match volumes {
             None => self.bind(key, pod, node, permit),
             Some((reservation, timeout)) => self.ask_for_volumes(key, pod, reservation, timeout, permit),

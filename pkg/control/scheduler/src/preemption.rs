@@ -78,7 +78,7 @@ pub fn candidates(
     if pod.spec.preemption_policy == "Never" {
         return Err(NoRoom::untried("not eligible due to preemptionPolicy=Never."));
     }
-    if waits_for_victims(pod, cluster) {
+    if waits_for_victims(pod, error, cluster) {
         return Err(NoRoom::untried("not eligible due to a terminating pod on the nominated node."));
     }
     let Ok(filters) = scheduler.compile(pod, cluster) else { return none(format!("{nodes} {NOT_HELPFUL}")) };
@@ -95,9 +95,12 @@ pub fn candidates(
             continue;
         };
         match victims(pod, *index, info, &cluster.nominated, &filters, budgets) {
-            Some(candidate) if candidates.len() < wanted => candidates.push(candidate),
-            Some(_) => break,
+            Some(candidate) => candidates.push(candidate),
             None => texts.push(NO_VICTIMS),
+        }
+        // The search goes on while every candidate would violate a budget.
+        if candidates.len() >= wanted && candidates.iter().any(|candidate| candidate.violations == 0) {
+            break;
         }
     }
     match candidates.is_empty() {
@@ -108,10 +111,12 @@ pub fn candidates(
 }
 
 /// Victims of an earlier preemption are still terminating on the nominated node; evicting more pods would be too much.
-fn waits_for_victims(pod: &Pod, cluster: &ClusterState) -> bool {
+fn waits_for_victims(pod: &Pod, error: &FitError, cluster: &ClusterState) -> bool {
     let node = cluster.nominated.node_of(pod).and_then(|node| cluster.node_named(node));
-    let Some((_, info)) = node else { return false };
-    info.pods.iter().any(|p| p.is_deleting() && p.spec.priority < pod.spec.priority)
+    let Some((index, info)) = node else { return false };
+    let is_ruled_out = error.reasons.iter().any(|(node, reason)| *node == index && !reason.preemption_helps);
+    !is_ruled_out
+        && info.pods.iter().any(|p| p.is_deleting() && p.status.is_preempted && p.spec.priority < pod.spec.priority)
 }
 
 /// Order of preference: fewest budget violations, lowest maximum priority, lowest sum of priorities, fewest victims,
@@ -121,7 +126,7 @@ fn cost(candidate: &PreemptionCandidate) -> (usize, i32, i64, usize, Reverse<&st
     // Priorities are shifted to be positive, so that more victims never lower the sum.
     let sum = candidate.victims.iter().map(|v| i64::from(v.spec.priority) + i64::from(i32::MAX) + 1).sum();
     let important = candidate.victims.iter().filter(|v| v.spec.priority == highest);
-    let started = important.map(|v| &*v.status.start_time).min().unwrap_or_default();
+    let started = important.map(|v| start_time(v)).min().unwrap_or_default();
     (candidate.violations, highest, sum, candidate.victims.len(), Reverse(started))
 }
 
@@ -191,7 +196,12 @@ fn victims(
 
 /// Orders pods by higher priority, then by earlier start. Those that leave anyway come last within their priority.
 fn importance(pod: &Pod) -> (i32, bool, Reverse<&str>) {
-    (pod.spec.priority, !pod.is_deleting(), Reverse(&pod.status.start_time))
+    (pod.spec.priority, !pod.is_deleting(), Reverse(start_time(pod)))
+}
+
+/// A pod that has not started yet has the least to lose, so it sorts after all others.
+fn start_time(pod: &Pod) -> &str {
+    if pod.status.start_time.is_empty() { "9999" } else { &pod.status.start_time }
 }
 
 /// Separates the pods whose eviction would violate a disruption budget from the others, keeping the order.
@@ -290,6 +300,16 @@ mod tests {
             outcome(&pod("new", 100, "4"), &mut cluster(&nodes), &budgets),
             Ok(("b".into(), vec!["free".into()]))
         );
+
+        // The search would usually end after 100 candidates.
+        let names: Vec<String> = (0..900).map(|number| number.to_string()).collect();
+        let mut large = cluster(&Vec::from_iter(names.iter().map(|name| (&**name, &[][..])).chain([nodes[1]])));
+        for name in &names {
+            let mut guarded = Arc::into_inner(pod("guarded", 1, "4")).expect("the only copy");
+            guarded.metadata.uid.clone_from(name);
+            large.place(Arc::new(guarded), name);
+        }
+        assert_eq!(outcome(&pod("new", 100, "4"), &mut large, &budgets).map(|(node, _)| node), Ok("b".into()));
     }
 
     #[test]
@@ -310,5 +330,40 @@ mod tests {
         cluster.nominated.insert(client::ObjectKey::new("default", "first"), "a", pod("first", 100, "2"));
         let found = outcome(&pod("second", 100, "2"), &mut cluster, &[]);
         assert_eq!(found.map(|(_, victims)| victims.len()), Ok(2));
+    }
+
+    /// A pod of priority 1 with two CPUs.
+    fn low_pod(mut metadata: serde_json::Value, status: serde_json::Value) -> Arc<Pod> {
+        metadata["uid"] = metadata["name"].clone();
+        let spec = json!({"priority": 1, "containers": [{"resources": {"requests": {"cpu": "2"}}}]});
+        Arc::new(serde_json::from_value(json!({"metadata": metadata, "spec": spec, "status": status})).expect("a pod"))
+    }
+
+    #[test]
+    fn a_pod_that_has_not_started_leaves_first() {
+        let mut cluster = cluster(&[("a", &[("pulling", 1, "2")])]);
+        cluster.place(low_pod(json!({"name": "running"}), json!({"startTime": "2026-01-01T00:00:00Z"})), "a");
+        assert_eq!(outcome(&pod("new", 100, "2"), &mut cluster, &[]), Ok(("a".into(), vec!["pulling".into()])));
+    }
+
+    #[test]
+    fn a_nominated_pod_waits_only_for_victims_on_a_usable_node() {
+        for (reason, cordoned, waits) in [
+            ("PreemptionByScheduler", false, true),
+            ("PreemptionByScheduler", true, false),
+            ("EvictionByEvictionAPI", false, false),
+        ] {
+            let mut cluster = cluster(&[("b", &[("other", 1, "4")])]);
+            let room = json!({"allocatable": {"cpu": "4", "pods": "10"}});
+            let node = json!({"metadata": {"name": "a"}, "spec": {"unschedulable": cordoned}, "status": room});
+            cluster.set_node(Arc::new(serde_json::from_value(node).expect("a node")));
+            let leaving = json!({"name": "leaving", "deletionTimestamp": "2026-01-01T00:00:00Z"});
+            cluster
+                .place(low_pod(leaving, json!({"conditions": [{"type": "DisruptionTarget", "reason": reason}]})), "a");
+
+            let new = pod("new", 100, "4");
+            cluster.nominated.insert(client::ObjectKey::new("default", "new"), "a", new.clone());
+            assert_eq!(outcome(&new, &mut cluster, &[]).is_err(), waits, "{reason}, cordoned: {cordoned}");
+        }
     }
 }

@@ -26,9 +26,16 @@ pub struct Resources {
 impl Resources {
     /// The API server rejects amounts that do not parse; here they count as zero.
     pub fn of_list(list: &ResourceList) -> Self {
+        Self::collect(&mut list.iter().filter_map(|(name, text)| Some((name, Quantity::parse(&text.0).ok()?))))
+    }
+
+    pub(crate) fn of_amounts(amounts: &pod_rules::Amounts) -> Self {
+        Self::collect(&mut amounts.iter().map(|(name, amount)| (name, *amount)))
+    }
+
+    fn collect(amounts: &mut dyn Iterator<Item = (&String, Quantity)>) -> Self {
         let mut resources = Self::default();
-        for (name, quantity) in list {
-            let Ok(quantity) = Quantity::parse(&quantity.0) else { continue };
+        for (name, quantity) in amounts {
             match name.as_str() {
                 "cpu" => resources.cpu_milli = quantity.milli_value(),
                 "memory" => resources.memory = quantity.value(),
@@ -50,10 +57,6 @@ impl Resources {
 
     pub fn subtract(&mut self, less: &Self) {
         self.combine(less, |a, b| a - b);
-    }
-
-    pub(crate) fn raise_to(&mut self, floor: &Self) {
-        self.combine(floor, std::cmp::max);
     }
 
     fn combine(&mut self, with: &Self, f: impl Fn(i64, i64) -> i64) {

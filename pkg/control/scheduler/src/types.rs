@@ -39,7 +39,7 @@ struct DecodedPod {
     #[serde(default)]
     spec: PodSpec,
     #[serde(default)]
-    status: PodStatus,
+    status: requests::DecodedStatus,
 }
 
 impl From<DecodedPod> for Pod {
@@ -52,8 +52,8 @@ impl From<DecodedPod> for Pod {
         Self {
             metadata: pod.metadata,
             node_name,
+            status: pod.status.into_status(&pod.spec),
             spec: shared::spec(pod.spec),
-            status: pod.status,
             is_controlled: owners.iter().any(|owner| owner.controller),
             terms: OnceLock::new(),
         }
@@ -181,19 +181,22 @@ pub struct CreatedClaim {
     pub resource_claim_name: Option<String>,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[derive(Debug, Default)]
 pub struct PodStatus {
     pub phase: String,
     pub nominated_node_name: String,
     /// In RFC 3339, so that strings sort by time.
     pub start_time: String,
+    /// The scheduler has chosen the pod as a victim.
+    pub is_preempted: bool,
     pub resource_claim_statuses: Vec<CreatedClaim>,
+    held_while_resizing: Option<Box<Resources>>,
 }
 
 impl Pod {
     pub fn requests(&self) -> &Resources {
-        self.spec.requests.0.get_or_init(|| Resources::of_pod(&self.spec))
+        let of_spec = || self.spec.requests.0.get_or_init(|| Resources::of_pod(&self.spec));
+        self.status.held_while_resizing.as_deref().unwrap_or_else(of_spec)
     }
 
     /// The pod's inter-pod affinity, if it has any.
@@ -224,12 +227,16 @@ impl Pod {
             && self.is_deleting() == new.is_deleting()
             && self.is_terminal() == new.is_terminal()
             && self.status.start_time == new.status.start_time
+            && self.status.is_preempted == new.status.is_preempted
             && self.requests() == new.requests()
     }
 
     /// Whether the new version of this pod takes less room, or no longer matches selectors that this one matches.
+    /// Topology spread does not count terminating pods.
     pub fn gives_way_to_others(&self, new: &Self) -> bool {
-        self.metadata.labels != new.metadata.labels || self.requests() != new.requests()
+        self.metadata.labels != new.metadata.labels
+            || self.requests() != new.requests()
+            || self.is_deleting() != new.is_deleting()
     }
 
     pub fn path(&self) -> String {

@@ -129,17 +129,28 @@ impl SchedulingLoop {
             if self.cancel(&key).is_some() {
                 self.give_back(&key, &pod);
             }
+            self.end_nomination(&key, &pod);
             self.queue.remove(&key);
         }
     }
 
     fn nominate(&mut self, key: &ObjectKey, old: Option<&Pod>, pod: &Arc<Pod>) {
         let node = &pod.status.nominated_node_name;
+        if old.is_some_and(|old| !["", node].contains(&&*old.status.nominated_node_name)) {
+            self.end_nomination(key, pod);
+        }
         if !node.is_empty() {
             self.cluster.nominated.insert(key.clone(), node, pod.clone());
-        } else if old.is_some_and(|old| !old.status.nominated_node_name.is_empty()) {
-            self.cluster.nominated.remove(key);
         }
+    }
+
+    /// Frees the room that was kept for a pod, for which others may be waiting. Returns false if there was none.
+    pub(super) fn end_nomination(&mut self, key: &ObjectKey, pod: &Arc<Pod>) -> bool {
+        let was_nominated = self.cluster.nominated.remove(key).is_some();
+        if was_nominated {
+            self.note_about(ClusterEventKinds::POD_GONE, EventSubject::Pod(pod.clone()));
+        }
+        was_nominated
     }
 
     /// The pod has a node, or no longer needs one.
@@ -154,6 +165,7 @@ impl SchedulingLoop {
     }
 
     fn forget(&mut self, key: &ObjectKey, pod: &Arc<Pod>) {
+        self.end_nomination(key, pod);
         self.stop_waiting(key);
         self.state.devices.forget(pod);
         if self.cluster.remove(&pod.metadata.uid) {

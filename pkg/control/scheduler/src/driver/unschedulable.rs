@@ -45,7 +45,7 @@ impl SchedulingLoop {
                     message = format!("{message} preemption: {}", none.text);
                 }
                 self.queue.failed(&key, error.requeue_triggers, Instant::now());
-                let ends = none.ends_nomination && self.cluster.nominated.remove(&key).is_some();
+                let ends = none.ends_nomination && self.end_nomination(&key, &pod);
                 (None, if ends { NominationChange::Nowhere } else { NominationChange::Unchanged })
             }
         };

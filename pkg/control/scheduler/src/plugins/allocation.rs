@@ -141,7 +141,15 @@ impl Score for BalancedAllocationScore {
     }
 
     fn score(&self, _: NodeIndex, node: &NodeInfo) -> i64 {
-        let mut shares = self.0.iter().filter_map(|asked| asked.share(node));
+        // Only the pod's own effect counts: 75 if it has none, and 50 to 100 otherwise.
+        let gain = self.balance(node, true) - self.balance(node, false);
+        SCORE_MAX / 2 + (SCORE_MAX / 2 + gain) / 2
+    }
+}
+
+impl BalancedAllocationScore {
+    fn balance(&self, node: &NodeInfo, with_pod: bool) -> i64 {
+        let mut shares = self.0.iter().filter_map(|asked| asked.share(node, with_pod));
         let deviation = match self.0.len() {
             0..=2 => shares.next().zip(shares.next()).map_or(0.0, |(a, b)| (a - b).abs() / 2.0),
             _ => standard_deviation(&shares.collect::<Vec<f64>>()),
@@ -152,9 +160,9 @@ impl Score for BalancedAllocationScore {
 
 impl WeightedRequest {
     /// The share of the node's resource that would be requested; `None` if the node has none.
-    fn share(&self, node: &NodeInfo) -> Option<f64> {
+    fn share(&self, node: &NodeInfo, with_pod: bool) -> Option<f64> {
         let has = self.kind.amount(&node.allocatable);
-        let used = self.kind.amount(&node.requested) + self.amount;
+        let used = self.kind.amount(&node.requested) + if with_pod { self.amount } else { 0 };
         (has > 0).then(|| (used as f64 / has as f64).min(1.0))
     }
 }

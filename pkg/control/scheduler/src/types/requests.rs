@@ -1,102 +1,142 @@
-//! The resources that a pod requests.
-//! Follows <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>.
+//! The resources that a pod requests, by the rules of `pod_rules`.
 
-use super::{Container, PodSpec};
+use apimachinery::quantity::{Quantity, QuantityFormat};
+use compact_str::CompactString;
+use pod_rules::Requirement::Requests;
+use pod_rules::{
+    ContainerResourceStatus, ContainerResources, PodResources, Requirements, ResourceStatus, is_infeasible_resize,
+};
+use serde::Deserialize;
+
+use super::{Container, CreatedClaim, PodSpec, PodStatus, ResourceRequirements};
 use crate::resources::{ResourceList, Resources};
 
 /// The assumed requests of a container without any when scoring nodes, so that such pods are spread as well.
 const DEFAULT_CPU_MILLI: i64 = 100;
 const DEFAULT_MEMORY_BYTES: i64 = 200 << 20;
 
+/// A pod's status as decoded. The scheduler keeps the resources in it only during a resize.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct DecodedStatus {
+    phase: String,
+    nominated_node_name: String,
+    start_time: String,
+    resource_claim_statuses: Vec<CreatedClaim>,
+    conditions: Vec<PodCondition>,
+    init_container_statuses: Vec<ContainerStatus>,
+    container_statuses: Vec<ContainerStatus>,
+    resources: ResourceRequirements,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PodCondition {
+    r#type: CompactString,
+    reason: CompactString,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ContainerStatus {
+    name: CompactString,
+    allocated_resources: ResourceList,
+    resources: ResourceRequirements,
+}
+
+impl DecodedStatus {
+    pub(super) fn into_status(self, spec: &PodSpec) -> PodStatus {
+        PodStatus {
+            held_while_resizing: self.held_while_resizing(spec).map(Box::new),
+            phase: self.phase,
+            nominated_node_name: self.nominated_node_name,
+            start_time: self.start_time,
+            is_preempted: self.conditions.iter().any(|it| it.reason == "PreemptionByScheduler"),
+            resource_claim_statuses: self.resource_claim_statuses,
+        }
+    }
+
+    fn held_while_resizing(&self, spec: &PodSpec) -> Option<Resources> {
+        if self.container_statuses.is_empty() {
+            return None;
+        }
+
+        let statuses = self.init_container_statuses.iter().chain(&self.container_statuses);
+        let containers = statuses.map(|status| ContainerResourceStatus {
+            name: &status.name,
+            allocated: borrow_list(&status.allocated_resources),
+            applied: borrow_requests(&status.resources),
+        });
+        let status = ResourceStatus {
+            containers: containers.collect(),
+            pod_level: borrow_requests(&self.resources),
+            is_infeasible: self.conditions.iter().any(|it| is_infeasible_resize(&it.r#type, &it.reason)),
+        };
+
+        let held = status.held_while_resizing(&borrow_spec(spec), Requests)?;
+        Some(Resources::of_amounts(&held))
+    }
+}
+
 impl Resources {
-    /// A pod's request: the maximum of its running containers and of every initialisation step, plus the overhead.
-    /// (KEP-753: a sidecar counts from its position among the init containers.)
     pub fn of_pod(spec: &PodSpec) -> Self {
-        let mut running = Self::default();
-        for container in &spec.containers {
-            running.add(&Self::of_container(container));
-        }
-        let mut sidecars = Self::default();
-        let mut initializing = Self::default();
-        for container in &spec.init_containers {
-            let mut step = Self::of_container(container);
-            if container.restart_policy == "Always" {
-                sidecars.add(&step);
-                step = sidecars.clone();
-            } else {
-                step.add(&sidecars);
-            }
-            initializing.raise_to(&step);
-        }
-        running.add(&sidecars);
-        running.raise_to(&initializing);
-        if let Some(pod_level) = &spec.resources {
-            running.replace(&Self::of_list(&pod_level.requests), &pod_level.requests);
-        }
-        running.add(&Self::of_list(&spec.overhead));
-        running
-    }
-
-    fn of_container(container: &Container) -> Self {
-        let requests = &container.resources.requests;
-        let mut resources = Self::of_list(requests);
-        if !requests.contains_key("cpu") {
-            resources.scored_cpu_milli = DEFAULT_CPU_MILLI;
-        }
-        if !requests.contains_key("memory") {
-            resources.scored_memory = DEFAULT_MEMORY_BYTES;
-        }
-        resources
-    }
-
-    /// Pod-level requests replace the containers' sums for the resources that they name.
-    fn replace(&mut self, pod_level: &Self, named: &ResourceList) {
-        if named.contains_key("cpu") {
-            (self.cpu_milli, self.scored_cpu_milli) = (pod_level.cpu_milli, pod_level.cpu_milli);
-        }
-        if named.contains_key("memory") {
-            (self.memory, self.scored_memory) = (pod_level.memory, pod_level.memory);
-        }
-        for (name, amount) in &pod_level.other {
-            self.other.insert(name.clone(), *amount);
+        let pod = borrow_spec(spec);
+        let scored = |name, assumed| pod.total_assuming(Requests, name, Some(assumed)).unwrap_or_default();
+        Self {
+            scored_cpu_milli: scored("cpu", Quantity::from_milli(DEFAULT_CPU_MILLI, QuantityFormat::DecimalSi))
+                .milli_value(),
+            scored_memory: scored("memory", Quantity::new(DEFAULT_MEMORY_BYTES, QuantityFormat::DecimalSi)).value(),
+            ..Self::of_amounts(&pod.totals(Requests))
         }
     }
 }
 
+fn borrow_spec(spec: &PodSpec) -> PodResources<'_> {
+    PodResources {
+        init_containers: spec.init_containers.iter().map(borrow_container).collect(),
+        containers: spec.containers.iter().map(borrow_container).collect(),
+        pod_level: spec.resources.as_ref().map(borrow_requests).unwrap_or_default(),
+        overhead: borrow_list(&spec.overhead),
+        defaults_requests: false,
+    }
+}
+
+fn borrow_container(container: &Container) -> ContainerResources<'_> {
+    let Container { name, restart_policy, resources, .. } = container;
+    ContainerResources { name, restart_policy: Some(restart_policy), resources: borrow_requests(resources) }
+}
+
+fn borrow_requests(resources: &ResourceRequirements) -> Requirements<'_> {
+    Requirements { requests: borrow_list(&resources.requests), ..Requirements::default() }
+}
+
+fn borrow_list(list: &ResourceList) -> pod_rules::ResourceList<'_> {
+    pod_rules::ResourceList::from_typed(Some(list))
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-
-    fn requests(spec: serde_json::Value) -> (i64, i64) {
-        let spec: PodSpec = serde_json::from_value(spec).expect("a pod spec");
-        let resources = Resources::of_pod(&spec);
-        (resources.cpu_milli, resources.memory)
-    }
-
-    fn container(cpu: &str) -> serde_json::Value {
-        serde_json::json!({"resources": {"requests": {"cpu": cpu, "memory": "1Mi"}}})
-    }
+    use crate::types::Pod;
 
     #[test]
-    fn a_pod_asks_for_the_larger_of_running_and_initializing() {
-        let mut sidecar = container("100m");
-        sidecar["restartPolicy"] = "Always".into();
-        let cases = [
-            (serde_json::json!({"containers": [container("1"), container("500m")]}), 1500),
-            (serde_json::json!({"containers": [container("1")], "initContainers": [container("3")]}), 3000),
-            (serde_json::json!({"containers": [container("1")], "initContainers": [sidecar, container("500m")]}), 1100),
-            (serde_json::json!({"containers": [container("1")], "initContainers": [sidecar, container("2")]}), 2100),
-            (serde_json::json!({"containers": [container("1")], "overhead": {"cpu": "50m"}}), 1050),
-            (serde_json::json!({"containers": [container("1")], "resources": {"requests": {"cpu": "2"}}}), 2000),
-        ];
-        for (spec, expected) in cases {
-            assert_eq!(requests(spec.clone()).0, expected, "{spec}");
-        }
+    fn a_smaller_request_counts_once_the_node_has_applied_it() {
+        let pod = |applied: &str| -> Pod {
+            let container = |cpu: &str| json!({"name": "a", "resources": {"requests": {"cpu": cpu}}});
+            let status = json!({"containerStatuses": [container(applied)]});
+            serde_json::from_value(json!({"metadata": {}, "spec": {"containers": [container("1")]}, "status": status}))
+                .expect("a pod")
+        };
+        let [resizing, resized] = ["3", "1"].map(pod);
+        assert_eq!((resizing.requests().cpu_milli, resized.requests().cpu_milli), (3000, 1000));
+        assert!(resizing.gives_way_to_others(&resized));
     }
 
     #[test]
     fn a_container_without_requests_is_scored_with_defaults() {
-        let spec: PodSpec = serde_json::from_value(serde_json::json!({"containers": [{}, {}]})).expect("a pod spec");
+        let spec: PodSpec = serde_json::from_value(json!({"containers": [{}, {}]})).expect("a pod spec");
         let resources = Resources::of_pod(&spec);
         assert_eq!((resources.cpu_milli, resources.scored_cpu_milli, resources.scored_memory), (0, 200, 400 << 20));
     }

@@ -54,3 +54,22 @@ async fn a_pod_waits_for_its_victims_alone() {
     assert!(leaving(&api).await.is_empty(), "one victim was enough");
     api.shutdown.trigger();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_room_of_a_deleted_nominee_goes_to_a_waiting_pod() {
+    let api = start().await;
+    add_node(&api, "kept", "a", 1).await;
+    let containers = json!([{ "name": "c", "image": "i", "resources": { "requests": { "cpu": "1" } } }]);
+    let spec = json!({ "containers": containers, "schedulingGates": [{ "name": "wait" }] });
+    api.post(PODS, &json!({ "metadata": { "name": "nominee" }, "spec": spec })).await.expect(201);
+    let nomination = json!({ "status": { "nominatedNodeName": "kept-a" } });
+    api.merge(&format!("{PODS}/nominee/status"), &nomination).await.expect(200);
+
+    add_pods(&api, "kept", "", 0..1, "").await;
+    let lacks_room = |_, pod: &Value| pod["status"]["conditions"][0]["message"].as_str()?.find("Insufficient cpu");
+    until(&api, &format!("{PODS}/kept-single-0"), lacks_room).await;
+
+    api.delete(&format!("{PODS}/nominee")).await.expect(200);
+    until_bound(&api, "kept-single", 1).await;
+    api.shutdown.trigger();
+}

@@ -58,11 +58,12 @@ fn balance(world: &World, pod: &Value, node: &Value) -> i64 {
     if requested(pod, "cpu", 0) == 0 && requested(pod, "memory", 0) == 0 {
         return 0;
     }
-    let share = |name: &str| {
-        let used: i64 = pods_on(world, node).chain([pod]).map(|pod| requested(pod, name, 0)).sum();
+    let share = |name: &str, added: Option<&Value>| {
+        let used: i64 = pods_on(world, node).chain(added).map(|pod| requested(pod, name, 0)).sum();
         (used as f64 / allocatable(node, name) as f64).min(1.0)
     };
-    ((1.0 - (share("cpu") - share("memory")).abs() / 2.0) * 100.0) as i64
+    let evenness = |added| ((1.0 - (share("cpu", added) - share("memory", added)).abs() / 2.0) * 100.0) as i64;
+    (150 + evenness(Some(pod)) - evenness(None)) / 2
 }
 
 /// The size of the pod's images on the node, each weighted by the share of nodes that have it: none below 23 MiB, all
