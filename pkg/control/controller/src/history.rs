@@ -4,16 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::labels::LabelSelector;
 use apimachinery::tree::typed;
-use client::{Api, Cached as _, Client, Index};
+use client::{Api, Cached as _, Client, Store};
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use kube::api::PostParams;
 use serde_json::{Value, json};
 use sorting::Sort as _;
 
+use crate::owner::{self, Namespaced};
 use crate::skeleton::{Error, delete_uid, ignore_not_found, is_already_exists};
 use crate::template;
 
@@ -40,11 +42,14 @@ pub fn number(revision: &ControllerRevision) -> i64 {
 }
 
 /// The owner and metadata of revisions.
-pub struct RevisionHistory<'a> {
+pub struct RevisionHistory<'a, K> {
     pub client: &'a Client,
-    pub namespace: &'a str,
-    pub name: &'a str,
-    pub owner: OwnerReference,
+    pub owner: &'a K,
+    pub selector: &'a LabelSelector,
+    /// The label of a revision that has its hash.
+    pub hash_label: &'static str,
+    /// Whether pods were created from a revision.
+    pub is_live: &'a (dyn Fn(&ControllerRevision) -> bool + Sync),
     pub template: &'a PodTemplateSpec,
     pub collisions: Option<i32>,
 }
@@ -55,26 +60,37 @@ pub struct SortedRevisions {
     pub old: Vec<Arc<ControllerRevision>>,
 }
 
-impl RevisionHistory<'_> {
-    /// Finds or creates the revision of the current template, and makes it the newest.
-    pub async fn sync(&self, index: &Index<ControllerRevision>) -> Result<SortedRevisions, Error> {
-        let mut all = index.get(&self.owner.uid);
-        all.sort_stable_by_key(|revision| (number(revision), revision.metadata.name.clone()));
+impl<K: Namespaced> RevisionHistory<'_, K> {
+    /// Adopts orphaned revisions, finds or creates the one of the current template, and makes it the newest.
+    pub async fn sync(&self, store: &Store<ControllerRevision>) -> Result<SortedRevisions, Error> {
+        let candidates = store.list_namespace(self.owner.namespace());
+        let mut old = owner::claim_dependents(self.client, self.owner, self.selector, &candidates).await?;
+        old.sort_stable_by_key(|revision| (number(revision), revision.metadata.name.clone()));
+
         let wanted = data(self.template);
-        let newest = all.iter().map(|revision| number(revision)).max().unwrap_or(0);
-        let found =
-            all.iter().rposition(|revision| template::canonical(&revision.data.0) == template::canonical(&wanted));
-        let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.namespace);
-        let Some(found) = found else {
-            let current = self.create(&api, wanted, newest + 1).await?;
-            return Ok(SortedRevisions { current, old: all });
+        let canonical = template::canonical(&wanted);
+        let is_equal = |revision: &ControllerRevision| template::canonical(&revision.data.0) == canonical;
+        // Adoption can bring two revisions of one template together. The one that has pods wins, so none is replaced.
+        let equal = (0..old.len()).filter(|i| is_equal(&old[*i]));
+        let found = equal.max_by_key(|i| ((self.is_live)(&old[*i]), &old[*i].metadata.creation_timestamp));
+        let found = found.map(|i| old.remove(i));
+        let next = old.last().map_or(1, |newest| number(newest).saturating_add(1));
+
+        let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.owner.namespace());
+        let Some(mut current) = found.map(Arc::unwrap_or_clone) else {
+            let reference = template::controller_ref(self.owner);
+            let mut living = candidates.iter().filter(|revision| revision.metadata.deletion_timestamp.is_none());
+            if living.any(|revision| owner::is_of_predecessor(&revision.metadata, &reference) && is_equal(revision)) {
+                return Err(Error::Wait("the revision still belongs to an earlier object of this name"));
+            }
+            return Ok(SortedRevisions { current: self.create(&api, wanted, next).await?, old });
         };
-        let mut current = (*all.remove(found)).clone();
-        if number(&current) < newest {
-            current.revision = Some(newest + 1);
+
+        if number(&current) < next {
+            current.revision = Some(next);
             current = api.replace(current.name(), &PostParams::default(), &current).await?;
         }
-        Ok(SortedRevisions { current, old: all })
+        Ok(SortedRevisions { current, old })
     }
 
     async fn create(
@@ -86,13 +102,15 @@ impl RevisionHistory<'_> {
         let hash = template::template_hash(self.template, self.collisions);
         let mut labels: BTreeMap<String, String> =
             self.template.metadata.as_ref().and_then(|metadata| metadata.labels.clone()).unwrap_or_default();
-        labels.insert(HASH_LABEL.into(), hash.clone());
+        labels.insert(self.hash_label.into(), hash.clone());
         let revision = ControllerRevision {
             metadata: ObjectMeta {
-                name: Some(format!("{}-{hash}", self.name)),
-                namespace: Some(self.namespace.into()),
+                name: Some(template::hashed_name(self.owner.name(), &hash)),
+                namespace: Some(self.owner.namespace().into()),
                 labels: Some(labels),
-                owner_references: Some(vec![self.owner.clone()]),
+                // `kubectl rollout history` shows the cause of the change from these.
+                annotations: self.owner.metadata().annotations.clone(),
+                owner_references: Some(vec![template::controller_ref(self.owner)]),
                 ..ObjectMeta::default()
             },
             data: RawExtension(data),
@@ -101,8 +119,10 @@ impl RevisionHistory<'_> {
         match api.create(&PostParams::default(), &revision).await {
             Err(error) if is_already_exists(&error) => {
                 let existing = api.get(revision.name()).await?;
-                let ours = existing.metadata.owner_references.iter().flatten().any(|owner| owner.uid == self.owner.uid);
-                if ours && template::canonical(&existing.data.0) == template::canonical(&revision.data.0) {
+                // A StatefulSet and a DaemonSet may have the same name and template.
+                let is_foreign = owner::controller_of(&existing.metadata).is_some_and(|owner| owner.kind != K::KIND);
+                let is_usable = !is_foreign && owner::selects(self.selector, &existing.metadata);
+                if is_usable && template::canonical(&existing.data.0) == template::canonical(&revision.data.0) {
                     return Ok(existing);
                 }
                 // Another template has the same hash, so the next hash must differ.
@@ -112,16 +132,12 @@ impl RevisionHistory<'_> {
         }
     }
 
-    /// Deletes the oldest revisions beyond the limit, except those in use according to `live`.
-    pub async fn truncate(
-        &self,
-        revisions: &SortedRevisions,
-        limit: i32,
-        live: impl Fn(&ControllerRevision) -> bool,
-    ) -> Result<(), Error> {
-        let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.namespace);
-        let unused: Vec<_> = revisions.old.iter().filter(|revision| !live(revision)).collect();
-        let surplus = unused.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
+    /// Deletes the oldest of the revisions without pods, except for `kept` of them.
+    pub async fn truncate(&self, old: &[Arc<ControllerRevision>], kept: i32) -> Result<(), Error> {
+        let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.owner.namespace());
+        let unused: Vec<_> = old.iter().filter(|revision| !(self.is_live)(revision)).collect();
+        // A negative limit keeps all.
+        let surplus = unused.len().saturating_sub(usize::try_from(kept).unwrap_or(usize::MAX));
         for revision in &unused[..surplus] {
             let uid = revision.metadata.uid.as_deref().unwrap_or("");
             ignore_not_found(api.delete(revision.name(), &delete_uid(uid)).await)?;
@@ -133,7 +149,8 @@ impl RevisionHistory<'_> {
 /// The hash that the revision's pods carry as a label.
 pub fn hash(revision: &ControllerRevision) -> &str {
     let labels = revision.metadata.labels.as_ref();
-    labels.and_then(|labels| labels.get(HASH_LABEL)).map_or("", String::as_str)
+    let suffix = revision.name().rsplit('-').next().unwrap_or_default();
+    labels.and_then(|labels| labels.get(HASH_LABEL)).map_or(suffix, String::as_str)
 }
 
 #[cfg(test)]

@@ -2,15 +2,31 @@
 
 use std::sync::Arc;
 
+use apimachinery::labels::LabelSelector;
 use client::{Api, Cached, Index, ObjectChange, ObjectKey, Store};
 use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{self as meta, ObjectMeta, OwnerReference};
 use kube::api::{Patch, PatchParams};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::expectations::Expectations;
 use crate::pod::{PodOwner, SlimPod};
 use crate::skeleton::{Error, is_invalid, is_not_found};
+use crate::template;
+
+/// A typed kind with namespaces, which can own objects or be owned.
+pub trait Namespaced:
+    Cached + Clone + std::fmt::Debug + k8s_openapi::Metadata<Ty = ObjectMeta, Scope = k8s_openapi::NamespaceResourceScope>
+{
+}
+
+impl<K> Namespaced for K where
+    K: Cached
+        + Clone
+        + std::fmt::Debug
+        + k8s_openapi::Metadata<Ty = ObjectMeta, Scope = k8s_openapi::NamespaceResourceScope>
+{
+}
 
 /// The owner that claims pods.
 pub struct PodAdopter<'a> {
@@ -153,7 +169,7 @@ where
         // The cache may not know yet that the object is being deleted, or was replaced by one of the same name.
         still_there(&Api::<K>::namespaced(client.clone(), namespace), object).await?;
         for pod in sorted.adopt {
-            if adopt(&pods, &pod, &crate::template::controller_ref(object), finalizer).await? {
+            if adopt(&pods, &pod, &template::controller_ref(object), finalizer).await? {
                 let mut finalizers = pod.finalizers.to_vec();
                 finalizers.extend(finalizer.map(Into::into));
                 owned.push(Arc::new(SlimPod { finalizers: finalizers.into(), ..(*pod).clone() }));
@@ -164,6 +180,90 @@ where
         release(&pods, &pod, uid).await?;
     }
     Ok(owned)
+}
+
+/// Whether the selector matches the labels of an object.
+pub fn selects(selector: &LabelSelector, metadata: &ObjectMeta) -> bool {
+    selector.matches(&|key| metadata.labels.as_ref()?.get(key).map(String::as_str))
+}
+
+/// Like [`affected`], for the change of a ReplicaSet or a ControllerRevision.
+pub fn affected_by_dependent<K: Namespaced, D: Namespaced>(
+    change: &ObjectChange<D>,
+    owners: &Store<K>,
+    selector_of: fn(&K) -> &meta::LabelSelector,
+) -> Vec<ObjectKey> {
+    let controllers = change.old.iter().chain(&change.new).filter_map(|dependent| controller_of(dependent.metadata()));
+    // By name, because a new owner waits for the dependents of its predecessor to be orphaned or deleted.
+    let mut keys: Vec<ObjectKey> = controllers
+        .filter(|owner| owner.kind == K::KIND)
+        .map(|owner| ObjectKey::new(&change.key.namespace, &owner.name))
+        .collect();
+
+    if let Some(orphan) = change.new.as_ref().filter(|dependent| controller_of(dependent.metadata()).is_none()) {
+        for owner in owners.list_namespace(&change.key.namespace) {
+            if template::selector(Some(selector_of(&owner))).is_ok_and(|selector| selects(&selector, orphan.metadata()))
+            {
+                keys.push(ObjectKey::of(&*owner));
+            }
+        }
+    }
+    keys
+}
+
+/// Like [`claim_pods`], for ReplicaSets and ControllerRevisions.
+pub async fn claim_dependents<K: Namespaced, D: Namespaced>(
+    client: &client::Client,
+    owner: &K,
+    selector: &LabelSelector,
+    candidates: &[Arc<D>],
+) -> Result<Vec<Arc<D>>, Error> {
+    let reference = template::controller_ref(owner);
+    let deleting = owner.metadata().deletion_timestamp.is_some();
+    let mut owned = Vec::new();
+    let mut orphans = Vec::new();
+    for dependent in candidates {
+        let metadata = dependent.metadata();
+        match controller_of(metadata) {
+            Some(controller) if controller.uid != reference.uid => {}
+            Some(_) if deleting || selects(selector, metadata) => owned.push(dependent.clone()),
+            Some(_) => {
+                patch_owner(client, &**dependent, json!({ "$patch": "delete", "uid": reference.uid })).await?;
+            }
+            None if !deleting && metadata.deletion_timestamp.is_none() && selects(selector, metadata) => {
+                orphans.push(dependent)
+            }
+            None => {}
+        }
+    }
+
+    if !orphans.is_empty() {
+        still_there(&Api::<K>::namespaced(client.clone(), owner.namespace()), owner).await?;
+    }
+    for orphan in orphans {
+        owned.extend(patch_owner(client, &**orphan, json!(reference)).await?.map(Arc::new));
+    }
+    Ok(owned)
+}
+
+/// Adds or removes a reference. Returns `None` if the dependent is gone, or has got another controller.
+async fn patch_owner<D: Namespaced>(
+    client: &client::Client,
+    dependent: &D,
+    reference: Value,
+) -> Result<Option<D>, Error> {
+    let api: Api<D> = Api::namespaced(client.clone(), dependent.namespace());
+    let patch = json!({ "metadata": { "ownerReferences": [reference], "uid": dependent.metadata().uid } });
+    match api.patch(dependent.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await {
+        Err(error) if is_not_found(&error) || is_invalid(&error) => Ok(None),
+        patched => Ok(Some(patched?)),
+    }
+}
+
+/// Whether a dependent still names a deleted object that had the name of `owner`. The garbage collector is about to
+/// delete it, or has orphaned it and the cache is late.
+pub fn is_of_predecessor(dependent: &ObjectMeta, owner: &OwnerReference) -> bool {
+    controller_of(dependent).is_some_and(|it| (&it.kind, &it.name) == (&owner.kind, &owner.name) && it.uid != owner.uid)
 }
 
 /// Pods by the action they need.

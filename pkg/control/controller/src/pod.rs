@@ -28,7 +28,10 @@ pub struct SlimPod {
     pub owners: Arc<[PodOwner]>,
     pub finalizers: Box<[CompactString]>,
     pub created: Option<Timestamp>,
+    /// When the deletion was requested. The `deletionTimestamp` is later by the grace period.
     pub deleted: Option<Timestamp>,
+    /// The spec has changed since the creation, for example by a resize.
+    pub has_edited_spec: bool,
     pub node_name: CompactString,
     /// The node that a DaemonSet's pod is intended for, according to its node affinity.
     pub target_node: CompactString,
@@ -44,6 +47,8 @@ pub struct SlimPod {
     /// Named container ports: name, number, protocol.
     pub ports: Box<[(CompactString, i32, CompactString)]>,
     pub phase: CompactString,
+    /// The kubelet ended the pod for lack of resources.
+    pub is_evicted: bool,
     pub conditions: Arc<[SlimPodCondition]>,
     /// When the `Ready` condition last changed.
     pub ready_changed: Option<Timestamp>,
@@ -168,6 +173,22 @@ impl SlimPod {
 
     pub fn is_ready(&self) -> bool {
         self.is_condition_true("Ready")
+    }
+
+    /// How far the pod has come: whether it has a node, its phase, and whether it is ready. The lowest is deleted first.
+    pub fn progress(&self) -> (bool, u8, bool) {
+        let phase = match self.phase.as_str() {
+            "Pending" | "" => 0,
+            "Unknown" => 1,
+            _ => 2,
+        };
+        (!self.node_name.is_empty(), phase, self.is_ready())
+    }
+
+    /// The most restarts of a main container, and then of a sidecar or init container.
+    pub fn most_restarts(&self) -> [i32; 2] {
+        [false, true]
+            .map(|init| self.containers.iter().filter(|it| it.init == init).map(|it| it.restarts).max().unwrap_or(0))
     }
 
     /// Ready for at least `min_ready_seconds`.

@@ -103,10 +103,10 @@ fn too_many() -> ObjectKey {
     ObjectKey::default()
 }
 
-/// The oldest pods beyond the `keep` newest.
+/// The oldest pods beyond the `keep` newest. Evicted pods go before all others.
 fn oldest_beyond(keep: usize, mut ended: Vec<Arc<SlimPod>>) -> impl Iterator<Item = ObjectKey> {
     let excess = ended.len().saturating_sub(keep);
-    ended.sort_stable_by(|a, b| (a.created, &a.name).cmp(&(b.created, &b.name)));
+    ended.sort_stable_by(|a, b| (!a.is_evicted, a.created, &a.name).cmp(&(!b.is_evicted, b.created, &b.name)));
     ended.into_iter().take(excess).map(|pod| ObjectKey::of(&*pod))
 }
 
@@ -117,7 +117,7 @@ impl PodGcController {
             return Ok(None);
         };
         if pod.node_name.is_empty() {
-            if pod.is_deleting() {
+            if pod.is_deleting() || pod.is_finished() && is_beyond {
                 // No kubelet will ever confirm this deletion.
                 remove(&self.context, &pod, None).await?;
             }
@@ -190,5 +190,8 @@ mod tests {
         let names = |keep| oldest_beyond(keep, pods.clone()).map(|key| key.name.to_string()).collect::<Vec<_>>();
         assert_eq!(names(2), ["old", "a"]);
         assert!(names(4).is_empty() && names(9).is_empty());
+
+        let evicted = Arc::new(SlimPod { is_evicted: true, ..(*pod("evicted", 9)).clone() });
+        assert_eq!(oldest_beyond(1, vec![pod("old", 1), evicted]).next().unwrap().name, "evicted");
     }
 }

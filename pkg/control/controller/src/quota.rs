@@ -34,6 +34,8 @@ const NAME: &str = "resourcequota_primary";
 const WORKERS: usize = 5;
 /// Delay between a change of a status and its recount, and thus the minimum interval between recounts.
 const RECOUNT: Duration = Duration::from_secs(30);
+/// The changes of edited pods within this time share a recount.
+const AFTER_POD_EDIT: Duration = Duration::from_secs(2);
 
 /// How objects count against quotas.
 pub trait QuotaUsage: Send + Sync {
@@ -86,6 +88,11 @@ pub async fn run(context: ControllerContext, usage: Arc<dyn QuotaUsage>) -> Resu
         let counted = |pod: &Option<Arc<SlimPod>>| pod.as_ref().is_some_and(|pod| !pod.is_finished());
         if counted(&change.old) && !counted(&change.new) {
             controller.enqueue_namespace(&change.key.namespace);
+        } else if change.new.as_ref().is_some_and(|pod| pod.has_edited_spec && pod.is_active()) {
+            // The pod may have left a scope, or its node may have carried out a resize.
+            for quota in controller.quotas.list_namespace(&change.key.namespace) {
+                controller.queue.add_after(ObjectKey::of(&*quota), AFTER_POD_EDIT);
+            }
         }
     });
     tasks.spawn({

@@ -21,6 +21,21 @@ pub fn random_name(base: &str) -> String {
     name
 }
 
+/// `<owner>-<index>-`, cut so that the index survives in a generated name.
+pub fn indexed_prefix(owner: &str, index: i32) -> String {
+    with_suffix(owner, &format!("-{index}-"), BASE_MAX)
+}
+
+/// `<owner>-<hash>`, cut to the longest valid name.
+pub fn hashed_name(owner: &str, hash: &str) -> String {
+    with_suffix(owner, &format!("-{hash}"), 253)
+}
+
+fn with_suffix(name: &str, suffix: &str, length_max: usize) -> String {
+    let kept: String = name.chars().take(length_max - suffix.len()).collect();
+    format!("{}{suffix}", kept.trim_end_matches('.'))
+}
+
 /// A number in the alphabet of random names, as used in `pod-template-hash`.
 pub fn safe_encode(number: u32) -> String {
     number.to_string().bytes().map(|b| char::from(ALPHABET[usize::from(b) % ALPHABET.len()])).collect()
@@ -30,7 +45,8 @@ pub fn safe_encode(number: u32) -> String {
 /// however they were written; incrementing `collisions` resolves a collision.
 pub fn template_hash(template: &PodTemplateSpec, collisions: Option<i32>) -> String {
     let mut bytes = canonical(template).to_string().into_bytes();
-    if let Some(collisions) = collisions {
+    // A StatefulSet gets the count 0 after its first revision, which must keep its name if it is created again.
+    if let Some(collisions @ 1..) = collisions {
         bytes.extend_from_slice(&collisions.to_le_bytes());
     }
     safe_encode(fnv32a(&bytes))
@@ -132,6 +148,7 @@ mod tests {
         assert_eq!(template_hash(&a, None), template_hash(&b, None));
         assert_ne!(template_hash(&a, None), template_hash(&c, None));
         assert_ne!(template_hash(&a, None), template_hash(&a, Some(1)));
+        assert_eq!(template_hash(&a, None), template_hash(&a, Some(0)));
     }
 
     #[test]
@@ -146,5 +163,12 @@ mod tests {
         let name = random_name(&"x".repeat(80));
         assert_eq!(name.len(), 63);
         assert!(random_name("web-").starts_with("web-"));
+    }
+
+    #[test]
+    fn a_long_name_is_cut_before_its_suffix() {
+        assert_eq!(hashed_name("web", "abc"), "web-abc");
+        assert_eq!(hashed_name(&"x".repeat(253), "abc"), format!("{}-abc", "x".repeat(249)));
+        assert_eq!(indexed_prefix(&"x".repeat(60), 12), format!("{}-12-", "x".repeat(54)));
     }
 }

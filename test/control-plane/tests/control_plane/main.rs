@@ -5,9 +5,11 @@
 #![allow(clippy::unwrap_used, reason = "a failed expectation is what a test is for")]
 #![allow(clippy::disallowed_methods, reason = "only tests run this code")]
 
+mod adoption;
 mod attaching;
 mod claims;
 mod devices;
+mod endpoints;
 mod faults;
 mod joining;
 mod load_balancers;

@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 
 use crate::running::start;
 
-const CORE: &str = "/api/v1/namespaces/default";
-const SETS: &str = "/apis/apps/v1/namespaces/default";
+pub const CORE: &str = "/api/v1/namespaces/default";
+pub const SETS: &str = "/apis/apps/v1/namespaces/default";
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
 
-fn spec() -> Value {
+pub fn spec() -> Value {
     json!({ "containers": [{ "name": "c", "image": "i" }] })
 }
 
 /// The spec of a workload with `replicas` pods.
-fn workload(replicas: i32) -> Value {
+pub fn workload(replicas: i32) -> Value {
     json!({
         "replicas": replicas, "selector": { "matchLabels": { "app": "web" } },
         "template": { "metadata": { "labels": { "app": "web" } }, "spec": spec() },
@@ -32,7 +32,7 @@ async fn run(api: &Api, name: &str) -> String {
     uid
 }
 
-async fn until_status(api: &Api, path: &str, wanted: Value) {
+pub async fn until_status(api: &Api, path: &str, wanted: Value) {
     let matches = |status: &Value| wanted.as_object().unwrap().iter().all(|(key, value)| status[key] == *value);
     until(api, path, |_, object| matches(&object["status"]).then_some(())).await;
 }
@@ -183,5 +183,40 @@ async fn pods_of_a_node_out_of_service_come_back_elsewhere() {
     api.merge("/api/v1/nodes/n1", &json!({ "spec": { "taints": [taint] } })).await.expect(200);
     let came_back = |pod: &Value| pod["metadata"]["uid"].as_str().is_some_and(|uid| uid != first);
     until(&api, &format!("{CORE}/pods/web-0"), |_, pod| came_back(pod).then_some(())).await;
+    shutdown.trigger();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_daemon_set_reports_its_nodes_although_its_pods_are_refused() {
+    let (api, shutdown) = start().await;
+    api.post("/api/v1/nodes", &json!({ "metadata": { "name": "a" } })).await.expect(201);
+    let mut set = json!({ "metadata": { "name": "web" }, "spec": workload(1) });
+    set["spec"]["template"]["spec"]["tolerations"] = json!([{ "operator": "Exists" }]);
+    set["spec"]["template"]["spec"]["priorityClassName"] = "missing".into();
+    api.post(&format!("{SETS}/daemonsets"), &set).await.expect(201);
+
+    until_status(&api, &format!("{SETS}/daemonsets/web"), json!({ "desiredNumberScheduled": 1 })).await;
+    shutdown.trigger();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_was_started_by_hand_counts_as_a_success_but_not_as_active() {
+    const BATCH: &str = "/apis/batch/v1/namespaces/default";
+    let (api, shutdown) = start().await;
+    let mut job = json!({ "spec": { "template": { "spec": spec() } } });
+    job["spec"]["template"]["spec"]["restartPolicy"] = "Never".into();
+    let cron_job =
+        json!({ "metadata": { "name": "c" }, "spec": { "schedule": "@daily", "suspend": true, "jobTemplate": job } });
+    let uid = &api.post(&format!("{BATCH}/cronjobs"), &cron_job).await.expect(201)["metadata"]["uid"];
+    let owner = json!({ "apiVersion": "batch/v1", "kind": "CronJob", "name": "c", "uid": uid, "controller": true });
+    for (name, completions) in [("running", 1), ("done", 0)] {
+        job["metadata"] = json!({ "name": name, "ownerReferences": [owner] });
+        job["spec"]["completions"] = completions.into();
+        api.post(&format!("{BATCH}/jobs"), &job).await.expect(201);
+    }
+
+    let after_success =
+        |_, it: &Value| it["status"]["lastSuccessfulTime"].is_string().then(|| it["status"]["active"].clone());
+    assert_eq!(until(&api, &format!("{BATCH}/cronjobs/c"), after_success).await, Value::Null);
     shutdown.trigger();
 }

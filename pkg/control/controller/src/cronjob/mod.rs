@@ -11,7 +11,7 @@ use jiff::SignedDuration;
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobStatus, Job};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{PostParams, PropagationPolicy};
 use sorting::Sort as _;
 
@@ -67,6 +67,11 @@ fn ended(job: &Job) -> Option<&str> {
     conditions.iter().find(|c| ended(&c.type_) && c.status == "True").map(|c| c.type_.as_str())
 }
 
+/// False for a job that somebody has started by hand, to which the concurrency policy does not apply.
+fn is_scheduled(job: &Job) -> bool {
+    job.metadata.annotations.as_ref().is_some_and(|annotations| annotations.contains_key(SCHEDULED_AT))
+}
+
 impl CronJobController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let Some(cron_job) = self.cron_jobs.get_key(&key) else { return Ok(None) };
@@ -92,13 +97,15 @@ impl CronJobController {
                     active.retain(|reference| reference.uid != job.metadata.uid);
                     let text = format!("Saw completed job: {}, condition: {how}", job.name());
                     self.event(cron_job, EventType::Normal, "SawCompletedJob", &text);
-                    let completed = job.status.as_ref().and_then(|status| status.completion_time.clone());
-                    if how == "Complete" && completed > status.last_successful_time {
-                        status.last_successful_time = completed;
-                    }
                 }
-                None if !listed => active.push(reference(job)),
+                // The write of the status may have failed after the job was created.
+                None if !listed && is_scheduled(job) => active.push(reference(job)),
                 _ => {}
+            }
+
+            let completed = job.status.as_ref().and_then(|status| status.completion_time.clone());
+            if ended(job) == Some("Complete") && completed > status.last_successful_time {
+                status.last_successful_time = completed;
             }
         }
         let api: Api<Job> = Api::namespaced(self.context.client.clone(), cron_job.namespace());
@@ -151,7 +158,7 @@ impl CronJobController {
                 return Ok(again);
             }
             Some("Replace") => {
-                for job in jobs.iter().filter(|job| ended(job).is_none()) {
+                for job in jobs.iter().filter(|job| ended(job).is_none() && is_scheduled(job)) {
                     self.delete(cron_job, job).await?;
                 }
                 status.active = None;
@@ -211,13 +218,9 @@ impl CronJobController {
                 Ok(Some(job))
             }
             Err(error) if is_already_exists(&error) => {
-                let is_left = |owner: &OwnerReference| {
-                    owner.kind == "CronJob"
-                        && owner.name == cron_job.name()
-                        && Some(&owner.uid) != cron_job.metadata.uid.as_ref()
-                };
+                let own = template::controller_ref(cron_job);
                 match api.get_opt(name).await? {
-                    Some(job) if owner::controller_of(&job.metadata).is_some_and(is_left) => {
+                    Some(job) if owner::is_of_predecessor(&job.metadata, &own) => {
                         Err(Error::Wait("the job of an earlier CronJob of this name has to go first"))
                     }
                     _ => Ok(None),
@@ -254,7 +257,10 @@ impl CronJobController {
                 .iter()
                 .filter(|job| ended(job) == Some(how) && job.metadata.deletion_timestamp.is_none())
                 .collect();
-            done.sort_stable_by_key(|job| (job.metadata.creation_timestamp.clone(), job.name().to_owned()));
+            done.sort_stable_by_key(|job| {
+                let started = job.status.as_ref().and_then(|status| status.start_time.clone());
+                (started.is_none(), started, job.name().to_owned())
+            });
             let surplus = done.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
             old.extend(done.into_iter().take(surplus));
         }

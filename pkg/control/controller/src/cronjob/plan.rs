@@ -1,6 +1,8 @@
 //! Calculates when a CronJob is due, without I/O.
 //! See <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>.
 
+use std::iter::successors;
+
 use apimachinery::cron::CronSchedule;
 use jiff::{SignedDuration, Timestamp};
 
@@ -22,23 +24,18 @@ pub(super) fn due(schedule: &CronSchedule, last: Timestamp, deadline_seconds: Op
         let earliest = now.checked_sub(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MIN);
         from = from.max(earliest);
     }
-    let mut missed = None;
-    let mut count = 0;
-    let mut at = from;
-    while let Some(next) = schedule.next(at).filter(|next| *next <= now) {
-        missed = Some(next);
-        count += 1;
-        at = next;
-        if count > MISSED_MAX && deadline_seconds.is_none() {
-            // Too many to go through: jumps close to now, by the interval of the last two.
-            let step = schedule.next(next).map_or(60, |after| (after.as_second() - next.as_second()).max(1));
-            let jump = (now.as_second() - next.as_second()) / step * step - step;
-            if jump > step {
-                at = Timestamp::from_second(next.as_second() + jump).unwrap_or(next);
-            }
-        }
-    }
-    DueRuns { missed, too_many: count > MISSED_MAX, next: schedule.next(now) }
+    let runs_after = |start| successors(schedule.next(start), |at| schedule.next(*at)).take_while(move |at| *at <= now);
+    let Some(late) = runs_after(from).nth(MISSED_MAX) else {
+        return DueRuns { missed: runs_after(from).last(), too_many: false, next: schedule.next(now) };
+    };
+
+    // There are too many to go through, so this looks back from now, twice as far each time. Whole steps keep the
+    // phase of `@every`.
+    let step = schedule.next(late).map_or(60, |after| (after.as_second() - late.as_second()).max(1));
+    let steps = (now.as_second() - late.as_second()) / step;
+    let start = |power: u32| Timestamp::from_second(late.as_second() + (steps - (1 << power)).max(0) * step).ok();
+    let missed = (0..40).find_map(|power| runs_after(start(power)?).last()).or(Some(late));
+    DueRuns { missed, too_many: true, next: schedule.next(now) }
 }
 
 #[cfg(test)]
@@ -62,5 +59,12 @@ mod tests {
         assert_eq!(due("2026-01-01T00:01:00Z", Some(60), "2026-01-01T00:35:00Z").missed, None);
         let long = due("2025-01-01T00:00:00Z", None, "2026-01-01T00:35:00Z");
         assert_eq!((long.missed, long.too_many), (Some(at("2026-01-01T00:30:00Z")), true));
+    }
+
+    #[test]
+    fn a_long_pause_of_an_uneven_schedule_ends_with_its_latest_run() {
+        let office_hours = CronSchedule::parse("0 9-17 * * 1-5", TimeZone::UTC).unwrap();
+        let on_sunday = due(&office_hours, at("2025-01-01T00:00:00Z"), None, at("2026-01-04T12:00:00Z"));
+        assert_eq!(on_sunday.missed, Some(at("2026-01-02T17:00:00Z")));
     }
 }

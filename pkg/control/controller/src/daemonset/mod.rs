@@ -20,7 +20,7 @@ use crate::history::{self, RevisionHistory};
 use crate::owner;
 use crate::pod::SlimPod;
 use crate::skeleton::{self, ControllerContext, ControllerTasks, Error, SyncResult, each, is_not_found};
-use crate::status::write_status;
+use crate::status::{count, write_status};
 use crate::template;
 
 const NAME: &str = "daemonset";
@@ -36,7 +36,7 @@ struct DaemonSetController {
     by_uid: Index<DaemonSet>,
     pods_by_owner: Index<SlimPod>,
     orphans: Index<SlimPod>,
-    revisions: Index<ControllerRevision>,
+    revisions: Store<ControllerRevision>,
     /// Without these, a pod that fails at startup would be recreated endlessly.
     backoffs: FailedPodBackoffs,
     context: ControllerContext,
@@ -60,7 +60,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         nodes: nodes.store(),
         pods_by_owner: owner::pods_by_owner(&pods.store()),
         orphans: owner::orphan_pods(&pods.store()),
-        revisions: owner::by_owner(&revisions.store()),
+        revisions: revisions.store(),
         backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });
@@ -68,6 +68,11 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     tasks.feed(&sets, skeleton::enqueue(&controller.queue));
     tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
     tasks.feed_with(&nodes, &controller, |c, change| c.on_node(change));
+    tasks.feed_with(&revisions, &controller, |c, change| {
+        for key in owner::affected_by_dependent(change, &c.sets, |set| &set.spec.selector) {
+            c.queue.add(key);
+        }
+    });
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
@@ -112,9 +117,10 @@ impl DaemonSetController {
             owner::claim_pods(&self.context.client, &*set, candidates, |pod| pod.matches(&selector), None).await?;
         let history = RevisionHistory {
             client: &self.context.client,
-            namespace: &key.namespace,
-            name: &key.name,
-            owner: template::controller_ref(&*set),
+            owner: &*set,
+            selector: &selector,
+            hash_label: history::HASH_LABEL,
+            is_live: &|revision| pods.iter().any(|pod| plan::is_of(pod, history::hash(revision))),
             template: &set.spec.template,
             collisions: set.status.as_ref().and_then(|status| status.collision_count),
         };
@@ -126,17 +132,18 @@ impl DaemonSetController {
         let pod_template = place::daemon_template(&set, &hash);
         let nodes = self.nodes.list();
         let by_node = plan::by_node(&pods);
-        let mut again = None;
+        let mut managed = Ok(None);
         if settled {
-            again = self.manage(&key, &set, &pod_template, &nodes, &by_node, &hash, now).await?;
-            let live = |revision: &ControllerRevision| pods.iter().any(|pod| plan::is_of(pod, history::hash(revision)));
-            history.truncate(&revisions, set.spec.revision_history_limit.unwrap_or(10), live).await?;
+            managed = self.manage(&key, &set, &pod_template, &nodes, &by_node, &hash, now).await;
+            // Unlike a StatefulSet's limit, this one includes the old revisions that have pods.
+            let live = count(revisions.old.iter().filter(|revision| (history.is_live)(revision)).count());
+            history.truncate(&revisions.old, (set.spec.revision_history_limit.unwrap_or(10) - live).max(0)).await?;
         }
         write_status(&self.context.client, &*set, plan::status(&set, &pod_template, &nodes, &by_node, &hash, now))
             .await?;
         let min_ready = set.spec.min_ready_seconds.unwrap_or(0);
         let available = pods.iter().map(|pod| pod.available_in(min_ready, now)).filter(|wait| !wait.is_zero()).min();
-        Ok(again.into_iter().chain(available).min())
+        Ok(managed?.into_iter().chain(available).min())
     }
 
     async fn manage(

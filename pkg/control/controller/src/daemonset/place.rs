@@ -19,6 +19,7 @@ const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/pid-pressure", "NoSchedule"),
     ("node.kubernetes.io/unschedulable", "NoSchedule"),
 ];
+const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 const NODE_NAME: &str = "metadata.name";
 
 /// The template with the additions that every daemon pod gets.
@@ -26,6 +27,9 @@ pub(super) fn daemon_template(set: &DaemonSet, hash: &str) -> PodTemplateSpec {
     let mut template = set.spec.template.clone();
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.insert(HASH_LABEL.into(), hash.into());
+    if let Some(generation) = set.metadata.annotations.as_ref().and_then(|all| all.get(TEMPLATE_GENERATION)) {
+        labels.insert("pod-template-generation".into(), generation.clone());
+    }
     let spec = template.spec.get_or_insert_default();
     let host_network = spec.host_network == Some(true);
     let network = host_network.then_some(("node.kubernetes.io/network-unavailable", "NoSchedule"));
@@ -37,23 +41,26 @@ pub(super) fn daemon_template(set: &DaemonSet, hash: &str) -> PodTemplateSpec {
             effect: Some(effect.into()),
             ..Toleration::default()
         };
-        if !tolerations.contains(&toleration) {
-            tolerations.push(toleration);
+        // The first matching toleration counts, so one with a time limit must not stay in front.
+        match tolerations
+            .iter_mut()
+            .find(|own| Toleration { toleration_seconds: None, ..(**own).clone() } == toleration)
+        {
+            Some(own) => *own = toleration,
+            None => tolerations.push(toleration),
         }
     }
     template
 }
 
-/// Pins a pod to one node, replacing node names in the template.
+/// Pins a pod to one node. The template's required affinity has already chosen that node.
 pub(super) fn pin(spec: &mut PodSpec, node: &str) {
     let field =
         NodeSelectorRequirement { key: NODE_NAME.into(), operator: "In".into(), values: Some(vec![node.into()]) };
     let affinity = spec.affinity.get_or_insert_with(Affinity::default).node_affinity.get_or_insert_default();
-    let required = &mut affinity.required_during_scheduling_ignored_during_execution;
-    let terms = required.take().map(|selector| selector.node_selector_terms).unwrap_or_default();
-    let terms = if terms.is_empty() { vec![NodeSelectorTerm::default()] } else { terms };
-    let pinned = terms.into_iter().map(|term| NodeSelectorTerm { match_fields: Some(vec![field.clone()]), ..term });
-    *required = Some(NodeSelector { node_selector_terms: pinned.collect() });
+    let term = NodeSelectorTerm { match_fields: Some(vec![field]), match_expressions: None };
+    affinity.required_during_scheduling_ignored_during_execution =
+        Some(NodeSelector { node_selector_terms: vec![term] });
 }
 
 /// Whether a pod should be created on the node, and whether an existing one may stay.
@@ -111,15 +118,23 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn pins_keep_other_requirements() {
+    fn a_pin_replaces_the_required_affinity() {
         let spec = json!({ "containers": [], "affinity": { "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": {
             "nodeSelectorTerms": [{ "matchExpressions": [{ "key": "a", "operator": "Exists" }], "matchFields": [{ "key": "metadata.name", "operator": "In", "values": ["old"] }] }] } } } });
         let mut spec: PodSpec = serde_json::from_value(spec).unwrap();
         pin(&mut spec, "n1");
         let text = serde_json::to_string(&spec.affinity).unwrap();
-        assert!(text.contains("n1") && text.contains("\"a\"") && !text.contains("old"), "{text}");
+        assert!(text.contains("n1") && !text.contains("\"a\"") && !text.contains("old"), "{text}");
         let pod: SlimPod =
             serde_json::from_value(json!({ "metadata": {}, "spec": serde_json::to_value(&spec).unwrap() })).unwrap();
         assert_eq!(pod.target_node, "n1");
+    }
+
+    #[test]
+    fn a_daemon_stays_on_an_unready_node_despite_a_time_limit() {
+        let limited =
+            json!({ "key": TOLERATED[0].0, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 60 });
+        let template = daemon_template(&set(json!({ "tolerations": [limited] }), json!({})), "h");
+        assert!(template.spec.unwrap().tolerations.unwrap().iter().all(|it| it.toleration_seconds.is_none()));
     }
 }

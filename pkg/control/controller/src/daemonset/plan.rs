@@ -1,7 +1,7 @@
 //! Decides which pods of a DaemonSet to create and delete, without I/O.
 //! See <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -14,6 +14,7 @@ use super::place::should_run;
 use crate::history::HASH_LABEL;
 use crate::pod::SlimPod;
 use crate::scaled::scaled;
+use crate::status::count;
 
 /// The node that a pod runs on or is intended for.
 pub(super) fn node_of(pod: &SlimPod) -> &str {
@@ -24,7 +25,8 @@ pub(super) type ByNode = BTreeMap<String, Vec<Arc<SlimPod>>>;
 
 pub(super) fn by_node(pods: &[Arc<SlimPod>]) -> ByNode {
     let mut by_node = ByNode::new();
-    for pod in pods {
+    // A finalizer may hold a pod that has ended, which must not hold up its successor.
+    for pod in pods.iter().filter(|pod| !(pod.is_finished() && pod.is_deleting())) {
         by_node.entry(node_of(pod).to_owned()).or_default().push(pod.clone());
     }
     by_node
@@ -99,7 +101,8 @@ pub(super) fn manage(
     }
     for (node, lost) in pods {
         if !known.contains_key(node.as_str()) {
-            plan.delete.extend(lost.iter().filter(|pod| !pod.is_deleting()).cloned());
+            // The node may register again, so its bound pods are left to the collector of pods.
+            plan.delete.extend(lost.iter().filter(|pod| pod.node_name.is_empty() && !pod.is_deleting()).cloned());
         }
     }
     plan
@@ -107,6 +110,15 @@ pub(super) fn manage(
 
 pub(super) fn is_of(pod: &SlimPod, hash: &str) -> bool {
     pod.label(HASH_LABEL) == Some(hash)
+}
+
+/// The pods of one node during a rollout.
+struct NodeRollout<'a> {
+    name: &'a String,
+    /// False if a taint keeps new pods away, while the present one may stay.
+    is_wanted: bool,
+    new: Option<&'a Arc<SlimPod>>,
+    old: Option<&'a Arc<SlimPod>>,
 }
 
 /// The old pods that a rolling update may delete now, and the nodes that may get a new pod beside an old one.
@@ -117,45 +129,66 @@ pub(super) fn roll(
     hash: &str,
     now: Timestamp,
 ) -> DaemonSetPlan {
-    let mut plan = DaemonSetPlan::default();
-    let strategy = set.spec.update_strategy.as_ref();
-    if strategy.and_then(|s| s.type_.as_deref()).is_some_and(|kind| kind != "RollingUpdate") {
-        return plan;
+    if set.spec.update_strategy.as_ref().and_then(|s| s.type_.as_deref()).is_some_and(|kind| kind != "RollingUpdate") {
+        return DaemonSetPlan::default();
     }
-    let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
-    let total = i32::try_from(wanted_nodes.len()).unwrap_or(i32::MAX);
-    let of_nodes = |value: Option<&IntOrString>| value.map(|value| i64::from(scaled(value, total, true)));
-    let surge = of_nodes(rolling.and_then(|r| r.max_surge.as_ref())).unwrap_or(0);
-    let unavailable = of_nodes(rolling.and_then(|r| r.max_unavailable.as_ref())).unwrap_or(1);
-    let min_ready = set.spec.min_ready_seconds.unwrap_or(0);
-    let mut gone = 0_i64;
-    let mut candidates = Vec::new();
-    let mut surging = 0_i64;
-    let mut may_surge = Vec::new();
-    for node in wanted_nodes {
-        let here = pods.get(node).map(Vec::as_slice).unwrap_or_default();
-        let new = here.iter().find(|pod| is_of(pod, hash) && !pod.is_deleting());
-        let old = here.iter().find(|pod| !is_of(pod, hash) && pod.is_active());
-        let available = |pod: &Arc<SlimPod>| pod.is_available(min_ready, now);
-        match (new, old) {
-            (Some(new), Some(old)) if available(new) => plan.delete.push(old.clone()),
-            (Some(_), Some(_)) => surging += 1,
-            (Some(new), None) => gone += i64::from(!available(new)),
-            (None, None) => gone += 1,
-            // A pod that is not available can be deleted without loss.
-            (None, Some(old)) if !available(old) && surge == 0 => plan.delete.push(old.clone()),
-            (None, Some(old)) if surge == 0 => candidates.push(old.clone()),
-            (None, Some(_)) => may_surge.push(node.clone()),
+
+    let wanted: HashSet<&String> = wanted_nodes.iter().collect();
+    let of_node = |name| {
+        let find = |is_new| pods.get(name)?.iter().find(|pod| is_of(pod, hash) == is_new && !pod.is_deleting());
+        NodeRollout { name, is_wanted: wanted.contains(name), new: find(true), old: find(false) }
+    };
+    let nodes: Vec<_> =
+        wanted_nodes.iter().chain(pods.keys().filter(|name| !wanted.contains(name))).map(of_node).collect();
+
+    let limit =
+        |value: Option<&IntOrString>| value.map_or(0, |value| scaled(value, count(wanted.len()), true)).max(1) as usize;
+    let is_available = |pod: &SlimPod| pod.is_available(set.spec.min_ready_seconds.unwrap_or(0), now);
+    if surges(set) {
+        create_beside_old(&nodes, limit(rolling(set).and_then(|it| it.max_surge.as_ref())), is_available)
+    } else {
+        delete_old(&nodes, limit(rolling(set).and_then(|it| it.max_unavailable.as_ref())), is_available)
+    }
+}
+
+fn delete_old(
+    nodes: &[NodeRollout<'_>],
+    unavailable_max: usize,
+    is_available: impl Fn(&SlimPod) -> bool,
+) -> DaemonSetPlan {
+    let unavailable = nodes.iter().filter(|node| node.new.or(node.old).is_none_or(|pod| !is_available(pod))).count();
+    // A pod that is not available can be deleted without loss.
+    let (serving, mut delete): (Vec<_>, Vec<_>) =
+        nodes.iter().filter_map(|node| node.old.cloned()).partition(|pod| is_available(pod));
+    delete.extend(serving.into_iter().take(unavailable_max.saturating_sub(unavailable)));
+    DaemonSetPlan { delete, ..DaemonSetPlan::default() }
+}
+
+fn create_beside_old(
+    nodes: &[NodeRollout<'_>],
+    surge_max: usize,
+    is_available: impl Fn(&SlimPod) -> bool,
+) -> DaemonSetPlan {
+    let mut plan = DaemonSetPlan::default();
+    let mut surging = 0;
+    let mut waiting = Vec::new();
+    let mut without_successor = Vec::new();
+    for node in nodes {
+        let Some(old) = node.old else { continue };
+        match (node.new, node.is_wanted, is_available(old)) {
+            (Some(new), ..) if !is_available(new) => surging += 1,
+            (Some(_), ..) | (None, false, false) => plan.delete.push(old.clone()),
+            (None, false, true) => without_successor.push(old.clone()),
+            // A node without a working pod does not wait for its turn.
+            (None, true, false) => plan.create.push(node.name.clone()),
+            (None, true, true) => waiting.push(node.name.clone()),
         }
     }
-    if surge == 0 {
-        let replaced = i64::try_from(plan.delete.len()).unwrap_or(0);
-        let room = usize::try_from((unavailable - gone - replaced).max(0)).unwrap_or(0);
-        plan.delete.extend(candidates.into_iter().take(room));
-    } else {
-        let room = usize::try_from((surge - surging).max(0)).unwrap_or(0);
-        plan.create.extend(may_surge.into_iter().take(room));
-    }
+    plan.create.extend(waiting.into_iter().take(surge_max.saturating_sub(surging)));
+
+    let available = nodes.iter().filter(|node| node.old.or(node.new).is_some_and(|pod| is_available(pod))).count();
+    let desired = nodes.iter().filter(|node| node.is_wanted).count();
+    plan.delete.extend(without_successor.into_iter().take(available.saturating_sub(desired)));
     plan
 }
 
@@ -187,13 +220,12 @@ pub(super) fn status(
             continue;
         }
         status.current_number_scheduled += 1;
-        // The oldest pod represents the node, unless a newer one is already available.
-        let mut alive: Vec<_> = here.iter().filter(|pod| !pod.is_deleting()).collect();
-        alive.sort_stable_by_key(|pod| (!pod.is_ready(), pod.created));
-        let Some(pod) = alive.first() else { continue };
+        // The oldest pod represents the node, or a surge would look complete while the new pods do not work.
+        let age = |pod: &&Arc<SlimPod>| (pod.node_name.is_empty(), pod.created, is_of(pod, hash));
+        let Some(pod) = here.iter().min_by_key(age) else { continue };
         status.number_ready += i32::from(pod.is_ready());
         available += i32::from(pod.is_available(set.spec.min_ready_seconds.unwrap_or(0), now));
-        updated += i32::from(alive.iter().any(|pod| is_of(pod, hash)));
+        updated += i32::from(is_of(pod, hash));
     }
     let nonzero = |number: i32| (number != 0).then_some(number);
     status.number_available = nonzero(available);
@@ -239,7 +271,7 @@ mod tests {
             manage(&set, &daemon_template(&set, "h"), nodes, &by_node(pods), "h", Timestamp::now())
         };
         let plan = run(&nodes, &pods);
-        assert_eq!((plan.create, names(&plan.delete)), (vec!["a".to_owned()], vec!["b2", "c1", "lost"]));
+        assert_eq!((plan.create, names(&plan.delete)), (vec!["a".to_owned()], vec!["b2", "c1"]));
         let plan = run(&nodes[..1], &[pod("a1", "a", "h", "Failed", false)]);
         assert_eq!(
             (plan.create.len(), names(&plan.delete), plan.ended[0].1),
@@ -293,5 +325,37 @@ mod tests {
             ["old-a"]
         );
         assert!(run(&set(json!({}), json!({ "type": "OnDelete" })), &[old("a", true)]).delete.is_empty());
+    }
+
+    #[test]
+    fn a_held_pod_that_has_ended_leaves_its_node_free() {
+        let held =
+            SlimPod { deleted: Some(Timestamp::UNIX_EPOCH), ..(*pod("held", "a", "h", "Failed", false)).clone() };
+        assert!(by_node(&[Arc::new(held)]).is_empty());
+    }
+
+    #[test]
+    fn a_rollout_removes_old_pods_from_nodes_that_are_no_longer_tolerated() {
+        let pods = by_node(&[pod("new", "a", "new", "Running", true), pod("old", "tainted", "old", "Running", true)]);
+        for limit in ["maxSurge", "maxUnavailable"] {
+            let set = set(json!({}), json!({ "rollingUpdate": { limit: 1 } }));
+            let plan = roll(&set, &["a".into()], &pods, "new", Timestamp::now());
+            assert_eq!((names(&plan.delete), plan.create.len()), (vec!["old"], 0), "{limit}");
+        }
+    }
+
+    #[test]
+    fn a_stuck_surge_is_not_updated_and_still_replaces_broken_pods() {
+        let set = set(json!({ "containers": [] }), json!({ "rollingUpdate": { "maxSurge": 1 } }));
+        let pods = by_node(&[
+            pod("a-old", "a", "old", "Running", true),
+            pod("a-new", "a", "new", "Running", false),
+            pod("b-old", "b", "old", "Running", false),
+        ]);
+        assert_eq!(roll(&set, &["a".into(), "b".into()], &pods, "new", Timestamp::now()).create, ["b"]);
+
+        let nodes = [node("a", json!({}), json!([]))];
+        let status = status(&set, &daemon_template(&set, "new"), &nodes, &pods, "new", Timestamp::now());
+        assert_eq!((status.number_available, status.updated_number_scheduled), (Some(1), None));
     }
 }

@@ -9,15 +9,13 @@ mod strategy;
 
 use std::sync::Arc;
 
-use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
-use kube::api::{Patch, PatchParams};
-use serde_json::json;
 
 use crate::owner;
 use crate::pod::SlimPod;
-use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_invalid, is_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 use crate::status::write_status;
 use crate::template;
 
@@ -72,21 +70,8 @@ struct DeploymentSync<'a> {
 
 impl DeploymentController {
     fn on_set(&self, change: &ObjectChange<ReplicaSet>) {
-        for set in change.old.iter().chain(&change.new) {
-            if let Some(owner) = owner::controller_of(&set.metadata) {
-                for deployment in self.by_uid.get(&owner.uid) {
-                    self.queue.add(ObjectKey::of(&*deployment));
-                }
-            }
-        }
-        if let Some(set) = &change.new
-            && owner::controller_of(&set.metadata).is_none()
-        {
-            for deployment in self.deployments.list_namespace(set.namespace()) {
-                if matches_labels(&deployment, set) {
-                    self.queue.add(ObjectKey::of(&*deployment));
-                }
-            }
+        for key in owner::affected_by_dependent(change, &self.deployments, |deployment| &deployment.spec.selector) {
+            self.queue.add(key);
         }
     }
 
@@ -115,8 +100,9 @@ impl DeploymentController {
             write_status(&self.context.client, &*deployment, status).await?;
             return Ok(None);
         }
-        let sets = self.claim(&deployment, &selector).await?;
-        let (new, old) = rollout::split(&deployment, sets);
+        let candidates = self.sets.list_namespace(&key.namespace);
+        let sets = owner::claim_dependents(&self.context.client, &*deployment, &selector, &candidates).await?;
+        let (new, old) = rollout::split(&deployment, sets.into_iter().map(Arc::unwrap_or_clone).collect());
         let deleting = deployment.metadata.deletion_timestamp.is_some();
         if !deleting {
             status::note_paused(&deployment, &mut status, now);
@@ -135,54 +121,5 @@ impl DeploymentController {
         write_status(&self.context.client, &*sync.deployment, wanted.clone()).await?;
         outcome?;
         Ok(if deleting { None } else { status::until_deadline(&sync.deployment, &wanted, now) })
-    }
-
-    /// The deployment's ReplicaSets, after adopting orphans that match and releasing those that do not.
-    async fn claim(
-        &self,
-        deployment: &Arc<Deployment>,
-        selector: &apimachinery::labels::LabelSelector,
-    ) -> Result<Vec<ReplicaSet>, Error> {
-        let namespace = deployment.namespace();
-        let uid = deployment.metadata.uid.as_deref().unwrap_or("");
-        let deleting = deployment.metadata.deletion_timestamp.is_some();
-        let api: Api<ReplicaSet> = Api::namespaced(self.context.client.clone(), namespace);
-        let mut owned = Vec::new();
-        let mut checked = false;
-        for set in self.sets.list_namespace(namespace) {
-            let labels = set.metadata.labels.as_ref();
-            let matches = selector.matches(&|key| labels?.get(key).map(String::as_str));
-            match owner::controller_of(&set.metadata) {
-                Some(owner) if owner.uid != uid => {}
-                Some(_) if matches || deleting => owned.push((*set).clone()),
-                Some(_) => patch_owners(&api, &set, json!([{ "$patch": "delete", "uid": uid }])).await?,
-                None if matches && !deleting && set.metadata.deletion_timestamp.is_none() => {
-                    if !checked {
-                        let deployments = Api::namespaced(self.context.client.clone(), namespace);
-                        owner::still_there(&deployments, &**deployment).await?;
-                        checked = true;
-                    }
-                    patch_owners(&api, &set, json!([template::controller_ref(&**deployment)])).await?;
-                    owned.push((*set).clone());
-                }
-                None => {}
-            }
-        }
-        Ok(owned)
-    }
-}
-
-fn matches_labels(deployment: &Deployment, set: &ReplicaSet) -> bool {
-    let labels = set.metadata.labels.as_ref();
-    template::selector(Some(&deployment.spec.selector)).is_ok_and(|selector| {
-        !selector.is_everything() && selector.matches(&|key| labels?.get(key).map(String::as_str))
-    })
-}
-
-async fn patch_owners(api: &Api<ReplicaSet>, set: &ReplicaSet, owners: serde_json::Value) -> Result<(), Error> {
-    let patch = json!({ "metadata": { "ownerReferences": owners, "uid": set.metadata.uid } });
-    match api.patch(set.name(), &PatchParams::default(), &Patch::Strategic(&patch)).await {
-        Err(error) if !is_not_found(&error) && !is_invalid(&error) => Err(error.into()),
-        _ => Ok(()),
     }
 }

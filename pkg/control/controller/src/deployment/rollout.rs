@@ -204,6 +204,16 @@ impl DeploymentSync<'_> {
 
     async fn create_new(&mut self) -> Result<(), Error> {
         let deployment = self.deployment.clone();
+        let reference = template::controller_ref(&*deployment);
+        let is_inherited = |set: &ReplicaSet| {
+            let may_be_orphan =
+                owner::is_of_predecessor(&set.metadata, &reference) && set.metadata.deletion_timestamp.is_none();
+            may_be_orphan && template::equal(&without_hash(set.spec.template.as_ref()), &deployment.spec.template)
+        };
+        if self.controller.sets.list_namespace(deployment.namespace()).iter().any(|set| is_inherited(set)) {
+            return Err(Error::Wait("the ReplicaSet still belongs to an earlier Deployment of this name"));
+        }
+
         let hash = template::template_hash(&deployment.spec.template, self.status.collision_count);
         let mut set = new_set(&deployment, &hash);
         let size = plan::new_set_size(&deployment, 0, &self.old);
@@ -239,10 +249,17 @@ impl DeploymentSync<'_> {
         let ours = owner::controller_of(&existing.metadata)
             .is_some_and(|o| Some(&o.uid) == self.deployment.metadata.uid.as_ref());
         let wanted = template::canonical(&without_hash(Some(&self.deployment.spec.template)));
-        if ours && template::canonical(&without_hash(existing.spec.template.as_ref())) == wanted {
+        let is_equal = template::canonical(&without_hash(existing.spec.template.as_ref())) == wanted;
+        if ours && is_equal {
             self.new = Some(existing);
             return self.adopt_revision().await;
         }
+
+        let cached = self.controller.sets.get(existing.namespace(), name);
+        if is_equal && cached.is_none_or(|cached| cached.resource_version() != existing.resource_version()) {
+            return Err(Error::Wait("the cache does not show yet whether the ReplicaSet can be adopted"));
+        }
+
         self.status.collision_count = Some(self.status.collision_count.unwrap_or(0) + 1);
         tracing::info!(deployment = %ObjectKey::of(&*self.deployment), name, "hash collision, using another hash");
         Err(error.into())
@@ -302,7 +319,7 @@ fn new_set(deployment: &Deployment, hash: &str) -> ReplicaSet {
     selector.match_labels.get_or_insert_default().insert(HASH_LABEL.into(), hash.into());
     ReplicaSet {
         metadata: ObjectMeta {
-            name: Some(format!("{}-{hash}", deployment.name())),
+            name: Some(template::hashed_name(deployment.name(), hash)),
             namespace: deployment.metadata.namespace.clone(),
             labels,
             owner_references: Some(vec![template::controller_ref(deployment)]),

@@ -105,7 +105,7 @@ pub(super) fn counted(
         ready_replicas: nonzero(of(|status| status.ready_replicas.unwrap_or(0))),
         available_replicas: nonzero(available),
         unavailable_replicas: nonzero((asked - available).max(0)),
-        terminating_replicas: terminating.or(before.terminating_replicas),
+        terminating_replicas: if sets.is_empty() { Some(0) } else { terminating.or(before.terminating_replicas) },
         collision_count: before.collision_count,
         conditions: before.conditions.clone(),
     };
@@ -217,7 +217,7 @@ fn note_failure(status: &mut DeploymentStatus, sets: &[ReplicaSet], new: Option<
 pub(super) fn until_deadline(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
     let condition = condition(status, PROGRESSING)?;
     let reason = condition.reason.as_deref();
-    if is_complete(deployment, status) || reason == Some(TIMED_OUT) || reason == Some(NEW_SET_AVAILABLE) {
+    if is_complete(deployment, status) || matches!(reason, Some(TIMED_OUT | NEW_SET_AVAILABLE | PAUSED)) {
         return None;
     }
     let left = deadline(deployment, condition)?.duration_since(now) + SignedDuration::from_secs(1);
@@ -321,5 +321,20 @@ mod tests {
         let fine = set("web-new", 0, 0);
         let status = of_rollout(&deployment(), &status, std::slice::from_ref(&fine), Some(&fine), at(0));
         assert!(condition(&status, REPLICA_FAILURE).is_none());
+    }
+
+    #[test]
+    fn a_paused_rollout_has_no_deadline() {
+        let mut status = DeploymentStatus::default();
+        set_condition(&mut status, PROGRESSING, "Unknown", PAUSED, "", at(0));
+        assert_eq!(until_deadline(&deployment(), &status, at(9000)), None);
+    }
+
+    #[test]
+    fn without_replica_sets_no_pod_is_terminating() {
+        assert_eq!(
+            counted(&deployment(), &DeploymentStatus::default(), &[], None, at(0)).terminating_replicas,
+            Some(0)
+        );
     }
 }

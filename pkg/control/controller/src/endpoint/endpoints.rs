@@ -1,13 +1,14 @@
 //! The older Endpoints objects of services with a selector: one per service, for its first address family.
 //! Follows `k8s.io/kubernetes/pkg/controller/endpoint`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use client::{Api, Cached as _, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{Api, Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use families::Family;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, ObjectReference, Service};
 use kube::api::{ObjectMeta, PostParams};
+use parking_lot::Mutex;
 use sorting::CollectTree as _;
 
 use super::{HEADLESS, ResolvedPort, enqueue_services, is_headless, publishes_not_ready, selector};
@@ -20,7 +21,7 @@ use crate::template;
 
 const NAME: &str = "endpoint";
 const WORKERS: usize = 5;
-pub(super) const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
+const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Maximum number of addresses in one object; it is marked if more were cut off.
@@ -30,6 +31,9 @@ struct EndpointsController {
     services: Store<Service>,
     pods: Store<SlimPod>,
     endpoints: Store<Endpoints>,
+    /// For each deleted service, the UID of its Endpoints until those are gone too.
+    abandoned: Mutex<HashMap<ObjectKey, String>>,
+    queue: WorkQueue<ObjectKey>,
     context: ControllerContext,
 }
 
@@ -42,7 +46,6 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     endpoints.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let mut tasks = ControllerTasks::new();
-    tasks.feed(&services, enqueue(&queue));
     // They have the name of their service.
     tasks.feed(&endpoints, enqueue(&queue));
     tasks.feed(&pods, {
@@ -54,22 +57,38 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         services: services.store(),
         pods: pods.store(),
         endpoints: endpoints.store(),
+        abandoned: Mutex::default(),
+        queue: queue.clone(),
         context: context.clone(),
     });
+    tasks.feed_with(&services, &controller, |c, change| c.on_service(change));
     tasks.work_with(NAME, &queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
 
 impl EndpointsController {
+    fn on_service(&self, change: &ObjectChange<Service>) {
+        if change.new.is_some() {
+            self.abandoned.lock().remove(&change.key);
+        } else if let Some(uid) = self.endpoints.get_key(&change.key).and_then(|it| it.metadata.uid.clone()) {
+            self.abandoned.lock().insert(change.key.clone(), uid);
+        }
+        self.queue.add(change.key.clone());
+    }
+
     async fn sync(&self, key: ObjectKey) -> SyncResult {
         let api: Api<Endpoints> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let existing = self.endpoints.get_key(&key);
         let Some(service) = self.services.get_key(&key) else {
-            // Only objects created by this controller are deleted with the service; others maintain Endpoints for their
-            // own purposes.
-            if let Some(existing) = existing.filter(|existing| is_ours(existing)) {
+            // Endpoints that somebody else maintains go with their service, but may also come before it.
+            let abandoned = self.abandoned.lock().get(&key).cloned();
+            if let Some(existing) = existing.filter(|existing| is_ours(existing) || existing.metadata.uid == abandoned)
+            {
                 let uid = existing.metadata.uid.as_deref().unwrap_or("");
                 ignore_not_found(api.delete(&key.name, &delete_uid(uid)).await)?;
+            }
+            if abandoned.is_some() {
+                self.abandoned.lock().remove(&key);
             }
             return Ok(None);
         };
@@ -173,7 +192,8 @@ fn subsets(service: &Service, pods: &[Arc<SlimPod>]) -> (Vec<EndpointSubset>, bo
         let ports = (!ports.is_empty()).then_some(ports);
         EndpointSubset { addresses: some(ready), not_ready_addresses: some(not_ready), ports }
     });
-    (subsets.collect(), cut)
+    // The server refuses a subset that has lost all its addresses.
+    (subsets.filter(|subset| subset.addresses.is_some() || subset.not_ready_addresses.is_some()).collect(), cut)
 }
 
 fn address(service: &Service, pod: &SlimPod) -> Option<EndpointAddress> {

@@ -2,6 +2,7 @@
 //! EndpointSlices see them too. Follows `k8s.io/kubernetes/pkg/controller/endpointslicemirroring`.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Cached as _, Index, ObjectKey, Store, WatchScope, WorkQueue};
@@ -12,7 +13,7 @@ use sorting::Sort as _;
 
 use super::slice_plan::{self, DesiredEndpoints};
 use super::slices::{by_service, is_managed_by, on_slice};
-use super::{MANAGED_BY, ResolvedPort, SERVICE_NAME, endpoints};
+use super::{MANAGED_BY, ResolvedPort, SERVICE_NAME};
 use crate::expectations::Expectations;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, enqueue};
 use crate::template;
@@ -88,7 +89,7 @@ impl MirroringController {
 fn is_mirrored(endpoints: &Endpoints) -> bool {
     let label = |key: &str| endpoints.metadata.labels.as_ref().and_then(|labels| labels.get(key));
     let annotation = |key: &str| endpoints.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(key));
-    label(SKIP).is_none_or(|skip| skip != "true") && !annotation(LEADER) && label(endpoints::MANAGED_BY).is_none()
+    label(SKIP).is_none_or(|skip| skip != "true") && !annotation(LEADER)
 }
 
 fn wanted(endpoints: &Endpoints) -> DesiredEndpoints {
@@ -120,7 +121,7 @@ fn ports(subset: &EndpointSubset) -> Vec<ResolvedPort> {
 
 fn endpoint(address: &EndpointAddress, ready: bool) -> Endpoint {
     Endpoint {
-        addresses: vec![address.ip.clone()],
+        addresses: vec![address.ip.parse::<IpAddr>().map_or_else(|_| address.ip.clone(), |ip| ip.to_string())],
         conditions: Some(EndpointConditions { ready: Some(ready), ..EndpointConditions::default() }),
         hostname: address.hostname.clone(),
         node_name: address.node_name.clone(),
@@ -141,7 +142,7 @@ fn blank(endpoints: &Endpoints) -> EndpointSlice {
         metadata: ObjectMeta {
             namespace: endpoints.metadata.namespace.clone(),
             labels: Some(labels),
-            annotations: (!annotations.is_empty()).then_some(annotations),
+            annotations: Some(annotations),
             owner_references: Some(vec![template::controller_ref(endpoints)]),
             ..ObjectMeta::default()
         },

@@ -30,10 +30,10 @@ pub(super) struct EndpointSlicePlan {
     pub delete: Vec<EndpointSlice>,
 }
 
-/// Identifies an endpoint across changes, by the object it refers to or else by its addresses.
+/// Identifies an endpoint across changes, by the object it refers to and by its addresses.
 fn identity(endpoint: &Endpoint) -> String {
     match endpoint.target_ref.as_ref().and_then(|target| target.uid.as_deref()) {
-        Some(uid) => uid.to_owned(),
+        Some(uid) => format!("{uid}/{}", endpoint.addresses.join(",")),
         None => endpoint.addresses.join(","),
     }
 }
@@ -77,7 +77,22 @@ pub(super) fn plan(
     }
     // The remaining slices have ports or address types that are no longer needed.
     plan.delete.extend(by_group.into_values().flatten());
+    reuse_deleted(&mut plan, blank);
     plan
+}
+
+/// Turns a creation and a deletion into one update, so that clients never see both slices.
+fn reuse_deleted(plan: &mut EndpointSlicePlan, blank: &EndpointSlice) {
+    for mut slice in std::mem::take(&mut plan.create) {
+        match plan.delete.iter().position(|old| old.address_type == slice.address_type) {
+            Some(index) => {
+                slice.metadata = plan.delete.swap_remove(index).metadata;
+                dress(&mut slice, blank);
+                plan.update.push(slice);
+            }
+            None => plan.create.push(slice),
+        }
+    }
 }
 
 fn plan_group(
@@ -153,12 +168,12 @@ fn finish_group(
     }
 }
 
-/// Updates the labels and owner of an existing slice.
+/// Updates the labels and owner of an existing slice, and the annotations of a mirror.
 fn dress(slice: &mut EndpointSlice, blank: &EndpointSlice) {
     slice.metadata.labels.clone_from(&blank.metadata.labels);
     slice.metadata.owner_references.clone_from(&blank.metadata.owner_references);
-    for (key, value) in blank.metadata.annotations.iter().flatten() {
-        slice.metadata.annotations.get_or_insert_default().insert(key.clone(), value.clone());
+    if blank.metadata.annotations.is_some() {
+        slice.metadata.annotations.clone_from(&blank.metadata.annotations);
     }
 }
 
@@ -263,10 +278,10 @@ mod tests {
     }
 
     #[test]
-    fn other_ports_are_other_slices() {
+    fn a_slice_is_reused_for_other_ports() {
         let first = plan(&wanted(80, vec![endpoint(1, true)]), Vec::new(), &blank());
         let next = plan(&wanted(81, vec![endpoint(1, true)]), first.create, &blank());
-        assert_eq!((sizes(&next.create), next.update.len(), sizes(&next.delete)), (vec![1], 0, vec![1]));
+        assert_eq!((sizes(&next.create), next.update.len(), sizes(&next.delete)), (vec![], 1, vec![]));
     }
 
     #[test]

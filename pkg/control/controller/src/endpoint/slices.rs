@@ -94,7 +94,7 @@ impl EndpointSliceController {
     fn on_node(&self, change: &ObjectChange<Node>) {
         let old = change.old.as_deref();
         let new = change.new.as_deref();
-        let has_moved = old.and_then(zone) != new.and_then(zone);
+        let has_moved = old.map(zone) != new.map(zone);
         if !has_moved && old.and_then(auto_hints::weight) == new.and_then(auto_hints::weight) {
             return;
         }
@@ -148,12 +148,17 @@ impl EndpointSliceController {
         for family in families(service) {
             let mut any = false;
             for pod in pods {
-                let node_zone = || self.nodes.get("", &pod.node_name).and_then(|node| zone(&node).cloned());
+                let node = self.nodes.get("", &pod.node_name);
+                // The pods of a deleted node look ready until they are collected.
+                if node.is_none() && !pod.node_name.is_empty() && !super::publishes_not_ready(service) {
+                    continue;
+                }
+
                 let of_pod = OfPod {
                     pod,
                     publish_not_ready: super::publishes_not_ready(service),
                     service_name: service.name(),
-                    zone: if pod.node_name.is_empty() { None } else { node_zone() },
+                    zone: node.as_deref().and_then(zone).cloned(),
                 };
                 let Some(mut endpoint) = of_pod.endpoint(family) else { continue };
                 endpoint.hints = hints(service, &endpoint).filter(|_| !is_auto);

@@ -116,7 +116,10 @@ impl JobController {
 
     async fn release_orphan(&self, key: ObjectKey) -> SyncResult {
         let Some(pod) = self.pods.get_key(&key).filter(|pod| is_tracked(pod)) else { return Ok(None) };
-        let owned = pod.controller().is_some_and(|owner| !self.by_uid.get(&owner.uid).is_empty());
+        // Another group may have a kind named Job that uses the same finalizer.
+        let owned = pod
+            .controller()
+            .is_some_and(|owner| owner.api_version != "batch/v1" || !self.by_uid.get(&owner.uid).is_empty());
         if !owned {
             self.remove_finalizer(&pod).await?;
         }
@@ -297,7 +300,7 @@ fn pod(job: &Job, new: NewPod) -> Pod {
             }
         }
         pod.metadata.labels.get_or_insert_default().insert(INDEX.into(), text);
-        let prefix = format!("{}-{index}-", job.name());
+        let prefix = template::indexed_prefix(job.name(), index);
         pod.metadata.name = Some(template::random_name(&prefix));
         pod.metadata.generate_name = Some(prefix);
         if let Some(spec) = &mut pod.spec {
@@ -319,4 +322,28 @@ fn add_index(env: &mut Vec<EnvVar>) {
     let field = ObjectFieldSelector { field_path: format!("metadata.labels['{INDEX}']"), api_version: None };
     let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
     env.push(EnvVar { name: VARIABLE.into(), value_from: Some(source), value: None });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake::Fake;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_of_a_foreign_job_keeps_its_finalizer() {
+        let fake = Fake::new();
+        fake.serve("", "v1", "pods", "Pod");
+        fake.serve("batch", "v1", "jobs", "Job");
+        for group in ["batch", "foreign"] {
+            let owner = json!({ "apiVersion": format!("{group}/v1"), "kind": "Job", "uid": "u", "controller": true });
+            let metadata =
+                json!({ "name": group, "namespace": "ns", "finalizers": [FINALIZER], "ownerReferences": [owner] });
+            fake.put("/api/v1/pods", json!({ "metadata": metadata }));
+        }
+
+        assert!(tokio::time::timeout(std::time::Duration::from_secs(5), run(fake.context())).await.is_err());
+        let requests = fake.requests();
+        let is_patched = |name| requests.contains(&format!("PATCH /api/v1/namespaces/ns/pods/{name}"));
+        assert_eq!(["batch", "foreign"].map(is_patched), [true, false]);
+    }
 }

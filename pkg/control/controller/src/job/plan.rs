@@ -65,8 +65,9 @@ pub(super) fn plan(job: &Job, pods: &[Arc<SlimPod>], backoff: JobBackoff, now: T
     }
     let end = end(&view, &counted, &plan.status);
     match &end {
-        Some(end) if !end.success || !view.active.is_empty() => plan.stop.clone_from(&view.active),
-        Some(_) => {}
+        // The pods that a success policy leaves over have not failed.
+        Some(end) if end.success => plan.retire.clone_from(&view.active),
+        Some(_) => plan.stop.clone_from(&view.active),
         None if deleting => {}
         None => {
             suspend(&view, &mut plan);
@@ -194,7 +195,8 @@ fn manage(view: &JobView<'_>, counted: &CountedPods, plan: &mut JobPlan) {
     }
     let active = count(view.active.len());
     let wanted = match view.spec.completions {
-        None if counted.succeeded > 0 => active.min(view.parallelism()),
+        // The queue is empty, and the other workers finish their items.
+        None if counted.succeeded > 0 => active,
         None => view.parallelism(),
         Some(completions) if view.per_index() => {
             let left = completions - counted.succeeded - counted.failed_indexes.len();
@@ -203,8 +205,8 @@ fn manage(view: &JobView<'_>, counted: &CountedPods, plan: &mut JobPlan) {
         Some(completions) => (completions - counted.succeeded).min(view.parallelism()),
     }
     .max(0);
-    if active > wanted {
-        plan.retire = surplus(view, usize::try_from(active - wanted).unwrap_or(0));
+    plan.retire = surplus(view, usize::try_from(wanted).unwrap_or(0));
+    if !plan.retire.is_empty() {
         return;
     }
     let mut lacking = wanted - active;
@@ -224,16 +226,20 @@ fn manage(view: &JobView<'_>, counted: &CountedPods, plan: &mut JobPlan) {
         if view.is_indexed() { pending_indexes(view, counted, lacking, plan) } else { vec![NewPod::Plain; lacking] };
 }
 
-/// The pods with the least progress: unready ones first, then the youngest; for indexed jobs the highest indexes.
-fn surplus(view: &JobView<'_>, number: usize) -> Vec<Arc<SlimPod>> {
+/// The pods without an index of their own, and then those with the least progress beyond the `wanted` number.
+fn surplus(view: &JobView<'_>, wanted: usize) -> Vec<Arc<SlimPod>> {
     let mut pods = view.active.clone();
     pods.sort_stable_by_key(|pod| {
-        let index = index_of(pod).filter(|_| view.is_indexed()).unwrap_or(0);
-        let scheduled = !pod.node_name.is_empty();
-        (std::cmp::Reverse(index), scheduled, pod.is_ready(), std::cmp::Reverse(pod.created))
+        let ready_since = if pod.is_ready() { pod.ready_changed } else { None };
+        (std::cmp::Reverse(pod.progress()), ready_since, pod.most_restarts(), pod.created, index_of(pod))
     });
-    pods.truncate(number);
-    pods
+
+    let mut taken = BTreeSet::new();
+    let is_needed =
+        |pod: &Arc<SlimPod>| !view.is_indexed() || view.valid_index(pod).is_some_and(|index| taken.insert(index));
+    let (needed, mut surplus): (Vec<_>, Vec<_>) = pods.into_iter().partition(is_needed);
+    surplus.extend(needed.into_iter().skip(wanted));
+    surplus
 }
 
 /// Indexes to start now. The backoff of a failed index delays only that index.
@@ -264,7 +270,7 @@ fn finish(view: &JobView<'_>, counted: &CountedPods, end: Option<JobEnd>, plan: 
     let Some(end) = end else { return };
     let (target, done) = if end.success { ("SuccessCriteriaMet", "Complete") } else { ("FailureTarget", "Failed") };
     let status = &mut plan.status;
-    if condition(status, target).is_none() {
+    if !is_true(status, target) {
         set_condition(status, target, "True", &end.reason, &end.message, view.now);
     }
     if counted.open || !view.active.is_empty() || view.terminating > 0 {

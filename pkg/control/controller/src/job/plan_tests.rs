@@ -240,7 +240,7 @@ fn a_success_policy_ends_early() {
         (met.reason.as_deref(), met.message.as_deref()),
         (Some("SuccessPolicy"), Some("Matched rules at index 0"))
     );
-    assert_eq!(plan.stop.len(), 1);
+    assert_eq!(plan.retire.len(), 1);
 }
 
 #[test]
@@ -251,4 +251,56 @@ fn without_completions_one_success_is_enough_when_all_are_done() {
     let waiting = run(&queue, &pods);
     assert!(waiting.create.is_empty() && condition(&waiting.status, "SuccessCriteriaMet").is_none());
     assert!(is_true(&run(&queue, &pods[..1]).status, "SuccessCriteriaMet"));
+}
+
+fn names(pods: &[Arc<SlimPod>]) -> Vec<&str> {
+    pods.iter().map(|pod| pod.name.as_str()).collect()
+}
+
+#[test]
+fn a_pod_without_an_index_of_its_own_is_retired() {
+    let indexed = job(json!({ "completionMode": "Indexed" }), Value::Null);
+    for index in [None, Some(0), Some(3)] {
+        let plan = run(&indexed, &[pod("odd", "Pending", true, index), pod("good", "Running", true, Some(0))]);
+        assert_eq!(names(&plan.retire), ["odd"], "{index:?}");
+    }
+}
+
+#[test]
+fn the_pods_that_a_success_leaves_over_do_not_count_as_failed() {
+    let spec = json!({ "completionMode": "Indexed", "successPolicy": { "rules": [{ "succeededIndexes": "0" }] } });
+    let plan = run(
+        &job(spec, Value::Null),
+        &[pod("leader", "Succeeded", true, Some(0)), pod("worker", "Running", true, Some(1))],
+    );
+    assert_eq!((names(&plan.retire), plan.stop.len()), (vec!["worker"], 0));
+}
+
+#[test]
+fn workers_finish_their_items_after_the_first_success() {
+    let queue = job(json!({ "completions": null, "parallelism": 0 }), json!({ "succeeded": 1 }));
+    assert!(run(&queue, &[pod("worker", "Running", true, None)]).retire.is_empty());
+}
+
+#[test]
+fn a_false_condition_does_not_hold_up_the_end() {
+    let status = json!({ "failed": 9, "conditions": [{ "type": "FailureTarget", "status": "False" }] });
+    assert!(is_true(&run(&job(json!({}), status), &[]).status, "FailureTarget"));
+}
+
+#[test]
+fn the_backoff_for_a_deleted_pod_begins_with_the_request() {
+    let metadata =
+        json!({ "finalizers": [FINALIZER], "deletionTimestamp": at(600), "deletionGracePeriodSeconds": 600 });
+    let init = json!({ "state": { "terminated": { "finishedAt": at(-900) } } });
+    let status = json!({ "phase": "Running", "initContainerStatuses": [init], "containerStatuses": [{}] });
+    let deleted = serde_json::from_value(json!({ "metadata": metadata, "status": status })).unwrap();
+    assert_eq!(run(&job(json!({}), Value::Null), &[Arc::new(deleted)]).again, Some(Duration::from_secs(10)));
+}
+
+#[test]
+fn the_pods_that_a_failing_job_stops_fail_no_index() {
+    let status = json!({ "conditions": [{ "type": "FailureTarget", "status": "True" }] });
+    let failing = job(json!({ "completionMode": "Indexed", "backoffLimitPerIndex": 0 }), status);
+    assert_eq!(run(&failing, &[pod("stopped", "Failed", true, Some(0))]).status.failed_indexes.as_deref(), Some(""));
 }

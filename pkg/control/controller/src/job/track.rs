@@ -10,7 +10,7 @@ use sorting::Sort as _;
 
 use super::index::CompletionIndexes;
 use super::policy::{self, PodFailureAction};
-use super::state::{IndexFailures, JobBackoff, JobPlan, index_of, is_ending, is_tracked};
+use super::state::{IndexFailures, JobBackoff, JobPlan, index_of, is_ending, is_tracked, is_true};
 use crate::pod::SlimPod;
 use crate::status::{count, nonzero};
 
@@ -59,7 +59,7 @@ impl JobView<'_> {
     }
 
     /// The index of a pod, if the job has that index.
-    fn valid_index(&self, pod: &SlimPod) -> Option<i32> {
+    pub(super) fn valid_index(&self, pod: &SlimPod) -> Option<i32> {
         index_of(pod).filter(|index| (0..self.spec.completions.unwrap_or(i32::MAX)).contains(index))
     }
 
@@ -120,7 +120,7 @@ pub(super) fn track(view: &JobView<'_>, plan: &mut JobPlan) -> CountedPods {
         .filter(|pod| !succeeded.contains(&pod.uid.to_string()) && !failed.contains(&pod.uid.to_string()))
         .collect();
     fresh.sort_stable_by_key(|pod| (finished_at(pod), pod.uid.clone()));
-    note_indexes(view, &fresh, &mut counted);
+    note_indexes(view, &fresh, ending, &mut counted);
     if view.per_index() && !ending {
         counted.replaced = replaced(view, &fresh, &counted);
     }
@@ -167,7 +167,7 @@ impl UncountedPods {
                 }
                 self.succeeded.push(pod.uid.to_string());
             }
-        } else if view.is_failed(pod) {
+        } else if view.is_failed(pod) || is_true(&plan.status, "FailureTarget") {
             let counts = note_failure(view, pod, counted, &mut plan.backoff);
             let waiting = index_of(pod).and_then(|index| counted.replaced.get(&index));
             if waiting.is_some_and(|waiting| waiting.uid == pod.uid) || counts && !has_room {
@@ -177,20 +177,23 @@ impl UncountedPods {
             if counts {
                 self.failed.push(pod.uid.to_string());
             }
-        } else {
+        } else if !is_true(&plan.status, "SuccessCriteriaMet") {
             return;
         }
         plan.release.push(pod.clone());
     }
 }
 
-/// Records indexes that have succeeded, or failed for good.
-fn note_indexes(view: &JobView<'_>, fresh: &[&Arc<SlimPod>], counted: &mut CountedPods) {
+/// Records indexes that have succeeded, or failed for good. A job that is `ending` stops its pods, which fails no index.
+fn note_indexes(view: &JobView<'_>, fresh: &[&Arc<SlimPod>], ending: bool, counted: &mut CountedPods) {
     for pod in fresh {
         let Some(index) = view.valid_index(pod).filter(|_| view.is_indexed()) else { continue };
         if pod.phase == "Succeeded" {
             counted.succeeded_indexes.insert(index);
-        } else if let Some(limit) = view.spec.backoff_limit_per_index.filter(|_| view.is_failed(pod)) {
+        } else if let Some(limit) = view.spec.backoff_limit_per_index
+            && !ending
+            && view.is_failed(pod)
+        {
             let over = i64::from(view.failures_with(pod).counted) > i64::from(limit);
             match view.action(pod) {
                 PodFailureAction::FailIndex => counted.failed_indexes.insert(index),
@@ -238,7 +241,10 @@ fn note_failure(view: &JobView<'_>, pod: &SlimPod, counted: &mut CountedPods, ba
 
 /// When a pod ended, by its last container or the best available approximation.
 fn finished_at(pod: &SlimPod) -> Option<Timestamp> {
-    let containers = pod.containers.iter().filter_map(|container| container.terminated?.1).max();
+    // An init container that has ended says nothing about the others.
+    let has_ended = pod.containers.iter().all(|container| container.init || container.terminated.is_some());
+    let ends = pod.containers.iter().filter_map(|container| container.terminated?.1);
+    let containers = if has_ended { ends.max() } else { None };
     let unready = || pod.condition("Ready").filter(|ready| ready.status == "False").and(pod.ready_changed);
     containers.or_else(unready).or(pod.deleted).or(pod.created)
 }

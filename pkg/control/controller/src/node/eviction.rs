@@ -38,6 +38,15 @@ fn no_execute(node: &Node) -> Vec<Taint> {
     taints.filter(|taint| taint.effect == plan::NO_EXECUTE).cloned().collect()
 }
 
+/// A pod that came after a taint gets its whole time, too.
+fn toleration_time(pod: &SlimPod, mut taints: Vec<Taint>, since: Timestamp) -> TolerationTime {
+    let created = pod.created.unwrap_or(Timestamp::MIN);
+    for added in taints.iter_mut().filter_map(|taint| taint.time_added.as_mut()) {
+        added.0 = added.0.max(created);
+    }
+    plan::stay(&pod.tolerations, &taints, since)
+}
+
 pub async fn run(context: ControllerContext) -> Result<(), Error> {
     let nodes = context.informers.get::<Node>(WatchScope::all());
     let pods = context.informers.get::<SlimPod>(WatchScope::all());
@@ -62,7 +71,8 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
         let queue = queue.clone();
         let nodes = nodes.store();
         move |change: &ObjectChange<SlimPod>| {
-            let Some(pod) = &change.new else { return };
+            // A deleted pod loses its mark, or a successor of its name would inherit the deadline.
+            let Some(pod) = change.latest() else { return };
             if nodes.get("", &pod.node_name).is_some_and(|node| !no_execute(&node).is_empty()) {
                 queue.add(change.key.clone());
             }
@@ -81,7 +91,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
 
 impl TaintEvictionController {
     async fn sync(&self, key: ObjectKey) -> SyncResult {
-        let pod = self.pods.get_key(&key).filter(|pod| !pod.is_deleting() && !pod.is_finished());
+        let pod = self.pods.get_key(&key).filter(|pod| !pod.is_deleting());
         let node = pod.as_ref().and_then(|pod| self.nodes.get("", &pod.node_name));
         let (Some(pod), Some(node)) = (pod, node) else {
             self.marked.lock().remove(&key);
@@ -89,7 +99,7 @@ impl TaintEvictionController {
         };
         let now = self.context.now();
         let since = self.marked.lock().get(&key).copied().unwrap_or(now);
-        let until = match plan::stay(&pod.tolerations, &no_execute(&node), since) {
+        let until = match toleration_time(&pod, no_execute(&node), since) {
             TolerationTime::Forever => {
                 if self.marked.lock().remove(&key).is_some() {
                     self.event(&pod, &format!("Cancelling deletion of Pod {key}"));
@@ -134,4 +144,19 @@ pub async fn evict(context: &ControllerContext, pod: &SlimPod, reason: &str, mes
         ignore_not_found(written)?;
     }
     Ok(ignore_not_found(api.delete(&pod.name, &delete_uid(&pod.uid)).await)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_toleration_does_not_begin_before_its_pod() {
+        let spec = json!({ "tolerations": [{ "operator": "Exists", "tolerationSeconds": 60 }] });
+        let pod = json!({ "metadata": { "creationTimestamp": "2026-01-02T00:00:00Z" }, "spec": spec });
+        let pod: SlimPod = serde_json::from_value(pod).unwrap();
+        let taints = json!([{ "key": "a", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z" }]);
+        let time = toleration_time(&pod, serde_json::from_value(taints).unwrap(), pod.created.unwrap());
+        assert_eq!(time, TolerationTime::Until("2026-01-02T00:01:00Z".parse().unwrap()));
+    }
 }

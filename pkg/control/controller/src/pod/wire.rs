@@ -33,12 +33,14 @@ struct WirePodMetadata {
     name: CompactString,
     uid: CompactString,
     resource_version: CompactString,
+    generation: Option<i64>,
     labels: Option<Map>,
     annotations: Option<Map>,
     owner_references: Option<Vec<PodOwner>>,
     finalizers: Option<Vec<CompactString>>,
     creation_timestamp: Option<Timestamp>,
     deletion_timestamp: Option<Timestamp>,
+    deletion_grace_period_seconds: Option<i64>,
 }
 
 #[derive(Default, Deserialize)]
@@ -140,6 +142,7 @@ struct WireContainerPort {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct WirePodStatus {
+    reason: CompactString,
     phase: CompactString,
     conditions: Option<Vec<StatusCondition>>,
     #[serde(rename = "podIP")]
@@ -203,6 +206,7 @@ struct WireTerminatedState {
 impl From<WirePod> for SlimPod {
     fn from(wire: WirePod) -> Self {
         let WirePod { metadata, spec, status } = wire;
+        let grace = jiff::SignedDuration::from_secs(metadata.deletion_grace_period_seconds.unwrap_or(0));
         let annotations = metadata.annotations.unwrap_or_default();
         let disks = spec
             .volumes
@@ -237,7 +241,8 @@ impl From<WirePod> for SlimPod {
             owners: shared_owners(metadata.owner_references.unwrap_or_default()),
             finalizers: metadata.finalizers.unwrap_or_default().into(),
             created: metadata.creation_timestamp,
-            deleted: metadata.deletion_timestamp,
+            deleted: metadata.deletion_timestamp.map(|end| end.checked_sub(grace).unwrap_or(end)),
+            has_edited_spec: metadata.generation > Some(1),
             node_name: spec.node_name,
             target_node: spec.affinity.and_then(target_node).unwrap_or_default(),
             hostname: spec.hostname,
@@ -250,6 +255,7 @@ impl From<WirePod> for SlimPod {
             device_claims: device_claims.chain(extended).collect(),
             ports: named_ports(spec.containers, spec.init_containers),
             phase: status.phase,
+            is_evicted: status.reason == "Evicted",
             conditions: CONDITIONS.get(conditions, Hash::hash),
             ready_changed,
             disruption_changed,

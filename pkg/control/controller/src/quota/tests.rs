@@ -112,3 +112,16 @@ fn a_charge_is_no_reason_to_count_again() {
         assert_eq!(uses_may_change(group, plural), expected, "{group}/{plural}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_pod_is_a_reason_to_count_again() {
+    let fake = Fake::new();
+    fake.serve("example.com", "v1", "things", "Thing");
+    start(&fake, &Value::Null);
+    sleep(RECOUNT * 4).await;
+
+    // Only a recount finds an object that admission has not charged.
+    fake.put(THINGS, json!({ "metadata": { "name": "a", "namespace": "ns" } }));
+    fake.put("/api/v1/pods", json!({ "metadata": { "name": "resized", "namespace": "ns", "generation": 2 } }));
+    until_used(&fake, "1").await;
+}

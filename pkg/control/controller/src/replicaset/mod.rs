@@ -134,6 +134,8 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         let namespace = set.namespace();
         let selector = set.pod_selector()?;
         let candidates = self.pods_by_owner.get(uid).into_iter().chain(self.orphans.get(namespace));
+        // A pod that has ended is no replica, so it is neither adopted nor released.
+        let candidates = candidates.filter(|pod| !pod.is_finished());
         let matches = |pod: &SlimPod| !set.pod_selector_is_empty() && pod.matches(&selector);
         owner::claim_pods(&self.context.client, &**set, candidates, matches, None).await
     }

@@ -32,23 +32,15 @@ pub(super) fn to_delete(
 /// Smaller means deleted earlier. The criteria and their order are upstream's: unassigned, pending, not ready, lower
 /// deletion cost, on the fuller node, ready for a shorter time (in powers of two), more restarts, younger.
 fn compare(a: &SlimPod, b: &SlimPod, related: &HashMap<CompactString, usize>, now: Timestamp) -> Ordering {
-    let phase = |pod: &SlimPod| match pod.phase.as_str() {
-        "Pending" | "" => 0,
-        "Unknown" => 1,
-        _ => 2,
-    };
     let cost = |pod: &SlimPod| pod.annotation(DELETION_COST).and_then(|cost| cost.parse::<i32>().ok()).unwrap_or(0);
     let crowd = |pod: &SlimPod| related.get(&pod.node_name).copied().unwrap_or(0);
     let ready_since = |pod: &SlimPod| pod.ready_changed.filter(|_| pod.is_ready());
-    let restarts = |pod: &SlimPod| pod.containers.iter().map(|c| c.restarts).max().unwrap_or(0);
-    (!a.node_name.is_empty())
-        .cmp(&!b.node_name.is_empty())
-        .then_with(|| phase(a).cmp(&phase(b)))
-        .then_with(|| a.is_ready().cmp(&b.is_ready()))
+    a.progress()
+        .cmp(&b.progress())
         .then_with(|| cost(a).cmp(&cost(b)))
         .then_with(|| crowd(b).cmp(&crowd(a)))
         .then_with(|| age(ready_since(a), now).cmp(&age(ready_since(b), now)))
-        .then_with(|| restarts(b).cmp(&restarts(a)))
+        .then_with(|| b.most_restarts().cmp(&a.most_restarts()))
         .then_with(|| age(a.created, now).cmp(&age(b.created, now)))
         .then_with(|| a.uid.cmp(&b.uid))
 }
@@ -102,5 +94,14 @@ mod tests {
         assert_eq!(names, wanted);
         let first = to_delete(pods.clone(), &StrandedPods::of(&pods[..1]), &related, 1, Timestamp::UNIX_EPOCH);
         assert_eq!(first[0].name, "old-and-ready");
+    }
+
+    #[test]
+    fn restarts_of_main_containers_outweigh_those_of_sidecars() {
+        let mut flaky_sidecar = (*pod("a", "n1", None, 0, 9, 0)).clone();
+        flaky_sidecar.containers[0].init = true;
+        assert!(
+            compare(&pod("b", "n1", None, 0, 1, 0), &flaky_sidecar, &HashMap::new(), Timestamp::UNIX_EPOCH).is_lt()
+        );
     }
 }

@@ -45,6 +45,7 @@ pub(super) fn claims(set: &StatefulSet, ordinal: i32) -> Vec<PersistentVolumeCla
                 namespace: set.metadata.namespace.clone(),
                 labels: Some(labels),
                 annotations: template.metadata.annotations.clone(),
+                finalizers: template.metadata.finalizers.clone(),
                 owner_references: goes_along.then(|| vec![template::controller_ref(set)]),
                 ..ObjectMeta::default()
             },

@@ -31,6 +31,7 @@ use crate::template;
 
 const NAME: &str = "statefulset";
 const WORKERS: usize = 5;
+const REVISION_HASH_LABEL: &str = "controller.kubernetes.io/hash";
 
 struct StatefulSetController {
     queue: WorkQueue<ObjectKey>,
@@ -41,7 +42,7 @@ struct StatefulSetController {
     orphans: Index<SlimPod>,
     claims: Store<Claim>,
     claims_by_owner: Index<Claim>,
-    revisions: Index<ControllerRevision>,
+    revisions: Store<ControllerRevision>,
     context: ControllerContext,
 }
 
@@ -66,13 +67,18 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
             .store()
             .index("controller", |claim| claim.controller().map(Into::into).into_iter().collect()),
         claims: claims.store(),
-        revisions: owner::by_owner(&revisions.store()),
+        revisions: revisions.store(),
         context: context.clone(),
     });
     let mut tasks = ControllerTasks::new();
     tasks.feed(&sets, skeleton::enqueue(&controller.queue));
     tasks.feed_with(&pods, &controller, |c, change| c.on_pod(change));
     tasks.feed_with(&claims, &controller, |c, change| c.on_claim(change));
+    tasks.feed_with(&revisions, &controller, |c, change| {
+        for key in owner::affected_by_dependent(change, &c.sets, |set| &set.spec.selector) {
+            c.queue.add(key);
+        }
+    });
     tasks.work_with(NAME, &controller.queue, WORKERS, &controller, |c, key| async move { c.sync(key).await });
     tasks.run(&context).await
 }
@@ -111,20 +117,21 @@ impl StatefulSetController {
         let matches = |pod: &SlimPod| pod.matches(&selector) && plan::ordinal(&set, pod).is_some();
         let pods = owner::claim_pods(&self.context.client, &*set, candidates, matches, None).await?;
         if set.metadata.deletion_timestamp.is_some() {
-            return Ok(None);
+            return self.count_remaining_pods(&set, &pods).await;
         }
         each(pods.iter().map(|pod| self.repair_identity(&set, pod)).collect()).await?;
         self.repair_claims(&set, &pods).await?;
         let collisions = set.status.as_ref().and_then(|status| status.collision_count);
         let history = RevisionHistory {
             client: &self.context.client,
-            namespace: &key.namespace,
-            name: &key.name,
-            owner: template::controller_ref(&*set),
+            owner: &*set,
+            selector: &selector,
+            hash_label: REVISION_HASH_LABEL,
+            is_live: &|revision| pods.iter().any(|pod| pod.label(HASH_LABEL) == Some(revision.name())),
             template: &set.spec.template,
             collisions,
         };
-        let found = match history.sync(&self.revisions).await {
+        let mut found = match history.sync(&self.revisions).await {
             Err(Error::Collision) => return self.note_collision(&set).await,
             outcome => outcome?,
         };
@@ -132,15 +139,23 @@ impl StatefulSetController {
         let steps = if settled { plan::steps(&set, &pods, &revisions, now) } else { Vec::new() };
         let outcome = self.apply(&key, &set, old.as_ref(), &pods, steps).await;
         write_status(&self.context.client, &*set, plan::status(&set, &pods, &revisions, collisions, now)).await?;
-        outcome?;
         if settled {
-            let used = |revision: &ControllerRevision| {
-                let name = revision.metadata.name.as_deref();
-                name == Some(&revisions.current) || pods.iter().any(|pod| pod.label(HASH_LABEL) == name)
-            };
-            history.truncate(&found, set.spec.revision_history_limit.unwrap_or(10), used).await?;
+            found.old.retain(|revision| revision.name() != revisions.current);
+            history.truncate(&found.old, set.spec.revision_history_limit.unwrap_or(10)).await?;
         }
+        outcome?;
         Ok(plan::next_available(&set, &pods, now))
+    }
+
+    /// Keeps the status true while the set is being deleted.
+    async fn count_remaining_pods(&self, set: &StatefulSet, pods: &[Arc<SlimPod>]) -> SyncResult {
+        let status = set.status.clone().unwrap_or_default();
+        if let (Some(current), Some(update)) = (status.current_revision, status.update_revision) {
+            let revisions = StatefulSetRevisions { current, update };
+            let status = plan::status(set, pods, &revisions, status.collision_count, self.context.now());
+            write_status(&self.context.client, set, status).await?;
+        }
+        Ok(None)
     }
 
     /// The names of the revisions, and the template from before the rollout if there is one.

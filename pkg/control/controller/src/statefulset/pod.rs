@@ -35,6 +35,8 @@ pub(super) fn pod(set: &StatefulSet, pod_template: &PodTemplateSpec, ordinal: i3
             ..Volume::default()
         });
     }
+    // The claims come first, as in Kubernetes.
+    volumes.rotate_right(templates.len());
     if volumes.is_empty() {
         spec.volumes = None;
     }
