@@ -73,6 +73,7 @@ suite preload-chaos source 30 programs 'test/chaos/run histories --count 6 --lan
     test/chaos/run clusters --count 6 --lanes 2 --untimed && test/chaos/run permits --count 10 --lanes 2'
 
 suite upstream-controllers binary 2 micromamba 'test/upstream/run'
+suite upstream-stories binary 10 micromamba 'test/upstream/controller-twin'
 suite upstream-reviews binary 2 micromamba 'test/upstream/reviews-twin'
 suite upstream-api binary 10 'CORPUS micromamba' 'test/upstream/api-twin "$CORPUS"'
 suite upstream-kubelet binary 35 'micromamba programs' 'test/upstream/kubelet-twin'
