@@ -33,7 +33,7 @@ fn pretty(document: &Value) -> String {
 }
 
 fn info() -> Value {
-    json!({"title": "Kubernetes", "version": "v1.37.0"})
+    json!({"title": "Kubernetes", "version": component_base::version::KUBERNETES})
 }
 
 fn v3(paths: &Map<String, Value>, schemas: &Schemas) -> Value {

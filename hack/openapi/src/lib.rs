@@ -3,8 +3,7 @@
 //! `api/schema`.
 //!
 //! This is a tool; the product does not link it. Start reading at `table`. Run `cargo run -p openapi` after a change of
-//! facts or rows. With a new version of the typed library, add `-F generate` to read its kinds again. With a new
-//! version of Kubernetes, first run `hack/openapi/go-types` to read upstream's Go types.
+//! facts or rows. For a new version of Kubernetes, run `hack/openapi/update`.
 
 pub mod definitions;
 pub mod documents;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::definitions::Definitions;
 use crate::facts::{Facts, MergeRule};
-use crate::table::{default_json, is_listed, reference};
+use crate::table::{is_listed, reference};
 
 const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 
@@ -102,7 +102,7 @@ fn annotate_field(property: &mut Map<String, Value>, rule: &MergeRule) {
     if !keys.is_empty() {
         property.insert("x-kubernetes-list-map-keys".to_owned(), keys.into());
     }
-    if let Ok(default) = serde_json::from_str(&default_json(&rule.default)) {
+    if let Ok(default) = serde_json::from_str(&rule.default) {
         property.insert("default".to_owned(), default);
     }
 }

@@ -184,7 +184,7 @@ fn render_type(name: &str, schema: &Map<String, Value>, is_root: bool, facts: &F
             &rule.patch_strategy,
             &rule.patch_merge_key,
             place.map_or("", |place| unset(&place.field)),
-            &default_json(&rule.default),
+            &rule.default,
         ];
         out.push_str(&line(cells));
     }
@@ -226,15 +226,6 @@ pub fn go_shape(type_: &str) -> String {
         (Some(values), _) => format!("{{}}{}", go_shape(values)),
         (_, Some(name)) => base_shape(name),
         _ => type_.to_owned(),
-    }
-}
-
-/// Returns the declared defaults as JSON, with named constants resolved.
-pub fn default_json(default: &str) -> String {
-    match default {
-        "ref(AzureDataDiskCachingReadWrite)" => "\"ReadWrite\"".to_owned(),
-        "ref(AzureSharedBlobDisk)" => "\"Shared\"".to_owned(),
-        other => other.to_owned(),
     }
 }
 

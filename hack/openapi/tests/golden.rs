@@ -37,3 +37,10 @@ fn committed_definitions_are_those_of_the_typed_library() {
     let path = root().join("api/schema").join(openapi::definitions::FILE);
     same(&path, &openapi::kinds::definitions().render());
 }
+
+#[test]
+fn the_served_version_is_that_of_the_typed_library() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let feature = format!("\"v1_{}\"", component_base::version::info().minor);
+    assert!(manifest.contains(&feature), "k8s-openapi lacks the feature {feature}: run hack/openapi/update");
+}

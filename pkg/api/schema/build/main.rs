@@ -1,7 +1,7 @@
 //! Compiles `api/schema/types.tsv` into static tables, so that at run time no text is parsed and nothing needs
 //! relocation.
 //!
-//! The facts in that file come from upstream's Go types, which `hack/openapi/go-types` reads out of Helm's binary:
+//! The facts in that file come from upstream's Go types, which `hack/openapi/update` reads:
 //! numbers in protobuf, omitted values, and fields that are always written. Lists maintained by hand had 200 errors
 //! that no round trip reveals.
 

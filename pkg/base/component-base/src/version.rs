@@ -2,8 +2,18 @@
 
 use serde::Serialize;
 
+/// `hack/openapi/update` copies this number from the feature of k8s-openapi in `Cargo.toml`.
+macro_rules! minor {
+    () => {
+        include_str!("../../../../api/schema/kubernetes-minor")
+    };
+}
+
+/// The User-Agent of HTTP probes.
+pub const PROBE_AGENT: &str = concat!("kube-probe/1.", minor!());
+
 /// The served Kubernetes release, in the form that clients parse.
-pub const KUBERNETES: &str = "v1.37.0";
+pub const KUBERNETES: &str = concat!("v1.", minor!(), ".0");
 
 /// The response of `/version`, as in `k8s.io/apimachinery/pkg/version` `Info`.
 #[derive(Clone, Debug, Serialize)]
@@ -28,7 +38,7 @@ pub fn git_version() -> String {
 pub fn info() -> VersionInfo {
     VersionInfo {
         major: "1",
-        minor: "37",
+        minor: minor!(),
         git_version: git_version(),
         git_commit: option_env!("CORACLE_GIT_COMMIT").unwrap_or("unknown"),
         git_tree_state: "clean",

@@ -726,3 +726,28 @@ async fn unknown_members_of_json_patches_are_reported() {
     assert_eq!(answer.headers.get("warning"), None);
     answer.expect(200);
 }
+
+/// Version 0.3.0 recorded an owner for each field of `matchResources`, which is atomic.
+#[tokio::test]
+async fn owners_inside_a_field_that_became_atomic_own_all_of_it() {
+    let api = Api::start().await;
+    let path = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings/b?fieldManager=helm";
+    let binding = |team: &str| {
+        json!({
+            "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingAdmissionPolicyBinding", "metadata": {"name": "b"},
+            "spec": {"policyName": "p", "validationActions": ["Deny"], "matchResources": {"objectSelector": {"matchLabels": {"team": team}}}},
+        })
+    };
+    let send = async |team: &str| {
+        api.send_bytes("PATCH", path, "application/apply-patch+yaml", binding(team).to_string()).await
+    };
+
+    let mut stored = send("a").await.expect(201);
+    let owned = "/metadata/managedFields/0/fieldsV1/f:spec/f:matchResources";
+    *stored.pointer_mut(owned).unwrap() = json!({"f:objectSelector": {}});
+    api.put(path, &stored).await.expect(200);
+
+    let applied = send("b").await.expect(200);
+    assert_eq!(applied["spec"]["matchResources"]["objectSelector"]["matchLabels"]["team"], "b");
+    assert_eq!(applied.pointer(owned), Some(&json!({})));
+}
