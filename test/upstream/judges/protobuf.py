@@ -92,3 +92,37 @@ def decode(body: bytes) -> Json:
     envelope = dict(parts(body[4:]))
     kind = dict(parts(envelope[1]))
     return message(ROOTS[kind[1].decode(), kind[2].decode()], envelope[2])
+
+
+def varint_of(number: int) -> bytes:
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint_of(number >> 7)
+
+
+def part_of(number: int, value: int | str | bytes) -> bytes:
+    if isinstance(value, int):
+        return varint_of(number * 8) + varint_of(value)
+    data = value.encode() if isinstance(value, str) else value
+    return varint_of(number * 8 + 2) + varint_of(len(data)) + data
+
+
+def message_of(name: str, tree: Json) -> bytes:
+    """Encodes structs, lists, maps of strings or quantities, strings and positive numbers."""
+    data = b""
+    for number, (field, go_type) in TYPES[name].items():
+        if field not in tree or number == "-":
+            continue
+        values = tree[field] if go_type.startswith("[]") else [tree[field]]
+        if go_type.startswith("{}"):
+            is_quantity = go_type.endswith("Quantity")
+            values = [part_of(1, key) + part_of(2, part_of(1, text) if is_quantity else text) for key, text in tree[field].items()]
+        elif inner := go_type.partition("@")[2]:
+            values = [message_of(inner if "." in inner else f"{name.rpartition('.')[0]}.{inner}", value) for value in values]
+        data += b"".join(part_of(int(number), value) for value in values)
+    return data
+
+
+def encode(tree: Json) -> bytes:
+    """A custom kind has no message, so only its metadata is encoded."""
+    name = ROOTS.get((tree["apiVersion"], tree["kind"]))
+    meta = "io.k8s.apimachinery.pkg.apis.meta.v1." + ("DeleteOptions" if tree["kind"] == "DeleteOptions" else "PartialObjectMetadata")
+    return b"k8s\0" + part_of(1, part_of(1, tree["apiVersion"]) + part_of(2, tree["kind"])) + part_of(2, message_of(name or meta, tree))

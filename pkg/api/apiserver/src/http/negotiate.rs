@@ -66,8 +66,9 @@ pub struct NegotiatedMedia {
 /// The formats that an endpoint supports.
 #[derive(Clone, Copy, Debug)]
 pub struct SupportedFormats {
-    /// Also tables and partial objects.
+    /// Also partial objects.
     pub forms: bool,
+    pub tables: bool,
     /// The kind can be encoded in protobuf.
     pub protobuf: bool,
     /// A stream of events.
@@ -78,9 +79,9 @@ pub fn accept(headers: &HeaderMap) -> &str {
     headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("")
 }
 
-/// Picks the format for a built-in kind. With `forms`, tables and partial objects are allowed.
+/// Picks the format for a built-in kind. With `forms`, partial objects are allowed.
 pub fn negotiate(headers: &HeaderMap, query: &QueryParameters<'_>, forms: bool) -> ApiResult<NegotiatedMedia> {
-    negotiate_offer(headers, query, SupportedFormats { forms, protobuf: true, stream: false })
+    negotiate_offer(headers, query, SupportedFormats { forms, tables: false, protobuf: true, stream: false })
 }
 
 /// Picks the format of a response.
@@ -132,7 +133,7 @@ fn form(
     };
     let form = match wanted[0] {
         // Cells can hold any JSON value, which protobuf has no message for.
-        Some("Table") if format != WireFormat::Protobuf => Representation::Table,
+        Some("Table") if offer.tables && format != WireFormat::Protobuf => Representation::Table,
         Some("PartialObjectMetadata") => Representation::Partial,
         Some("PartialObjectMetadataList") => Representation::PartialList,
         _ => return None,
@@ -157,7 +158,7 @@ fn is_pretty(headers: &HeaderMap, query: &QueryParameters<'_>) -> bool {
 mod tests {
     use super::*;
 
-    const RESOURCE: SupportedFormats = SupportedFormats { forms: true, protobuf: true, stream: false };
+    const RESOURCE: SupportedFormats = SupportedFormats { forms: true, tables: true, protobuf: true, stream: false };
     const WATCH: SupportedFormats = SupportedFormats { stream: true, ..RESOURCE };
     const CUSTOM: SupportedFormats = SupportedFormats { protobuf: false, ..RESOURCE };
     const PLAIN: SupportedFormats = SupportedFormats { forms: false, ..RESOURCE };

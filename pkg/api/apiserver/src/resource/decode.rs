@@ -22,10 +22,12 @@ pub struct SubmittedObject {
     pub warnings: Vec<String>,
 }
 
-/// The media type of the body, without parameters.
+/// The media type of the body, without parameters. The types of objects may be written in any case.
 pub fn media_type<'a>(context: &'a RequestContext<'_>) -> &'a str {
     let text = context.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
-    text.split(';').next().unwrap_or("").trim()
+    let given = text.split(';').next().unwrap_or("").trim();
+    let known = ["application/json", YAML, protobuf::MEDIA_TYPE];
+    known.into_iter().find(|known| known.eq_ignore_ascii_case(given)).unwrap_or(given)
 }
 
 pub fn unsupported(accepted: &str) -> ApiError {
@@ -114,6 +116,10 @@ fn object_of_bytes(
     expected: &ExpectedKind<'_>,
     bytes: &Bytes,
 ) -> ApiResult<SubmittedObject> {
+    if expected.is_custom() && media_type(context) == protobuf::MEDIA_TYPE {
+        return Err(unsupported("application/json, application/yaml"));
+    }
+
     let kind = &expected.kind;
     let validation = field_validation(context);
     let DecodedBody { mut object, duplicates } = tree(context, kind, bytes)?;

@@ -1,7 +1,7 @@
 //! Lists. If no conversion is necessary, the stored bytes are joined while they are sent.
 
+use apimachinery::ApiResult;
 use apimachinery::tree::json;
-use apimachinery::{ApiError, ApiResult};
 use bytes::Bytes;
 use http::StatusCode;
 use registry::{ListError, ListPage, VersionedResource};
@@ -107,12 +107,7 @@ pub fn shaped(
             let items = items.iter().map(|item| partial(item, media.version)).collect();
             with_items(partial_head(&head, media), items)
         }
-        Representation::Partial => {
-            let name = render::go_type(found, "List");
-            return Err(ApiError::not_acceptable(format!(
-                "you requested PartialObjectMetadata, but the requested object is a list ({name})"
-            )));
-        }
+        Representation::Partial => return Err(render::is_a_list(found)),
     };
     respond::value(StatusCode::OK, &answer, media)
 }

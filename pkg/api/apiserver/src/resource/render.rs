@@ -27,8 +27,42 @@ pub fn negotiate(
     found: VersionedResource<'_>,
     stream: bool,
 ) -> ApiResult<NegotiatedMedia> {
-    let offer = SupportedFormats { forms: true, protobuf: type_of(found).is_some(), stream };
+    let offer = SupportedFormats { forms: true, tables: true, protobuf: type_of(found).is_some(), stream };
     negotiate_offer(context.headers(), &context.query, offer)
+}
+
+/// Negotiates the response to a write of one object. A form that it cannot have is refused now, before the write.
+pub fn negotiate_write(context: &RequestContext<'_>, found: VersionedResource<'_>) -> ApiResult<NegotiatedMedia> {
+    check_form(context, found, negotiate(context, found, false)?, false)
+}
+
+/// Checks that an object, or with `is_list` a list, can have the negotiated form.
+pub fn check_form(
+    context: &RequestContext<'_>,
+    found: VersionedResource<'_>,
+    media: NegotiatedMedia,
+    is_list: bool,
+) -> ApiResult<NegotiatedMedia> {
+    match (media.form, is_list) {
+        (Representation::Table, _) => table::TableOptions::from_query(context, media.version).map(|_| media),
+        (Representation::Partial, true) => Err(is_a_list(found)),
+        (Representation::PartialList, false) => Err(is_no_list(found)),
+        _ => Ok(media),
+    }
+}
+
+pub fn is_a_list(found: VersionedResource<'_>) -> ApiError {
+    let name = go_type(found, "List");
+    ApiError::not_acceptable(format!(
+        "you requested PartialObjectMetadata, but the requested object is a list ({name})"
+    ))
+}
+
+fn is_no_list(found: VersionedResource<'_>) -> ApiError {
+    let name = go_type(found, "");
+    ApiError::not_acceptable(format!(
+        "you requested PartialObjectMetadataList, but the requested object is not a list ({name})"
+    ))
 }
 
 /// The type of the objects; `None` if the type table does not have it, which excludes protobuf.
@@ -118,12 +152,7 @@ pub fn tree(
             let options = table::TableOptions::from_query(context, media.version)?;
             table::of(found, options, std::slice::from_ref(&tree), &tree)
         }
-        Representation::PartialList => {
-            let name = go_type(found, "");
-            return Err(ApiError::not_acceptable(format!(
-                "you requested PartialObjectMetadataList, but the requested object is not a list ({name})"
-            )));
-        }
+        Representation::PartialList => return Err(is_no_list(found)),
     };
     respond::value(code, &answer, media)
 }

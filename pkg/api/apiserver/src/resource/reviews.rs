@@ -9,10 +9,10 @@ use http::StatusCode;
 use registry::VersionedResource;
 use serde_json::Value;
 
-use super::{decode, subresource};
+use super::{decode, render, subresource};
 use crate::http::body::RequestBody;
 use crate::http::negotiate::negotiate;
-use crate::http::respond::{self, Response};
+use crate::http::respond::Response;
 use crate::http::warnings;
 use crate::state::{RequestContext, method_not_allowed};
 
@@ -22,10 +22,10 @@ pub async fn serve(
     body: RequestBody,
 ) -> ApiResult<Response> {
     // Reviews have no table form.
-    let media = negotiate(context.headers(), &context.query, false)?;
+    let media = negotiate(context.headers(), &context.query, true)?;
     let decode::SubmittedObject { mut object, warnings } = decode::object(context, found, body).await?;
     if found.resource.plural == "bindings" {
-        return subresource::bind_named(context, found, object).await;
+        return subresource::bind_named(context, found, object, media).await;
     }
     settle_namespace(context, found, &mut object)?;
     let kind = found.resource.gvk(found.version.name);
@@ -43,7 +43,7 @@ pub async fn serve(
         _ => return Err(method_not_allowed()),
     };
     object_mut(&mut object).insert("status".to_owned(), status);
-    let mut response = respond::value(StatusCode::CREATED, &object, media)?;
+    let mut response = render::tree(context, found, object, StatusCode::CREATED, media)?;
     warnings::add(response.headers_mut(), &warnings);
     Ok(response)
 }

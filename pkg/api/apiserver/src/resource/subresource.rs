@@ -9,9 +9,9 @@ use http::StatusCode;
 use registry::{ApplyRequest, ObjectChange, ReplacementObject, VersionedResource, WriteCall};
 use serde_json::Value;
 
-use super::{decode, get, options, patch, reach_version, write};
+use super::{decode, get, options, patch, reach_version, render, table, write};
 use crate::http::body::RequestBody;
-use crate::http::negotiate::negotiate;
+use crate::http::negotiate::{NegotiatedMedia, Representation, SupportedFormats, negotiate, negotiate_offer};
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
 use crate::state::{RequestContext, method_not_allowed};
@@ -47,8 +47,7 @@ pub async fn serve(
     }
 }
 
-fn created(context: &RequestContext<'_>, call: &WriteCall<'_>) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, false)?;
+fn created(call: &WriteCall<'_>, media: NegotiatedMedia) -> ApiResult<Response> {
     let status = json!({ "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Success", "code": 201 });
     let mut response = respond::value(StatusCode::CREATED, &status, media)?;
     warnings::add(response.headers_mut(), &call.take_warnings());
@@ -56,6 +55,7 @@ fn created(context: &RequestContext<'_>, call: &WriteCall<'_>) -> ApiResult<Resp
 }
 
 async fn binding(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
+    let media = negotiate(context.headers(), &context.query, true)?;
     let kind = GroupVersionKind::new("", "v1", "Binding");
     let decode::SubmittedObject { mut object, warnings } = decode::object(context, &kind, body).await?;
     let call = context.call(found, "binding")?;
@@ -65,7 +65,7 @@ async fn binding(context: &RequestContext<'_>, found: VersionedResource<'_>, bod
         return Err(ApiError::bad_request("name in URL does not match name in Binding object"));
     }
     context.registry().bind(&call, &object).await?;
-    created(context, &call)
+    created(&call, media)
 }
 
 /// The deprecated endpoint `bindings`, where the body names the pod.
@@ -73,6 +73,7 @@ pub async fn bind_named(
     context: &RequestContext<'_>,
     found: VersionedResource<'_>,
     mut binding: Value,
+    media: NegotiatedMedia,
 ) -> ApiResult<Response> {
     let name = binding.name().to_owned();
     let own = WriteCall { name: &name, ..context.call(found, "")? };
@@ -80,7 +81,7 @@ pub async fn bind_named(
     let pods = context.registry().built_in().newest("", "pods").ok_or_else(ApiError::page_not_found)?;
     let call = WriteCall { name: binding.name(), ..context.call(pods, "binding")? };
     context.registry().bind(&call, &binding).await?;
-    created(context, &own)
+    created(&own, media)
 }
 
 /// Runs admission for the body of a POST that is not stored.
@@ -101,6 +102,7 @@ async fn eviction(
     found: VersionedResource<'_>,
     body: RequestBody,
 ) -> ApiResult<Response> {
+    let media = negotiate(context.headers(), &context.query, true)?;
     let kind = GroupVersionKind::new("policy", "v1", "Eviction");
     let decode::SubmittedObject { mut object, warnings } = decode::object(context, &kind, body).await?;
     let call = context.call(found, "eviction")?;
@@ -113,11 +115,11 @@ async fn eviction(
     let call = WriteCall { dry_run, ..call };
     warnings.into_iter().for_each(|text| call.warn(text));
     context.registry().evict(&call, &options::delete_of_tree(&deletion)?).await?;
-    created(context, &call)
+    created(&call, media)
 }
 
 async fn token(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, false)?;
+    let media = negotiate(context.headers(), &context.query, true)?;
     let kind = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
     let decode::SubmittedObject { mut object, warnings } = decode::object(context, &kind, body).await?;
     let registry = context.registry();
@@ -143,7 +145,7 @@ async fn token(context: &RequestContext<'_>, found: VersionedResource<'_>, body:
         // The token of a dry run would be valid.
         answer["status"]["token"] = "".into();
     }
-    let mut response = respond::value(StatusCode::CREATED, &answer, media)?;
+    let mut response = render::tree(context, found, answer, StatusCode::CREATED, media)?;
     warnings::add(response.headers_mut(), &warnings);
     Ok(response)
 }
@@ -166,7 +168,8 @@ fn settle_token_owner(kind: &GroupVersionKind, request: &mut Value, account: &Va
 }
 
 async fn scale(context: &RequestContext<'_>, found: VersionedResource<'_>, body: RequestBody) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, false)?;
+    let offer = SupportedFormats { forms: true, tables: true, protobuf: true, stream: false };
+    let media = render::check_form(context, found, negotiate_offer(context.headers(), &context.query, offer)?, false)?;
     let kind = GroupVersionKind::new("autoscaling", "v1", "Scale");
     let call = context.call(found, "scale")?;
     let registry = context.registry();
@@ -197,7 +200,12 @@ async fn scale(context: &RequestContext<'_>, found: VersionedResource<'_>, body:
             }
         }
     };
-    let mut response = respond::value(StatusCode::OK, &scale, media)?;
+    let mut response = if media.form == Representation::Table {
+        let options = table::TableOptions::from_query(context, media.version)?;
+        respond::value(StatusCode::OK, &table::of_scale(found, options, &scale), media)?
+    } else {
+        render::tree(context, found, scale, StatusCode::OK, media)?
+    };
     warnings::add(response.headers_mut(), &call.take_warnings());
     Ok(response)
 }

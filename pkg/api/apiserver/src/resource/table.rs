@@ -125,6 +125,35 @@ fn row(found: VersionedResource<'_>, options: TableOptions, object: &Value, now:
         let _ = found.resource.to_storage(&mut stored);
         strategy.cells(found.version, &stored, now)
     };
+    row_of_cells(options, &cells, object)
+}
+
+/// The table of a Scale.
+pub fn of_scale(found: VersionedResource<'_>, options: TableOptions, scale: &Value) -> Value {
+    let replicas = |path: &str| Value::from(scale.i64_at(path).unwrap_or(0));
+    let age = apis::cells::age(scale, jiff::Timestamp::now().as_second());
+    let columns = [
+        ("Name", "string", "name", "The name of the scaled object", scale.name().into()),
+        ("Desired", "integer", "", "The wanted number of replicas", replicas("spec/replicas")),
+        ("Available", "integer", "", "The observed number of replicas", replicas("status/replicas")),
+        ("Age", "date", "", "The time since the object was created", age),
+    ];
+
+    let mut definitions = Vec::new();
+    let mut cells = Vec::new();
+    for (name, type_, format, description, cell) in columns {
+        definitions
+            .push(json!({ "name": name, "type": type_, "format": format, "description": description, "priority": 0 }));
+        cells.push(cell);
+    }
+
+    let mut table = head(found, options, scale);
+    table["columnDefinitions"] = definitions.into();
+    table["rows"] = vec![row_of_cells(options, &cells, scale)].into();
+    table
+}
+
+fn row_of_cells(options: TableOptions, cells: &[Value], object: &Value) -> Value {
     match options.rows {
         IncludeObject::None => json!({ "cells": cells }),
         IncludeObject::Metadata => json!({ "cells": cells, "object": partial(object, options.version) }),

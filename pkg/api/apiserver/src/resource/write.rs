@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::render::tree_of;
 use super::{decode, escalation, list, options, patch, render};
 use crate::http::body::RequestBody;
-use crate::http::negotiate::{NegotiatedMedia, negotiate};
+use crate::http::negotiate::{NegotiatedMedia, Representation};
 use crate::http::respond::{self, Response};
 use crate::http::warnings;
 use crate::state::RequestContext;
@@ -23,7 +23,7 @@ pub async fn create(
     found: VersionedResource<'_>,
     body: RequestBody,
 ) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, true)?;
+    let media = render::negotiate_write(context, found)?;
     let decode::SubmittedObject { object, warnings } = decode::object(context, found, body).await?;
     escalation::check(context, found, &object, None)?;
     let call = context.call(found, "")?;
@@ -37,7 +37,7 @@ pub async fn update(
     body: RequestBody,
     sub: &str,
 ) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, true)?;
+    let media = render::negotiate_write(context, found)?;
     let decode::SubmittedObject { object, warnings } = decode::object(context, found, body).await?;
     let call = context.call(found, sub)?;
     let check = |new: &Value, old: Option<&Value>| escalation::check(context, found, new, old);
@@ -52,7 +52,7 @@ pub async fn patch(
     body: RequestBody,
     sub: &str,
 ) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, true)?;
+    let media = render::negotiate_write(context, found)?;
     let patch_type = patch::type_of(context)?;
     let bytes = body.read().await?;
     if patch_type == PatchType::Apply {
@@ -119,7 +119,12 @@ pub async fn delete(
     found: VersionedResource<'_>,
     body: RequestBody,
 ) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, true)?;
+    let mut media = render::negotiate(context, found, false)?;
+    // The answer may be a Status, which fits every form. Only the deletion itself shows whether it is.
+    if media.form == Representation::PartialList {
+        media.form = Representation::Partial;
+    }
+    render::check_form(context, found, media, false)?;
     let (options, dry_run) = options::delete(context, body).await?;
     options::check_unsafe_deletion(context, &options)?;
     let call = WriteCall { dry_run, ..context.call(found, "")? };
@@ -155,7 +160,7 @@ pub async fn delete_collection(
     found: VersionedResource<'_>,
     body: RequestBody,
 ) -> ApiResult<Response> {
-    let media = negotiate(context.headers(), &context.query, true)?;
+    let media = render::check_form(context, found, render::negotiate(context, found, false)?, true)?;
     let query = options::list(context, found)?;
     let (options, dry_run) = options::delete(context, body).await?;
     options::check_unsafe_deletion(context, &options)?;

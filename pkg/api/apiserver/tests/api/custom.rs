@@ -73,6 +73,50 @@ async fn apply(api: &Api, manager: &str, object: &Value) -> Answer {
 }
 
 #[tokio::test]
+async fn a_format_is_refused_before_the_write() {
+    const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+    let api = defined().await;
+    let own = format!("{WIDGETS}/a");
+    let send = async |method: &str, path: &str, accept: &str, body: &Value| {
+        let media_type = if method == "PATCH" { "application/merge-patch+json" } else { "Application/JSON" };
+        let request = api.request(method, path).header("accept", accept).header("content-type", media_type);
+        api.ask(request.body(body.to_string().into()).unwrap()).await
+    };
+    let version = async || api.get(&own).await.json()["metadata"]["resourceVersion"].take();
+
+    for (method, path, body, wrong_form, code) in [
+        ("POST", WIDGETS, widget("a", json!({})), "PartialObjectMetadataList", 201),
+        ("PATCH", &own, json!({"spec": {"size": 2}}), "PartialObjectMetadataList", 200),
+        ("DELETE", WIDGETS, json!({}), "PartialObjectMetadata", 200),
+    ] {
+        let before = version().await;
+        for accept in [PROTOBUF.to_owned(), format!("application/json;as={wrong_form};g=meta.k8s.io;v=v1")] {
+            assert_eq!(send(method, path, &accept, &body).await.code, 406, "{method} {accept}");
+            assert_eq!(version().await, before, "{method} {accept}");
+        }
+        // Calico sends this header.
+        send(method, path, &format!("{PROTOBUF},application/json"), &body).await.expect(code);
+        assert_ne!(version().await, before, "{method}");
+    }
+
+    let pods = "/api/v1/namespaces/default/pods";
+    api.post(pods, &json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a", "image": "a"}]}}))
+        .await
+        .expect(201);
+    send("POST", &format!("{pods}/p/eviction"), "text/html", &json!({"metadata": {"name": "p"}})).await.expect(406);
+    api.get(&format!("{pods}/p")).await.expect(200);
+}
+
+#[tokio::test]
+async fn a_scale_has_a_table() {
+    let api = defined().await;
+    api.post(WIDGETS, &widget("a", json!({"replicas": 3}))).await.expect(201);
+    let table =
+        api.get_as(&format!("{WIDGETS}/a/scale"), "application/json;as=Table;g=meta.k8s.io;v=v1").await.expect(200);
+    assert_eq!(table["rows"][0]["cells"].as_array().unwrap()[..3], [json!("a"), json!(3), json!(0)]);
+}
+
+#[tokio::test]
 async fn a_definition_is_served_once_it_is_established() {
     let api = Api::start().await;
     assert_eq!(api.get(WIDGETS).await.code, 404);
