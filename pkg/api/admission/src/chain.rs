@@ -46,6 +46,7 @@ impl Chain {
             Box::new(settings.tolerations),
             Box::new(plugins::DefaultStorageClass::new(r())),
             Box::new(plugins::StorageObjectInUseProtection(r())),
+            Box::new(plugins::OwnerReferencesPermissionEnforcement { reader: r(), authorizer: authorizer.clone() }),
             Box::new(plugins::PersistentVolumeClaimResize::new(r())),
             Box::new(plugins::RuntimeClass::new(r())),
             Box::new(plugins::CertificateApproval::new(authorizer.clone())),

@@ -29,6 +29,6 @@ pub use attributes::{Attributes, Operation, RequestKind};
 pub use cel::{AccessDecision, AccessRequest};
 pub use chain::{Chain, ChainConfig};
 pub use plugin::{DynamicPlugin, Plugin};
-pub use reader::{Authorizer, ObjectReader, PermissionCheck};
+pub use reader::{Authorizer, ObjectReader, PermissionCheck, ResourceOfKind};
 pub use reinvocation::ReinvocationState;
 pub use versions::{ServedEndpoint, VersionConverter};

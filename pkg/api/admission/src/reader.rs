@@ -31,6 +31,17 @@ pub trait ObjectReader: Send + Sync {
     fn list_containing(&self, resource: &GroupResource, _text: &str) -> Vec<Arc<Value>> {
         self.list(resource, "")
     }
+
+    /// The served resource with objects of this kind.
+    fn resource_of_kind(&self, _group: &str, _kind: &str) -> Option<ResourceOfKind> {
+        None
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct ResourceOfKind {
+    pub plural: String,
+    pub is_namespaced: bool,
 }
 
 /// A permission check.

@@ -18,7 +18,20 @@ pub const MUTATING_WEBHOOKS: &str = "MutatingAdmissionWebhook";
 pub const VALIDATING_WEBHOOKS: &str = "ValidatingAdmissionWebhook";
 
 /// The plugins that run only when they are enabled.
-pub const OPTIONAL: [&str; 3] = ["AlwaysPullImages", "DenyServiceExternalIPs", "EventRateLimit"];
+pub const OPTIONAL: [&str; 4] =
+    ["AlwaysPullImages", "DenyServiceExternalIPs", "EventRateLimit", "OwnerReferencesPermissionEnforcement"];
+/// Optional plugins of Kubernetes that Coracle lacks. They may be disabled.
+const ABSENT: [&str; 9] = [
+    "AlwaysAdmit",
+    "AlwaysDeny",
+    "ExtendedResourceToleration",
+    "ImagePolicyWebhook",
+    "LimitPodHardAntiAffinityTopology",
+    "NamespaceAutoProvision",
+    "NamespaceExists",
+    "PodNodeSelector",
+    "PodTolerationRestriction",
+];
 
 #[derive(Clone, Default)]
 pub struct AdmissionSettings {
@@ -85,7 +98,11 @@ impl AdmissionSettings {
     /// Checks the names against those of the plugins that run by default.
     pub(crate) fn check(&self, mut known: Vec<&'static str>) -> Result<(), SettingsError> {
         known.extend([MUTATING_POLICIES, MUTATING_WEBHOOKS, VALIDATING_POLICIES, VALIDATING_WEBHOOKS]);
-        if let Some(name) = self.enabled.iter().chain(&self.disabled).find(|name| !known.contains(&name.as_str())) {
+        let is_redundant =
+            |name: &str| name == "AlwaysAdmit" || name == "NamespaceExists" && self.runs("NamespaceLifecycle");
+        let enabled = self.enabled.iter().filter(|name| !is_redundant(name));
+        let disabled = self.disabled.iter().filter(|name| !ABSENT.contains(&name.as_str()));
+        if let Some(name) = enabled.chain(disabled).find(|name| !known.contains(&name.as_str())) {
             known.sort_stable();
             return Err(SettingsError::Unknown { name: name.clone(), known });
         }

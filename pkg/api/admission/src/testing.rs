@@ -47,6 +47,10 @@ impl World {
 
 #[async_trait]
 impl ObjectReader for World {
+    fn resource_of_kind(&self, _: &str, kind: &str) -> Option<crate::ResourceOfKind> {
+        Some(crate::ResourceOfKind { plural: plural(kind), is_namespaced: true })
+    }
+
     fn get(&self, resource: &GroupResource, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.0.lock().get(&(resource.resource.clone(), namespace.to_owned(), name.to_owned())).cloned()
     }

@@ -3,6 +3,7 @@
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::validation::is_dns1123_label;
 use apimachinery::{Object, meta::ObjectExt, meta::object_mut};
+use pod_rules::priority::{SYSTEM_CLUSTER_CRITICAL, SYSTEM_NODE_CRITICAL};
 
 use crate::cells::age;
 use crate::check;
@@ -55,8 +56,7 @@ pub const ROWS: &[ResourceRow] = &[ResourceRow {
 /// Higher values are reserved for the system's own classes.
 const USER_MAX: i64 = 1_000_000_000;
 
-const SYSTEM: &[(&str, i64)] =
-    &[("system-node-critical", 2 * USER_MAX + 1000), ("system-cluster-critical", 2 * USER_MAX)];
+const SYSTEM: [(&str, i32); 2] = [SYSTEM_NODE_CRITICAL, SYSTEM_CLUSTER_CRITICAL];
 
 fn validate_priority(class: &Object) -> ErrorList {
     let mut errors = ErrorList::new();
@@ -65,7 +65,9 @@ fn validate_priority(class: &Object) -> ErrorList {
     if name.starts_with("system-") {
         let why = match SYSTEM.iter().find(|(known, _)| *known == name) {
             None => Some(format!("{name} is not a known system priority class")),
-            Some((_, wanted)) if *wanted != value => Some(format!("value of {name} PriorityClass must be {wanted}")),
+            Some((_, wanted)) if i64::from(*wanted) != value => {
+                Some(format!("value of {name} PriorityClass must be {wanted}"))
+            }
             Some(_) if class.flag("globalDefault") => {
                 Some(format!("globalDefault of {name} PriorityClass must be false"))
             }

@@ -12,11 +12,10 @@ use client::informer::Informer;
 use client::{Informers, WatchScope};
 use component_base::task;
 use k8s_openapi::api::certificates::v1::{ClusterTrustBundle, PodCertificateRequest};
-use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, EphemeralContainer, PersistentVolume, PersistentVolumeClaim, Pod, Secret,
-};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use parking_lot::Mutex;
+use pod_rules::references::{ReferenceField, ReferenceKind, pod_references};
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -238,44 +237,21 @@ fn notify_on_change<T: client::Cached>(informer: &Informer<T>, changed: Arc<Noti
     }))
 }
 
-/// All ConfigMaps, Secrets and claims that the pod refers to in volumes, projected volumes, env, envFrom and pull
-/// secrets.
+/// The objects that the pod's containers and volumes need. A volume's driver gets its Secret only when it asks.
 pub fn references(pod: &Pod) -> BTreeSet<Reference> {
+    let tree = serde_json::to_value(pod).unwrap_or_default();
     let mut all = BTreeSet::new();
-    let spec = pod.pod_spec();
-    for secret in spec.image_pull_secrets.iter().flatten() {
-        all.insert((ObjectKind::Secret, secret.name.clone()));
-    }
-    for volume in spec.volumes.iter().flatten() {
-        all.extend(crate::pod::claim_of(pod, volume).map(|name| (ObjectKind::Claim, name)));
-        if let Some(map) = &volume.config_map {
-            all.insert((ObjectKind::ConfigMap, map.name.clone()));
-        }
-        if let Some(name) = volume.secret.as_ref().and_then(|s| s.secret_name.clone()) {
-            all.insert((ObjectKind::Secret, name));
-        }
-        for source in volume.projected.iter().flat_map(|p| p.sources.iter().flatten()) {
-            all.extend(source.config_map.as_ref().map(|m| (ObjectKind::ConfigMap, m.name.clone())));
-            all.extend(source.secret.as_ref().map(|s| (ObjectKind::Secret, s.name.clone())));
+    for reference in pod_references(&tree) {
+        let kind = match reference.kind {
+            ReferenceKind::Secret => ObjectKind::Secret,
+            ReferenceKind::ConfigMap => ObjectKind::ConfigMap,
+            ReferenceKind::Claim => ObjectKind::Claim,
+        };
+        if reference.field != ReferenceField::VolumeDriver {
+            all.insert((kind, reference.name.into_owned()));
         }
     }
-    let ephemeral = pod.ephemeral_containers().iter().map(|e: &EphemeralContainer| crate::pod::as_container(e));
-    for container in pod.all_containers().cloned().chain(ephemeral) {
-        environment_references(&container, &mut all);
-    }
-    all.retain(|(_, name)| !name.is_empty());
     all
-}
-
-fn environment_references(container: &Container, all: &mut BTreeSet<Reference>) {
-    for source in container.env_from.iter().flatten() {
-        all.extend(source.config_map_ref.as_ref().map(|r| (ObjectKind::ConfigMap, r.name.clone())));
-        all.extend(source.secret_ref.as_ref().map(|r| (ObjectKind::Secret, r.name.clone())));
-    }
-    for source in container.env.iter().flatten().filter_map(|v| v.value_from.as_ref()) {
-        all.extend(source.config_map_key_ref.as_ref().map(|r| (ObjectKind::ConfigMap, r.name.clone())));
-        all.extend(source.secret_key_ref.as_ref().map(|r| (ObjectKind::Secret, r.name.clone())));
-    }
 }
 
 #[cfg(test)]

@@ -3,25 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, Pod, PodSpec, Volume};
-use volume_binding::ephemeral_claim;
-
-/// The quality-of-service class of a pod.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QosClass {
-    Guaranteed,
-    Burstable,
-    BestEffort,
-}
-
-impl QosClass {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Guaranteed => "Guaranteed",
-            Self::Burstable => "Burstable",
-            Self::BestEffort => "BestEffort",
-        }
-    }
-}
+use pod_rules::PodResources;
+pub use pod_rules::QosClass;
+use pod_rules::references::ephemeral_claim;
 
 /// Accessors for a Pod. A pod without a spec is treated as one without containers.
 pub trait PodExt {
@@ -68,9 +52,15 @@ pub trait PodExt {
         named.or_else(|| self.ephemeral_containers().iter().find(|c| c.name == name).map(as_container))
     }
     fn qos_class(&self) -> QosClass {
-        qos_class(self.pod_spec())
+        PodResources::from_spec(self.pod_spec()).qos_class()
+    }
+    fn is_critical(&self) -> bool {
+        pod_rules::priority::is_critical(self.pod_spec().priority, self.is_static())
     }
     fn grace_period_seconds(&self) -> i64;
+    fn grace_period(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(self.grace_period_seconds().unsigned_abs())
+    }
 }
 
 static EMPTY_SPEC: std::sync::LazyLock<PodSpec> = std::sync::LazyLock::new(PodSpec::default);
@@ -125,7 +115,7 @@ pub fn claim_of(pod: &Pod, volume: &Volume) -> Option<String> {
 
 /// Whether this is a sidecar: an init container that is always restarted, and only has to start before the next one.
 pub fn is_sidecar(container: &Container) -> bool {
-    container.restart_policy.as_deref() == Some("Always")
+    pod_rules::is_sidecar(container.restart_policy.as_deref())
 }
 
 /// Converts an ephemeral container, which has a subset of the same fields, so that the same code can start it.
@@ -149,31 +139,6 @@ pub fn as_container(ephemeral: &EphemeralContainer) -> Container {
         volume_mounts: e.volume_mounts,
         working_dir: e.working_dir,
         ..Container::default()
-    }
-}
-
-fn qos_class(spec: &PodSpec) -> QosClass {
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let all = match spec.resources.clone().filter(|whole| whole.requests.is_some() || whole.limits.is_some()) {
-        Some(whole) => vec![whole],
-        None => containers.map(|container| container.resources.clone().unwrap_or_default()).collect(),
-    };
-    let mut any = false;
-    let mut guaranteed = true;
-    for resources in all {
-        let requests = resources.requests.unwrap_or_default();
-        let limits = resources.limits.unwrap_or_default();
-        for name in ["cpu", "memory"] {
-            let limit = limits.get(name).map(crate::quantities::milli).filter(|v| *v > 0);
-            let request = requests.get(name).map(crate::quantities::milli).or(limit).filter(|v| *v > 0);
-            any |= limit.is_some() || request.is_some();
-            guaranteed &= limit.is_some() && request == limit;
-        }
-    }
-    match (any, guaranteed) {
-        (false, _) => QosClass::BestEffort,
-        (true, true) => QosClass::Guaranteed,
-        (true, false) => QosClass::Burstable,
     }
 }
 

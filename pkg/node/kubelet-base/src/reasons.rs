@@ -1,5 +1,7 @@
 //! The reasons for a waiting container and for a failed pod.
 
+pub const EVICTED: &str = "Evicted";
+
 /// The reason why a container is not running, such as `CrashLoopBackOff` or `ErrImagePull`, with a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WaitingReason {

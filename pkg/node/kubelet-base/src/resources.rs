@@ -7,6 +7,8 @@ use std::sync::OnceLock;
 use cri::v1;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use pod_rules::priority::is_node_critical;
+use pod_rules::{PodResources, Requirement};
 use sorting::{CollectTree as _, Sort as _};
 
 use crate::machine::MachineInfo;
@@ -54,74 +56,26 @@ fn pod_level<'a>(
     list(spec.resources.as_ref()?).as_ref()?.get(resource).filter(|amount| milli(amount) > 0)
 }
 
-fn overhead_milli(spec: &PodSpec, resource: &str) -> i64 {
-    spec.overhead.as_ref().and_then(|overhead| overhead.get(resource)).map_or(0, milli)
-}
-
-/// The pod's request of `resource` in thousandths: its own, or the maximum of its running containers and of its
-/// initialisation.
+/// The pod's request of `resource` in thousandths.
 pub fn pod_request_milli(spec: &PodSpec, resource: &str) -> i64 {
-    match pod_level(spec, |whole| &whole.requests, resource) {
-        Some(request) => milli(request) + overhead_milli(spec, resource),
-        None => containers_request_milli(spec, resource),
-    }
+    PodResources::from_spec(spec).total(Requirement::Requests, resource).map_or(0, |total| total.milli_value())
 }
 
 /// All requests of the pod as a whole.
 pub fn pod_requests(spec: &PodSpec) -> List {
-    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten()).map(requests);
-    let whole = spec.resources.iter().filter_map(|whole| whole.requests.clone());
-    let named: List = containers.chain(whole).chain(spec.overhead.clone()).flatten().collect_tree();
-    let total = |(name, sample): (String, Quantity)| {
-        let sum =
-            apimachinery::quantity::Quantity::from_milli(pod_request_milli(spec, &name), parse(&sample)?.format());
-        Some((name, Quantity(sum.to_string())))
-    };
-    named.into_iter().filter_map(total).collect_tree()
-}
-
-fn containers_request_milli(spec: &PodSpec, resource: &str) -> i64 {
-    pod_total_milli(spec, resource, |c| requests(c).get(resource).or(limits(c).get(resource)).map(milli)).0
-}
-
-/// The total, and whether every relevant container has a value (only then does the pod have a limit).
-fn pod_total_milli(spec: &PodSpec, resource: &str, of: impl Fn(&Container) -> Option<i64>) -> (i64, bool) {
-    let mut complete = true;
-    let mut take = |c: &Container| {
-        let value = of(c);
-        complete &= value.is_some_and(|v| v > 0);
-        value.unwrap_or(0)
-    };
-    let main: i64 = spec.containers.iter().map(&mut take).sum();
-    let mut sidecars = 0;
-    let mut peak = 0;
-    for init in spec.init_containers.iter().flatten() {
-        let value = take(init);
-        if is_sidecar(init) {
-            sidecars += value;
-            peak = peak.max(sidecars);
-        } else {
-            peak = peak.max(sidecars + value);
-        }
-    }
-    ((main + sidecars).max(peak) + overhead_milli(spec, resource), complete)
+    let totals = PodResources::from_spec(spec).totals(Requirement::Requests);
+    totals.into_iter().map(|(name, total)| (name, Quantity(total.to_string()))).collect_tree()
 }
 
 /// The pod's limit in thousandths, if it has its own or every container has one.
 pub fn pod_limit_milli(spec: &PodSpec, resource: &str) -> Option<i64> {
-    if let Some(limit) = pod_level(spec, |whole| &whole.limits, resource) {
-        return Some(milli(limit) + overhead_milli(spec, resource));
-    }
-    let (sum, complete) = pod_total_milli(spec, resource, |c| limits(c).get(resource).map(milli));
-    complete.then_some(sum)
+    PodResources::from_spec(spec).enforced_limit(resource).map(|limit| limit.milli_value())
 }
 
 /// The sum of the containers' limits, ignoring containers without one; `None` if no container has a limit.
 pub fn pod_limit_of_some(spec: &PodSpec, resource: &str) -> Option<Quantity> {
-    let all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let first = all.filter_map(|c| parse(limits(c).get(resource)?)).find(|limit| !limit.is_zero())?;
-    let (sum, _) = pod_total_milli(spec, resource, |c| limits(c).get(resource).map(milli));
-    Some(Quantity(apimachinery::quantity::Quantity::from_milli(sum, first.format()).to_string()))
+    let total = PodResources::from_spec(spec).total(Requirement::Limits, resource)?;
+    (!total.is_zero()).then(|| Quantity(total.to_string()))
 }
 
 /// The quantity in Kubernetes' canonical format.
@@ -143,24 +97,35 @@ pub fn cpu_quota(milli_cpu: i64) -> (i64, i64) {
 pub fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 {
     const GUARANTEED: i64 = -997;
     const BEST_EFFORT: i64 = 1000;
-    let critical = pod.pod_spec().priority.is_some_and(|p| p >= 2_000_000_000);
-    if critical {
+    let spec = pod.pod_spec();
+    if is_node_critical(spec.priority_class_name.as_deref(), spec.priority, pod.is_static()) {
         return GUARANTEED;
     }
     match pod.qos_class() {
         QosClass::Guaranteed => GUARANTEED,
         QosClass::BestEffort => BEST_EFFORT,
         QosClass::Burstable => {
-            // The containers share what only the pod as a whole has requested.
-            let spec = pod.pod_spec();
-            let containers = pod.all_containers().count().max(1) as i64;
-            let spare = (pod_request_milli(spec, "memory") - containers_request_milli(spec, "memory")).max(0) / 1000;
-            let request = requests(container).get("memory").map_or(0, whole) + spare / containers;
-            let adjusted = 1000 - (1000 * request) / node_memory.max(1);
+            let adjusted = 1000 - protected_memory(pod, container).saturating_mul(1000) / node_memory.max(1);
             // Always between guaranteed and best-effort pods.
             adjusted.clamp(1000 + GUARANTEED, BEST_EFFORT - 1)
         }
     }
+}
+
+/// The request that sets the OOM score of a burstable container.
+fn protected_memory(pod: &Pod, container: &Container) -> i64 {
+    let request_of = |container: &Container| requests(container).get("memory").map_or(0, whole);
+    let mut request = request_of(container);
+    // The kernel must not kill a sidecar before all of the containers that it serves.
+    if is_sidecar(container) && pod.init_containers().iter().any(|init| init.name == container.name) {
+        request = request.max(pod.containers().iter().map(request_of).min().unwrap_or(0));
+    }
+
+    // The containers share what only the pod as a whole has requested.
+    let resources = PodResources::from_spec(pod.pod_spec());
+    let of_pod = resources.pod_level.requests.get("memory").unwrap_or_default();
+    let spare = of_pod - resources.containers_total(Requirement::Requests, "memory").unwrap_or_default();
+    request.saturating_add(spare.value().max(0) / pod.all_containers().count().max(1) as i64)
 }
 
 /// The kernel's optional resource controls.
@@ -223,8 +188,7 @@ pub fn limited_swap(pod: &Pod, container: &Container, machine: &MachineInfo) -> 
     let amount = |list: List| list.get("memory").map_or(0, whole);
     let request = amount(requests(container));
     let limit = amount(limits(container));
-    let is_critical = pod.is_static() || pod.pod_spec().priority.is_some_and(|priority| priority >= 2_000_000_000);
-    if pod.qos_class() != QosClass::Burstable || is_critical || request == limit || request > machine.memory {
+    if pod.qos_class() != QosClass::Burstable || pod.is_critical() || request == limit || request > machine.memory {
         return 0;
     }
     i64::try_from(i128::from(request) * i128::from(machine.swap) / i128::from(machine.memory.max(1))).unwrap_or(0)
@@ -287,6 +251,23 @@ mod tests {
 
     fn cpu(name: &str, value: &str) -> serde_json::Value {
         json!({"name": name, "resources": {"requests": {"cpu": value}, "limits": {"cpu": value}}})
+    }
+
+    #[test]
+    fn oom_scores_follow_the_class_and_protect_sidecars() {
+        for (class, priority, want) in
+            [("system-cluster-critical", 2_000_000_000, 750), ("system-node-critical", 2_000_001_000, -997)]
+        {
+            let pod: Pod = serde_json::from_value(serde_json::json!({"spec": {
+                "priorityClassName": class, "priority": priority,
+                "initContainers": [{"name": "sidecar", "restartPolicy": "Always"}],
+                "containers": [{"name": "main", "resources": {"requests": {"memory": "1Gi"}}}],
+            }}))
+            .expect("a pod");
+            for container in pod.all_containers() {
+                assert_eq!(oom_score_adj(&pod, container, 4 << 30), want, "{class}: {}", container.name);
+            }
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub use claim::{Claim, ClaimPhase};
 pub use class::{NO_PROVISIONER, allows, default_class, is_default, waits_for_consumer};
 pub use known::VolumeIndex;
 pub use matching::{VolumeCandidates, VolumeMismatch, satisfies};
+pub use pod_rules::references::ephemeral_claim;
 pub use volume::{ClaimRef, CsiSource, ReclaimPolicy, SourceKind, Volume, VolumePhase};
 pub use wire::AccessModes;
 
@@ -33,11 +34,6 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub const LOCAL_PATH: &str = "rancher.io/local-path";
 /// The record of a local volume's backups, standby copies and moves.
 pub const COPIES: &str = "coracle.io/copies";
-
-/// The name of the claim for a pod's ephemeral volume.
-pub fn ephemeral_claim(pod: &str, volume: &str) -> String {
-    format!("{pod}-{volume}")
-}
 
 /// Whether a resourceVersion is older than another. False if one of them is not a number.
 pub fn is_older(version: &str, than: &str) -> bool {

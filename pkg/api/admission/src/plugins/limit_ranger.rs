@@ -6,10 +6,11 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
 use apimachinery::{ApiResult, GroupResource};
+use pod_rules::{PodResources, Requirement};
 use serde_json::Value;
 
 use super::map_mut;
-use crate::resources::{Amounts, amounts, of_pod};
+use crate::resources::{Amounts, amounts};
 use crate::{Attributes, ObjectReader, Operation, Plugin};
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
@@ -124,7 +125,8 @@ fn check_pod(range: &Value, pod: &Value) -> Vec<String> {
         }
     }
     for item in items(range, "Pod") {
-        check_item(item, "Pod", &of_pod(pod, "requests"), &of_pod(pod, "limits"), &mut errors);
+        let pod = PodResources::from_json(pod);
+        check_item(item, "Pod", &pod.totals(Requirement::Requests), &pod.totals(Requirement::Limits), &mut errors);
     }
     errors
 }

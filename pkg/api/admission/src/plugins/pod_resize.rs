@@ -6,9 +6,10 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::node_features::{INIT_CONTAINER_RESIZE, POD_LEVEL_RESIZE};
 use apimachinery::status::StatusCause;
 use apimachinery::{ApiResult, GroupResource};
+use pod_rules::{PodResources, Requirement};
 use serde_json::Value;
 
-use crate::resources::{amounts, of_pod};
+use crate::resources::amounts;
 use crate::{Attributes, ObjectReader, Plugin};
 
 pub struct PodResizeValidator(pub Arc<dyn ObjectReader>);
@@ -32,7 +33,7 @@ impl Plugin for PodResizeValidator {
     fn validate(&self, a: &Attributes<'_>, pod: Option<&Value>, old: Option<&Value>) -> ApiResult<()> {
         let Some((pod, old)) = pod.zip(old) else { return Ok(()) };
         let Some(node) = node_of(&*self.0, a, pod, old)? else { return Ok(()) };
-        let requests = of_pod(pod, "requests");
+        let requests = PodResources::from_json(pod).totals(Requirement::Requests);
         let allocatable = amounts(node.at("status/allocatable"));
         let excess = |name: &str| {
             let asked = *requests.get(name)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use apimachinery::tree::json;
 use apimachinery::{ApiResult, GroupResource};
+use pod_rules::references::{PodReference, ReferenceField, ReferenceKind, pod_references};
 use rand::Rng;
 use serde_json::{Map, Value};
 
@@ -151,7 +152,7 @@ fn check_mirror(a: &Attributes<'_>, pod: &Value) -> ApiResult<()> {
     if !pod.str_at("spec/serviceAccountName").is_empty() {
         return refuse("a mirror pod may not reference service accounts");
     }
-    if !secret_names(pod).is_empty() {
+    if secrets_of(pod).next().is_some() {
         return refuse("a mirror pod may not reference secrets");
     }
     let mut sources = pod.array_at("spec/volumes").iter().flat_map(|v| v.array_at("projected/sources"));
@@ -161,62 +162,32 @@ fn check_mirror(a: &Attributes<'_>, pod: &Value) -> ApiResult<()> {
     Ok(())
 }
 
-const CONTAINER_LISTS: [(&str, &str); 3] =
-    [("initContainers", "init container"), ("containers", "container"), ("ephemeralContainers", "ephemeral container")];
-
-/// Every Secret that a pod refers to, with a description of the place.
-fn secret_names(pod: &Value) -> Vec<(String, String)> {
-    let mut out = Vec::new();
-    let mut add = |name: &str, place: String| {
-        if !name.is_empty() {
-            out.push((name.to_owned(), place));
-        }
-    };
-    for volume in pod.array_at("spec/volumes") {
-        let name = volume.str_at("secret/secretName");
-        add(name, format!("volume with secret.secretName={name:?}"));
-        for source in volume.array_at("projected/sources") {
-            let name = source.str_at("secret/name");
-            add(name, format!("volume with secret.secretName={name:?}"));
-        }
-    }
-    for (list, what) in CONTAINER_LISTS {
-        for container in pod.array_at(&format!("spec/{list}")) {
-            let own = container.str_at("name");
-            for env in container.array_at("env") {
-                let name = env.str_at("valueFrom/secretKeyRef/name");
-                let variable = env.str_at("name");
-                add(name, format!("{what} {own} with envVar {variable} referencing secret.secretName={name:?}"));
-            }
-            for from in container.array_at("envFrom") {
-                let name = from.str_at("secretRef/name");
-                add(name, format!("{what} {own} with envFrom referencing secret.secretName={name:?}"));
-            }
-        }
-    }
-    for secret in pod.array_at("spec/imagePullSecrets") {
-        let name = secret.str_at("name");
-        add(name, format!("imagePullSecrets {name:?}"));
-    }
-    out
+fn secrets_of(pod: &Value) -> impl Iterator<Item = PodReference<'_>> {
+    pod_references(pod).into_iter().filter(|reference| reference.kind == ReferenceKind::Secret)
 }
 
 fn check_mountable(a: &Attributes<'_>, pod: &Value, account: &Value) -> ApiResult<()> {
-    let lists = |field: &str, name: &str| account.array_at(field).iter().any(|s| s.str_at("name") == name);
-    for (name, place) in secret_names(pod) {
-        let pull = place.starts_with("imagePullSecrets");
-        let field = if pull { "imagePullSecrets" } else { "secrets" };
-        if !lists(field, &name) {
-            let what = if pull { "an image pull secret" } else { "that secret" };
-            let what = if pull {
-                format!(
-                    "{place} is not allowed because service account {} does not reference it as {what}",
-                    account.name()
-                )
-            } else {
-                format!("{place} is not allowed because service account {} does not reference {what}", account.name())
-            };
-            return Err(a.forbidden(Some(pod), what));
+    for PodReference { name, field, .. } in secrets_of(pod) {
+        let place = match field {
+            ReferenceField::VolumeDriver => continue,
+            ReferenceField::Volume => format!("volume with secret.secretName={name:?}"),
+            ReferenceField::Env { role, container, variable } => {
+                format!("{role} {container} with envVar {variable} referencing secret.secretName={name:?}")
+            }
+            ReferenceField::EnvFrom { role, container } => {
+                format!("{role} {container} with envFrom referencing secret.secretName={name:?}")
+            }
+            ReferenceField::ImagePullSecrets => format!("imagePullSecrets {name:?}"),
+        };
+        let (list, what) = match field {
+            ReferenceField::ImagePullSecrets => ("imagePullSecrets", "it as an image pull secret"),
+            _ => ("secrets", "that secret"),
+        };
+
+        if !account.array_at(list).iter().any(|secret| secret.str_at("name") == name) {
+            let why =
+                format!("{place} is not allowed because service account {} does not reference {what}", account.name());
+            return Err(a.forbidden(Some(pod), why));
         }
     }
     Ok(())

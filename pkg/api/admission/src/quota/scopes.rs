@@ -2,6 +2,7 @@
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::tree::json;
+use pod_rules::{PodResources, QosClass};
 use serde_json::Value;
 
 use super::usage::counts;
@@ -66,16 +67,8 @@ pub fn is_terminating(pod: &Value) -> bool {
     pod.i64_at("spec/activeDeadlineSeconds").is_some_and(|seconds| seconds >= 0)
 }
 
-/// Returns true if no container has CPU or memory requests or limits.
 fn is_best_effort(pod: &Value) -> bool {
-    let asks = |object: &Value| {
-        ["requests", "limits"].iter().any(|field| {
-            let amounts = amounts(object.at(&format!("resources/{field}")));
-            ["cpu", "memory"].iter().any(|name| amounts.get(*name).is_some_and(|q| !q.is_zero()))
-        })
-    };
-    let mut containers = pod.array_at("spec/containers").iter().chain(pod.array_at("spec/initContainers"));
-    !containers.any(asks) && !pod.get("spec").is_some_and(asks)
+    PodResources::from_json(pod).qos_class() == QosClass::BestEffort
 }
 
 fn has_cross_namespace_affinity(pod: &Value) -> bool {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::extended_resources::IMPLICIT_PREFIX;
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::{Quantity, QuantityFormat};
+use pod_rules::{PodResources, Requirement, ResourceStatus};
 use serde_json::Value;
 
-use crate::resources::{Amounts, amounts, of_pod};
+use crate::resources::{Amounts, amounts};
 
 /// Kinds whose count has a short name in addition to `count/<resource>`.
 const ALIASED: &[&str] = &[
@@ -128,7 +129,9 @@ fn is_over(pod: &Value, now: i64) -> bool {
 
 fn add_pod(used: &mut Amounts, pod: &Value) {
     used.insert("pods".to_owned(), one());
-    add_compute(used, &of_pod(pod, "requests"), &of_pod(pod, "limits"));
+    let spec = PodResources::from_json(pod);
+    let status = ResourceStatus::from_json(pod);
+    add_compute(used, &status.held(&spec, Requirement::Requests), &status.held(&spec, Requirement::Limits));
 }
 
 /// Adds requests under their plain and prefixed names, and limits under the prefixed one.

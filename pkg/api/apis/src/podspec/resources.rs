@@ -1,10 +1,11 @@
 //! Requests, limits and the names of resources.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::quantity::Quantity;
 use apimachinery::validation::{is_dns1123_label, is_qualified_name};
+use pod_rules::{PodResources, Requirement};
 use serde_json::{Map, Value};
 
 use super::fields::PodSpec;
@@ -243,42 +244,6 @@ fn unknown_claim(errors: &mut ErrorList, at: &Path, name: &str, known: &BTreeSet
     errors.push(error);
 }
 
-type Sums = BTreeMap<String, Quantity>;
-
-fn add(sums: &mut Sums, container: &Value, list: &str) {
-    for (name, value) in container.field("resources").entries(list) {
-        let Some(amount) = quantity::parse(value) else { continue };
-        let sum = sums.get(name).copied().unwrap_or(Quantity::ZERO);
-        sums.insert(name.to_owned(), sum + amount);
-    }
-}
-
-/// The total of `list` (`requests` or `limits`) that the containers need concurrently: regular containers and sidecars
-/// together, or the largest init container.
-pub fn aggregate(spec: &impl JsonFields, list: &str) -> Sums {
-    let mut sums = Sums::new();
-    let mut sidecars = Sums::new();
-    let mut peak = Sums::new();
-    spec.list("containers").iter().for_each(|c| add(&mut sums, c, list));
-    for init in spec.list("initContainers") {
-        let mut here = sidecars.clone();
-        add(&mut here, init, list);
-        if init.text("restartPolicy") == "Always" {
-            add(&mut sums, init, list);
-            sidecars.clone_from(&here);
-        }
-        for (name, amount) in here {
-            let known = peak.get(&name).copied().unwrap_or(Quantity::ZERO);
-            peak.insert(name, known.max(amount));
-        }
-    }
-    for (name, amount) in peak {
-        let known = sums.get(&name).copied().unwrap_or(Quantity::ZERO);
-        sums.insert(name, known.max(amount));
-    }
-    sums
-}
-
 /// Whether the resource can be set for a pod as a whole: CPU, memory and huge pages.
 pub fn is_pod_level(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES)
@@ -312,8 +277,11 @@ pub fn validate_pod_level(errors: &mut ErrorList, owner: &Path, spec: &Value, fi
 /// Checks that the pod's resources cover those of its containers.
 fn pod_level_consistency(errors: &mut ErrorList, at: &Path, spec: &Value, resources: &Value) {
     let given = |list: &str, name: &str| quantity::parse(resources.field(list).field(name));
-    for (list, only) in [("requests", ""), ("limits", HUGE_PAGES)] {
-        for (name, sum) in aggregate(spec, list).iter().filter(|(name, _)| name.starts_with(only)) {
+    let pod = spec.as_object().map(PodResources::from_json_spec).unwrap_or_default();
+    for (requirement, list, only) in
+        [(Requirement::Requests, "requests", ""), (Requirement::Limits, "limits", HUGE_PAGES)]
+    {
+        for (name, sum) in pod.containers_totals(requirement).iter().filter(|(name, _)| name.starts_with(only)) {
             if let Some(own) = given(list, name).filter(|own| sum > own) {
                 let why = format!("must be greater than or equal to aggregate container {list} of {sum}");
                 errors.push(Error::invalid(&at.child(list).key(name), own.to_string(), why));

@@ -8,6 +8,7 @@ use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::json;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use pod_rules::priority::{SYSTEM_CLUSTER_CRITICAL, SYSTEM_NODE_CRITICAL};
 use registry::{ObjectChange, WriteCall};
 use serde_json::Value;
 
@@ -17,15 +18,10 @@ use crate::state::{Config, ServerState};
 
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 /// Name, value, description.
-const PRIORITY_CLASSES: [(&str, i64, &str); 2] = [
+const PRIORITY_CLASSES: [((&str, i32), &str); 2] = [
+    (SYSTEM_NODE_CRITICAL, "Used for system critical pods that must not be moved from their current node."),
     (
-        "system-node-critical",
-        2_000_001_000,
-        "Used for system critical pods that must not be moved from their current node.",
-    ),
-    (
-        "system-cluster-critical",
-        2_000_000_000,
+        SYSTEM_CLUSTER_CRITICAL,
         "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
     ),
 ];
@@ -35,7 +31,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 pub async fn write(server: &ServerState) -> ApiResult<()> {
     let writer = LoopbackWriter::of(server);
     writer.namespaces().await?;
-    let classes = PRIORITY_CLASSES.map(|(name, value, description)| {
+    let classes = PRIORITY_CLASSES.map(|((name, value), description)| {
         let object = json!({
             "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": { "name": name },
             "value": value, "description": description,

@@ -139,6 +139,12 @@ impl admission::ObjectReader for AdmissionReader {
         }
     }
 
+    fn resource_of_kind(&self, group: &str, kind: &str) -> Option<admission::ResourceOfKind> {
+        let catalogue = self.registry.catalogue();
+        let resource = catalogue.of_kind(group, kind)?;
+        Some(admission::ResourceOfKind { plural: resource.plural.to_owned(), is_namespaced: resource.namespaced })
+    }
+
     fn list_containing(&self, resource: &GroupResource, text: &str) -> Vec<Arc<Value>> {
         let mut stored = self.registry.read_all(&resource.group, &resource.resource, "");
         stored.retain(|one| std::str::from_utf8(one.body()).is_ok_and(|json| json.contains(text)));

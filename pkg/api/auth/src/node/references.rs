@@ -1,7 +1,7 @@
-//! Every object that a pod or a volume refers to. A missing reference keeps a pod from starting; a superfluous one
-//! leaks data.
+//! Every object that a pod or a volume refers to.
 
 use apimachinery::meta::ObjectExt;
+use pod_rules::references::{ReferenceKind, pod_references};
 use serde_json::Value;
 
 /// The kinds of objects that nodes ask for.
@@ -33,33 +33,13 @@ pub fn of_pod(pod: &Value) -> Vec<Target> {
     };
     // Admission sets this to `default` if the pod names no account.
     add(VertexKind::ServiceAccount, spec.str_at("serviceAccountName"));
-    spec.array_at("imagePullSecrets").iter().for_each(|s| add(VertexKind::Secret, s.str_at("name")));
-    for list in ["containers", "initContainers", "ephemeralContainers"] {
-        for container in spec.array_at(list) {
-            for env in container.array_at("env") {
-                add(VertexKind::Secret, env.str_at("valueFrom/secretKeyRef/name"));
-                add(VertexKind::ConfigMap, env.str_at("valueFrom/configMapKeyRef/name"));
-            }
-            for from in container.array_at("envFrom") {
-                add(VertexKind::Secret, from.str_at("secretRef/name"));
-                add(VertexKind::ConfigMap, from.str_at("configMapRef/name"));
-            }
-        }
-    }
-    for volume in spec.array_at("volumes") {
-        add(VertexKind::Secret, volume.str_at("secret/secretName"));
-        add(VertexKind::ConfigMap, volume.str_at("configMap/name"));
-        add(VertexKind::Claim, volume.str_at("persistentVolumeClaim/claimName"));
-        if volume.get("ephemeral").is_some() {
-            add(VertexKind::Claim, &format!("{}-{}", pod.name(), volume.str_at("name")));
-        }
-        for source in volume.array_at("projected/sources") {
-            add(VertexKind::Secret, source.str_at("secret/name"));
-            add(VertexKind::ConfigMap, source.str_at("configMap/name"));
-        }
-        for path in POD_VOLUME_SECRETS {
-            add(VertexKind::Secret, volume.str_at(path));
-        }
+    for reference in pod_references(pod) {
+        let kind = match reference.kind {
+            ReferenceKind::Secret => VertexKind::Secret,
+            ReferenceKind::ConfigMap => VertexKind::ConfigMap,
+            ReferenceKind::Claim => VertexKind::Claim,
+        };
+        add(kind, &reference.name);
     }
     for claim in spec.array_at("resourceClaims") {
         add(VertexKind::ResourceClaim, claim.str_at("resourceClaimName"));
@@ -70,19 +50,6 @@ pub fn of_pod(pod: &Value) -> Vec<Target> {
     add(VertexKind::ResourceClaim, pod.str_at("status/extendedResourceClaimStatus/resourceClaimName"));
     out
 }
-
-/// Volume sources of a pod that name a Secret in its namespace.
-const POD_VOLUME_SECRETS: &[&str] = &[
-    "azureFile/secretName",
-    "cephfs/secretRef/name",
-    "cinder/secretRef/name",
-    "csi/nodePublishSecretRef/name",
-    "flexVolume/secretRef/name",
-    "iscsi/secretRef/name",
-    "rbd/secretRef/name",
-    "scaleIO/secretRef/name",
-    "storageos/secretRef/name",
-];
 
 /// Sources of a PersistentVolume that name a Secret. Its namespace is beside the name, or that of the claim.
 /// The Secrets for a CSI driver's controller are left out: they often hold the storage system's administrator account.

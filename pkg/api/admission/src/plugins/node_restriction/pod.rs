@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use apimachinery::ApiResult;
 use apimachinery::meta::ObjectExt;
+use pod_rules::references::ReferenceKind::{Claim, ConfigMap, Secret};
+use pod_rules::references::pod_references;
 use serde_json::Value;
 
 use super::NodeRequest;
@@ -56,18 +58,14 @@ fn check_create(request: &NodeRequest<'_>, pod: &Value) -> ApiResult<()> {
     if !pod.str_at("spec/serviceAccountName").is_empty() {
         return names("a service account");
     }
-    let (secrets, config_maps) = references(pod);
-    if secrets {
-        return names("secrets");
-    }
-    if config_maps {
-        return names("configmaps");
+    let references = pod_references(pod);
+    for (kind, plural) in [(Secret, "secrets"), (ConfigMap, "configmaps"), (Claim, "persistentvolumeclaims")] {
+        if references.iter().any(|reference| reference.kind == kind) {
+            return names(plural);
+        }
     }
     let volumes = pod.array_at("spec/volumes");
     let has = |volume: &Value, field: &str| volume.get(field).is_some_and(|v| !v.is_null());
-    if volumes.iter().any(|v| has(v, "persistentVolumeClaim") || has(v, "ephemeral")) {
-        return names("persistentvolumeclaims");
-    }
     let mut sources = volumes.iter().flat_map(|v| v.array_at("projected/sources"));
     if sources.any(|s| has(s, "clusterTrustBundle")) {
         return names("clustertrustbundles");
@@ -123,47 +121,6 @@ fn check_owner(request: &NodeRequest<'_>, pod: &Value) -> ApiResult<()> {
         return request.refuse(format!("node {node} UID mismatch: expected {expected} got {got}"));
     }
     Ok(())
-}
-
-/// Whether a pod refers to any Secret, and to any ConfigMap.
-fn references(pod: &Value) -> (bool, bool) {
-    let has = |value: &Value, path: &str| value.at(path).is_some_and(|v| !v.is_null());
-    let mut secrets = !pod.array_at("spec/imagePullSecrets").is_empty();
-    let mut config_maps = false;
-    for list in ["initContainers", "containers", "ephemeralContainers"] {
-        for container in pod.array_at(&format!("spec/{list}")) {
-            for env in container.array_at("env") {
-                secrets |= has(env, "valueFrom/secretKeyRef");
-                config_maps |= has(env, "valueFrom/configMapKeyRef");
-            }
-            for from in container.array_at("envFrom") {
-                secrets |= has(from, "secretRef");
-                config_maps |= has(from, "configMapRef");
-            }
-        }
-    }
-    // Every volume source refers to its Secret in one of these ways.
-    const SECRETS: &[&str] = &[
-        "secret",
-        "azureFile/secretName",
-        "cephfs/secretRef",
-        "cinder/secretRef",
-        "csi/nodePublishSecretRef",
-        "flexVolume/secretRef",
-        "iscsi/secretRef",
-        "rbd/secretRef",
-        "scaleIO/secretRef",
-        "storageos/secretRef",
-    ];
-    for volume in pod.array_at("spec/volumes") {
-        secrets |= SECRETS.iter().any(|path| has(volume, path));
-        config_maps |= has(volume, "configMap");
-        for source in volume.array_at("projected/sources") {
-            secrets |= has(source, "secret");
-            config_maps |= has(source, "configMap");
-        }
-    }
-    (secrets, config_maps)
 }
 
 pub(super) fn check_status(request: &NodeRequest<'_>) -> ApiResult<()> {

@@ -62,12 +62,21 @@ fn mirror_pods_only() {
         (|p| p["spec"]["serviceAccountName"] = "sa".into(), "reference a service account"),
         (|p| p["spec"]["imagePullSecrets"] = json!([{"name": "s"}]), "reference secrets"),
         (
-            |p| p["spec"]["ephemeralContainers"] = json!([{"env": [{"valueFrom": {"secretKeyRef": {}}}]}]),
+            |p| p["spec"]["ephemeralContainers"] = json!([{"env": [{"valueFrom": {"secretKeyRef": {"name": "a"}}}]}]),
             "reference secrets",
         ),
-        (|p| p["spec"]["initContainers"] = json!([{"envFrom": [{"configMapRef": {}}]}]), "reference configmaps"),
-        (|p| p["spec"]["volumes"] = json!([{"projected": {"sources": [{"configMap": {}}]}}]), "reference configmaps"),
-        (|p| p["spec"]["volumes"] = json!([{"persistentVolumeClaim": {}}]), "reference persistentvolumeclaims"),
+        (
+            |p| p["spec"]["initContainers"] = json!([{"envFrom": [{"configMapRef": {"name": "a"}}]}]),
+            "reference configmaps",
+        ),
+        (
+            |p| p["spec"]["volumes"] = json!([{"projected": {"sources": [{"configMap": {"name": "a"}}]}}]),
+            "reference configmaps",
+        ),
+        (
+            |p| p["spec"]["volumes"] = json!([{"persistentVolumeClaim": {"claimName": "a"}}]),
+            "reference persistentvolumeclaims",
+        ),
         (|p| p["spec"]["resourceClaims"] = json!([{"name": "x"}]), "reference resourceclaims"),
     ];
     for (change, text) in cases {

@@ -3,6 +3,7 @@
 use apimachinery::ApiResult;
 use apimachinery::GroupResource;
 use apimachinery::meta::ObjectExt;
+use pod_rules::references::ephemeral_claim;
 use serde_json::Value;
 
 use super::NodeRequest;
@@ -64,7 +65,7 @@ fn driver_wants(request: &NodeRequest<'_>, pod: &Value, audience: &str) -> bool 
             names.push(own.to_owned());
         }
         let claim = match volume.str_at("persistentVolumeClaim/claimName") {
-            "" if volume.get("ephemeral").is_some() => format!("{}-{}", pod.name(), volume.str_at("name")),
+            "" if volume.get("ephemeral").is_some() => ephemeral_claim(pod.name(), volume.str_at("name")),
             claim => claim.to_owned(),
         };
         let get = |resource: &str, namespace: &str, name: &str| {

@@ -1,11 +1,13 @@
 //! Defaults for Pods that do not apply to pod templates.
 
 use apimachinery::{Object, meta::object_mut};
+use pod_rules::PodResources;
+use pod_rules::Requirement::{Limits, Requests};
 use serde_json::{Map, Value};
 
 use crate::podspec::default_pod_spec;
 use crate::podspec::defaults::drop_init_annotations;
-use crate::podspec::resources::{HUGE_PAGES, aggregate, is_overcommit_allowed, is_pod_level};
+use crate::podspec::resources::{HUGE_PAGES, is_overcommit_allowed, is_pod_level};
 use crate::tree::{FillFields, JsonFields, spec_mut};
 
 pub fn default(pod: &mut Object) {
@@ -55,14 +57,16 @@ fn pod_level_resources(spec: &mut Map<String, Value>) {
     if !given("limits") && !given("requests") {
         return;
     }
-    let huge: Vec<_> = aggregate(spec, "limits").into_iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)).collect();
+    let [requested, limited] =
+        [Requests, Limits].map(|list| PodResources::from_json_spec(spec).containers_totals(list));
+    let huge: Vec<_> = limited.into_iter().filter(|(name, _)| name.starts_with(HUGE_PAGES)).collect();
     let Some(resources) = spec.sub("resources") else { return };
     fill(resources, "limits", huge.into_iter().map(|(name, sum)| (name, sum.to_string().into())).collect());
     let limits = resources.field("limits").as_object().cloned().unwrap_or_default();
     if limits.is_empty() {
         return;
     }
-    let sums = aggregate(spec, "requests").into_iter();
+    let sums = requested.into_iter();
     let sums = sums.filter(|(name, _)| is_pod_level(name) && is_overcommit_allowed(name));
     let mut requests: Vec<(String, Value)> = sums.map(|(name, sum)| (name, sum.to_string().into())).collect();
     requests.extend(limits.into_iter().filter(|(name, _)| is_pod_level(name)));

@@ -5,7 +5,6 @@ mod app_armor;
 mod cells;
 mod container_status;
 mod defaults;
-pub mod qos;
 mod resize;
 mod status;
 mod update;
@@ -14,6 +13,7 @@ use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::managed::Pattern;
 use apimachinery::tree::json;
 use apimachinery::{Object, meta::ObjectExt};
+use pod_rules::PodResources;
 
 use crate::podspec::annotations::{self, MIRROR};
 use crate::podspec::container::trimmed_image;
@@ -103,7 +103,7 @@ const SELECTABLE: &[SelectableField] = &[
 fn prepare_for_create(pod: &mut Object) {
     affinity_keys::merge(pod);
     app_armor::fill_fields(pod);
-    let mut status = json!({ "phase": "Pending", "qosClass": qos::class(pod) });
+    let mut status = json!({ "phase": "Pending", "qosClass": PodResources::from_json(pod).qos_class().as_str() });
     if !pod.field("spec").list("schedulingGates").is_empty() {
         status["conditions"] = json!([{
             "type": "PodScheduled",

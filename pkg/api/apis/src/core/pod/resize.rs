@@ -2,9 +2,10 @@
 
 use apimachinery::field::{Error, ErrorList, Path};
 use apimachinery::{Object, meta::ObjectExt};
+use pod_rules::PodResources;
 use serde_json::{Map, Value};
 
-use super::{qos, validate_common};
+use super::validate_common;
 use crate::check;
 use crate::podspec::annotations::MIRROR;
 use crate::tree::{FillFields, JsonFields, spec_mut};
@@ -81,7 +82,7 @@ pub fn validate(new: &Object, old: &Object) -> ErrorList {
     }
     errors.extend(validate_common(new));
     let at = Path::new("spec");
-    if old.field("status").text("qosClass") != qos::class(new) {
+    if old.field("status").text("qosClass") != PodResources::from_json(new).qos_class().as_str() {
         let class = new.field("status").text("qosClass");
         errors.push(Error::invalid(&at, class, "Pod QOS Class may not change as a result of resizing"));
     }
