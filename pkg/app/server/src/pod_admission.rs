@@ -26,10 +26,9 @@ impl Plugin for PodLimits {
             let pod = if is_pod { object? } else { request.pod_template(object?)? };
             Some(size(pod, object?.array_at("spec/volumeClaimTemplates")))
         };
-        match measure(object).and_then(excess) {
-            // An object of an earlier version must still be able to scale down and to lose its finalizers.
-            Some(why) if measure(old).and_then(excess).is_none() => Err(request.forbidden(object, why)),
-            _ => Ok(()),
+        match measure(object).and_then(|size| excess(size, || measure(old).unwrap_or_default())) {
+            Some(why) => Err(request.forbidden(object, why)),
+            None => Ok(()),
         }
     }
 }
@@ -55,8 +54,11 @@ fn count_values(value: &Value) -> usize {
     }
 }
 
-fn excess(size: [usize; 3]) -> Option<String> {
-    let (count, (what, limit)) = size.into_iter().zip(LIMITS).find(|(count, (_, limit))| count > limit)?;
+/// An object that an earlier version has admitted may keep its size, so that it can scale down and lose its finalizers.
+fn excess(size: [usize; 3], before: impl Fn() -> [usize; 3]) -> Option<String> {
+    let at = (0..LIMITS.len()).find(|&at| size[at] > LIMITS[at].1 && size[at] > before()[at])?;
+    let count = size[at];
+    let (what, limit) = LIMITS[at];
     Some(format!("the pod has {count} {what}, and the limit is {limit}"))
 }
 
@@ -67,7 +69,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_oversized_pod_may_stay_but_not_grow() {
+        assert_eq!(excess([300, 1, 1], || [300, 0, 0]), None);
+        assert!(excess([301, 0, 0], || [300, 0, 0]).is_some() && excess([300, 1001, 0], || [300, 0, 0]).is_some());
+    }
+
+    #[test]
     fn a_thousand_variables_from_secrets_fit() {
+        let excess = |size| excess(size, || [0; 3]);
         let variable = json!({"name": "A", "valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}});
         let pod = |count| json!({"spec": {"containers": [{"env": vec![&variable; count]}]}});
         assert_eq!(excess(size(&pod(1000), &[])), None);

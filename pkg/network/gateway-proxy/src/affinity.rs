@@ -3,7 +3,6 @@
 //! Its value is a hash of the pod's address, so all servers read it alike and none keeps a table.
 
 use std::fmt::Write as _;
-use std::hash::{DefaultHasher, Hasher as _};
 use std::net::SocketAddr;
 
 use http::{HeaderMap, HeaderValue};
@@ -108,11 +107,14 @@ fn token(endpoint: SocketAddr) -> u64 {
 /// goes or a new one takes it.
 pub fn endpoint_for_key(key: &str, backend: &Backend) -> Option<SocketAddr> {
     let key = hash(key.bytes());
-    backend.endpoints().addresses.iter().copied().max_by_key(|address| {
-        let mut hasher = DefaultHasher::new();
-        hasher.write_u64(key ^ token(*address));
-        hasher.finish()
-    })
+    backend.endpoints().addresses.iter().copied().max_by_key(|address| scatter(key ^ token(*address)))
+}
+
+/// The last step of SplitMix64: each bit of the input changes half of the result.
+fn scatter(value: u64) -> u64 {
+    let value = (value ^ value >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ value >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ value >> 31
 }
 
 /// FNV-1a. The hashers of the standard library may change with a version, which would move all clients.
