@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::LazyLock;
 
 use component_base::task::spawn_blocking;
 use families::HasFamily as _;
@@ -28,14 +29,17 @@ struct FrontendEndpoints {
     /// For pods and the node itself.
     inside: Vec<EndpointTarget>,
     outside: Vec<EndpointTarget>,
+    draining: Vec<EndpointTarget>,
 }
 
 impl FrontendEndpoints {
     /// Whether all flows that were right for `before` still are.
     fn extends(&self, before: &Self) -> bool {
-        [(&before.inside, &self.inside), (&before.outside, &self.outside)].into_iter().all(|(was, is)| {
-            was.is_empty() == is.is_empty() && was.iter().all(|target| is.binary_search(target).is_ok())
-        })
+        [(&before.inside, &self.inside), (&before.outside, &self.outside), (&before.draining, &self.draining)]
+            .into_iter()
+            .all(|(was, is)| {
+                was.is_empty() == is.is_empty() && was.iter().all(|target| is.binary_search(target).is_ok())
+            })
     }
 }
 
@@ -48,9 +52,16 @@ fn frontends(ports: &[PortRules]) -> BTreeMap<Frontend, FrontendEndpoints> {
             targets
         };
         let at = |address| Frontend { protocol: port.protocol, address, port: port.port };
-        let internal =
-            FrontendEndpoints { inside: targets(port.internal_local), outside: targets(port.internal_local) };
-        let external = FrontendEndpoints { inside: targets(false), outside: targets(port.external_local) };
+        let internal = FrontendEndpoints {
+            inside: targets(port.internal_local),
+            outside: targets(port.internal_local),
+            draining: port.draining.clone(),
+        };
+        let external = FrontendEndpoints {
+            inside: targets(false),
+            outside: targets(port.external_local),
+            draining: port.draining.clone(),
+        };
         if let Some(exceptions) = &port.on_node_except {
             all.insert(at(None), external.clone());
             all.extend(exceptions.iter().map(|address| (at(Some(*address)), FrontendEndpoints::default())));
@@ -94,10 +105,14 @@ impl StaleFrontends {
         let is_inside = pods.contains(&flow.source.ip()) || is_local(flow.source.ip());
         let targets = if is_inside { &endpoints.inside } else { &endpoints.outside };
         let actual = flow.translated_destination;
+        let target = EndpointTarget { address: actual.ip(), port: actual.port() };
+        if endpoints.draining.contains(&target) {
+            return false;
+        }
         if targets.is_empty() {
             return actual != flow.destination;
         }
-        targets.binary_search(&EndpointTarget { address: actual.ip(), port: actual.port() }).is_err()
+        targets.binary_search(&target).is_err()
     }
 
     /// Removes the stale entries. The new rules must be in force.
@@ -122,10 +137,9 @@ impl StaleFrontends {
 /// Raises two settings to kube-proxy's values. With the kernel's, a half-closed connection loses its translation after a
 /// minute, and a small machine runs out of entries. Only the first attempt logs a failure.
 pub fn raise_limits(is_first: bool) {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    for (name, least) in
-        [("nf_conntrack_tcp_timeout_close_wait", 3600), ("nf_conntrack_max", (32_768 * cores).max(131_072))]
-    {
+    static ENTRIES: LazyLock<usize> =
+        LazyLock::new(|| entries_for(&std::fs::read_to_string("/proc/stat").unwrap_or_default()));
+    for (name, least) in [("nf_conntrack_tcp_timeout_close_wait", 3600), ("nf_conntrack_max", *ENTRIES)] {
         let path = format!("/proc/sys/net/netfilter/{name}");
         let present = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<usize>().ok());
         if present.is_some_and(|present| (1..least).contains(&present))
@@ -135,6 +149,12 @@ pub fn raise_limits(is_first: bool) {
             tracing::info!(%error, "cannot raise net.netfilter.{name} to {least}");
         }
     }
+}
+
+/// All CPUs of the machine count, also those that this process may not use.
+fn entries_for(proc_stat: &str) -> usize {
+    let cores = proc_stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count();
+    (32_768 * cores).clamp(131_072, 1_048_576)
 }
 
 #[cfg(test)]
@@ -160,6 +180,7 @@ mod tests {
             external_local: false,
             cluster: endpoints.iter().map(target).collect(),
             local: vec![],
+            draining: vec![],
         }
     }
 
@@ -189,11 +210,17 @@ mod tests {
             |except: &[&str]| PortRules { on_node_except: except.iter().map(|it| it.parse().ok()).collect(), ..one() };
         let external = || PortRules { external_ips: vec!["192.0.2.7".parse().unwrap()], ..one() };
         let local = PortRules { external_local: true, local: one().cluster, ..two() };
+        let draining = || PortRules { draining: port(&["10.42.0.2"]).cluster, ..one() };
         let first = "10.42.0.1:53";
         let second = "10.42.0.2:53";
         for (what, old, new, to, actual, expected) in [
             ("removed endpoint", Some(two()), Some(one()), SERVICE, second, true),
             ("remaining endpoint", Some(two()), Some(one()), SERVICE, first, false),
+            ("terminating endpoint that serves", Some(two()), Some(draining()), SERVICE, second, false),
+            ("terminating endpoint that has stopped", Some(draining()), Some(one()), SERVICE, second, true),
+            ("last endpoint", Some(one()), Some(port(&[])), SERVICE, first, true),
+            ("former target port", None, Some(one()), SERVICE, "10.42.0.1:54", true),
+            ("other port of an address", None, Some(external()), "192.0.2.7:54", first, false),
             ("node port", Some(two()), Some(one()), "192.0.2.1:30053", second, true),
             ("port of another machine", None, Some(one()), "192.0.2.2:30053", "192.0.2.2:30053", false),
             ("first endpoint", Some(port(&[])), Some(one()), SERVICE, SERVICE, true),
@@ -210,6 +237,12 @@ mod tests {
         ] {
             assert_eq!(removes(old.as_slice(), new.as_slice(), to, actual), expected, "{what}");
         }
+    }
+
+    #[test]
+    fn the_table_grows_with_the_machine_up_to_a_limit() {
+        let entries = [2, 8, 256].map(|cores| entries_for(&format!("cpu  1\n{}intr 1", "cpu0 1\n".repeat(cores))));
+        assert_eq!(entries, [131_072, 262_144, 1_048_576]);
     }
 
     #[test]

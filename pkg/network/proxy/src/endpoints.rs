@@ -20,7 +20,7 @@ pub struct EndpointTarget {
     pub port: u16,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct EndpointState {
     ready: bool,
     serving_terminating: bool,
@@ -31,7 +31,7 @@ struct EndpointState {
 }
 
 /// Whether an endpoint is meant for certain nodes or zones, and whether this node is among them.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct TopologyHint {
     given: bool,
     here: bool,
@@ -41,25 +41,32 @@ impl TopologyHint {
     fn new(names: &[HintedFor], own: &str) -> Self {
         Self { given: !names.is_empty(), here: names.iter().any(|hint| hint.name == own) }
     }
-
-    fn merge(&mut self, other: Self) {
-        self.given |= other.given;
-        self.here |= other.here;
-    }
 }
 
 impl EndpointState {
-    /// An endpoint may be in two slices for a moment: the better state counts.
-    fn merge(&mut self, endpoint: &Endpoint, address: IpAddr, node: &ThisNode) {
+    fn new(endpoint: &Endpoint, address: IpAddr, node: &ThisNode) -> Self {
         let conditions = &endpoint.conditions;
-        let ready = conditions.ready.unwrap_or(true);
-        self.ready |= ready;
-        self.serving_terminating |= conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
-        self.local |= !node.name.is_empty() && endpoint.node_name == node.name;
-        self.quality = node.unreachable.quality(&endpoint.node_name, address);
-        self.node.merge(TopologyHint::new(&endpoint.hints.for_nodes, &node.name));
-        self.zone.merge(TopologyHint::new(&endpoint.hints.for_zones, &node.zone));
+        Self {
+            ready: endpoint.is_ready(),
+            serving_terminating: conditions.serving.unwrap_or(true) && conditions.terminating.unwrap_or(false),
+            local: !node.name.is_empty() && endpoint.node_name == node.name,
+            quality: node.unreachable.quality(&endpoint.node_name, address),
+            node: TopologyHint::new(&endpoint.hints.for_nodes, &node.name),
+            zone: TopologyHint::new(&endpoint.hints.for_zones, &node.zone),
+        }
     }
+
+    /// An address can appear twice: in two slices, or for a new pod and for the one that had it before. The better entry counts.
+    fn rank(&self) -> (bool, bool, bool) {
+        (self.ready, self.ready != self.serving_terminating, self.local)
+    }
+}
+
+pub struct ChosenEndpoints {
+    pub cluster: Vec<EndpointTarget>,
+    pub local: Vec<EndpointTarget>,
+    /// The endpoints that terminate and still serve. They keep their UDP and SCTP clients, as they keep TCP connections.
+    pub draining: Vec<EndpointTarget>,
 }
 
 /// The endpoints of a port in one address family, in the cluster and on this node: the ready ones or, if there are none,
@@ -72,7 +79,7 @@ pub fn choose(
     port_name: &str,
     protocol: Protocol,
     node: &ThisNode,
-) -> (Vec<EndpointTarget>, Vec<EndpointTarget>) {
+) -> ChosenEndpoints {
     let mut states: BTreeMap<EndpointTarget, EndpointState> = BTreeMap::new();
     for slice in slices.iter().filter(|slice| slice.address_type == family.name()) {
         let ports =
@@ -80,7 +87,11 @@ pub fn choose(
         for port in ports.filter_map(|p| p.port) {
             for endpoint in &slice.endpoints {
                 let Some(address) = endpoint.address() else { continue };
-                states.entry(EndpointTarget { address, port }).or_default().merge(endpoint, address, node);
+                let state = EndpointState::new(endpoint, address, node);
+                let known = states.entry(EndpointTarget { address, port }).or_insert(state);
+                if state.rank() > known.rank() {
+                    *known = state;
+                }
             }
         }
     }
@@ -98,7 +109,8 @@ pub fn choose(
     };
     let hint = decisive_hint(&states);
     let cluster = usable(&|s| hint.is_none_or(|hint| hint(s).here), &|_| true);
-    (cluster, usable(&|s| s.local, &|s| s.local))
+    let draining = if protocol == Protocol::Tcp { Vec::new() } else { usable(&|_| false, &|_| true) };
+    ChosenEndpoints { cluster, local: usable(&|s| s.local, &|s| s.local), draining }
 }
 
 /// The number of ready pods on a node. Those that terminate do not count, so that load balancers leave the node in time.

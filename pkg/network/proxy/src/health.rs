@@ -17,6 +17,7 @@ use component_base::Shutdown;
 use component_base::backoff::Backoff;
 use component_base::http::{BoxError, ByteStream, Handler, server_settings};
 use component_base::task;
+use families::Family;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 
@@ -34,6 +35,9 @@ const LIMIT: Duration = Duration::from_secs(5);
 /// The longest head of a request. hyper accepts no lower limit.
 const HEAD_MAX: usize = 8192;
 
+/// Whether the rules are in force, or why not.
+type RulesHealth = watch::Receiver<Option<Result<(), String>>>;
+
 struct HealthCheckPort {
     service: ObjectKey,
     local_endpoints: Arc<AtomicUsize>,
@@ -41,12 +45,16 @@ struct HealthCheckPort {
 }
 
 /// The open health check ports.
-#[derive(Default)]
 pub struct HealthPorts {
+    rules: RulesHealth,
     served: BTreeMap<u16, HealthCheckPort>,
 }
 
 impl HealthPorts {
+    pub fn new(rules: RulesHealth) -> Self {
+        Self { rules, served: BTreeMap::new() }
+    }
+
     /// Serves exactly these ports: port → the Service and the number of its endpoints on this node.
     pub fn update(&mut self, wanted: &BTreeMap<u16, (ObjectKey, usize)>, shutdown: &Shutdown) {
         self.served.retain(|port, served| {
@@ -63,7 +71,7 @@ impl HealthPorts {
                     local_endpoints: Arc::default(),
                     stop: shutdown.child(),
                 };
-                let router = service_router(service.clone(), served.local_endpoints.clone());
+                let router = service_router(service.clone(), served.local_endpoints.clone(), self.rules.clone());
                 let serving = serve((Ipv4Addr::UNSPECIFIED, *port).into(), router);
                 let stop = served.stop.clone();
                 shutdown.spawn(async move { stop.race(serving).await });
@@ -75,13 +83,9 @@ impl HealthPorts {
 }
 
 /// Serves kube-proxy's ports until `stop`: its health for the load balancers of clouds, and its mode for local tools.
-pub fn serve_own(
-    health: watch::Receiver<Option<Result<(), String>>>,
-    nodes: Store<Node>,
-    name: String,
-    stop: &Shutdown,
-) {
+pub fn serve_own(health: RulesHealth, nodes: Store<Node>, name: String, families: Vec<Family>, stop: &Shutdown) {
     let own = proxy_router(move || ProxyHealth {
+        families: families.clone(),
         is_eligible: !nodes.get("", &name).is_some_and(|node| node.repels_load_balancers()),
         is_healthy: *health.borrow() == Some(Ok(())),
     });
@@ -97,6 +101,7 @@ pub fn serve_own(
 }
 
 struct ProxyHealth {
+    families: Vec<Family>,
     is_healthy: bool,
     /// False for a node that is about to be removed, or that cannot reach the pods of other nodes.
     is_eligible: bool,
@@ -104,10 +109,15 @@ struct ProxyHealth {
 
 impl ProxyHealth {
     fn response(self, must_be_eligible: bool) -> (StatusCode, Json<Value>) {
-        let Self { is_healthy, is_eligible } = self;
+        let Self { families, is_healthy, is_eligible } = self;
         // Rules are applied as they change, so a healthy proxy is up to date now.
         let now = apimachinery::time::format(jiff::Timestamp::now());
-        let body = json!({"lastUpdated": now, "currentTime": now, "healthy": is_healthy, "nodeEligible": is_eligible});
+        let mut body =
+            json!({"lastUpdated": now, "currentTime": now, "healthy": is_healthy, "nodeEligible": is_eligible});
+        // One transaction has the rules of all families.
+        for family in families {
+            body["status"][family.name()] = json!({"lastUpdated": now, "healthy": is_healthy});
+        }
         (status(is_healthy && (is_eligible || !must_be_eligible)), Json(body))
     }
 }
@@ -123,15 +133,16 @@ fn proxy_router(health: impl Fn() -> ProxyHealth + Send + Sync + 'static) -> Rou
 }
 
 /// Gives the same response for every method and path.
-fn service_router(service: ObjectKey, local_endpoints: Arc<AtomicUsize>) -> Router {
+fn service_router(service: ObjectKey, local_endpoints: Arc<AtomicUsize>, rules: RulesHealth) -> Router {
     Router::new().fallback(move || async move {
         let count = local_endpoints.load(Ordering::Relaxed);
+        let is_healthy = *rules.borrow() == Some(Ok(()));
         let body = json!({
             "service": { "namespace": service.namespace.as_str(), "name": service.name.as_str() },
             "localEndpoints": count,
-            "serviceProxyHealthy": true,
+            "serviceProxyHealthy": is_healthy,
         });
-        (status(count > 0), [("x-load-balancing-endpoint-weight", count)], Json(body))
+        (status(count > 0 && is_healthy), [("x-load-balancing-endpoint-weight", count)], Json(body))
     })
 }
 
@@ -212,15 +223,26 @@ mod tests {
             ("OPTIONS /livez", false, true, 503),
             ("GET /healthz/", true, true, 404),
         ] {
-            let response = ask(proxy_router(move || ProxyHealth { is_healthy, is_eligible }), request).await;
+            let response =
+                ask(proxy_router(move || ProxyHealth { families: Vec::new(), is_healthy, is_eligible }), request).await;
             assert!(response.starts_with(&format!("HTTP/1.1 {code}")), "{request}: {response}");
         }
     }
 
+    #[test]
+    fn the_health_of_each_family_is_named() {
+        let health = ProxyHealth { families: vec![Family::V6], is_healthy: true, is_eligible: true };
+        assert_eq!(health.response(true).1["status"]["IPv6"]["healthy"], true);
+    }
+
     #[tokio::test]
     async fn a_service_is_as_heavy_as_its_local_endpoints() {
-        for (count, code) in [(0, 503), (2, 200)] {
-            let router = service_router(ObjectKey::new("ns", "web"), Arc::new(AtomicUsize::new(count)));
+        for (count, rules, code) in [(0, Ok(()), 503), (2, Ok(()), 200), (2, Err("nft fails".to_owned()), 503)] {
+            let router = service_router(
+                ObjectKey::new("ns", "web"),
+                Arc::new(AtomicUsize::new(count)),
+                watch::channel(Some(rules)).1,
+            );
             let response = ask(router, "GET /any").await;
             for part in [
                 &format!("HTTP/1.1 {code}"),

@@ -81,7 +81,8 @@ pub fn run(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<(), 
         // The ports are closed when this attempt ends, so that the next one can have them.
         let attempt = shutdown.child();
         let nodes = config.informers.get(WatchScope::object("", &config.node_name));
-        health::serve_own(health.subscribe(), nodes.store(), config.node_name.clone(), &attempt);
+        let families = config.cluster_cidr.families().collect();
+        health::serve_own(health.subscribe(), nodes.store(), config.node_name.clone(), families, &attempt);
         let outcome = sync::run(config, attempt.clone()).await;
         attempt.trigger();
         outcome.inspect_err(|error| drop(health.send_replace(Some(Err(error.to_string())))))

@@ -9,8 +9,8 @@ use families::Family;
 use ipnet::IpNet;
 pub use nft::Protocol;
 
-use crate::endpoints;
 pub use crate::endpoints::EndpointTarget;
+use crate::endpoints::{self, ChosenEndpoints};
 use crate::node::ThisNode;
 
 /// A Service with this label is served by another proxy.
@@ -43,6 +43,8 @@ pub struct PortRules {
     /// The usable endpoints in the cluster, and those on this node.
     pub cluster: Vec<EndpointTarget>,
     pub local: Vec<EndpointTarget>,
+    /// See [`ChosenEndpoints::draining`].
+    pub draining: Vec<EndpointTarget>,
 }
 
 /// The ports of a Service that the proxy serves in one address family; none for headless and ExternalName Services, and
@@ -60,9 +62,8 @@ pub fn compute_ports(
     }
     let single = std::slice::from_ref(&spec.cluster_ip);
     let cluster_ips = addresses(family, if spec.cluster_ips.is_empty() { single } else { &spec.cluster_ips });
-    // "None" does not parse as an address, so headless Services stop here. So does the cluster DNS, which this node
-    // serves itself.
-    if cluster_ips.is_empty() || cluster_ips.iter().any(|ip| own_addresses.contains(ip)) {
+    // "None" does not parse as an address, so headless Services stop here.
+    if cluster_ips.is_empty() {
         return Vec::new();
     }
     let size = crate::limits::check_size(service).inspect_err(|error| {
@@ -75,11 +76,24 @@ pub fn compute_ports(
     let mut load_balancer_ips = addresses(family, proxied.map(|ingress| &ingress.ip));
     node.add_translated(family, &mut load_balancer_ips);
     let is_on_node = node.internal_ips.iter().chain(&node.external_ips).any(|ip| load_balancer_ips.contains(ip));
+    let mut source_ranges = source_ranges(family, &service.source_ranges());
+    if let Some(ranges) = &mut source_ranges
+        && !is_on_node
+    {
+        admit_own_addresses(ranges, node, &load_balancer_ips);
+    }
     let timeout = spec.session_affinity_config.as_ref().and_then(|c| c.client_ip.timeout_seconds);
     let affinity = (spec.session_affinity == "ClientIP").then(|| timeout.unwrap_or(AFFINITY_TIMEOUT_SECONDS));
     let ports = spec.ports.iter().filter_map(|port| {
         let protocol = Protocol::parse(&port.protocol)?;
-        let (cluster, local) = endpoints::choose(family, slices, &port.name, protocol, node);
+        let ChosenEndpoints { cluster, local, draining } =
+            endpoints::choose(family, slices, &port.name, protocol, node);
+        // The rules of this node's DNS server come first, unless it gives way. Its queries must not be refused.
+        let usable = if spec.internal_traffic_policy == "Local" { &local } else { &cluster };
+        if usable.is_empty() && cluster_ips.iter().any(|ip| own_addresses.contains(ip)) {
+            return None;
+        }
+
         let [cluster, local] = [cluster, local].map(|targets| targets[..targets.len().min(targets_max)].to_vec());
         let taken = node.listeners.addresses(family, protocol, port.port).filter(|_| is_on_node);
         let own = own_addresses.iter().copied().filter(|address| family.includes(*address));
@@ -94,15 +108,25 @@ pub fn compute_ports(
             external_ips: addresses(family, &spec.external_ips),
             load_balancer_ips: load_balancer_ips.clone(),
             on_node_except: taken.map(|taken| taken.into_iter().chain(own).collect()),
-            source_ranges: source_ranges(family, &service.source_ranges()),
+            source_ranges: source_ranges.clone(),
             affinity,
             internal_local: spec.internal_traffic_policy == "Local",
             external_local: spec.external_traffic_policy == "Local",
             cluster,
             local,
+            draining,
         })
     });
     ports.collect()
+}
+
+/// A node that holds an address of the load balancer connects from that address. So ranges that admit the node admit it too.
+fn admit_own_addresses(ranges: &mut Vec<String>, node: &ThisNode, load_balancer_ips: &[IpAddr]) {
+    let parsed: Vec<IpNet> = ranges.iter().filter_map(|range| range.parse().ok()).collect();
+    let is_admitted = |address: &IpAddr| parsed.iter().any(|range| range.contains(address));
+    if node.internal_ips.iter().any(is_admitted) {
+        ranges.extend(load_balancer_ips.iter().filter(|address| !is_admitted(address)).map(ToString::to_string));
+    }
 }
 
 /// The addresses of the family.

@@ -203,7 +203,8 @@ impl<'a> PortRuleBuilder<'a> {
         format!("meta l4proto {} dnat {} to {to}", self.port.protocol.as_str(), self.ip)
     }
 
-    /// Session affinity: each endpoint has a set of its clients.
+    /// Session affinity: each endpoint has a set of its clients. The time is in the rule, because older kernels
+    /// cannot change that of a set.
     fn stay(&mut self, targets: &[EndpointTarget], seconds: u32, rules: &mut Vec<String>) {
         let mut choices = Vec::new();
         let mut stays = Vec::new();
@@ -212,8 +213,9 @@ impl<'a> PortRuleBuilder<'a> {
             let chain = format!("endpoint-{of}");
             let set = format!("affinity-{of}");
             let address = nft::address_type(self.cluster_cidr.family());
-            self.out.sets.insert(set.clone(), format!("type {address}; flags dynamic,timeout; timeout {seconds}s;"));
-            let rules = vec![format!("update @{set} {{ {} saddr }}", self.ip), self.translate_to(target)];
+            self.out.sets.insert(set.clone(), format!("type {address}; flags dynamic,timeout;"));
+            let rules =
+                vec![format!("update @{set} {{ {} saddr timeout {seconds}s }}", self.ip), self.translate_to(target)];
             self.out.chains.insert(chain.clone(), rules);
             stays.push(format!("{} saddr @{set} goto {chain}", self.ip));
             choices.push(format!("goto {chain}"));
@@ -260,6 +262,7 @@ pub fn trial_script(cluster_cidr: IpNet) -> String {
         external_local: true,
         cluster: targets.clone(),
         local: targets[..2].to_vec(),
+        draining: Vec::new(),
     });
     crate::ruleset::to_script(&compute_ruleset(&ports, cluster_cidr), cluster_cidr)
 }

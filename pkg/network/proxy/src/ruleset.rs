@@ -88,7 +88,7 @@ pub fn to_script(ruleset: &Ruleset, cluster_cidr: IpNet) -> String {
 /// `services` translates incoming connections and the node's own. Refusals are filter rules for connections that were
 /// not translated: for the node's own before the translation (`output` still sees the Service's address), for the rest
 /// in `forward` and `input`. Load balancers at the node's other addresses come after host ports and the ports that Docker
-/// publishes, and of the loopback addresses they take only 127.0.0.1.
+/// publishes, and of the loopback addresses they take only 127.0.0.1. The DNS address is a cluster IP that the node has itself.
 fn base(cluster_cidr: IpNet) -> String {
     let family = cluster_cidr.family();
     let table = table(family);
@@ -159,7 +159,7 @@ fn base(cluster_cidr: IpNet) -> String {
     }}
     chain filter-output-translated {{
         type filter hook output priority -90; policy accept;
-        ct state new {ip} daddr @cluster-ips {refuse_other}
+        ct state new {ip} daddr @cluster-ips fib daddr type != local {refuse_other}
     }}
 {guard}}}
 "#

@@ -140,6 +140,7 @@ impl Proxy {
     fn new(config: Config, node: ThisNode, services: Store<Service>, slices: Index<EndpointSlice>) -> Self {
         let dirty = services.list().iter().map(|service| ObjectKey::of(service.as_ref())).collect();
         let tables: Vec<NftTable> = config.cluster_cidr.iter().map(|cidr| NftTable::new(*cidr)).collect();
+        let health = HealthPorts::new(config.health.subscribe());
         Self {
             config,
             node,
@@ -148,7 +149,7 @@ impl Proxy {
             dirty,
             tables,
             load_balancers: HashSet::new(),
-            health: HealthPorts::default(),
+            health,
             health_ports: BTreeMap::new(),
             backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
         }

@@ -200,6 +200,7 @@ mod tests {
             external_local: false,
             cluster: targets.into_iter().map(|last| EndpointTarget { address: address(last), port: 8080 }).collect(),
             local: Vec::new(),
+            draining: Vec::new(),
         });
         prop::collection::vec(port, 0..2)
     }

@@ -1,6 +1,6 @@
 //! The fields of Nodes that the proxy reads.
 
-use component_helpers::meta::{ObjectMeta, StringMap};
+use component_helpers::meta::DetailedMeta;
 use component_helpers::nodes::NodeStatus;
 use failover::suspicion;
 use serde::Deserialize;
@@ -9,16 +9,17 @@ use serde::Deserialize;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Node {
-    pub metadata: ObjectMeta<StringMap>,
+    pub metadata: DetailedMeta,
     pub spec: NodeSpec,
     pub status: NodeStatus,
 }
 
 impl Node {
-    /// Whether the cluster autoscaler is about to remove the node, or its pod network is cut off.
+    /// Whether the node is being deleted, the cluster autoscaler is about to remove it, or its pod network is cut off.
     pub fn repels_load_balancers(&self) -> bool {
         let is_cut_off = |taint: &Taint| taint.key == suspicion::TAINT && taint.value == suspicion::CUT_OFF;
-        self.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler" || is_cut_off(taint))
+        self.metadata.deletion_timestamp.is_some()
+            || self.spec.taints.iter().any(|taint| taint.key == "ToBeDeletedByClusterAutoscaler" || is_cut_off(taint))
     }
 }
 

@@ -76,6 +76,7 @@ impl Net {
             internal_local: false,
             external_local: false,
             local: cluster.clone(),
+            draining: vec![],
             cluster,
         }
     }

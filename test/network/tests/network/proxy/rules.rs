@@ -320,3 +320,52 @@ fn only_a_load_balancer_of_this_node_takes_its_free_addresses() {
         assert_eq!(format!("{:?}", ports[0].on_node_except), expected, "{published} {listener}");
     }
 }
+
+#[test]
+fn an_address_that_a_new_pod_has_taken_is_no_longer_local() {
+    for endpoints in [["10.42.0.1@here~", "10.42.0.1@there"], ["10.42.0.1@there", "10.42.0.1@here!"]] {
+        let port = &ports(json!({}), &endpoints)[0];
+        assert_eq!((port.cluster.len(), port.local.len()), (1, 0), "{endpoints:?}");
+    }
+}
+
+#[test]
+fn a_terminating_endpoint_serves_unless_it_denies_that() {
+    let mut slice = Arc::unwrap_or_clone(slice(&["10.42.0.1@here~", "10.42.1.1@there"]));
+    slice.endpoints[0].conditions.serving = None;
+    slice.ports[0].protocol = "UDP".into();
+    let service = service(json!({ "ports": [{ "name": "http", "protocol": "UDP", "port": 80 }] }));
+
+    let port = &compute_ports(Family::V4, &service, &[Arc::new(slice)], &here(), &BTreeSet::new())[0];
+    assert_eq!(port.local.len(), 1);
+    assert_eq!(port.draining, port.local);
+}
+
+#[test]
+fn ranges_that_admit_the_node_admit_the_load_balancers_own_addresses() {
+    for (range, expected) in [("172.21.0.0/24", "172.21.0.0/24 192.0.2.7 192.0.2.8"), ("10.0.0.0/8", "10.0.0.0/8")] {
+        let mut service = service(json!({ "loadBalancerSourceRanges": [range] }));
+        let addresses = json!([{ "ip": "192.0.2.7" }, { "ip": "192.0.2.8" }]);
+        service.status.load_balancer.ingress = serde_json::from_value(addresses).unwrap();
+
+        let port = compute_ports(Family::V4, &service, &[], &here(), &BTreeSet::new()).remove(0);
+        assert_eq!(port.source_ranges.unwrap().join(" "), expected);
+    }
+}
+
+#[test]
+fn a_new_time_for_affinity_changes_no_set() {
+    let [short, long] = [10, 20].map(|seconds| {
+        let config = json!({ "clientIP": { "timeoutSeconds": seconds } });
+        ruleset(json!({ "sessionAffinity": "ClientIP", "sessionAffinityConfig": config }), &["10.42.0.1@here"])
+    });
+    assert_eq!(short.sets, long.sets);
+    assert!(chain(&long, "endpoint").unwrap().contains("timeout 20s"));
+}
+
+#[test]
+fn load_balancers_leave_a_node_that_is_being_deleted() {
+    let node = json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } });
+    assert!(serde_json::from_value::<Node>(node).unwrap().repels_load_balancers());
+    assert!(!Node::default().repels_load_balancers());
+}
