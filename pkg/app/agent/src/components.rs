@@ -12,7 +12,7 @@ use crate::checked_node::CheckedNode;
 use crate::conditions::NodeConditionWriter;
 use crate::disks::NodeDirectories;
 use crate::node::{KubeletTlsSource, LocalNode};
-use crate::{address_conflicts, kubelet, network, prepare_host, services};
+use crate::{address_conflicts, kubelet, network, own_pods, prepare_host, services};
 
 /// Clients of the node's components, each with its own identity.
 pub struct NodeClients {
@@ -38,6 +38,7 @@ pub fn start(
     checked.kubelet.runtime_health = conditions.follow(RUNTIME_UNRESPONSIVE, false);
     let directories = NodeDirectories::of(&node.data_dir, &checked.kubelet);
     shutdown.spawn_until_triggered(directories.follow(conditions.follow(DISK_UNWRITABLE, false)));
+    own_pods::start(node, &checked.kubelet.runtime, &own_node, shutdown)?;
 
     let namespaces = Informers::new(clients.policies.clone(), shutdown.clone());
     let policies = services::start_policies(node, clients.policies, &conditions, shutdown);

@@ -1,7 +1,5 @@
 //! The kubelet's configuration.
 
-use std::error::Error;
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,16 +9,16 @@ use component_base::Shutdown;
 use component_base::task::supervise_to_end;
 use config::NodeOptions;
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{NodeAddress, Pod};
+use k8s_openapi::api::core::v1::NodeAddress;
 use kubelet::config::{CloudProvider, RuntimeChoice};
 use kubelet::containerd::runtimes::LABEL_PREFIX;
-use kubelet::pod_network::PodNetwork;
 use kubelet_base::machine::MachineInfo;
 use kubelet_images::peers::ImagePeers;
 
 use crate::addresses::EarlierAddressFlags;
 use crate::labels::{parse_label, parse_taint};
 use crate::node::{KubeletTls, LocalNode};
+use crate::pod_gate::PodGate;
 
 /// The settings that the flags alone decide. Fails with all that cannot work on this machine.
 pub fn configure(
@@ -102,11 +100,14 @@ pub fn start(
         let capacity = MachineInfo::read(&config.root_dir).memory;
         config.reservations.kube.resources.memory = crate::server_memory::reserve(&node.data_dir, capacity)?;
     }
+    if !node.has_other_plugin() {
+        let recorder = client::Recorder::new(to.client.clone(), "coracle-cni", &node.name, shutdown);
+        config.pod_network = Some(Arc::new(PodGate { policies: to.policies, recorder }));
+    }
     config.client = Some(to.client);
     config.node_ips = node.ips.iter().copied().collect();
     config.cluster_dns = vec![*node.network.dns_addresses().primary()];
     config.cluster_domain = node.network.cluster_domain.clone();
-    config.pod_network = to.policies.map(|gate| Arc::new(PolicyGate(gate)) as Arc<dyn PodNetwork>);
     config.permits = Some(crate::permits::settings(&node.options, to.tls.for_guard.clone(), to.namespaces.clone()));
     config.ask_cluster = Some(crate::permits::ask_cluster);
     config.server = Some(kubelet::config::HttpsServerConfig {
@@ -143,21 +144,4 @@ fn image_peers(node: &LocalNode, informers: Informers, tls: &KubeletTls) -> anyh
         })
     };
     Ok(ImagePeers { tls: Arc::new(pki::tls::client_config(roots.clone(), Some(identity))?), find: Arc::new(find) })
-}
-
-/// Connects the kubelet with the network policies.
-struct PolicyGate(network_policy::LocalPodAddresses);
-
-impl PodNetwork for PolicyGate {
-    fn enter<'a>(
-        &'a self,
-        pod: &'a Pod,
-        addresses: &'a [IpAddr],
-    ) -> BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>> {
-        Box::pin(async move { Ok(self.0.enter(serde_json::to_value(pod)?, addresses).await?) })
-    }
-
-    fn leave(&self, uid: &str) {
-        self.0.leave(uid);
-    }
 }

@@ -13,10 +13,13 @@ mod copied_machine;
 mod disks;
 mod kubelet;
 pub mod labels;
+pub mod local_api;
 mod network;
 pub mod node;
 pub mod node_settings;
+mod own_pods;
 pub mod permits;
+mod pod_gate;
 mod prepare_host;
 pub mod reconnect;
 mod server_memory;
@@ -104,6 +107,7 @@ async fn serve(node: &LocalNode, checked: CheckedNode, joined: JoinedNode, serve
     let (roots, identity) = joined.peer_tls();
     let connector = tunnel::ServerConnector::new(pki::tls::client_config(roots, Some(&identity))?);
     api_endpoints::start(node, connector.clone(), joined.servers(), server.clone(), &connections);
+    local_api::start(node.options.lb_server_port, joined.servers(), &connections);
     let copies = CopyCheck::new(node, joined.is_accepted());
     let keeper = TunnelKeeper {
         end: copies.end.clone(),
@@ -172,6 +176,8 @@ fn local_node(options: &AgentOptions) -> anyhow::Result<LocalNode> {
         pod_transport: Default::default(),
         kubelet_inlet: ::kubelet::KubeletInlet::default(),
         api_endpoints: watch::Sender::default(),
+        dns_pod: Default::default(),
+        gateway_pod: Default::default(),
         peers: reachability::Peers::default(),
         silent_nodes: reachability::SilentNodes::default(),
     })

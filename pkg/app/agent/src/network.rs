@@ -47,7 +47,9 @@ pub fn start_pods(
     let options = &node.options;
     let agent_dir = node.data_dir.join("agent");
     let fault = conditions.follow_fault(failover::node_faults::POD_NETWORK_UNAVAILABLE);
-    if options.flannel_backend() == "none" {
+    if node.has_other_plugin() {
+        cni::replace_loopback_link(&cni.bin);
+        cni::replace_loopback_link(&agent_dir.join("cni/bin"));
         let removal = overlay::remove(agent_dir, node.network.cluster_cidr);
         shutdown.spawn(async {
             if let Err(error) = removal.await {

@@ -31,6 +31,9 @@ pub struct LocalNode {
     pub is_backend_fixed: bool,
     /// The backend and the MTU in use, once the node runs. Unlike `options`, they follow the cluster's settings.
     pub pod_transport: tokio::sync::watch::Sender<overlay::Transport>,
+    /// The pods of DNS and the gateway, under another network plugin.
+    pub dns_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,
+    pub gateway_pod: tokio::sync::watch::Sender<built_in_pods::LocalPod>,
     /// The machines that this node cannot reach, once it runs.
     pub peers: reachability::Peers,
     /// The nodes that have not answered it for several seconds. A server reports them.
@@ -62,6 +65,11 @@ impl LocalNode {
         let names = [".svc".to_owned(), format!(".{}", self.network.cluster_domain)];
         let cluster: Vec<String> = ranges.chain(self.ips.iter().map(ToString::to_string)).chain(names).collect();
         ProxySettings::read(|name| std::env::var(name).ok(), &cluster)
+    }
+
+    /// Whether another CNI plugin connects the pods.
+    pub fn has_other_plugin(&self) -> bool {
+        self.options.flannel_backend() == "none"
     }
 
     pub fn is_disabled(&self, component: &str) -> bool {

@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 
+use cni::bridge_filter;
 use component_base::durable;
 use host::cgroups;
 use host::finding::HostCheckResult;
@@ -13,20 +14,25 @@ use crate::node::LocalNode;
 
 /// The start does not wait for the checks: the components keep trying, and work as soon as the machine is repaired.
 pub fn prepare(node: &LocalNode) {
-    if let Err(error) = record_sysctls(node) {
-        tracing::warn!(%error, "cannot record the machine's sysctls, so coracle-killall may not put them back");
-    }
     let network = NetworkUse {
         cluster_cidr: node.network.cluster_cidr,
         flannel_backend: node.options.flannel_backend().to_owned(),
         disable: node.disable.clone(),
     };
+    if let Err(error) = record_sysctls(node, &network) {
+        tracing::warn!(%error, "cannot record the machine's sysctls, so coracle-killall may not put them back");
+    }
+
     std::thread::spawn(move || {
+        if network.needs_bridge_filter() {
+            // The checks report a failure, with its remedy.
+            let _ = network.cluster_cidr.families().try_for_each(bridge_filter::turn_on);
+        }
         cgroups::check(Path::new(cgroups::ROOT)).iter().chain(&network.check()).for_each(HostCheckResult::log)
     });
 }
 
-fn record_sysctls(node: &LocalNode) -> anyhow::Result<()> {
+fn record_sysctls(node: &LocalNode, network: &NetworkUse) -> anyhow::Result<()> {
     let run_dir = &node.options.run_dir;
     fs::create_dir_all(run_dir)?;
     // A node that has run and lacks this file is from a release that recorded nothing.
@@ -34,10 +40,18 @@ fn record_sysctls(node: &LocalNode) -> anyhow::Result<()> {
     if !node.is_disabled("proxy") {
         proxy::RouteLocalnet::new(run_dir).record(node.data_dir.join("agent/kubelet").exists() && !marker.exists())?;
     }
-    if node.options.flannel_backend() != "none" {
+    let mut to_undo = Vec::new();
+    for family in network.cluster_cidr.families() {
+        if network.has_own_pod_network() {
+            to_undo.extend(cni::undo_list(family));
+        } else if network.needs_bridge_filter() && bridge_filter::is_on(family) == Some(false) {
+            to_undo.push((bridge_filter::setting(family).to_owned(), "0".to_owned()));
+        }
+    }
+    if network.has_own_pod_network() || !to_undo.is_empty() {
         let file = run_dir.join("sysctls");
         let mut lines = fs::read_to_string(&file).unwrap_or_default();
-        for (name, value) in node.network.cluster_cidr.families().flat_map(cni::undo_list) {
+        for (name, value) in to_undo {
             if !lines.split_whitespace().any(|word| word == name) {
                 lines += &format!("{name} {value}\n");
             }

@@ -114,6 +114,7 @@ pub fn start_dns(
         network: peer_network(&node.options),
         peers: node.peers.clone(),
         health,
+        pod: node.has_other_plugin().then(|| node.dns_pod.subscribe()),
         upstream_fault,
         stand_in_fault,
         addresses: node.network.dns_addresses().iter().copied().collect(),
@@ -132,7 +133,7 @@ pub fn start_policies(
     shutdown: &Shutdown,
 ) -> Option<network_policy::LocalPodAddresses> {
     let fault = conditions.follow_fault(NETWORK_POLICIES_OUTDATED);
-    if node.options.flannel_backend() == "none" {
+    if node.has_other_plugin() {
         shutdown.spawn(network_policy::remove_rules());
         return None;
     }

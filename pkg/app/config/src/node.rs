@@ -55,6 +55,9 @@ pub struct NodeOptions {
     /// Port of the kubelet API
     #[arg(long, value_name = "PORT", default_value_t = 10250, add = MACHINE)]
     pub kubelet_port: u16,
+    /// Port on 127.0.0.1 of this node that leads to the API of a live server; 0 disables it
+    #[arg(long, value_name = "PORT", default_value_t = 6444, add = MACHINE)]
+    pub lb_server_port: u16,
     /// Directory with manifests of static pods
     #[arg(long, value_name = "DIR", add = MACHINE)]
     pub pod_manifest_path: Option<PathBuf>,

@@ -1,5 +1,6 @@
 //! Tries what the network of a node needs from nft and the kernel.
 
+use cni::bridge_filter;
 use cni::trial::{KernelFeature, try_all};
 use families::{HasFamily as _, PerFamily};
 use ipnet::IpNet;
@@ -29,6 +30,22 @@ impl NetworkUse {
         self.flannel_backend != "none"
     }
 
+    /// The built-in network routes between pods, but another plugin may bridge them.
+    pub fn needs_bridge_filter(&self) -> bool {
+        !self.has_own_pod_network() && !self.disable.iter().any(|part| part == "proxy")
+    }
+
+    fn check_bridge_filter(&self) -> HostCheckResult {
+        let off = self.cluster_cidr.families().find(|family| bridge_filter::is_on(*family) != Some(true));
+        let setting = off.map(|family| bridge_filter::setting(family).replace('/', "."));
+        HostCheckResult {
+            what: "br_netfilter, for Services under a plugin with a bridge, such as flannel".to_owned(),
+            remedy: setting
+                .map(|name| format!("modprobe br_netfilter && sysctl {name}=1; a node tries that when it starts")),
+            needed: false,
+        }
+    }
+
     /// Blocks for some tens of milliseconds, and needs root.
     pub fn check(&self) -> Vec<HostCheckResult> {
         let trials = self.trials();
@@ -52,7 +69,8 @@ impl NetworkUse {
                 KernelFeature::Vxlan | KernelFeature::WireGuard | KernelFeature::Conntrack
             ),
         };
-        trials.into_iter().zip(outcomes).map(finding).collect()
+        let bridge_filter = self.needs_bridge_filter().then(|| self.check_bridge_filter());
+        trials.into_iter().zip(outcomes).map(finding).chain(bridge_filter).collect()
     }
 
     fn trials(&self) -> Vec<NetworkTrial> {

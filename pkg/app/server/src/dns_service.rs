@@ -7,11 +7,13 @@ use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::ServerOptions;
+use tokio::sync::watch;
 
 use crate::elected_loops::is_disabled;
 
-/// Maintains the Service. With `--disable dns`, it removes the one of an earlier start.
-pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
+/// Maintains the Service, and returns whether it is ours. With `--disable dns`, it removes the one of an earlier start.
+pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) -> watch::Receiver<Option<bool>> {
+    let (is_ours, receiver) = watch::channel(None);
     if is_disabled(options, "dns") {
         let stop = shutdown.clone();
         shutdown.spawn(async move {
@@ -19,12 +21,13 @@ pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
                 tracing::warn!(%error, "cannot remove the Service kube-system/kube-dns; delete it to free its address");
             }
         });
-        return;
+        return receiver;
     }
     let config = dns::service::DnsServiceConfig {
         recorder: Recorder::new(admin.clone(), "coracle-dns", "", shutdown),
         informers: Informers::new(admin, shutdown.clone()),
         addresses: options.network.dns_addresses(),
+        is_ours,
         network: peer_network(&options.node),
     };
     supervise("DNS Service", shutdown, move || {
@@ -34,4 +37,5 @@ pub fn start(options: &ServerOptions, admin: Client, shutdown: &Shutdown) {
             Ok::<(), Infallible>(())
         }
     });
+    receiver
 }

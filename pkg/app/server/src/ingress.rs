@@ -34,10 +34,8 @@ pub fn start(
         address: options.api.bind_address,
         node: node.name.clone(),
         cluster_domain: options.network.cluster_domain.clone(),
-        pod_ranges: match node.options.flannel_backend() {
-            "none" => Vec::new(),
-            _ => node.network.cluster_cidr.iter().copied().collect(),
-        },
+        pod_ranges: node.network.cluster_cidr.iter().copied().collect(),
+        pod: node.has_other_plugin().then(|| node.gateway_pod.subscribe()),
         has_pool: !options.virtual_addresses.load_balancer_addresses.is_empty(),
         wants_load_balancer: is_disabled(options, "servicelb") && options.virtual_addresses.vip.is_none(),
         virtual_address: options.virtual_addresses.vip,

@@ -16,6 +16,7 @@ mod backup_leader;
 mod backups;
 mod clients;
 mod context;
+mod daemon_sets;
 mod dns_admission;
 mod dns_service;
 mod elected_loops;
@@ -98,6 +99,9 @@ pub fn run(options: ServerOptions) -> LocalBoxFuture<'static, anyhow::Result<()>
 
         let accepts_servers = peer_listener.is_some();
         let storage = open_store::open(&context, peer_listener, joining).await?;
+        if reset::snapshot_settings(&context.options.common.data_dir)?.is_some() {
+            settings::pod_network::drop_clear_orders(&context.options.node, &storage).await?;
+        }
         if let Some(redirection) = redirection {
             redirection.complete(&context.options.common.data_dir)?;
         }

@@ -46,6 +46,8 @@ pub fn describe(options: &ServerOptions) -> anyhow::Result<LocalNode> {
         pod_transport: Default::default(),
         kubelet_inlet: kubelet::KubeletInlet::default(),
         api_endpoints: Default::default(),
+        dns_pod: Default::default(),
+        gateway_pod: Default::default(),
         peers: reachability::Peers::default(),
         silent_nodes: reachability::SilentNodes::default(),
     };

@@ -22,8 +22,8 @@ use crate::settings::SettingsFollower;
 use crate::snapshots::SnapshotApi;
 use crate::virtual_addresses::VirtualAddresses;
 use crate::{
-    addons, backup_leader, backups, clients, dns_service, elected_loops, ingress, keys, kubelet_checks, kubelet_routes,
-    local_node, monitoring, moves, readiness, remove_deleted_servers, successor,
+    addons, backup_leader, backups, clients, daemon_sets, dns_service, elected_loops, ingress, keys, kubelet_checks,
+    kubelet_routes, local_node, monitoring, moves, readiness, remove_deleted_servers, successor,
 };
 
 /// How long the node waits for a quorum at the start. It is enough to learn that this server was removed.
@@ -165,6 +165,9 @@ impl RunningServer<'_> {
         moves::start(self.context, self.node, self.storage, shutdown);
         let Some(checked) = node else { return Ok(()) };
         kubelet_routes::connect_node(self.server.config(), self.node);
+        let own_api =
+            client::ServerList::new(&crate::kubeconfig::local_address(&self.context.options).to_string(), None);
+        agent::local_api::start(self.node.options.lb_server_port, own_api, &self.stages.api);
         local_node::start_metadata(self.node, self.admin.clone(), shutdown);
         let clients = clients::of_node(self.server, &self.node.name);
         let addresses = self.context.node_ips.subscribe();
@@ -184,7 +187,8 @@ impl RunningServer<'_> {
             let recorder = client::Recorder::new(self.admin.clone(), "coracle-server", &self.node.name, shutdown);
             crate::network_admission::report_stored_excess(&self.server.config().registry, &recorder);
             addons::start(self.context, &self.admin, shutdown)?;
-            dns_service::start(&self.context.options, self.admin.clone(), shutdown);
+            let is_dns_ours = dns_service::start(&self.context.options, self.admin.clone(), shutdown);
+            daemon_sets::start(&self.context.options, is_dns_ours, &self.admin, shutdown);
             ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         }
         Ok(())

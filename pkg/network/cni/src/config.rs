@@ -34,6 +34,9 @@ pub struct NetworkConfig {
     /// The directory of the address reservations.
     #[serde(default)]
     pub data_dir: Option<PathBuf>,
+    /// The file with the whole chain of plugins.
+    #[serde(default)]
+    pub conf_file: Option<PathBuf>,
     #[serde(default)]
     pub runtime_config: RuntimeConfig,
 }
@@ -53,6 +56,18 @@ fn ranges<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PerFamily
 pub struct RuntimeConfig {
     #[serde(default)]
     pub port_mappings: Vec<PortMapping>,
+    #[serde(default)]
+    pub bandwidth: Option<BandwidthLimits>,
+}
+
+/// In bits per second; 0 means no limit. containerd capitalises the field names.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BandwidthLimits {
+    #[serde(alias = "IngressRate")]
+    pub ingress_rate: u64,
+    #[serde(alias = "EgressRate")]
+    pub egress_rate: u64,
 }
 
 /// One host port of a pod. containerd 1.6 capitalises the field names.

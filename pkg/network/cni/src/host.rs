@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,15 +11,12 @@ use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
 use serde_json::json;
 
+use crate::install::{PLUGIN, install_plugins};
 use crate::ipam::Ipam;
 use crate::mtu::{PodPort, resize_pods};
 use crate::pool::AddressPool;
 use crate::{Error, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
 
-/// The plugin's name, by which the runtime finds it.
-pub const PLUGIN: &str = "coracle-cni";
-/// Runtimes before containerd 2.0 run a plugin of this name for every pod.
-const LOOPBACK: &str = "loopback";
 /// The name of our configuration file in the runtime's directory.
 pub const CONFLIST: &str = "10-coracle.conflist";
 /// Links with a smaller MTU have no IPv6.
@@ -59,9 +55,9 @@ pub fn configure(options: &NodeNetworkOptions) -> Result<(), Error> {
     flows::forget_unmasqueraded(&options.pod_cidrs, &options.cluster_cidr);
     firewall::accept_pods(&options.cluster_cidr, &options.bridge, &options.data_dir);
     warn_of_others(&options.conf_dir);
-    install_plugins(&options.bin_dir)?;
+    let plugins = install_plugins(&options.bin_dir)?;
     write_conflist(options)?;
-    note_installed(options)
+    note_installed(options, plugins)
 }
 
 /// Restores the bridge with its addresses, routes and ports, and gives all pods the present MTU. Leaves the rules alone.
@@ -156,11 +152,19 @@ fn warn_of_others(conf_dir: &Path) {
     let files = fs::read_dir(conf_dir).into_iter().flatten().flatten().map(|file| file.file_name());
     if let Some(first) = first_before_ours(files.filter_map(|name| name.into_string().ok())) {
         let file = conf_dir.join(first);
+        if fs::read_to_string(&file).is_ok_and(|text| delegates_to_us(&text)) {
+            return;
+        }
         tracing::warn!(
             file = %file.display(),
             "the runtime uses this network configuration instead of Coracle's; move it to another directory, or set --flannel-backend=none"
         );
     }
+}
+
+/// Multus and its like have a copy of our configuration, the name of its file, or that of its network.
+fn delegates_to_us(configuration: &str) -> bool {
+    [PLUGIN, CONFLIST, "\"coracle\""].iter().any(|name| configuration.contains(name))
 }
 
 fn first_before_ours(names: impl Iterator<Item = String>) -> Option<String> {
@@ -169,9 +173,8 @@ fn first_before_ours(names: impl Iterator<Item = String>) -> Option<String> {
 }
 
 /// Lists the files outside of the data directory, one path per line, for `coracle-uninstall`.
-fn note_installed(options: &NodeNetworkOptions) -> Result<(), Error> {
-    let links = [PLUGIN, LOOPBACK].map(|name| options.bin_dir.join(name));
-    let ours = links.into_iter().filter(|link| link.is_symlink()).chain([options.conf_dir.join(CONFLIST)]);
+fn note_installed(options: &NodeNetworkOptions, plugins: Vec<PathBuf>) -> Result<(), Error> {
+    let ours = plugins.into_iter().chain([options.conf_dir.join(CONFLIST)]);
     let text: String = ours.map(|path| format!("{}\n", path.display())).collect();
     let note = options.data_dir.join("installed");
     // On a full disk, only an unchanged file lets the node start.
@@ -206,39 +209,6 @@ fn release_leaks(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
     Ok(())
 }
 
-fn install_plugins(bin_dir: &Path) -> Result<(), Error> {
-    let program = running_program()?;
-    fs::create_dir_all(bin_dir).map_err(Error::io(format!("creating {}", bin_dir.display())))?;
-    install_link(&program, &bin_dir.join(PLUGIN))?;
-    // A real loopback plugin on the host stays.
-    let loopback = bin_dir.join(LOOPBACK);
-    match fs::symlink_metadata(&loopback) {
-        Ok(existing) if !existing.is_symlink() => Ok(()),
-        _ => install_link(&program, &loopback),
-    }
-}
-
-/// The path of the running program, or of its successor if it was replaced.
-fn running_program() -> Result<PathBuf, Error> {
-    let program = std::env::current_exe().map_err(Error::io("finding the running program"))?;
-    let replaced = program.to_str().and_then(|path| path.strip_suffix(" (deleted)")).map(PathBuf::from);
-    Ok(replaced.filter(|path| path.exists()).unwrap_or(program))
-}
-
-fn install_link(program: &Path, link: &Path) -> Result<(), Error> {
-    if fs::read_link(link).is_ok_and(|target| target == program) {
-        return Ok(());
-    }
-    let fresh = link.with_extension("new");
-    let failed = || Error::io(format!("installing {}", link.display()));
-    match fs::remove_file(&fresh) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed()(error)),
-        _ => {}
-    }
-    std::os::unix::fs::symlink(program, &fresh).map_err(failed())?;
-    durable::rename(&fresh, link).map_err(failed())
-}
-
 fn conflist_plugin(options: &NodeNetworkOptions) -> serde_json::Value {
     json!({
         "cniVersion": "1.0.0",
@@ -248,7 +218,8 @@ fn conflist_plugin(options: &NodeNetworkOptions) -> serde_json::Value {
         "mtu": options.mtu,
         "subnet": options.pod_cidrs.map(IpNet::trunc).to_string(),
         "dataDir": options.data_dir,
-        "capabilities": { "portMappings": true },
+        "confFile": options.conf_dir.join(CONFLIST),
+        "capabilities": { "portMappings": true, "bandwidth": true },
     })
 }
 
@@ -278,6 +249,13 @@ mod tests {
         let first = |names: &[&str]| first_before_ours(names.iter().map(|name| (*name).to_owned()));
         assert_eq!(first(&["87-podman.conflist", CONFLIST, "00-notes.txt", ".conflist.new"]), None);
         assert_eq!(first(&["10-containerd-net.conflist", "05-a.conf", CONFLIST]).as_deref(), Some("05-a.conf"));
+    }
+
+    #[test]
+    fn a_plugin_that_delegates_is_no_rival() {
+        assert!(delegates_to_us(r#"{"type": "multus", "delegates": [{"plugins": [{"type": "coracle-cni"}]}]}"#));
+        assert!(delegates_to_us(r#"{"type": "multus-shim", "clusterNetwork": "/host/net.d/10-coracle.conflist"}"#));
+        assert!(!delegates_to_us(r#"{"type": "calico", "kubeconfig": "/var/lib/coracle/agent/cni/net.d/calico"}"#));
     }
 
     #[test]

@@ -10,13 +10,16 @@
 //! It must not know the Kubernetes API: [`configure`] gets its settings from the caller, and the runtime describes the
 //! pod. Start reading at [`plugin`].
 
+mod bandwidth;
 mod bridge;
+pub mod bridge_filter;
 pub mod config;
 mod error;
 pub mod firewall;
 mod flows;
 mod host;
 mod hostports;
+mod install;
 pub mod ipam;
 mod mtu;
 mod netns;
@@ -35,7 +38,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub use error::Error;
-pub use host::{CONFLIST, NodeNetworkOptions, PLUGIN, configure, repair_bridge, set_sysctls};
+pub use host::{CONFLIST, NodeNetworkOptions, configure, repair_bridge, set_sysctls};
+pub use install::{PLUGIN, replace_loopback_link};
 pub use ruleset::watched_rules;
 pub use sysctl::undo_list;
 

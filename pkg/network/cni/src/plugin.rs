@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::config::{Command, NetworkConfig, Request, VERSIONS, version_of};
 use crate::ipam::Ipam;
 use crate::result::{AttachedAddresses, Interface, loopback};
-use crate::{Error, bridge, hostports, netns, sysctl};
+use crate::{Error, bandwidth, bridge, hostports, netns, sysctl};
 
 /// Runs the requested command; the returned value goes to standard output.
 pub fn run(variable: impl Fn(&str) -> Option<String>, config: &[u8]) -> Result<Option<Value>, Error> {
@@ -68,6 +68,7 @@ fn attach(
         netlink.attach(port.index, bridge.index).await?;
         Ok(port)
     })?;
+    bandwidth::limit(config, &port)?;
     let gateways = gateways.map(IpNet::addr);
     netns::enter(path, || set_up_inside(&request.interface, &addresses, &gateways))?;
     hostports::add(
@@ -112,7 +113,11 @@ fn delete(config: &NetworkConfig, request: &Request) -> Result<(), Error> {
     let id = &request.container_id;
     let interface = &request.interface;
     hostports::remove(config.data_dir()?, id, interface)?;
-    netlink::block_on(async |netlink| netlink.delete(&host_interface(id, interface)).await)?;
+    let port = host_interface(id, interface);
+    netlink::block_on(async |netlink| {
+        netlink.delete(&port).await?;
+        netlink.delete(&bandwidth::detour_of(&port)).await
+    })?;
     // The address is freed last: nobody else may get it while the interface could still have it.
     Ipam::open(config.data_dir()?, config.pool()?)?.release(id, interface)?;
     Ok(())

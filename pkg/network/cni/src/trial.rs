@@ -18,6 +18,8 @@ pub enum KernelFeature {
     Veth,
     Vxlan,
     WireGuard,
+    /// Limits for the bandwidth of pods.
+    Shaping,
     /// The removal of entries from connection tracking.
     Conntrack,
     /// The rules of this script for nft.
@@ -49,6 +51,8 @@ impl KernelFeature {
                 Ok(netlink::block_on(async |netlink| netlink.ensure_vxlan(&device).await.map(drop))?)
             }
             Self::WireGuard => Ok(netlink::block_on(async |netlink| netlink.ensure_wireguard("wg").await.map(drop))?),
+            // The loopback interface is always the first.
+            Self::Shaping => Ok(netlink::block_on(async |netlink| netlink.limit_receiving(1, "ifb", 1 << 20).await)?),
             Self::Conntrack => {
                 conntrack::remove(ConntrackScope::All, |_| false).map_err(Error::io("listing conntrack entries"))
             }

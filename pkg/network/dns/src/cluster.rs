@@ -4,9 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use client::{Index, Informer, Informers, Store, WatchScope};
+use client::{Handler, Index, Informer, Informers, Store, WatchScope};
 use component_helpers::nodes::Node;
 use component_helpers::services::{EndpointSlice, Service};
+use tokio::sync::Notify;
 
 use crate::zone::ClusterData;
 
@@ -49,6 +50,32 @@ impl WatchedCluster {
             slices_by_service,
             slices_by_address,
         }
+    }
+
+    /// Notifies `changed` of changes to the Service with one of these addresses, and to its slices, until the result is dropped.
+    pub fn follow_service_at(
+        &self,
+        addresses: &[IpAddr],
+        changed: &Arc<Notify>,
+    ) -> (Handler<Service>, Handler<EndpointSlice>) {
+        let addresses = addresses.to_vec();
+        let has_address = move |service: &Arc<Service>| service.addresses().iter().any(|it| addresses.contains(it));
+        let is_holder = has_address.clone();
+        let store = self.store.clone();
+        let service_of = move |slice: &Arc<EndpointSlice>| store.get(&slice.metadata.namespace, slice.service()?);
+
+        let [by_service, by_slice] = [changed.clone(), changed.clone()];
+        let services = self.services.handle(move |change| {
+            if change.old.iter().chain(&change.new).any(&has_address) {
+                by_service.notify_one();
+            }
+        });
+        let slices = self.slices.handle(move |change| {
+            if change.old.iter().chain(&change.new).filter_map(&service_of).any(|service| is_holder(&service)) {
+                by_slice.notify_one();
+            }
+        });
+        (services, slices)
     }
 
     /// Waits for complete caches. Names have answers only after that.

@@ -5,7 +5,7 @@
 //! [`server`] (the protocol), [`forward`] (all other names) and [`custom`] (the user's additions).
 //!
 //! Each pod asks its own node: [`table`] leads the DNS address to the server's port or, while the server is away, to other
-//! nodes, and [`sync`] keeps that up to date. The proxy leaves the address alone (its `own_addresses`). [`service`] is the
+//! nodes, and [`sync`] keeps that up to date. [`endpoints`] tells when the user's own server takes over. [`service`] is the
 //! servers' part. [`upstream`] and [`stand_in_checks`] notice resolvers and stand-ins that do not answer.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -15,6 +15,7 @@ mod clients;
 mod cluster;
 mod corefile;
 pub mod custom;
+mod endpoints;
 mod exchange;
 pub mod forward;
 pub mod last_good;
@@ -63,6 +64,8 @@ pub struct Config {
     /// The network over which nodes answer for each other.
     pub network: NodeNetwork,
     pub peers: Peers,
+    /// The pod in which the server listens too, if another CNI plugin enforces network policies.
+    pub pod: Option<watch::Receiver<built_in_pods::LocalPod>>,
     /// Receives whether the server works, or why not.
     pub health: watch::Sender<Option<Result<(), String>>>,
     /// Receive the faults of the host's resolvers, and of the nodes that stand in for this one.

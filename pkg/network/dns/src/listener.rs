@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use built_in_pods::{DNS_PORT, PodNamespace};
 use component_base::task;
 use hickory_proto::op::Message;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
@@ -33,17 +34,41 @@ pub struct Listener {
 impl Listener {
     /// The machine need not have the address yet.
     pub fn open<C: ClusterData>(server: &Arc<Server<C>>, address: SocketAddr, admits: Admits) -> Result<Self, Error> {
-        let open = || {
-            let tcp = TcpListener::from_std(bind(address, SocketType::STREAM)?.into())?;
-            // Port 0 (in tests) must become the same port for UDP and TCP.
-            let address = tcp.local_addr()?;
-            let udp = Arc::new(UdpSocket::from_std(bind(address, SocketType::DGRAM)?.into())?);
-            let mut tasks = JoinSet::new();
-            task::spawn_in(&mut tasks, serve_udp(server.clone(), udp.clone(), admits.clone()));
-            task::spawn_in(&mut tasks, serve_tcp(server.clone(), tcp, admits));
-            Ok(Self { address, udp, _tasks: tasks })
-        };
+        let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let socket = |kind| net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None);
+        let open = || Self::serve(server, [socket(SocketType::STREAM)?, socket(SocketType::DGRAM)?], address, admits);
         open().map_err(|source| Error::Listen { address, source })
+    }
+
+    /// Listens at an address of a pod. The network plugin decides who gets there.
+    pub(crate) async fn open_in<C: ClusterData>(
+        server: &Arc<Server<C>>,
+        pod: &PodNamespace,
+        ip: IpAddr,
+    ) -> Result<Self, Error> {
+        let address = SocketAddr::new(ip, DNS_PORT);
+        let open = async {
+            let sockets = [pod.socket(ip, SocketType::STREAM).await?, pod.socket(ip, SocketType::DGRAM).await?];
+            Self::serve(server, sockets, address, Arc::new(|_| true))
+        };
+        open.await.map_err(|source| Error::Listen { address, source })
+    }
+
+    fn serve<C: ClusterData>(
+        server: &Arc<Server<C>>,
+        [tcp, udp]: [OwnedFd; 2],
+        address: SocketAddr,
+        admits: Admits,
+    ) -> std::io::Result<Self> {
+        let tcp = TcpListener::from_std(bind(tcp, address, SocketType::STREAM)?.into())?;
+        // Port 0 (in tests) must become the same port for UDP and TCP.
+        let address = tcp.local_addr()?;
+        let udp = Arc::new(UdpSocket::from_std(bind(udp, address, SocketType::DGRAM)?.into())?);
+
+        let mut tasks = JoinSet::new();
+        task::spawn_in(&mut tasks, serve_udp(server.clone(), udp.clone(), admits.clone()));
+        task::spawn_in(&mut tasks, serve_tcp(server.clone(), tcp, admits));
+        Ok(Self { address, udp, _tasks: tasks })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -59,9 +84,7 @@ impl Listener {
     }
 }
 
-fn bind(address: SocketAddr, kind: SocketType) -> std::io::Result<OwnedFd> {
-    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
-    let socket = net::socket_with(family, kind, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+fn bind(socket: OwnedFd, address: SocketAddr, kind: SocketType) -> std::io::Result<OwnedFd> {
     sockopt::set_ip_freebind(&socket, true)?;
     sockopt::set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
     net::bind(&socket, &address)?;

@@ -1,5 +1,5 @@
-//! The Service `kube-system/kube-dns`, whose endpoints are the nodes' servers. Charts look up its name, and nodes without
-//! a server of their own reach DNS through it.
+//! The Service `kube-system/kube-dns`, whose endpoints are the nodes' servers or their built-in pods. Charts look up its
+//! name, and nodes without a server of their own reach DNS through it.
 //!
 //! Every API server runs this loop; all want the same. A user's Service with that name or that address stays as it is.
 
@@ -7,13 +7,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Cached as _, Client, EventType, Handler, Informers, Recorder, Store, WatchScope, raw};
-use component_helpers::nodes::Node;
+use built_in_pods::{BuiltInPart, DNS_PORT, Pod};
+use client::{Cached as _, Client, EventType, Handler, Informer, Informers, Recorder, Store, WatchScope, raw};
+use component_helpers::nodes::{CONTROL_PLANE, Node};
 use families::{HasFamily as _, PerFamily};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Service};
 use reachability::NodeNetwork;
 use serde_json::{Value, json};
+use sorting::Sort as _;
+use tokio::sync::{Notify, watch};
 
 use crate::nodes::{self, PORT};
 use crate::{custom, last_good};
@@ -22,8 +25,8 @@ const NAMESPACE: &str = "kube-system";
 const NAME: &str = "kube-dns";
 const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
 const ENDPOINTS: &str = "/api/v1/namespaces/kube-system/endpoints";
-const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-const MANAGER: &str = "coracle";
+pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+pub(crate) const MANAGER: &str = "coracle";
 const PORTS: [(&str, &str); 2] = [("dns", "UDP"), ("dns-tcp", "TCP")];
 /// Each change of the endpoints goes to every node, so a large cluster lists only some nodes.
 const ENDPOINTS_MAX: usize = 32;
@@ -38,6 +41,8 @@ pub struct DnsServiceConfig {
     pub addresses: PerFamily<IpAddr>,
     pub network: NodeNetwork,
     pub recorder: Recorder,
+    /// Receives false while a Service of the user has the name or the address.
+    pub is_ours: watch::Sender<Option<bool>>,
 }
 
 /// Maintains the Service until the future is dropped.
@@ -49,7 +54,7 @@ pub fn run(config: DnsServiceConfig) -> BoxFuture<'static, ()> {
         let holders = informers
             .get::<Service>(WatchScope::all().fields(&format!("spec.clusterIP={}", config.addresses.primary())));
         let endpoints = informers.get::<Endpoints>(WatchScope::object(NAMESPACE, NAME));
-        let changed = Arc::new(tokio::sync::Notify::new());
+        let changed = Arc::new(Notify::new());
         let [a, b, c, d] = [(); 4].map(|()| changed.clone());
         let _handlers = (
             nodes.handle(move |change| {
@@ -63,7 +68,12 @@ pub fn run(config: DnsServiceConfig) -> BoxFuture<'static, ()> {
         );
         let _complaints = complain(informers, config.recorder.clone());
         tokio::join!(nodes.synced(), named.synced(), holders.synced(), endpoints.synced());
+        let pods = match config.network {
+            NodeNetwork::Nodes => Some(WatchedPods::start(informers, &changed).await),
+            NodeNetwork::Pods => None,
+        };
         let seen = DnsServiceObjects {
+            pods,
             nodes: nodes.store(),
             named: named.store(),
             holders: holders.store(),
@@ -111,7 +121,49 @@ pub fn remove(client: &Client) -> BoxFuture<'_, Result<(), kube::Error>> {
     })
 }
 
+/// The built-in pods, under another network plugin.
+struct WatchedPods {
+    pods: Informer<Pod>,
+    /// Servers of earlier versions, which would put the nodes back into the Endpoints.
+    earlier_servers: Informer<Node>,
+    _handlers: (Handler<Pod>, Handler<Node>),
+}
+
+impl WatchedPods {
+    async fn start(informers: &Informers, changed: &Arc<Notify>) -> Self {
+        let pods = informers.get::<Pod>(BuiltInPart::Dns.pods());
+        let selector = format!("{CONTROL_PLANE},!{}", BuiltInPart::Dns.node_label());
+        let earlier_servers = informers.get::<Node>(WatchScope::all().labels(&selector));
+        let [by_pod, by_server] = [changed.clone(), changed.clone()];
+        let _handlers =
+            (pods.handle(move |_| by_pod.notify_one()), earlier_servers.handle(move |_| by_server.notify_one()));
+
+        tokio::join!(pods.synced(), earlier_servers.synced());
+        Self { pods, earlier_servers, _handlers }
+    }
+
+    /// The addresses for the Endpoints.
+    fn addresses(&self) -> Vec<Value> {
+        if self.earlier_servers.store().list().iter().any(|server| server.has_condition("Ready", "True")) {
+            return Vec::new();
+        }
+        let mut ready = self.pods.store().list();
+        ready.retain(|pod| pod.is_ready());
+        ready.sort_stable_by(|a, b| a.name().cmp(b.name()));
+
+        let mut addresses = Vec::new();
+        for pod in ready.iter().take(ENDPOINTS_MAX) {
+            let target = json!({ "kind": "Pod", "namespace": NAMESPACE, "name": pod.name(), "uid": pod.metadata.uid });
+            addresses.extend(
+                pod.addresses().map(|ip| json!({ "ip": ip, "nodeName": pod.node_name(), "targetRef": target })),
+            );
+        }
+        addresses
+    }
+}
+
 struct DnsServiceObjects {
+    pods: Option<WatchedPods>,
     nodes: Store<Node>,
     named: Store<Service>,
     /// The Service that has the DNS address, whatever its name.
@@ -121,12 +173,16 @@ struct DnsServiceObjects {
 
 async fn sync(config: &DnsServiceConfig, seen: &DnsServiceObjects) -> Result<(), kube::Error> {
     let client = config.informers.client();
-    let subsets = subsets(config, &seen.nodes.list());
-    match seen.named.get(NAMESPACE, NAME) {
+    let subsets = subsets(config, seen);
+    let named = seen.named.get(NAMESPACE, NAME);
+    let has_no_rival = Some(named.iter().chain(&seen.holders.list()).all(|service| is_ours(service)));
+    config.is_ours.send_if_modified(|known| std::mem::replace(known, has_no_rival) != has_no_rival);
+
+    match named {
         None if subsets.is_null() || !seen.holders.is_empty() => return Ok(()),
         None => drop(raw::send(client, "POST", SERVICES, &service(&config.addresses)).await?),
         Some(service) if !is_ours(&service) => return Ok(()),
-        Some(service) => add_second_address(config, &service).await?,
+        Some(service) => update_spec(config, &service).await?,
     }
     let Some(current) = seen.endpoints.get(NAMESPACE, NAME) else {
         let new = json!({ "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata(), "subsets": subsets });
@@ -140,11 +196,18 @@ async fn sync(config: &DnsServiceConfig, seen: &DnsServiceObjects) -> Result<(),
     Ok(())
 }
 
-/// A cluster can get its second address family later.
-async fn add_second_address(config: &DnsServiceConfig, current: &Service) -> Result<(), kube::Error> {
+/// A cluster can get its second address family later. A user who adds a selector needs the usual target port, which
+/// earlier versions did not set.
+async fn update_spec(config: &DnsServiceConfig, current: &Service) -> Result<(), kube::Error> {
     let mut object = json!(current);
     if config.addresses.secondary().is_some() && object["spec"]["clusterIPs"][1].is_null() {
         object["spec"] = service(&config.addresses)["spec"].take();
+    }
+    for port in object["spec"]["ports"].as_array_mut().into_iter().flatten().filter(|port| port["targetPort"] == PORT) {
+        port["targetPort"] = DNS_PORT.into();
+    }
+
+    if object != json!(current) {
         raw::send(config.informers.client(), "PUT", &format!("{SERVICES}/{}", current.name()), &object).await?;
     }
     Ok(())
@@ -161,8 +224,7 @@ fn metadata() -> Value {
 }
 
 fn service(addresses: &PerFamily<IpAddr>) -> Value {
-    let ports =
-        PORTS.map(|(name, protocol)| json!({ "name": name, "protocol": protocol, "port": 53, "targetPort": PORT }));
+    let ports = PORTS.map(|(name, protocol)| json!({ "name": name, "protocol": protocol, "port": DNS_PORT }));
     let spec = json!({
         "clusterIP": addresses.primary(),
         "clusterIPs": addresses.iter().collect::<Vec<_>>(),
@@ -174,10 +236,20 @@ fn service(addresses: &PerFamily<IpAddr>) -> Value {
 }
 
 /// The subsets of the Endpoints, which a controller mirrors to EndpointSlices; null if no node serves DNS.
-fn subsets(config: &DnsServiceConfig, nodes: &[Arc<Node>]) -> Value {
-    let of_family = |family| nodes::serving(nodes, config.network, family).into_iter().take(ENDPOINTS_MAX);
+fn subsets(config: &DnsServiceConfig, seen: &DnsServiceObjects) -> Value {
+    let pods = seen.pods.as_ref().map(WatchedPods::addresses).unwrap_or_default();
+    if !pods.is_empty() {
+        return subset(&pods, DNS_PORT);
+    }
+
+    let nodes = seen.nodes.list();
+    let of_family = |family| nodes::serving(&nodes, config.network, family).into_iter().take(ENDPOINTS_MAX);
     let serving = config.addresses.families().flat_map(of_family);
     let addresses: Vec<Value> = serving.map(|(node, ip)| json!({ "ip": ip, "nodeName": node })).collect();
-    let ports = PORTS.map(|(name, protocol)| json!({ "name": name, "protocol": protocol, "port": PORT }));
+    subset(&addresses, PORT)
+}
+
+fn subset(addresses: &[Value], port: u16) -> Value {
+    let ports = PORTS.map(|(name, protocol)| json!({ "name": name, "protocol": protocol, "port": port }));
     if addresses.is_empty() { Value::Null } else { json!([{ "addresses": addresses, "ports": ports }]) }
 }

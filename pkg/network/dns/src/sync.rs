@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use built_in_pods::{LocalPod, PodNamespace};
 use client::{Informer, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::clock::until_beat;
@@ -15,16 +16,17 @@ use hickory_proto::rr::Name;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::ConfigMap;
 use reachability::NodeNetwork;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::clients::ClientFilter;
 use crate::cluster::WatchedCluster;
+use crate::endpoints::DnsEndpoints;
 use crate::forward::Forwarder;
 use crate::listener::{Admits, Listener};
 use crate::nodes::{self, PORT};
 use crate::server::Server;
-use crate::table::{self, HEARTBEAT, NftTable, StandIns};
+use crate::table::{self, DnsPods, HEARTBEAT, NftTable, StandIns};
 use crate::zone::Zone;
 use crate::{Config, Error, address, custom, last_good, stand_in_checks, upstream};
 
@@ -99,6 +101,13 @@ async fn serve(
         config.informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
             server.customize(change.new.as_ref().map(|map| last_good::rules(map).0).unwrap_or_default());
         });
+    let endpoints = Arc::new(Notify::new());
+    let _followed = cluster.follow_service_at(&config.addresses, &endpoints);
+    let mut pod = dns.pod.clone();
+    if shutdown.race(built_in_pods::first_lookup(&pod)).await.is_none() {
+        return Ok(());
+    }
+
     let mut due = Some(Instant::now() + PATIENCE);
     let mut next_beat = Instant::now();
     let mut has_names = false;
@@ -112,6 +121,8 @@ async fn serve(
             Some(change) = changes.next() => has_news = Node::differs(&change),
             Ok(()) = unreachable.changed() => {}
             Ok(()) = silent.changed() => dns.silent.clone_from(&silent.borrow()),
+            Ok(()) = pod.changed() => {}
+            () = endpoints.notified() => has_news = has_names,
             Some(_) = loopback.next() => {}
             () = dns.watch.removed() => dns.applied.clear(),
             // Until the server knows the names, the stand-ins give better answers.
@@ -140,6 +151,10 @@ struct DnsController<'a> {
     server: Arc<Server<WatchedCluster>>,
     clients: Arc<ClientFilter>,
     listeners: BTreeMap<IpAddr, Listener>,
+    cluster: WatchedCluster,
+    /// With the built-in network, it has no sender and never changes.
+    pod: watch::Receiver<LocalPod>,
+    pod_listeners: Option<(Arc<PodNamespace>, Vec<Listener>)>,
     watch: nft::RulesetWatch,
     /// The tables in the kernel; empty if they are unknown.
     applied: Vec<NftTable>,
@@ -161,7 +176,10 @@ impl<'a> DnsController<'a> {
         let pods = (config.network == NodeNetwork::Nodes).then(unsaved);
         Ok(Self {
             config,
-            server: Arc::new(Server::new(zone, cluster, forwarder)),
+            server: Arc::new(Server::new(zone, cluster.clone(), forwarder)),
+            cluster,
+            pod: config.pod.clone().unwrap_or_else(|| watch::channel(LocalPod::default()).1),
+            pod_listeners: None,
             clients: Arc::new(ClientFilter::new(config.cluster_cidr, &nodes.store(), pods)),
             nodes,
             listeners: BTreeMap::new(),
@@ -174,7 +192,7 @@ impl<'a> DnsController<'a> {
 
     /// Applies the rules even if the server cannot listen: then the stand-ins answer.
     async fn sync(&mut self, has_nodes: bool) -> Result<(), Error> {
-        let listening = self.listen().await;
+        let listening = self.listen().await.and(self.listen_in_pod().await);
         // The stand-ins of an earlier run are better than none.
         if has_nodes || self.watch.is_missing() {
             self.apply().await?;
@@ -208,9 +226,40 @@ impl<'a> DnsController<'a> {
         Ok(())
     }
 
+    async fn listen_in_pod(&mut self) -> Result<(), Error> {
+        let wanted = self.pod.borrow().namespace.clone();
+        self.pod_listeners.take_if(|(open, _)| !wanted.as_ref().is_some_and(|wanted| Arc::ptr_eq(open, wanted)));
+        let (Some(pod), None) = (wanted, &self.pod_listeners) else { return Ok(()) };
+
+        let mut listeners = Vec::new();
+        for address in pod.addresses() {
+            listeners.push(Listener::open_in(&self.server, &pod, *address).await?);
+        }
+        self.pod_listeners = Some((pod, listeners));
+        Ok(())
+    }
+
+    fn table(&self, address: IpAddr) -> NftTable {
+        let config = self.config;
+        let endpoints = DnsEndpoints::at(&self.cluster, address);
+        let mut pods = DnsPods::default();
+        if let Some((pod, _)) = &self.pod_listeners
+            && self.pod.borrow().is_ready
+        {
+            pods.own = pod.address_like(address);
+        }
+        if config.pod.is_some() {
+            let serving = Vec::from_iter(endpoints.pods.iter().map(|(node, address)| (node.as_str(), *address)));
+            let unreachable = config.peers.unreachable();
+            pods.others = nodes::stand_ins(&serving, &config.node_name, &unreachable);
+            // Without a pod of its own, the node's server is better than a pod that it cannot reach.
+            pods.others.retain(|other| serving.iter().any(|(node, pod)| pod == other && !unreachable.has_node(node)));
+        }
+        NftTable { address, stand_ins: self.stand_ins(address), pods, is_replaced: endpoints.is_replaced }
+    }
+
     async fn apply(&mut self) -> Result<(), Error> {
-        let table = |address: &IpAddr| NftTable { address: *address, stand_ins: self.stand_ins(*address) };
-        let wanted: Vec<NftTable> = self.config.addresses.iter().map(table).collect();
+        let wanted: Vec<NftTable> = self.config.addresses.iter().map(|address| self.table(*address)).collect();
         if wanted == self.applied {
             return Ok(());
         }
@@ -238,7 +287,7 @@ impl<'a> DnsController<'a> {
     }
 
     fn has_stand_ins(&self) -> bool {
-        self.applied.iter().any(|table| table.stand_ins.is_some())
+        self.applied.iter().any(NftTable::has_stand_ins)
     }
 
     fn blocked(&self) -> Option<SocketAddr> {

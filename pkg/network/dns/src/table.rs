@@ -9,6 +9,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use built_in_pods::DNS_PORT;
+use component_base::hash::fnv32a;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 
@@ -24,6 +26,8 @@ const DELIVERED_SECONDS: u8 = ASKED_SECONDS + 1;
 /// each case, their next query takes the new way, while answers still return the old way.
 const ZONE_ALIVE: u16 = 53_001;
 const ZONE_AWAY: u16 = 53_002;
+/// The zones for built-in pods. The choice depends on their addresses, so that no client stays with a former pod.
+const POD_ZONES: std::ops::Range<u32> = 53_003..57_000;
 /// A stand-in whose own server is away passes queries on. They start with 64 hops; this ends circles.
 const HOPS_LEFT: u8 = 48;
 
@@ -39,6 +43,17 @@ pub struct NftTable {
     pub address: IpAddr,
     /// `None` if no other node can answer.
     pub stand_ins: Option<StandIns>,
+    pub pods: DnsPods,
+    /// Whether the user's own server answers. The service proxy then translates the address.
+    pub is_replaced: bool,
+}
+
+/// The ready built-in pods. Another network plugin judges a query after its translation, so it must lead to one of them.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct DnsPods {
+    pub own: Option<IpAddr>,
+    /// Those that answer while this node's server or pod is away.
+    pub others: Vec<IpAddr>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -68,6 +83,14 @@ impl NftTable {
         let mut rules = Vec::new();
         if has_zones {
             rules.push(("zones", "ct state untracked return".to_owned()));
+        }
+        if self.is_replaced {
+            let leave = format!("{ip} daddr {address} {TRANSPORTS} th dport 53 return");
+            rules.extend([("zones", leave.clone()), ("queries", leave)]);
+        }
+        rules.extend(self.pod_rules(has_zones));
+        if let Some(own) = self.pods.own {
+            rules.push(("raw-prerouting", format!("{ip} saddr {own} {icmp} type destination-unreachable drop")));
         }
         if let Some(stand_ins) = &self.stand_ins {
             rules.extend(stand_ins.rules(address, has_zones));
@@ -111,9 +134,38 @@ table {table} {{
         )
     }
 
+    /// Rules with the names of their chains. The node's own queries pass no policy, and keep their usual way.
+    fn pod_rules(&self, has_zones: bool) -> Vec<(&'static str, String)> {
+        let ip = nft::prefix(self.address.family());
+        let queries = format!("{ip} daddr {} {TRANSPORTS} th dport 53 fib saddr type != local", self.address);
+        let if_alive = if self.has_stand_ins() { "meta protocol @alive" } else { "" };
+
+        let mut rules = Vec::new();
+        for (pods, condition) in [(self.pods.own.as_slice(), if_alive), (&self.pods.others, "")] {
+            if has_zones && !pods.is_empty() {
+                let zone = POD_ZONES.start + fnv32a(list(pods).as_bytes()) % (POD_ZONES.end - POD_ZONES.start);
+                rules.push(("zones", format!("{queries} {condition} ct original zone set {zone} return")));
+            }
+            rules.extend(choose_among(pods, DNS_PORT).map(|rule| ("queries", format!("{queries} {condition} {rule}"))));
+        }
+
+        // Without br_netfilter, the answer would cross a plugin's bridge untranslated.
+        if let Some(own) = self.pods.own {
+            rules.push((
+                "nat-postrouting",
+                format!("ct status dnat {ip} daddr {own} meta oifkind \"bridge\" masquerade"),
+            ));
+        }
+        rules
+    }
+
+    pub fn has_stand_ins(&self) -> bool {
+        self.stand_ins.is_some() || !self.pods.others.is_empty()
+    }
+
     /// The script that sends new queries to the stand-ins at once, if there are any.
     pub fn hand_over(&self) -> Option<String> {
-        self.stand_ins.as_ref().map(|_| format!("flush set {} alive\n", name(self.address.family())))
+        self.has_stand_ins().then(|| format!("flush set {} alive\n", name(self.address.family())))
     }
 }
 
@@ -138,15 +190,19 @@ impl StandIns {
             }
             rules.push(("queries", format!("{queries} {IS_AWAY} goto stand-ins")));
         }
-        for (number, other) in self.others.iter().enumerate() {
-            let left = self.others.len() - number;
-            let to = SocketAddr::new(*other, PORT);
-            rules.push(("stand-ins", format!("numgen random mod {left} 0 {TRANSPORTS} dnat to {to}")));
-        }
+        rules.extend(choose_among(&self.others, PORT).map(|rule| ("stand-ins", rule)));
         let passed_on = format!("ct status dnat {ip} daddr {{ {others} }} {TRANSPORTS} th dport {PORT}");
         rules.push(("nat-postrouting", format!("{passed_on} snat to {own} fully-random")));
         rules
     }
+}
+
+/// The rules that translate to one of the servers, each with the same probability.
+fn choose_among(servers: &[IpAddr], port: u16) -> impl Iterator<Item = String> {
+    servers.iter().enumerate().map(move |(number, server)| {
+        let left = servers.len() - number;
+        format!("numgen random mod {left} 0 {TRANSPORTS} dnat to {}", SocketAddr::new(*server, port))
+    })
 }
 
 fn list(items: &[impl ToString]) -> String {
@@ -157,5 +213,6 @@ fn list(items: &[impl ToString]) -> String {
 pub fn trial_script(pods: IpNet) -> String {
     let address = |position| families::address_at(&pods, position);
     let stand_ins = StandIns { own: address(1), others: vec![address(2), address(3)], clients: vec![pods] };
-    NftTable { address: address(4), stand_ins: Some(stand_ins) }.to_script(false)
+    NftTable { address: address(4), stand_ins: Some(stand_ins), pods: DnsPods::default(), is_replaced: false }
+        .to_script(false)
 }

@@ -52,20 +52,34 @@ impl std::fmt::Debug for DestinationCheck {
 }
 
 /// What tells the gateway's connections from others of its node, so that network policies can judge them: they come from
-/// the address of the node's bridge, and have a mark.
+/// the address of the node's bridge, and have a mark. Under another CNI plugin, they come from a pod.
 #[derive(Default)]
 pub struct SourceIdentity {
     pub node: String,
-    /// The ranges of all pods; none if another CNI plugin enforces the policies.
+    /// The ranges of all pods.
     pub pod_ranges: Vec<IpNet>,
+    pub pod: Option<tokio::sync::watch::Receiver<built_in_pods::LocalPod>>,
     pub servers: OnceLock<Store<Node>>,
     /// It judges the addresses of [`Dialer::Outside`].
     pub outside_check: ArcSwapOption<DestinationCheck>,
 }
 
 impl SourceIdentity {
+    async fn socket_to(&self, to: IpAddr) -> io::Result<TcpSocket> {
+        let namespace = self.pod.as_ref().and_then(|pod| pod.borrow().namespace.clone());
+        if let Some(pod) = namespace.filter(|pod| pod.address_like(to).is_some()) {
+            return Ok(TcpSocket::from_std_stream(pod.socket(to, rustix::net::SocketType::STREAM).await?.into()));
+        }
+
+        let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        // Sockets with different destinations may share a port.
+        socket.set_reuseaddr(true)?;
+        self.give_to(&socket, to)?;
+        Ok(socket)
+    }
+
     fn give_to(&self, socket: &TcpSocket, to: IpAddr) -> io::Result<()> {
-        if self.pod_ranges.is_empty() {
+        if self.pod.is_some() || self.pod_ranges.is_empty() {
             return Ok(());
         }
         // Any address can lead to a pod, through a Service or a host port.
@@ -94,11 +108,8 @@ pub enum Dialer {
 
 impl Dialer {
     pub async fn connect(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // Sockets with different destinations may share a port.
-        socket.set_reuseaddr(true)?;
-        let limit = match self {
-            Self::Endpoints(identity) => identity.give_to(&socket, address.ip()).map(|()| connect_limit())?,
+        let (identity, limit) = match self {
+            Self::Endpoints(identity) => (identity, connect_limit()),
             Self::Outside(_) if is_of_machine(address.ip()) => {
                 return Err(io::Error::other("loopback and link-local addresses are not allowed"));
             }
@@ -106,9 +117,10 @@ impl Dialer {
                 if let Some(refusal) = identity.outside_check.load().as_ref().and_then(|check| check.0(address)) {
                     return Err(io::Error::other(refusal));
                 }
-                identity.give_to(&socket, address.ip()).map(|()| OUTSIDE_LIMIT)?
+                (identity, OUTSIDE_LIMIT)
             }
         };
+        let socket = identity.socket_to(address.ip()).await?;
         let stream = tokio::time::timeout(limit, socket.connect(address)).await??;
         watch_over(&stream);
         Ok(stream)

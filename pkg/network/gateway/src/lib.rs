@@ -70,8 +70,10 @@ pub struct Config {
     /// The name of the own node.
     pub node: String,
     pub cluster_domain: String,
-    /// The ranges of all pods; none if another CNI plugin enforces network policies.
+    /// The ranges of all pods.
     pub pod_ranges: Vec<ipnet::IpNet>,
+    /// The pod from which requests come, if another CNI plugin enforces network policies.
+    pub pod: Option<watch::Receiver<built_in_pods::LocalPod>>,
     /// Whether Gateways get addresses of their own, from the controller for load balancers.
     pub has_pool: bool,
     /// Whether the gateway's Service asks for an address: the cluster's load balancers come from another controller.
@@ -114,7 +116,7 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
     let patches = start_writers(&config, &tasks.own);
     let node = config.node.clone();
     let pod_ranges = config.pod_ranges.clone();
-    let identity = dialer::SourceIdentity { node, pod_ranges, ..Default::default() };
+    let identity = dialer::SourceIdentity { node, pod_ranges, pod: config.pod.clone(), ..Default::default() };
     let proxy = Arc::new(Proxy::new(
         config.peers.clone(),
         Arc::new(identity),
@@ -131,6 +133,9 @@ async fn serve(config: Config, ingress_ports: IngressPorts, shutdown: Shutdown) 
         own_service::run(informers.clone(), config.wants_load_balancer, shared_ports.clone())
     });
     let serving = async {
+        if let Some(pod) = &config.pod {
+            built_in_pods::first_lookup(pod).await;
+        }
         sync.load().await?;
         if config.has_detour {
             detour::end().await;

@@ -11,6 +11,7 @@ pub mod link;
 mod mac;
 pub mod neighbour;
 pub mod route;
+mod shaping;
 mod watch;
 
 use component_base::task;

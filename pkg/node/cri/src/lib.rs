@@ -12,6 +12,7 @@ pub mod error;
 pub mod events;
 pub mod fake;
 pub mod metrics;
+pub mod sandbox_process;
 mod service;
 pub mod setup;
 

@@ -103,7 +103,7 @@ async fn wait_visible(images: &dyn ImageService, name: &str) {
 }
 
 /// Ensures that the pause image is present and whole. `turn` is held while it is written.
-pub(crate) async fn pause(
+pub async fn pause(
     containerd: &Containerd,
     images: &dyn ImageService,
     turn: &tokio::sync::Mutex<()>,

@@ -43,6 +43,7 @@ pub mod pair;
 mod partial_faults;
 pub mod partition;
 mod permits;
+mod plugins;
 mod policies;
 mod power;
 mod pulls;

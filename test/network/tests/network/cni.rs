@@ -77,9 +77,13 @@ struct Node<'a> {
 
 impl Node<'_> {
     fn call(&self, command: &str, pod: &str, ports: Value) -> Result<Option<Value>, cni::Error> {
+        self.call_with(command, pod, json!({ "portMappings": ports }))
+    }
+
+    fn call_with(&self, command: &str, pod: &str, runtime_config: Value) -> Result<Option<Value>, cni::Error> {
         let text = std::fs::read(self.options.conf_dir.join(cni::CONFLIST)).unwrap();
         let mut config = serde_json::from_slice::<Value>(&text).unwrap()["plugins"][0].take();
-        config["runtimeConfig"] = json!({ "portMappings": ports });
+        config["runtimeConfig"] = runtime_config;
         let netns = self.namespaces.path(pod).display().to_string();
         let variable = |name: &str| match name {
             "CNI_COMMAND" => Some(command.to_owned()),
@@ -348,4 +352,38 @@ fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node(
     on_node("nft flush ruleset");
     spaces.within("node", || cni::set_sysctls(&node.options)).unwrap();
     on_node("grep -qx 0 /proc/sys/net/ipv4/conf/cni0/route_localnet");
+}
+
+/// A busy machine can only make the transfers slower.
+#[test]
+fn bandwidth_is_limited_in_each_direction() {
+    if !privileged() {
+        return;
+    }
+    if let Err(error) = &cni::trial::try_all([cni::trial::KernelFeature::Shaping].iter()).unwrap()[0] {
+        eprintln!("SKIPPED: the kernel refuses {error}");
+        return;
+    }
+
+    let spaces = spaces(&["a"]);
+    let dir = tempfile::tempdir().unwrap();
+    let node =
+        Node { namespaces: &spaces, options: options(dir.path(), "10.99.1.0/24", "10.99.0.0/16", "10.43.0.0/16") };
+    spaces.within("node", || cni::configure(&node.options)).unwrap();
+
+    for rate in ["IngressRate", "egressRate"] {
+        node.call_with("ADD", "a", json!({ "bandwidth": { rate: 8_000_000 } })).unwrap();
+        let listener = spaces.within("node", || TcpListener::bind("10.99.1.1:0").unwrap());
+        let in_pod = spaces.within("a", || TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        let on_node = listener.accept().unwrap().0;
+        let (mut sender, mut receiver) = if rate == "IngressRate" { (on_node, in_pod) } else { (in_pod, on_node) };
+
+        let started = std::time::Instant::now();
+        std::thread::spawn(move || sender.write_all(&vec![0; 400_000]).unwrap());
+        assert_eq!(receiver.read_to_end(&mut Vec::new()).unwrap(), 400_000);
+        assert!(started.elapsed() > Duration::from_millis(250), "{rate}");
+
+        node.call("DEL", "a", json!([])).unwrap();
+        assert!(!ip(&format!("-n {}node link", spaces.prefix)).contains("vethq"));
+    }
 }

@@ -1,8 +1,9 @@
 //! Brings `flannel-backend` and `pod-mtu` to running nodes: see `overlay::transport`.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use apimachinery::json;
 use apimachinery::meta::ObjectExt as _;
 use client::{Api, Client, Informers, WatchScope};
@@ -10,22 +11,24 @@ use cluster_settings::STORE_KEY;
 use component_base::Shutdown;
 use config::NodeOptions;
 use config::cluster_wide::RULES;
+use futures::FutureExt as _;
 use kube::api::{Patch, PatchParams};
 use overlay::orders;
 use overlay::peer::Node;
 use overlay::transport::{ClusterTransport, ORDER};
-use storage::{ListOptions, Storage};
+use storage::{ListOptions, NewObject, SelectorAttributes, Storage, StoredObject, UpdateChange};
 
 use super::stored;
 
 pub const KEYS: [&str; 2] = ["flannel-backend", "pod-mtu"];
+const NODES: &str = "/registry/core/nodes/";
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Fails with all nodes that cannot follow `options`.
 pub fn check_nodes(storage: &Storage, options: &NodeOptions) -> anyhow::Result<()> {
     let Ok(backend) = options.flannel_backend().parse() else { return Ok(()) };
     let mut obstacles = Vec::new();
-    for node in &storage.list("/registry/core/nodes/", &ListOptions::default())?.items {
+    for node in &storage.list(NODES, &ListOptions::default())?.items {
         obstacles.extend(orders::obstacle(&json::from_slice(node.body())?, backend));
     }
 
@@ -62,6 +65,39 @@ pub fn check_port(storage: &Storage, options: &NodeOptions) -> anyhow::Result<()
         );
     }
     Ok(())
+}
+
+/// A snapshot can have orders from before the change to WireGuard, and nodes would obey them. A restored server removes them
+/// before it serves the API, and does not start if that fails.
+pub async fn drop_clear_orders(options: &NodeOptions, storage: &Storage) -> anyhow::Result<()> {
+    if options.flannel_backend() != overlay::Backend::WireGuard.as_str() {
+        return Ok(());
+    }
+
+    for stored in &storage.list(NODES, &ListOptions::default())?.items {
+        let node: Node = json::from_slice(stored.body())?;
+        if node.order().is_some_and(|order| order.backend != overlay::Backend::WireGuard) {
+            let updating = storage.guaranteed_update(stored.key(), |current| {
+                let change = UpdateChange::Put(without_order(current.as_ref().unwrap_or(stored)));
+                std::future::ready(Ok::<_, Infallible>(change)).boxed()
+            });
+            updating.await.with_context(|| format!("cannot remove {ORDER} from the Node {}", node.metadata.name))?;
+        }
+    }
+    Ok(())
+}
+
+fn without_order(stored: &StoredObject) -> NewObject {
+    let mut node = stored.decode();
+    if let Some(annotations) = node["metadata"]["annotations"].as_object_mut() {
+        annotations.remove(ORDER);
+    }
+
+    let before = stored.attributes();
+    let labels =
+        node.labels().into_iter().flatten().filter_map(|(key, _)| Some((key.into(), before.label(key)?.into())));
+    let fields = ["spec.unschedulable"].into_iter().filter_map(|path| Some((path.into(), before.field(path)?.into())));
+    NewObject::encode(&node, SelectorAttributes { labels: labels.collect(), fields: fields.collect() })
 }
 
 /// Every server runs this, and writes only while its own values are those of the store. So two never contradict each other.

@@ -35,6 +35,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
         address: Ipv4Addr::LOCALHOST.into(),
         node: "server".to_owned(),
         pod_ranges: Vec::new(),
+        pod: None,
         has_pool,
         wants_load_balancer: true,
         virtual_address: None,

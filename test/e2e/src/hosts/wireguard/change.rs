@@ -73,6 +73,36 @@ pub fn reaches_everything() -> anyhow::Result<()> {
     together(hosts, 1, &format!(" --{WIREGUARD} {}", Families::Dual.flags().join(" ")))
 }
 
+/// The Nodes in the snapshot have orders for VXLAN.
+pub fn not_by_a_restore() -> anyhow::Result<()> {
+    if !tools::are_installed() {
+        return Ok(());
+    }
+
+    explained(hosts_with(1, 1, Families::V4)?, |hosts| {
+        hosts.iter().try_for_each(start_device)?;
+        start(hosts, 1, "")?;
+        let k = hosts[0].kubectl()?;
+        let pod = &start_pod(&k, &hosts[0])?[0];
+        hosts[0].coracle("settings set pod-mtu=1300")?;
+        let saved = hosts[0].coracle("snapshot save")?;
+        hosts[0].coracle(&format!("settings set {WIREGUARD}"))?;
+
+        hosts[0].terminate()?;
+        hosts[0].coracle(&format!("snapshot restore {}", saved.split_whitespace().next().unwrap_or_default()))?;
+        hosts[0].relaunch()?;
+        let backends = r"get nodes -o 'jsonpath={..annotations.flannel\.alpha\.coreos\.com/backend-type}'";
+        k.until(backends, |text| text.matches("wireguard").count() == 2)?;
+        eventually(|| fetch(&hosts[1], pod))?;
+
+        for host in &*hosts {
+            let changes = std::fs::read_to_string(host.log_path())?.matches("changing the backend").count();
+            ensure!(changes == 1, "{} has changed its backend {changes} times", host.name);
+        }
+        Ok(())
+    })
+}
+
 /// An absent node keeps no clear text open, and follows when it returns.
 pub fn without_a_node() -> anyhow::Result<()> {
     if !tools::are_installed() {

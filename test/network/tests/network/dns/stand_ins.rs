@@ -70,7 +70,12 @@ fn play(dns: IpAddr, network: &str, length: &str) {
         serve(&space, own, number);
         let others = vec![address(number % 3 + 1)];
         let clients = [1, 2, 3].map(|n| address(n).into()).to_vec();
-        let table = NftTable { address: dns, stand_ins: Some(StandIns { own, others, clients }) };
+        let table = NftTable {
+            address: dns,
+            stand_ins: Some(StandIns { own, others, clients }),
+            pods: Default::default(),
+            is_replaced: false,
+        };
         let node = Node { server: serve(&space, dns, number), space, table };
         node.nft(&node.table.to_script(false));
         // Heartbeats last for the whole test, however slow the machine is.

@@ -1,0 +1,31 @@
+//! The DaemonSets of DNS and the gateway, which only clusters with another network plugin have.
+
+use built_in_pods::{BuiltInPart, objects};
+use client::{Client, Informers};
+use component_base::Shutdown;
+use component_base::task::supervise;
+use config::ServerOptions;
+use tokio::sync::watch;
+
+use crate::elected_loops::is_disabled;
+
+/// The selector of a user's DNS Service would match our pods too, so they go while `is_dns_ours` is false.
+pub fn start(options: &ServerOptions, is_dns_ours: watch::Receiver<Option<bool>>, admin: &Client, shutdown: &Shutdown) {
+    let always = watch::channel(Some(true)).1;
+    for (part, name, is_wanted) in [(BuiltInPart::Dns, "dns", is_dns_ours), (BuiltInPart::Gateway, "ingress", always)] {
+        let admin = admin.clone();
+        if options.node.flannel_backend() == "none" && !is_disabled(options, name) {
+            let informers = Informers::new(admin, shutdown.clone());
+            supervise("built-in pods", shutdown, move || {
+                objects::maintain(informers.clone(), part, kubelet::pause::IMAGE, is_wanted.clone())
+            });
+            continue;
+        }
+
+        shutdown.spawn_until_triggered(async move {
+            if let Err(error) = objects::remove(&admin, part).await {
+                tracing::warn!(%error, "cannot look for an unused DaemonSet kube-system/{} and remove it", part.name());
+            }
+        });
+    }
+}
