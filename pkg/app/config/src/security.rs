@@ -37,7 +37,8 @@ pub struct AuthorizationOptions {
     /// How long any other answer is kept
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_lifetime, add = CLUSTER)]
     pub authorization_webhook_cache_unauthorized_ttl: Duration,
-    /// Admission plugins to run besides the default ones: AlwaysPullImages, DenyServiceExternalIPs, EventRateLimit
+    /// Admission plugins to run besides the default ones: AlwaysPullImages, DenyServiceExternalIPs, EventRateLimit,
+    /// OwnerReferencesPermissionEnforcement
     #[arg(long, value_name = "LIST", value_delimiter = ',', add = CLUSTER.spreading())]
     pub enable_admission_plugins: Vec<String>,
     /// Admission plugins to leave out

@@ -16,18 +16,15 @@ use crate::flags::GoFlags;
 /// Turns on garbage collection and the deletion of namespaces.
 const GC_VARIABLE: &str = "CORACLE_ENVTEST_GC";
 /// These change nothing that a test can see.
-const HARMLESS: [&str; 7] = [
+const HARMLESS: [&str; 3] = [
     "endpoint-reconciler-type",
-    "etcd-prefix",
-    "logging-format",
+    "insecure-bind-address",
     // The public half of the signing key.
     "service-account-key-file",
-    "shutdown-delay-duration",
-    "storage-media-type",
-    "vmodule",
 ];
+
 /// A repeated flag adds to these.
-const LISTS: [&str; 3] = ["api-audiences", "disable-admission-plugins", "enable-admission-plugins"];
+const LISTS: [&str; 4] = ["api-audiences", "disable-admission-plugins", "enable-admission-plugins", "runtime-config"];
 
 pub(crate) async fn run(mut flags: GoFlags) -> anyhow::Result<()> {
     let finishes_deletions = match std::env::var(GC_VARIABLE).as_deref() {
@@ -72,9 +69,8 @@ fn server_options(mut flags: GoFlags) -> anyhow::Result<ServerOptions> {
     if !modes.iter().any(|mode| mode == "Node") {
         modes.insert(0, "Node".to_owned());
     }
-    let versions = optional_versions(&flags.take_list("runtime-config"));
     let mut lists: Vec<_> = LISTS.into_iter().map(|flag| (flag, flags.take_list(flag))).collect();
-    lists.extend([("authorization-mode", modes), ("runtime-config", versions)]);
+    lists.push(("authorization-mode", modes));
     let lists = lists.into_iter().filter(|(_, items)| !items.is_empty());
     flags.0.extend(lists.map(|(flag, items)| (flag.to_owned(), items.join(","))));
 
@@ -89,17 +85,6 @@ fn server_options(mut flags: GoFlags) -> anyhow::Result<ServerOptions> {
     }
 }
 
-/// Replaces `api/all`, `api/beta` and `api/alpha` by the optional versions that Coracle has.
-fn optional_versions(items: &[String]) -> Vec<String> {
-    let expand = |item: &String| {
-        let (name, value) = item.split_once('=').unwrap_or((item, "true"));
-        let Some(level) = name.strip_prefix("api/").filter(|_| value == "true") else { return vec![item.clone()] };
-        let versions = apis::optional().map(|(version, _)| version);
-        versions.filter(|version| level == "all" || version.contains(level)).collect()
-    };
-    items.iter().flat_map(expand).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,11 +97,14 @@ mod tests {
     fn the_flags_of_suites_work_or_are_refused_by_name() {
         let usual = "--allow-privileged=true --authorization-mode=RBAC --secure-port=1234 --runtime-config=api/all \
                      --disable-admission-plugins=ServiceAccount --disable-admission-plugins Priority \
-                     --service-cluster-ip-range=10.0.0.0/24 --endpoint-reconciler-type=none";
+                     --service-cluster-ip-range=10.0.0.0/24 --endpoint-reconciler-type=none --watch-cache=false \
+                     --enable-priority-and-fairness=false --feature-gates=SidecarContainers=true --insecure-port=0";
         let given = options(usual).unwrap();
         assert_eq!(given.api.https_listen_port, 1234);
         assert_eq!(given.authorization.disable_admission_plugins, ["ServiceAccount", "Priority"]);
-        assert!(given.api.runtime_config.contains(&("scheduling.k8s.io/v1beta1".to_owned(), true)));
+        assert!(
+            config::runtime_config::served(&given.api.runtime_config).contains(&"scheduling.k8s.io/v1beta1".to_owned())
+        );
         for flag in ["feature-gates=A=true", "token-auth-file=x", "allow-privileged=false"] {
             let error = format!("{:#}", options(&format!("--{flag}")).unwrap_err());
             assert!(error.contains(flag.split('=').next().unwrap()), "{error}");

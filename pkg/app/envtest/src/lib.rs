@@ -5,10 +5,10 @@
 mod api_server;
 mod etcd;
 mod flags;
+pub mod setup;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context as _, ensure};
 use futures::future::LocalBoxFuture;
 
 use crate::flags::GoFlags;
@@ -47,26 +47,4 @@ impl StandIn {
             }
         })
     }
-}
-
-/// Links both programs in `directory` to this binary, and kubectl to the installed one. Returns the absolute path.
-pub fn link(directory: &Path) -> anyhow::Result<PathBuf> {
-    let made = std::fs::create_dir_all(directory).and_then(|()| directory.canonicalize());
-    let directory = made.with_context(|| directory.display().to_string())?;
-    let own = std::env::current_exe()?;
-    for name in [ETCD, API_SERVER] {
-        let path = directory.join(name);
-        ensure!(path.is_symlink() || !path.exists(), "{} is a real program; give another directory", path.display());
-    }
-    let mut links = vec![(ETCD, own.clone()), (API_SERVER, own)];
-    let search = std::env::var_os("PATH").unwrap_or_default();
-    let kubectl = std::env::split_paths(&search).map(|place| place.join("kubectl")).find(|file| file.is_file());
-    links.extend(kubectl.filter(|_| !directory.join("kubectl").exists()).map(|file| ("kubectl", file)));
-    for (name, target) in links {
-        // Tests that run now never find the link missing.
-        let link = tempfile::Builder::new().make_in(&directory, |path| std::os::unix::fs::symlink(&target, path));
-        link.and_then(|link| Ok(link.persist(directory.join(name))?))
-            .with_context(|| directory.display().to_string())?;
-    }
-    Ok(directory)
 }

@@ -123,10 +123,9 @@ pub fn single_server(
 fn build_registry(server: &ServerOptions, storage: Storage) -> anyhow::Result<Arc<Registry>> {
     let ServerOptions { network, api, .. } = server;
     let (node_port_first, node_port_last) = network.service_node_port_range;
-    let wanted = api.runtime_config.iter().filter(|(_, wanted)| *wanted).map(|(version, _)| version.clone());
     let options = registry::Options {
         storage,
-        resources: apis::resources_with(&wanted.collect::<Vec<_>>()),
+        resources: apis::resources_with(&config::runtime_config::served(&api.runtime_config)),
         services: ServiceOptions {
             ranges: network.service_cidr,
             reserved: network.dns_addresses().iter().copied().collect(),

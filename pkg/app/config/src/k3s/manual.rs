@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::table::{K3S, K3sFlagRow, K3sFlagRule, ROWS};
+use super::table::{GateState, K3S, K3sFlagRow, K3sFlagRule, ROWS};
 
 pub fn page() -> String {
     let mut text = include_str!("introduction.txt").to_owned();
@@ -19,8 +19,14 @@ pub fn page() -> String {
         }
     }
 
-    let gates: Vec<&str> = super::table::gates().collect();
-    let _ = write!(text, "\n## Feature gates\n\nThese features are always on: {}.\n", gates.join(", "));
+    text.push_str("\n## Feature gates\n\n| Accepted as | Gates |\n|---|---|\n");
+    for (state, values) in [
+        (GateState::On, "`true`: the feature is always on"),
+        (GateState::Off, "`false`: Coracle does not have the feature"),
+        (GateState::Internal, "Both: the gate concerns only Kubernetes' own programs"),
+    ] {
+        let _ = writeln!(text, "| {values} | {} |", state.gates().collect::<Vec<_>>().join(", "));
+    }
     text
 }
 
@@ -43,7 +49,7 @@ fn outcome(row: &K3sFlagRow) -> String {
         K3sFlagRule::NoMeaning => format!("No meaning. {text}"),
         K3sFlagRule::Refuse => format!("Refused. {text}"),
         K3sFlagRule::Arguments(component) => format!("See [below](#{component}-arg)"),
-        K3sFlagRule::Gates => "Refused unless it only turns on [these gates](#feature-gates)".to_owned(),
+        K3sFlagRule::Gates => "Refused unless [Coracle behaves so anyway](#feature-gates)".to_owned(),
         K3sFlagRule::File => "Reads a KubeletConfiguration file".to_owned(),
         K3sFlagRule::Directory => "Reads the `*.conf` files of a directory as KubeletConfigurations".to_owned(),
         K3sFlagRule::Debug => format!("Works as `log-level: debug`. {text}"),

@@ -6,11 +6,11 @@ pub mod table;
 
 use std::path::Path;
 
-use self::table::{K3S, K3sFlagRow, K3sFlagRule, KUBELET};
+use self::table::{GateState, K3S, K3sFlagRow, K3sFlagRule, KUBELET};
 
 /// Shown below the help of servers and agents.
 pub const HELP: &str = "\
-Settings of k3s work too, among them --kubelet-arg, --kube-apiserver-arg, --kube-controller-manager-arg,
+Settings of k3s work too, among them --kubelet-arg, --kube-apiserver-arg, --kube-controller-manager-arg, \
 --kube-scheduler-arg and --kube-proxy-arg. --kubelet-config FILE reads a KubeletConfiguration. See docs/k3s-settings.md.";
 
 /// The suites that rustls offers with TLS 1.2, without `TLS_ECDHE_`. Go has two names for those with ChaCha20.
@@ -113,14 +113,18 @@ impl K3sTranslation {
         }
     }
 
-    /// Accepts `NAME=true` if that is so already.
+    /// Accepts `NAME=true` and `NAME=false` if that is so already.
     fn check_gate(&mut self, gate: &str, source: &str) {
         let (name, value) = gate.split_once('=').unwrap_or((gate, ""));
-        let why = match (table::gates().any(|known| known == name.trim()), boolean(value.trim())) {
-            (true, Some(true)) => return,
-            (_, None) => "Write NAME=true",
-            (true, Some(false)) => "This feature is always on",
-            (false, _) => "Coracle cannot switch features; docs/k3s-settings.md lists the gates that are always on",
+        let why = match (GateState::of(name.trim()), boolean(value.trim())) {
+            (_, None) => "Write NAME=true or NAME=false",
+            (Some(GateState::On), Some(true)) | (Some(GateState::Off), Some(false)) => return,
+            (Some(GateState::Internal), _) => {
+                return self.notes.push((format!("{source} {gate}"), "It concerns only Kubernetes' own programs"));
+            }
+            (Some(GateState::On), _) => "This feature is always on",
+            (Some(GateState::Off), _) => "Coracle does not have this feature",
+            (None, _) => "Coracle cannot switch features; docs/k3s-settings.md lists the gates that it knows",
         };
         self.problems.push(format!("{source} {gate} is not supported. {why}"));
     }

@@ -25,7 +25,7 @@ pub enum K3sFlagRule {
     Debug,
     Verbosity,
     Ciphers,
-    /// It may turn on the [`gates`].
+    /// It may ask for the [`GateState`] that a gate has.
     Gates,
 }
 
@@ -50,9 +50,25 @@ pub fn lines() -> impl Iterator<Item = &'static str> {
     include_str!("settings.tsv").lines().filter(|line| !line.starts_with('#'))
 }
 
-/// The feature gates of Kubernetes whose features are always on here.
-pub fn gates() -> impl Iterator<Item = &'static str> {
-    include_str!("gates.txt").split_whitespace()
+/// The state of a feature gate of Kubernetes in Coracle. `gates.txt` has a paragraph for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GateState {
+    On,
+    Off,
+    /// It concerns only the inside of Kubernetes' own programs, or Windows.
+    Internal,
+}
+
+impl GateState {
+    pub fn of(gate: &str) -> Option<Self> {
+        [Self::On, Self::Off, Self::Internal].into_iter().find(|state| state.gates().any(|known| known == gate))
+    }
+
+    pub fn gates(self) -> impl Iterator<Item = &'static str> {
+        let title = format!("{self:?}:");
+        let mut paragraphs = include_str!("gates.txt").split("\n\n");
+        paragraphs.find_map(|paragraph| paragraph.strip_prefix(&title)).unwrap_or_default().split_whitespace()
+    }
 }
 
 fn row(line: &'static str) -> Option<K3sFlagRow> {

@@ -158,6 +158,7 @@ fn a_gate_is_accepted_if_it_is_already_on() {
         run(["kubelet-config: KUBELET", kubelet], &["server", &format!("--kube-apiserver-arg=feature-gates={gates}")])
     };
     with("SidecarContainers=true, ImageVolume=true").expect("both are on");
+    with("AllAlpha=false,WatchListClient=true,BtreeWatchCache=false").expect("they change nothing");
 
     for gate in ["NodeSwap=false", "NodeSwap", "MemoryManager=true", "AllAlpha=true"] {
         let problem = with(&format!("ImageVolume=true,{gate}")).expect_err(gate);
