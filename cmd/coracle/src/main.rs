@@ -2,23 +2,24 @@
 //!
 //! Start reading at [`server`]. [`config`] has every flag, [`cli`] every command except `server` and `agent`.
 
-use std::ffi::OsString;
 use std::pin::Pin;
 use std::process::ExitCode;
 
 use agent::permits;
-use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::availability::{self, OutagePredicted};
 use cli::{
-    check_config, cluster, dev, image, import, installed_programs, keys, kubeconfig, loops, machine, next_start,
-    output, recover, reset, settings, snapshot, status, store, token, volume,
+    check_config, cluster, command_line, dev, image, import, installed_programs, keys, kubeconfig, loops, machine,
+    next_start, output, recover, reset, settings, snapshot, status, store, token, volume,
 };
 use config::config_file::ExpandedCommandLine;
 use config::joining::ServerAction;
-use config::{Cli, Command, ServerOptions, config_file};
+use config::{Command, ServerOptions, config_file};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// Only this crate knows the commit, so a new commit rebuilds no other.
+const VERSION: &str = env!("CORACLE_VERSION");
 
 /// A command at work. The body of an `async fn` is compiled anew in each crate that awaits it, so commands are boxed.
 type Main<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
@@ -38,7 +39,7 @@ fn main() -> ExitCode {
             ExitCode::from(OutagePredicted::EXIT_CODE)
         }
         Err(error) => {
-            output::to_stderr(format_args!("error: {error:#}\n"));
+            output::to_stderr(format_args!("error: {}\n", output::with_causes(&error)));
             // As for a wrong flag.
             let is_usage =
                 error.downcast_ref::<config_file::ConfigProblems>().is_some_and(|problems| problems.is_usage);
@@ -48,8 +49,10 @@ fn main() -> ExitCode {
 }
 
 fn run() -> anyhow::Result<()> {
-    let ExpandedCommandLine { arguments, notes } = config_file::expand(std::env::args_os().collect())?;
-    match parse(arguments).command {
+    command_line::completion::answer_shell();
+
+    let ExpandedCommandLine { arguments, notes } = config_file::expand(envtest::setup::arguments())?;
+    match command_line::parse(&arguments, VERSION).command {
         Command::Server(ServerOptions { action: Some(ServerAction::Remove { admin, name, yes }), .. }) => {
             on_runtime("warn", machine::remove_server(&admin, &name, yes))
         }
@@ -70,8 +73,8 @@ fn run() -> anyhow::Result<()> {
         }
         Command::Dev(command) => on_runtime("warn", dev::run(command)),
         Command::DevProcess(process) => on_runtime("warn", dev_cluster::run_process(process)),
-        Command::Envtest { directory } => {
-            output::to_stdout(format_args!("{}\n", envtest::link(&directory)?.display()));
+        Command::Envtest(options) => {
+            output::to_stdout(format_args!("{}\n", envtest::setup::run(options)?));
             Ok(())
         }
         Command::Cluster(arguments) => on_runtime("error", cluster::run(arguments)),
@@ -98,10 +101,9 @@ fn run() -> anyhow::Result<()> {
             on_runtime("error", cli::shared_settings::run(action))
         }
         Command::Settings(options) => settings::run(options),
-        Command::Completion { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "coracle", &mut script);
-            output::to_stdout(format_args!("{}", String::from_utf8(script)?));
+        Command::Completion { shell } => command_line::completion::print_script(shell),
+        Command::Version { output } => {
+            command_line::print_version(VERSION, output);
             Ok(())
         }
         Command::Flags { k3s } => {
@@ -120,12 +122,6 @@ fn after_notes<'a>(notes: &'a [String], main: Main<'a>) -> Main<'a> {
         notes.iter().for_each(|note| tracing::info!("{note}"));
         main.await
     })
-}
-
-/// Exits for `--help` and for wrong flags. Only this crate knows the commit, so a new commit rebuilds no other.
-fn parse(arguments: Vec<OsString>) -> Cli {
-    let mut matches = Cli::command().version(env!("CORACLE_VERSION")).get_matches_from(arguments);
-    Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut Cli::command()).exit())
 }
 
 /// Starts logging and the async runtime, and runs `main` on it.

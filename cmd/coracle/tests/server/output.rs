@@ -1,4 +1,4 @@
-//! Commands whose output cannot be written.
+//! The output of commands: lost output, errors and completion.
 
 use std::process::{Command, Stdio};
 
@@ -17,4 +17,23 @@ fn a_closed_pipe_is_no_error_and_a_full_disk_is_one() {
         let (code, message) = run(words, std::fs::File::create("/dev/full").unwrap());
         assert!(code == Some(1) && message.contains("cannot write the output"), "{words:?}: {message}");
     }
+}
+
+#[test]
+fn an_error_says_its_cause_once() {
+    for command in ["status", "availability", "kubeconfig"] {
+        let (_, message) = run(&[command, "--kubeconfig", "/missing/kubeconfig"], Stdio::null());
+        assert_eq!(message.matches("No such file").count(), 1, "{message}");
+    }
+}
+
+#[test]
+fn completion_offers_no_internal_command() {
+    let complete = |word: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
+        let output = command.env("CORACLE_COMPLETE", "fish").args(["--", "coracle", word]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(complete("volu").starts_with("volume\t"));
+    assert_eq!(complete("volume-w"), "");
 }

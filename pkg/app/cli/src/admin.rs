@@ -7,7 +7,9 @@ use serde::de::DeserializeOwned;
 
 pub async fn connect(admin: &AdminOptions) -> anyhow::Result<Client> {
     let client = client::from_kubeconfig_with_agent(&admin.kubeconfig, "coracle").await;
-    client.context("--kubeconfig: run this on a server, or give the administrator's kubeconfig")
+    client.map_err(|error| {
+        anyhow!("{error}. Run this on a server as root, or give the administrator's kubeconfig with --kubeconfig")
+    })
 }
 
 /// Reads JSON at `path` from the server in the kubeconfig.

@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use admin_api::store::format_size;
 use anyhow::{Context as _, ensure};
+use apimachinery::tree::json;
 use config::images::{ImageArguments, ImageCommand};
+use config::store::StoreOutputFormat;
 use cri::{ImageService as _, RemoteRuntime, RuntimeService as _};
 use futures::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use kubelet_images::import::command::NodeImageStore;
+use serde_json::Value;
 use sorting::Sort as _;
 
 pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<()>> {
@@ -27,7 +30,15 @@ pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<
         };
         match &arguments.command {
             ImageCommand::Import { file } => import(&store()?, file).await,
-            ImageCommand::Ls => list(&remote).await,
+            ImageCommand::Ls { output: StoreOutputFormat::Table } => list(&remote).await,
+            ImageCommand::Ls { output: StoreOutputFormat::Json } => {
+                let images = remote.list_images().await?.into_iter();
+                let entries = images.map(
+                    |it| json!({ "id": it.id, "tags": it.repo_tags, "digests": it.repo_digests, "size": it.size }),
+                );
+                println!("{:#}", entries.collect::<Value>());
+                Ok(())
+            }
             ImageCommand::Rm { images } => {
                 for image in images {
                     store()?.remove(image).await?;

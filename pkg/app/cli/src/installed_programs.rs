@@ -9,6 +9,7 @@ use std::process::Command;
 
 use anyhow::bail;
 use component_base::version::{KUBERNETES, architecture};
+use config::user_kubeconfig;
 use config::{PassthroughArgs, config_file};
 
 const KUBECONFIG: &str = "/etc/coracle/coracle.yaml";
@@ -32,6 +33,7 @@ pub fn kubectl(options: &PassthroughArgs) -> anyhow::Result<()> {
     if host::requirements::is_installed("kubectl")
         && std::env::var_os("KUBECONFIG").is_none()
         && !options.arguments.iter().any(is_chosen)
+        && (kubeconfig().exists() || user_kubeconfig::has_server() || user_kubeconfig::default_file().is_none())
     {
         command.env("KUBECONFIG", readable(&kubeconfig())?);
     }

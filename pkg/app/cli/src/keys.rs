@@ -4,12 +4,15 @@ use std::time::{Duration, Instant};
 
 use admin_api::paths::KEYS_PATH;
 use anyhow::{anyhow, bail, ensure};
+use apimachinery::tree::json;
 use client::raw;
 use config::joining::AdminOptions;
 use config::keys::{CertificateCommand, SecretsCommand};
+use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use rotation::{ClusterFinding, Operation, Report, Request, ServerReport};
+use serde_json::Value;
 use sorting::Sort as _;
 
 use crate::restore::format_time;
@@ -26,7 +29,7 @@ const HOLDERS_SHOWN: usize = 20;
 pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let (admin, operation) = match command {
-            CertificateCommand::Check(admin) => return check(report(&admin).await?),
+            CertificateCommand::Check { admin, output } => return check(report(&admin).await?, output),
             CertificateCommand::Rotate(admin) => (admin, Operation::RotateCertificates),
             CertificateCommand::RotateCa { admin, force } => {
                 perform(&admin, Operation::RotateAuthorities { force }).await?;
@@ -57,10 +60,10 @@ pub fn certificate(command: CertificateCommand) -> LocalBoxFuture<'static, anyho
 pub fn secrets(command: SecretsCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         match command {
-            SecretsCommand::Status { admin, require_encryption } => {
+            SecretsCommand::Status { admin, require_encryption, output } => {
                 let report = settled_report(&admin).await?;
                 let is_on = answers(&report).any(|server| server.secrets_key.is_some());
-                status(report)?;
+                status(report, output)?;
                 ensure!(is_on || !require_encryption, "--require-encryption: Secrets are not encrypted");
                 Ok(())
             }
@@ -191,9 +194,20 @@ fn print_servers(report: &Report, head: [&str; 3], rows: impl Fn(&ServerReport) 
     table.iter().for_each(|[a, b, c, d]| println!("{a:first$}{b:second$}{c:third$}{d}"));
 }
 
-fn check(report: Report) -> anyhow::Result<()> {
+/// Prints a list with the fields of each server, or with its error.
+fn print_servers_as_json(report: &Report, fields: impl Fn(&ServerReport) -> Value) {
+    let mut entries = Vec::new();
+    for (name, server) in &report.servers {
+        let mut entry = server.as_ref().map_or_else(|error| json!({ "error": error.as_str() }), &fields);
+        entry["server"] = name.as_str().into();
+        entries.push(entry);
+    }
+    println!("{:#}", Value::from(entries));
+}
+
+fn print_certificates(report: &Report) {
     let days = |not_after: i64| (not_after - Timestamp::now().as_second()) / (24 * 3600);
-    print_servers(&report, ["CERTIFICATE", "EXPIRES", "DAYS LEFT"], |server| {
+    print_servers(report, ["CERTIFICATE", "EXPIRES", "DAYS LEFT"], |server| {
         let date = |at: i64| Timestamp::from_second(at).unwrap_or_default().strftime("%Y-%m-%d").to_string();
         server
             .certificates
@@ -201,11 +215,25 @@ fn check(report: Report) -> anyhow::Result<()> {
             .map(|one| [one.name.clone(), date(one.not_after), days(one.not_after).to_string()])
             .collect()
     });
+}
+
+fn check(report: Report, output: StoreOutputFormat) -> anyhow::Result<()> {
+    match output {
+        StoreOutputFormat::Table => print_certificates(&report),
+        StoreOutputFormat::Json => print_servers_as_json(&report, |server| {
+            let entries = server
+                .certificates
+                .iter()
+                .map(|one| json!({ "name": one.name.as_str(), "expires": format_time(one.not_after.cast_unsigned()) }));
+            json!({ "certificates": entries.collect::<Value>(), "hasPreviousServiceAccountKeys": server.has_previous_service_keys })
+        }),
+    }
+
     let mut servers = Vec::new();
     for (name, server) in &report.servers {
         servers.push((&**name, server.as_ref().map_err(|error| anyhow::Error::msg(error.clone()))?));
     }
-    if servers.iter().any(|(_, server)| server.has_previous_service_keys) {
+    if output == StoreOutputFormat::Table && servers.iter().any(|(_, server)| server.has_previous_service_keys) {
         println!(
             "Tokens of earlier ServiceAccount keys are valid until `coracle certificate retire-service-account-keys`."
         );
@@ -216,11 +244,19 @@ fn check(report: Report) -> anyhow::Result<()> {
     }
 }
 
-fn status(report: Report) -> anyhow::Result<()> {
+fn status(report: Report, output: StoreOutputFormat) -> anyhow::Result<()> {
     let current = |server: &ServerReport| {
         server.secrets_key.as_ref().and_then(|key| server.secrets.get(key)).copied().unwrap_or(0)
     };
     let all = |server: &ServerReport| server.secrets.values().sum::<usize>();
+    if output == StoreOutputFormat::Json {
+        print_servers_as_json(&report, |server| {
+            let key = server.secrets_key.as_deref();
+            json!({ "key": key, "isKeyFromFile": server.is_key_from_file, "secrets": all(server), "secretsWithKey": current(server) })
+        });
+        return conclude(ClusterFinding { notes: Vec::new(), ..report.encryption() });
+    }
+
     print_servers(&report, ["KEY", "KEPT IN", "SECRETS WITH THIS KEY"], |server| {
         let place = match (&server.secrets_key, server.is_key_from_file) {
             (None, _) => "-",

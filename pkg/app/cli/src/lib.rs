@@ -9,6 +9,7 @@ pub mod availability;
 pub mod bug_report;
 pub mod check_config;
 pub mod cluster;
+pub mod command_line;
 pub mod dev;
 pub mod image;
 pub mod import;

@@ -48,6 +48,17 @@ fn for_terminal(text: fmt::Arguments<'_>) -> String {
     text.to_string().split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// An error with its causes. Many errors quote their cause, which then is not repeated.
+pub fn with_causes(error: &anyhow::Error) -> String {
+    let mut text = error.to_string();
+    for cause in error.chain().skip(1).map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}
+
 /// Fails if output was lost that a reader wanted, as on a full disk.
 pub fn check() -> anyhow::Result<()> {
     FIRST_ERROR.get().map_or(Ok(()), |error| anyhow::bail!("cannot write the output: {error}"))

@@ -8,12 +8,13 @@ use config::SettingsOptions;
 use config::effective::{EffectiveSettings, agreed};
 use config::files::{self, ReadFiles};
 use config::invocation::ServiceInvocation;
+use config::store::StoreOutputFormat;
 use config::unit;
 use sorting::CollectTree as _;
 
 use crate::next_start;
 
-pub fn run(SettingsOptions { get, show_secrets, command, .. }: SettingsOptions) -> anyhow::Result<()> {
+pub fn run(SettingsOptions { get, show_secrets, command, output, .. }: SettingsOptions) -> anyhow::Result<()> {
     let invocations = match command.is_empty() {
         true => unit::invocations(&files::local, ServiceInvocation::running)?,
         false => vec![ServiceInvocation::here(command)?],
@@ -29,7 +30,10 @@ pub fn run(SettingsOptions { get, show_secrets, command, .. }: SettingsOptions) 
         return Ok(());
     }
     for (invocation, effective) in invocations.iter().zip(&candidates) {
-        print!("--- # {}\n{}", invocation.source, as_yaml(effective, show_secrets));
+        match output {
+            StoreOutputFormat::Table => print!("--- # {}\n{}", invocation.source, as_yaml(effective, show_secrets)),
+            StoreOutputFormat::Json => println!("{:#}", as_json(effective, show_secrets)),
+        }
     }
     let problems: Vec<String> = candidates.into_iter().flat_map(|effective| effective.problems).collect();
     if !problems.is_empty() {
@@ -52,6 +56,19 @@ pub fn of_machine(read: ReadFiles<'_>, keys: &[&str]) -> anyhow::Result<fleet::S
 
 fn evaluate(invocations: &[ServiceInvocation], read: ReadFiles<'_>) -> anyhow::Result<Vec<EffectiveSettings>> {
     invocations.iter().map(|invocation| EffectiveSettings::of(invocation, read)).collect()
+}
+
+/// A hidden secret is null.
+fn as_json(effective: &EffectiveSettings, show_secrets: bool) -> serde_json::Value {
+    let mut settings = json!({});
+    for (key, value) in effective.values.iter().filter(|(_, value)| !value.texts.is_empty()) {
+        settings[key] = match (value.is_secret && !show_secrets, value.is_list) {
+            (true, _) => json!(null),
+            (false, true) => json!(value.texts),
+            (false, false) => json!(value.texts.join(",")),
+        };
+    }
+    settings
 }
 
 fn as_yaml(effective: &EffectiveSettings, show_secrets: bool) -> String {

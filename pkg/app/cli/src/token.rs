@@ -6,15 +6,18 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
+use apimachinery::tree::json;
 use auth::authn::{bootstrap_token, join_token};
 use client::Api;
 use config::joining::{AdminOptions, TokenCommand, TokenCreate};
+use config::store::StoreOutputFormat;
 use futures::future::LocalBoxFuture;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, PostParams};
 use membership::former_tokens;
 use pki::JoinToken;
+use serde_json::Value;
 use sorting::CollectTree as _;
 
 use crate::admin::connect;
@@ -29,7 +32,7 @@ pub fn run(command: TokenCommand) -> LocalBoxFuture<'static, anyhow::Result<()>>
                 println!("{}", pki::random_secret()?);
                 Ok(())
             }
-            TokenCommand::List(admin) => list(&admin).await,
+            TokenCommand::List { admin, output } => list(&admin, output).await,
             TokenCommand::Delete { admin, tokens } => delete(&admin, &tokens).await,
             TokenCommand::Rotate { admin, data_dir } => rotate(&admin, &data_dir).await,
         }
@@ -79,9 +82,19 @@ async fn create(options: TokenCreate) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn list(admin: &AdminOptions) -> anyhow::Result<()> {
+async fn list(admin: &AdminOptions, output: StoreOutputFormat) -> anyhow::Result<()> {
     let only = ListParams::default().fields(&format!("type={}", bootstrap_token::SECRET_TYPE));
     let found = secrets(admin).await?.list(&only).await?;
+    if output == StoreOutputFormat::Json {
+        let entry = |secret: Secret| {
+            let [id, expires, description] =
+                ["token-id", "expiration", "description"].map(|name| field_of(&secret, name));
+            json!({ "id": id, "expires": expires, "description": description })
+        };
+        println!("{:#}", found.into_iter().map(entry).collect::<Value>());
+        return Ok(());
+    }
+
     println!("{:<8} {:<10} {:<22} DESCRIPTION", "ID", "TTL", "EXPIRES");
     for secret in found {
         println!("{}", row(&secret, jiff::Timestamp::now()));
@@ -89,11 +102,12 @@ async fn list(admin: &AdminOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn field_of(secret: &Secret, name: &str) -> Option<String> {
+    Some(String::from_utf8_lossy(&secret.data.as_ref()?.get(name)?.0).into_owned())
+}
+
 fn row(secret: &Secret, now: jiff::Timestamp) -> String {
-    let field = |name: &str| {
-        let value = secret.data.as_ref().and_then(|data| data.get(name));
-        value.map(|value| String::from_utf8_lossy(&value.0).into_owned()).unwrap_or_default()
-    };
+    let field = |name: &str| field_of(secret, name).unwrap_or_default();
     let expires = field("expiration");
     let left = apimachinery::time::parse(&expires).map(|end| end.duration_since(now).as_secs());
     let ttl = match left {

@@ -9,6 +9,7 @@ use kubelet::config::ImageGc;
 use kubelet_images::images::CredentialProviders;
 use kubelet_images::registries::{RegistriesFile, RegistriesFileError};
 
+use crate::output_format::StoreOutputFormat;
 use crate::parsers::parse_duration;
 use crate::scope::{CLUSTER, MACHINE};
 
@@ -156,7 +157,11 @@ pub enum ImageCommand {
     },
     /// List the images of this node
     #[command(visible_alias = "list")]
-    Ls,
+    Ls {
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: StoreOutputFormat,
+    },
     /// Remove tags from this node, and each image with its last tag
     #[command(visible_alias = "remove")]
     Rm {

@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use apimachinery::text::{SettingsError, read_settings};
 use clap::{Args, Subcommand};
 
+use crate::output_format::StoreOutputFormat;
 use crate::scope::MACHINE;
 use crate::{CommonOptions, NodeOptions};
 
@@ -166,7 +167,14 @@ pub enum TokenCommand {
     /// Print a random token for --token or --agent-token
     Generate,
     /// List tokens
-    List(AdminOptions),
+    #[command(alias = "ls")]
+    List {
+        #[command(flatten)]
+        admin: AdminOptions,
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: StoreOutputFormat,
+    },
     /// Delete tokens
     Delete {
         #[command(flatten)]

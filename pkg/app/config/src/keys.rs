@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::joining::AdminOptions;
+use crate::output_format::StoreOutputFormat;
 
 #[derive(Debug, Args)]
 pub struct CertificateArguments {
@@ -13,7 +14,13 @@ pub struct CertificateArguments {
 #[derive(Debug, Subcommand)]
 pub enum CertificateCommand {
     /// Show when the certificates of all servers expire; fails if one has less than 30 days left
-    Check(AdminOptions),
+    Check {
+        #[command(flatten)]
+        admin: AdminOptions,
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: StoreOutputFormat,
+    },
     /// Give all servers and agents new certificates from the same CAs
     Rotate(AdminOptions),
     /// Replace all CAs and certificates. Afterwards, old kubeconfigs and join tokens no longer work
@@ -53,6 +60,9 @@ pub enum SecretsCommand {
         /// Also fail if encryption was never turned on
         #[arg(long)]
         require_encryption: bool,
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: StoreOutputFormat,
     },
     /// Encrypt the Secrets of a cluster that an earlier version has created
     Enable(AdminOptions),

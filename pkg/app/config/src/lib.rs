@@ -22,6 +22,7 @@ mod config_sources;
 mod config_values;
 pub mod dev;
 pub mod effective;
+pub mod envtest;
 pub mod files;
 mod given_flags;
 pub mod images;
@@ -37,11 +38,13 @@ pub mod manual;
 pub mod network;
 mod node;
 pub mod offsite;
+mod output_format;
 mod parsers;
 pub mod portable;
 pub mod reconnect;
 pub mod recover;
 mod resources;
+pub mod runtime_config;
 pub mod scheduler;
 mod scope;
 pub mod security;
@@ -51,7 +54,7 @@ pub mod snapshots;
 pub mod store;
 mod trusted_proxies;
 pub mod unit;
-mod user_kubeconfig;
+pub mod user_kubeconfig;
 pub mod virtual_addresses;
 pub mod volumes;
 
@@ -84,11 +87,8 @@ pub enum Command {
     /// Create and use development clusters on this machine
     #[command(subcommand)]
     Dev(dev::DevCommand),
-    /// Stand in for etcd and kube-apiserver in the tests of operators: KUBEBUILDER_ASSETS=$(coracle envtest DIR) go test
-    Envtest {
-        /// The directory for the links with these names
-        directory: PathBuf,
-    },
+    /// Stand in for etcd and kube-apiserver in the tests of operators
+    Envtest(envtest::EnvtestOptions),
     /// Install, change and upgrade all machines of a cluster from one file, over SSH
     Cluster(cluster::ClusterArguments),
     /// Remove or replace a machine, let this one join again, or list its data
@@ -138,6 +138,12 @@ pub enum Command {
     CheckConfig(CheckOptions),
     /// Print and check the settings of this machine's server or agent, or change those of the cluster
     Settings(SettingsOptions),
+    /// Print the version
+    Version {
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: store::StoreOutputFormat,
+    },
     /// Print a shell completion script
     Completion {
         /// bash, elvish, fish, powershell or zsh
@@ -248,6 +254,9 @@ pub struct ServerOptions {
     #[arg(long, value_name = "IMAGE", default_value = addons::helm::DEFAULT_IMAGE, help_heading = "Parts")]
     #[arg(add = CLUSTER_LOOPS)]
     pub helm_job_image: String,
+    /// Registry of the default --helm-job-image, instead of Docker Hub
+    #[arg(long, value_name = "HOST", help_heading = "Parts", add = CLUSTER_LOOPS)]
+    pub system_default_registry: Option<String>,
     /// Directory for new local volumes; it replaces the default in the ConfigMap kube-system/local-path-config [default:
     /// that of the ConfigMap, at first storage in --data-dir]
     #[arg(long, value_name = "DIR", value_parser = parsers::parse_volume_directory, help_heading = "Parts")]
@@ -377,8 +386,8 @@ pub struct ApiOptions {
     /// Group of that kubeconfig, by its name in /etc/group or its number
     #[arg(long, value_name = "GROUP", value_parser = parse_group, add = MACHINE)]
     pub write_kubeconfig_group: Option<u32>,
-    /// Optional API version to serve, such as scheduling.k8s.io/v1beta1=true; may be repeated
-    #[arg(long, value_name = "VERSION=BOOL", value_delimiter = ',', value_parser = parse_api_version)]
+    /// Optional API version to serve, such as scheduling.k8s.io/v1beta1=true, or api/all=true; may be repeated
+    #[arg(long, value_name = "VERSION=BOOL", value_delimiter = ',', value_parser = runtime_config::parse)]
     #[arg(add = CLUSTER)]
     pub runtime_config: Vec<(String, bool)>,
 }
@@ -431,19 +440,6 @@ pub struct CheckOptions {
     pub data_dir: PathBuf,
 }
 
-/// `GROUP/VERSION`, with `=true` or `=false`.
-fn parse_api_version(text: &str) -> Result<(String, bool), String> {
-    let (version, wanted) = text.split_once('=').unwrap_or((text, "true"));
-    let mut known: Vec<String> = apis::optional().map(|(version, _)| version).collect();
-    known.dedup();
-    match (known.iter().any(|one| one == version), wanted) {
-        (true, "true") => Ok((version.to_owned(), true)),
-        (true, "false") => Ok((version.to_owned(), false)),
-        (true, other) => Err(format!("{other} is neither true nor false")),
-        (false, _) => Err(format!("{version} is not optional; {} are", known.join(" and "))),
-    }
-}
-
 fn parse_group(text: &str) -> Result<u32, String> {
     let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
     let listed = groups.lines().find_map(|line| line.strip_prefix(text)?.strip_prefix(':')?.split(':').nth(1));
@@ -480,7 +476,7 @@ mod tests {
             ),
         ];
         for (text, expected) in cases {
-            let found = parse_api_version(text).map(|(_, wanted)| wanted);
+            let found = runtime_config::parse(text).map(|(_, wanted)| wanted);
             assert_eq!(found.as_ref().map_err(String::as_str), expected.as_ref().map_err(|why| *why), "{text}");
         }
     }

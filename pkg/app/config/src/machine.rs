@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::joining::{AdminOptions, TokenOptions};
+use crate::output_format::StoreOutputFormat;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum MachineCommand {
@@ -33,6 +34,9 @@ pub enum MachineCommand {
         /// Directory for all state [default: that of this machine's service]
         #[arg(value_name = "DIR")]
         directory: Option<PathBuf>,
+        /// Output format
+        #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
+        output: StoreOutputFormat,
     },
     /// Set the data of a stopped server aside; `coracle cluster apply` runs it
     #[command(hide = true)]

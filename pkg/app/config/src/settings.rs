@@ -24,6 +24,9 @@ pub struct SettingsOptions {
     /// Print only the value of this key, even a secret one; a list has a line for each item
     #[arg(long, value_name = "KEY")]
     pub get: Option<String>,
+    /// Output format
+    #[arg(long, short = 'o', value_enum, default_value_t, conflicts_with = "get", value_name = "FORMAT")]
+    pub output: StoreOutputFormat,
     /// Print tokens and keys too
     #[arg(long)]
     pub show_secrets: bool,

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use storage::Timing;
 
 use crate::joining::AdminOptions;
+pub use crate::output_format::StoreOutputFormat;
 use crate::parsers::{parse_duration, parse_size};
 use crate::scope::{CLUSTER, MACHINE};
 
@@ -105,16 +106,6 @@ pub enum StoreCommand {
         #[arg(long, short = 'o', value_enum, default_value_t, value_name = "FORMAT")]
         output: StoreOutputFormat,
     },
-}
-
-/// Output formats.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum StoreOutputFormat {
-    /// For people
-    #[default]
-    Table,
-    /// For programs
-    Json,
 }
 
 #[cfg(test)]

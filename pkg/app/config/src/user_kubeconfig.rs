@@ -11,13 +11,27 @@ const SIGNS_OF_SERVER: [&str; 2] = ["/etc/coracle/coracle.yaml", "/var/lib/corac
 
 /// `arguments` have the keys of the configuration file already, and `command` is at the position `at` in them.
 pub(crate) fn insert((at, command): (usize, &Command), arguments: &mut Vec<OsString>) {
-    let Some(files) = std::env::var_os("KUBECONFIG").filter(|files| !files.is_empty()) else { return };
-    let has_server =
-        std::env::var_os(SERVER_VARIABLE).is_some() || SIGNS_OF_SERVER.iter().any(|path| Path::new(path).exists());
-
-    if !has_server && wants_one(command, arguments) {
+    if wants_one(command, arguments)
+        && !has_server()
+        && let Some(files) = std::env::var_os("KUBECONFIG").filter(|files| !files.is_empty()).or_else(default_file)
+    {
         arguments.splice(at + 1..at + 1, ["--kubeconfig".into(), files]);
     }
+}
+
+pub fn has_server() -> bool {
+    std::env::var_os(SERVER_VARIABLE).is_some() || SIGNS_OF_SERVER.iter().any(|path| Path::new(path).exists())
+}
+
+/// kubectl's default file, if its current context is a development cluster. Nobody has chosen that file for this command,
+/// so it must not lead to just any cluster.
+pub fn default_file() -> Option<OsString> {
+    let file = std::env::home_dir()?.join(".kube/config");
+    let kubeconfig = client::read_kubeconfig(&file).ok()?;
+    let name = kubeconfig.current_context?;
+    let context = kubeconfig.contexts.into_iter().find(|context| context.name == name)?.context?;
+    let server = kubeconfig.clusters.into_iter().find(|cluster| cluster.name == context.cluster)?.cluster?.server?;
+    (name.starts_with("coracle-") && server.starts_with("https://127.")).then(|| file.into())
 }
 
 fn wants_one(command: &Command, arguments: &[OsString]) -> bool {

@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use apimachinery::tree::json;
+use config::store::StoreOutputFormat;
 use sorting::Sort as _;
 use volume_api::inventory::DataRole;
 use volume_api::location::{COPIES, SET_ASIDE, STAMPS};
@@ -16,9 +18,17 @@ use crate::output::printable;
 /// A description, and the place.
 type LocalItem = (String, PathBuf);
 
-pub fn print(data_dir: &Path) -> anyhow::Result<()> {
+pub fn print(data_dir: &Path, output: StoreOutputFormat) -> anyhow::Result<()> {
     let items = all(&std::path::absolute(data_dir)?).with_context(|| data_dir.display().to_string())?;
-    print_items(&items);
+    match output {
+        StoreOutputFormat::Table => print_items(&items),
+        StoreOutputFormat::Json => {
+            let entries = items
+                .into_iter()
+                .map(|(what, path)| json!({ "description": what, "path": path.display().to_string() }));
+            println!("{:#}", entries.collect::<serde_json::Value>());
+        }
+    }
     Ok(())
 }
 

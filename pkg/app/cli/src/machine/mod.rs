@@ -25,8 +25,10 @@ pub fn run(command: MachineCommand) -> LocalBoxFuture<'static, anyhow::Result<()
             MachineCommand::Replace { old, new, removal } => remove(&old, Some(&new), &removal).await,
             MachineCommand::Export => export::run(),
             MachineCommand::Rejoin(options) => rejoin::run(&options).await,
-            MachineCommand::Data { directory: Some(directory) } => local_data::print(&directory),
-            MachineCommand::Data { directory: None } => local_data::print(&LocalService::only(None)?.data_dir()),
+            MachineCommand::Data { directory: Some(directory), output } => local_data::print(&directory, output),
+            MachineCommand::Data { directory: None, output } => {
+                local_data::print(&LocalService::only(None)?.data_dir(), output)
+            }
             MachineCommand::SetAside { directory } => {
                 // A repeated call must not push out the data of the first one.
                 if membership::ServerDirectory::of(&directory).has_files() {

@@ -1,0 +1,47 @@
+//! Completion in shells. Their script asks this program at each Tab, so that it can offer the names of clusters.
+
+use anyhow::Context as _;
+use clap::{Arg, Command, CommandFactory as _};
+use clap_complete::env::Shells;
+use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
+use config::Cli;
+
+/// The script sets this variable to the name of its shell.
+const VARIABLE: &str = "CORACLE_COMPLETE";
+
+pub fn print_script(shell: Shell) -> anyhow::Result<()> {
+    let shells = Shells::builtins();
+    let completer = shells.completer(&shell.to_string()).with_context(|| format!("there is no script for {shell}"))?;
+
+    let mut script = Vec::new();
+    completer.write_registration(VARIABLE, "coracle", "coracle", "coracle", &mut script)?;
+    print!("{}", String::from_utf8(script)?);
+    Ok(())
+}
+
+/// If a script has started this process, prints the candidates and exits.
+pub fn answer_shell() {
+    CompleteEnv::with_factory(|| public(&Cli::command(), false)).var(VARIABLE).complete();
+}
+
+/// A copy without the internal commands, which clap offers if nothing else matches.
+fn public(command: &Command, is_dev: bool) -> Command {
+    let is_dev = is_dev || command.get_name() == "dev";
+    let arguments = command.get_arguments().cloned().map(|it| if is_dev { with_names(it) } else { it });
+    let inner = command.get_subcommands().filter(|inner| !inner.is_hide_set()).map(|inner| public(inner, is_dev));
+
+    Command::new(&*command.get_name().to_owned().leak())
+        .about(command.get_about().cloned().unwrap_or_default())
+        .args(arguments)
+        .groups(command.get_groups().cloned())
+        .subcommands(inner)
+}
+
+fn with_names(argument: Arg) -> Arg {
+    let names = match argument.get_value_names().and_then(<[_]>::first).map(|name| name.as_str()) {
+        Some("CLUSTER") => dev_cluster::cluster_names,
+        Some("NODE") => dev_cluster::node_names,
+        _ => return argument,
+    };
+    argument.add(ArgValueCandidates::new(move || names().into_iter().map(CompletionCandidate::new).collect::<Vec<_>>()))
+}

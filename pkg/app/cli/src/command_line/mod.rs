@@ -1,0 +1,30 @@
+//! Parses the command line, with help, suggestions and completion for people.
+
+pub mod completion;
+mod help;
+mod suggestions;
+
+use std::ffi::OsString;
+
+use apimachinery::tree::json;
+use clap::{CommandFactory as _, FromArgMatches as _};
+use config::Cli;
+use config::store::StoreOutputFormat;
+
+/// Exits for `--help` and for wrong flags.
+pub fn parse(arguments: &[OsString], version: &'static str) -> Cli {
+    let parsed = help::improve(Cli::command()).version(version).try_get_matches_from(arguments);
+    let mut matches = parsed.unwrap_or_else(|error| suggestions::improve(error, arguments).exit());
+    Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut Cli::command()).exit())
+}
+
+/// `build` is the version with the commit.
+pub fn print_version(build: &str, output: StoreOutputFormat) {
+    match output {
+        StoreOutputFormat::Table => println!("coracle {build}"),
+        StoreOutputFormat::Json => {
+            let kubernetes = component_base::version::KUBERNETES;
+            println!("{:#}", json!({ "version": env!("CARGO_PKG_VERSION"), "build": build, "kubernetes": kubernetes }));
+        }
+    }
+}
