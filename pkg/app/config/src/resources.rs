@@ -57,7 +57,7 @@ pub struct ResourceOptions {
     /// Those grace periods, such as memory.available=1m30s
     #[arg(long, value_name = "LIST", value_parser = parse_grace_periods, add = MACHINE)]
     eviction_soft_grace_period: Option<PerSignal<Duration>>,
-    /// Longest time that a pod gets to stop for a soft threshold; with 0, the 10 seconds of a hard one
+    /// Longest time that a pod gets to stop for a soft threshold; 0 means 10 seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 0, add = MACHINE)]
     eviction_max_pod_grace_period: u32,
     /// Amounts above the thresholds at which evictions end, such as memory.available=200Mi

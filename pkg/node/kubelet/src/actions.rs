@@ -149,6 +149,11 @@ pub fn should_restart(pod: &Pod, container: &Container, status: Option<&Containe
     }
 }
 
+/// An init container has failed if the kernel killed one of its processes, even if its script went on.
+fn init_exit_code(status: &ContainerStatus) -> i32 {
+    if status.exit_code == 0 && status.reason == "OOMKilled" { 137 } else { status.exit_code }
+}
+
 struct PodActionPlanner<'a, H> {
     pod: &'a Pod,
     status: &'a PodRuntimeStatus,
@@ -208,8 +213,8 @@ impl<H: Fn(&Container) -> String> PodActionPlanner<'_, H> {
             None => self.start_init(container),
             Some(status) => match status.state {
                 ContainerRunState::Running => {}
-                ContainerRunState::Exited if status.exit_code == 0 => return true,
-                ContainerRunState::Exited if !restarts::follows_exit(self.pod, container, status.exit_code) => {
+                ContainerRunState::Exited if init_exit_code(&status) == 0 => return true,
+                ContainerRunState::Exited if !restarts::follows_exit(self.pod, container, init_exit_code(&status)) => {
                     self.actions.kill_pod = true;
                 }
                 ContainerRunState::Exited | ContainerRunState::Created => self.start_init(container),

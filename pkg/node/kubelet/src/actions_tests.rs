@@ -200,3 +200,11 @@ fn a_changed_definition_restarts_and_ephemeral_containers_start_once() {
     let after = [container("a", "running", 0), container("d", "1", 0)];
     assert_eq!(show(&plan(&debugged, &[sandbox(0, true)], &after)), "");
 }
+
+#[test]
+fn an_init_container_that_ran_out_of_memory_has_failed_whatever_its_exit_code() {
+    let starved = [ContainerStatus { reason: "OOMKilled".into(), ..container("i", "0", 0) }];
+    for (policy, expected) in [("Always", "init:i"), ("OnFailure", "init:i"), ("Never", "kill-pod")] {
+        assert_eq!(show(&plan(&with_init(policy), &[sandbox(0, true)], &starved)), expected, "{policy}");
+    }
+}

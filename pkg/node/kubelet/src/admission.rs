@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use component_helpers::scheduling::matches_node;
+use component_helpers::scheduling::{matches_node, tolerates};
 use cri::v1;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use kubelet_base::machine::NodeView;
-use kubelet_base::pod::PodExt as _;
-use kubelet_base::reasons::PodFailure;
+use kubelet_base::pod::{PodExt as _, QosClass};
+use kubelet_base::reasons::{EVICTED, PodFailure};
 use kubelet_base::resources;
 
 use crate::sysctls::SysctlPattern;
+
+pub mod preemption;
 
 /// Returns upstream's reason and message if the pod cannot run beside `others`.
 pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView, sysctls: &[SysctlPattern]) -> Result<(), PodFailure> {
@@ -25,6 +27,57 @@ pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &NodeView, sysctls: &[SysctlP
     if let Some(os) = pod.pod_spec().os.as_ref().filter(|os| os.name != "linux") {
         let message = format!("Failed to admit pod as the OS field doesn't match node OS: {}", os.name);
         return Err(PodFailure::new("PodOSNotSupported", message));
+    }
+    Ok(())
+}
+
+/// Checks what only the Node object knows: taints that would evict the pod, huge pages and extended resources.
+pub fn check_node_object(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Result<(), PodFailure> {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    if taints.any(|taint| taint.effect == "NoExecute" && !is_tolerated(pod, taint)) {
+        return Err(predicate("TaintToleration"));
+    }
+
+    // A driver for dynamic resources provides the extended resources of such a pod.
+    let has_claim = pod.status.as_ref().is_some_and(|status| status.extended_resource_claim_status.is_some());
+    for (name, amount) in node.status.iter().flat_map(|status| status.allocatable.iter().flatten()) {
+        if name.starts_with("hugepages-") || name.contains('/') && !has_claim {
+            check_resource(pod, others, name, resources::whole(amount))?;
+        }
+    }
+    Ok(())
+}
+
+fn is_tolerated(pod: &Pod, taint: &Taint) -> bool {
+    pod.pod_spec().tolerations.iter().flatten().any(|toleration| tolerates(toleration, taint))
+}
+
+/// Rejects a pod that the node would have to evict. `conditions` name the node's shortages.
+pub fn check_pressure(pod: &Pod, conditions: &[&str]) -> Result<(), PodFailure> {
+    let bears_it = match conditions {
+        [] => true,
+        ["MemoryPressure"] => {
+            let key = "node.kubernetes.io/memory-pressure".to_owned();
+            let taint = Taint { key, effect: "NoSchedule".to_owned(), ..Taint::default() };
+            pod.qos_class() != QosClass::BestEffort || is_tolerated(pod, &taint)
+        }
+        _ => false,
+    };
+    if bears_it || pod.is_critical() {
+        return Ok(());
+    }
+    Err(PodFailure::new(EVICTED, format!("The node had condition: [{}]. ", conditions.join(" "))))
+}
+
+/// Rejects a pod with an AppArmor profile that the kernel cannot enforce.
+pub fn check_app_armor(pod: &Pod, is_enabled: impl FnOnce() -> bool) -> Result<(), PodFailure> {
+    let shared = pod.pod_spec().security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
+    let is_confined = pod.all_containers().any(|container| {
+        let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
+        own.or(shared).is_some_and(|profile| profile.type_ != "Unconfined")
+    });
+    if is_confined && !is_enabled() {
+        return Err(PodFailure::new("AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"));
     }
     Ok(())
 }
@@ -55,31 +108,33 @@ fn predicate(name: &str) -> PodFailure {
 
 /// Whether the requested resources are free.
 pub fn fits(pod: &Pod, others: &[Arc<Pod>], node: &NodeView) -> Result<(), PodFailure> {
-    let short = |resource: &str, requested: i64, used: i64, capacity: i64| {
-        let message = format!(
-            "Node didn't have enough resource: {resource}, requested: {requested}, used: {used}, capacity: {capacity}"
-        );
-        Err(PodFailure::new(&format!("OutOf{resource}"), message))
-    };
     let count = i64::try_from(others.len()).unwrap_or(i64::MAX);
     if count >= i64::from(node.max_pods) {
-        return short("pods", 1, count, i64::from(node.max_pods));
+        return Err(out_of("pods", 1, count, i64::from(node.max_pods)));
     }
-    let capacity = |name: &str| match name {
-        "cpu" => node.allocatable.cpu_milli,
-        "memory" => node.allocatable.memory,
-        _ => node.allocatable.ephemeral_storage,
-    };
-    for name in ["cpu", "memory", "ephemeral-storage"] {
-        let scale = if name == "cpu" { 1 } else { 1000 };
-        let of = |pod: &Pod| resources::pod_request_milli(pod.pod_spec(), name) / scale;
-        let requested = of(pod);
-        let used = others.iter().map(|p| of(p)).sum::<i64>();
-        if requested > 0 && requested + used > capacity(name) {
-            return short(name, requested, used, capacity(name));
-        }
+    check_resource(pod, others, "cpu", node.allocatable.cpu_milli)?;
+    check_resource(pod, others, "memory", node.allocatable.memory)?;
+    check_resource(pod, others, "ephemeral-storage", node.allocatable.ephemeral_storage)
+}
+
+/// `capacity` counts CPUs in thousandths.
+fn check_resource(pod: &Pod, others: &[Arc<Pod>], name: &str, capacity: i64) -> Result<(), PodFailure> {
+    let scale = if name == "cpu" { 1 } else { 1000 };
+    let request_of = |pod: &Pod| resources::pod_request_milli(pod.pod_spec(), name) / scale;
+    let requested = request_of(pod);
+    if requested == 0 {
+        return Ok(());
     }
-    Ok(())
+
+    let used = others.iter().map(|other| request_of(other)).fold(0, i64::saturating_add);
+    if requested.saturating_add(used) > capacity { Err(out_of(name, requested, used, capacity)) } else { Ok(()) }
+}
+
+fn out_of(resource: &str, requested: i64, used: i64, capacity: i64) -> PodFailure {
+    let message = format!(
+        "Node didn't have enough resource: {resource}, requested: {requested}, used: {used}, capacity: {capacity}"
+    );
+    PodFailure::new(&format!("OutOf{resource}"), message)
 }
 
 /// The host ports as (protocol, address, port).
@@ -192,6 +247,52 @@ mod tests {
         for unable in [runtime(false), v1::StatusResponse::default()] {
             assert_eq!(reason(&strict, unable.clone()), Err("SupplementalGroupsPolicyNotSupported".to_owned()));
             assert_eq!(reason(&pod(json!({"containers": []})), unable), Ok(()));
+        }
+    }
+
+    fn reason(verdict: Result<(), PodFailure>) -> String {
+        verdict.err().map(|failure| failure.reason).unwrap_or_default()
+    }
+
+    #[test]
+    fn evicting_taints_and_the_resources_that_the_node_lists_count() {
+        let taints = json!([{"key": "leave", "effect": "NoExecute"}, {"key": "avoid", "effect": "NoSchedule"}]);
+        let allocatable = json!({"example.com/gpu": "1", "hugepages-2Mi": "0"});
+        let node = serde_json::from_value(json!({"spec": {"taints": taints}, "status": {"allocatable": allocatable}}))
+            .unwrap();
+        for (tolerated, requests, expected) in [
+            ("avoid", json!({}), "TaintToleration"),
+            ("leave", json!({"example.com/gpu": "1", "example.com/licence": "9"}), ""),
+            ("leave", json!({"example.com/gpu": "2"}), "OutOfexample.com/gpu"),
+            ("leave", json!({"hugepages-2Mi": "2Mi"}), "OutOfhugepages-2Mi"),
+        ] {
+            let pod = pod(
+                json!({"tolerations": [{"key": tolerated}], "containers": [{"resources": {"requests": requests}}]}),
+            );
+            assert_eq!(reason(check_node_object(&pod, &[], &node)), expected);
+        }
+    }
+
+    #[test]
+    fn a_node_under_pressure_takes_only_pods_that_can_stay() {
+        for (spec, condition, expected) in [
+            (json!({}), "MemoryPressure", "Evicted"),
+            (json!({"tolerations": [{"operator": "Exists"}]}), "MemoryPressure", ""),
+            (cpu("1"), "MemoryPressure", ""),
+            (cpu("1"), "DiskPressure", "Evicted"),
+            (json!({"priority": 2_000_000_000}), "DiskPressure", ""),
+        ] {
+            assert_eq!(reason(check_pressure(&pod(spec), &[condition])), expected, "{condition}");
+        }
+    }
+
+    #[test]
+    fn a_profile_needs_app_armor() {
+        for (kind, is_enabled, expected) in
+            [("RuntimeDefault", false, "AppArmor"), ("RuntimeDefault", true, ""), ("Unconfined", false, "")]
+        {
+            let pod = pod(json!({"securityContext": {"appArmorProfile": {"type": kind}}, "containers": [{}]}));
+            assert_eq!(reason(check_app_armor(&pod, || is_enabled)), expected);
         }
     }
 }

@@ -30,7 +30,7 @@ pub fn pod_dns(pod: &Pod, config: &Config) -> v1::DnsConfig {
             let name = o.name.clone().unwrap_or_default();
             o.value.as_ref().filter(|value| !value.is_empty()).map_or(name.clone(), |value| format!("{name}:{value}"))
         });
-        merge_options(&mut dns.options, options);
+        dns.set_options(options);
     }
     limit(&mut dns);
     v1::DnsConfig { servers: dns.servers, searches: dns.searches, options: dns.options }
@@ -49,15 +49,6 @@ fn append_new(list: &mut Vec<String>, more: impl Iterator<Item = String>) {
         if !list.contains(&item) {
             list.push(item);
         }
-    }
-}
-
-/// An option of the pod replaces the one with the same name.
-fn merge_options(options: &mut Vec<String>, more: impl Iterator<Item = String>) {
-    let name = |option: &str| option.split(':').next().unwrap_or_default().to_owned();
-    for option in more {
-        options.retain(|o| name(o) != name(&option));
-        options.push(option);
     }
 }
 

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use failover::permit::PermitRecord;
 use failover::suspicion::is_shutting_down;
-use futures::future::{join, join_all};
+use futures::future::{OptionFuture, join, join_all};
 use k8s_openapi::api::core::v1::Node;
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
+use tokio_util::sync::CancellationToken;
 
 use crate::kubelet::Kubelet;
 use crate::shutdown::{ShutdownGrace, TERMINATED, logind, plan};
@@ -55,7 +56,11 @@ pub(crate) async fn drain(kubelet: &Arc<Kubelet>, grace: ShutdownGrace) {
             tracing::warn!(pods = late, limit = ?group.limit, "some pods did not stop in time");
         }
     }
-    let reports = join_all(pods.iter().map(|pod| kubelet.statuses.flush(pod.uid())));
+    let reports = join_all(pods.iter().map(|pod| async move {
+        // A pod that has used up its time is being killed now, and fails only afterwards.
+        OptionFuture::from(kubelet.ended(pod.uid()).map(CancellationToken::cancelled_owned)).await;
+        kubelet.statuses.flush(pod.uid()).await;
+    }));
     if tokio::time::timeout(REPORT_LIMIT, join(reports, until_signed_off(kubelet))).await.is_err() {
         tracing::warn!("cannot report the shutdown and the end of all pods, permits and volumes to the server in time");
     }

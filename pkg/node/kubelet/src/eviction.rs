@@ -5,12 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::EventType::Warning;
 use component_base::clock::until_beat;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
-use kubelet_base::reasons::PodFailure;
+use kubelet_base::reasons::{EVICTED, PodFailure};
 use kubelet_base::resources;
 use kubelet_base::warn_once;
 
@@ -21,11 +20,12 @@ use crate::thresholds::{self, EvictionSignal, ResourceShortage, SignalObservatio
 mod storage;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// The longest grace period of an evicted pod.
-const GRACE: Duration = Duration::from_secs(10);
+/// The longest grace period for a hard threshold or a pod's own limit.
+const HARD_GRACE: Duration = Duration::from_secs(1);
+/// The same for a soft threshold, unless the settings have one.
+const SOFT_GRACE: Duration = Duration::from_secs(10);
 /// How long an evicted pod may take to end after its grace period.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
-const CRITICAL: i32 = 2_000_000_000;
 
 /// Measures all signals. One that cannot be measured does not count.
 pub async fn measure(kubelet: &Arc<Kubelet>) -> PressureVerdict {
@@ -59,7 +59,10 @@ pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
         storage.look(&kubelet);
         let Some(mut due) = measure(&kubelet).await.due else { continue };
         if due.shortage.signal.is_disk() {
-            // Removing unused images hurts nobody, so it comes first.
+            // Removing dead containers and unused images hurts nobody, so it comes first.
+            if let Err(error) = crate::gc::remove_dead_containers(&kubelet, 0).await {
+                warn_once!((), error, "cannot remove dead containers");
+            }
             if let Err(error) = images.lock().await.remove_unused(&kubelet).await {
                 warn_once!((), error, "cannot remove unused images");
             }
@@ -71,54 +74,59 @@ pub async fn run(kubelet: Arc<Kubelet>, images: crate::gc::SharedImageGc) {
 }
 
 async fn evict_one(kubelet: &Arc<Kubelet>, EvictionTrigger { shortage, is_soft }: EvictionTrigger) {
-    let usage = usage(kubelet, shortage).await;
     let resource = shortage.signal.resource();
     let pods = kubelet.active_pods("");
-    // A pod is already terminating: wait to see how much that frees.
-    if pods.iter().any(|pod| pod.is_deleting()) {
-        return;
-    }
+    let usage = usage(kubelet, &pods, shortage.signal).await;
     let Some((pod, used)) = choose(&pods, &usage, resource) else {
         if client::should_log(("no pod to evict", resource)) {
             tracing::warn!(?shortage, "node is short of a resource, but there is no pod to evict");
         }
         return;
     };
-    let grace =
-        Some(kubelet.config.eviction.max_pod_grace).filter(|grace| is_soft && !grace.is_zero()).unwrap_or(GRACE);
-    evict(kubelet, &pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), grace);
+    let grace = match kubelet.config.eviction.max_pod_grace {
+        _ if !is_soft => HARD_GRACE,
+        Duration::ZERO => SOFT_GRACE,
+        grace => grace,
+    };
+    kubelet.evict(&pod, PodFailure::disruption(EVICTED, message(&pod, shortage, used)), grace);
     crate::metrics::count_eviction(shortage.signal.name());
-    // The pod keeps its share until it has ended, and the next check would evict another one for that.
-    if let Some(ended) = kubelet.ended(pod.uid()) {
-        let _ = tokio::time::timeout(grace + STOP_PATIENCE, ended.cancelled()).await;
+    // The pod keeps its share until its files are gone, and the next check would evict another one for that.
+    if let Some(freed) = kubelet.freed(pod.uid()) {
+        let _ = tokio::time::timeout(grace + STOP_PATIENCE, freed.cancelled()).await;
     }
 }
 
-fn evict(kubelet: &Kubelet, pod: &Pod, failure: PodFailure, grace: Duration) {
-    kubelet.events.pod(pod, Warning, &failure.reason, &failure.message);
-    tracing::warn!(pod = pod.describe(), message = failure.message, "pod evicted");
-    kubelet.evict(pod.uid(), failure, grace);
-}
-
-const EVICTED: &str = "Evicted";
-
 /// Whether the pod may be evicted. Static and critical pods may not.
 fn may_go(pod: &Pod) -> bool {
-    !pod.is_static() && pod.pod_spec().priority.unwrap_or(0) < CRITICAL
+    !pod.is_critical()
 }
 
 /// The usage of the scarce resource, by pod uid.
-async fn usage(kubelet: &Arc<Kubelet>, shortage: ResourceShortage) -> HashMap<String, u64> {
-    let mut usage: HashMap<String, u64> = HashMap::new();
+async fn usage(kubelet: &Arc<Kubelet>, pods: &[Arc<Pod>], signal: EvictionSignal) -> HashMap<String, u64> {
+    if signal == EvictionSignal::PidAvailable {
+        let tasks = |pod: &Pod| kubelet.cgroups.counters(&kubelet.cgroups.pod_path(pod)).threads.unwrap_or(0);
+        return pods.iter().map(|pod| (pod.uid().to_owned(), tasks(pod))).collect();
+    }
+
+    let mut usage = HashMap::new();
+    if signal.is_disk() {
+        let has_one_disk = storage::has_one_disk(kubelet).await;
+        let is_node_disk = matches!(signal, EvictionSignal::NodefsAvailable | EvictionSignal::NodefsInodesFree);
+        if is_node_disk || has_one_disk {
+            usage = storage::files_of_pods(kubelet, pods.to_vec(), signal.counts_bytes()).await;
+        }
+        if is_node_disk && !has_one_disk {
+            return usage;
+        }
+    }
+
     for stats in kubelet.runtime.list_container_stats().await.unwrap_or_default() {
         let uid = stats.attributes.as_ref().and_then(|a| a.labels.get(names::POD_UID).cloned()).unwrap_or_default();
         let layer = stats.writable_layer;
-        let used = match shortage.signal {
+        let used = match signal {
             EvictionSignal::MemoryAvailable => stats.memory.and_then(|m| m.working_set_bytes),
-            EvictionSignal::NodefsAvailable | EvictionSignal::ImagefsAvailable => layer.and_then(|l| l.used_bytes),
-            EvictionSignal::NodefsInodesFree | EvictionSignal::ImagefsInodesFree => layer.and_then(|l| l.inodes_used),
-            // The runtime does not report processes per container, so the priority decides.
-            EvictionSignal::PidAvailable => None,
+            _ if signal.counts_bytes() => layer.and_then(|l| l.used_bytes),
+            _ => layer.and_then(|l| l.inodes_used),
         };
         *usage.entry(uid).or_default() += used.map_or(0, |b| b.value);
     }
@@ -186,7 +194,7 @@ mod tests {
             pod("modest", 0, "1Gi"),
             pod("greedy", 0, "1Mi"),
             pod("important", 100, "0"),
-            pod("system", CRITICAL, "0"),
+            pod("system", 2_000_000_000, "0"),
         ];
         let usage: HashMap<String, u64> =
             [("modest", 900 << 20), ("greedy", 50 << 20), ("important", 800 << 20), ("system", 1 << 40)]
@@ -196,5 +204,28 @@ mod tests {
         assert_eq!(name(&pods).as_deref(), Some("greedy"));
         assert_eq!(name(&[pods[0].clone(), pods[2].clone()]).as_deref(), Some("important"));
         assert_eq!(name(&[pods[3].clone()]), None);
+    }
+
+    #[tokio::test]
+    async fn the_pod_with_the_full_empty_dir_goes_and_frees_the_disk() {
+        let bench = crate::worker::tests::Bench::new();
+        let container = json!({"name": "a", "image": "busybox:1", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+        for uid in ["bystander", "hoarder"] {
+            bench.bind(uid, json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]}));
+            bench.until("running", |b| b.phase(uid) == "Running").await;
+        }
+        bench.fake.write("sandbox-0-a-0", 4096);
+        let file = bench.kubelet.directories().pod("hoarder").join("volumes/kubernetes.io~empty-dir/v/file");
+        std::fs::write(&file, vec![1; 1 << 20]).unwrap();
+        let inodes = usage(&bench.kubelet, &bench.kubelet.pods(), EvictionSignal::NodefsInodesFree).await;
+        assert!(inodes["hoarder"] > inodes["bystander"], "{inodes:?}");
+
+        let shortage = ResourceShortage { signal: EvictionSignal::NodefsAvailable, wanted: 1, available: 0 };
+        evict_one(&bench.kubelet, EvictionTrigger { shortage, is_soft: false }).await;
+        assert_eq!([bench.phase("bystander"), bench.phase("hoarder")], ["Running", "Failed"]);
+        assert!(!file.exists());
+        for call in ["stop_container sandbox-1-a-0 2", "remove_container sandbox-1-a-0"] {
+            assert_eq!(bench.called(call), 1, "{call}");
+        }
     }
 }

@@ -16,7 +16,7 @@ use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::kubelet::Kubelet;
-use crate::logs::{labelled_log_directory, remove_logs};
+use crate::logs::{labelled_log_directory, remove_container_logs, remove_logs};
 
 /// The number of dead instances kept per container besides the newest; upstream's default.
 const DEAD_KEPT: usize = 1;
@@ -70,6 +70,7 @@ async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Erro
     // All at once, because their replacements may already run elsewhere.
     let removals = orphans.map(|container| async {
         runtime.stop_container(&container.id, Duration::from_secs(2)).await?;
+        remove_container_logs(container);
         runtime.remove_container(&container.id).await
     });
     futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>()?;
@@ -87,9 +88,9 @@ async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Erro
     Ok(())
 }
 
-/// Removes the dead containers of existing pods, except the newest and the one before it, with their logs; also removes
+/// Removes the dead containers of existing pods, except the newest and `kept` before it, with their logs; also removes
 /// dead sandboxes.
-pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
+pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>, kept: usize) -> Result<(), cri::Error> {
     let runtime = &kubelet.runtime;
     let mut groups: HashMap<(String, String), Vec<v1::Container>> = HashMap::new();
     for container in runtime.list_containers(None).await? {
@@ -99,11 +100,13 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>) -> Result<(), cri::E
     }
     let mut used_sandboxes = HashSet::new();
     for ((uid, _), mut group) in groups {
-        group.sort_stable_by_key(|c| std::cmp::Reverse(c.created_at));
+        group.sort_stable_by_key(|c| std::cmp::Reverse((c.metadata.as_ref().map(|m| m.attempt), c.created_at)));
         for (at, container) in group.iter().enumerate() {
-            let ended = container.state() == v1::ContainerState::ContainerExited;
-            if at > DEAD_KEPT && ended && !uid.is_empty() {
+            let ended =
+                matches!(container.state(), v1::ContainerState::ContainerExited | v1::ContainerState::ContainerCreated);
+            if at > kept && ended && !uid.is_empty() {
                 runtime.remove_container(&container.id).await?;
+                remove_container_logs(container);
             } else {
                 used_sandboxes.insert(container.pod_sandbox_id.clone());
             }
@@ -111,7 +114,7 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>) -> Result<(), cri::E
     }
     let mut newest: HashSet<String> = HashSet::new();
     let mut sandboxes = runtime.list_pod_sandboxes(None).await?;
-    sandboxes.sort_stable_by_key(|s| std::cmp::Reverse(s.created_at));
+    sandboxes.sort_stable_by_key(|s| std::cmp::Reverse((s.metadata.as_ref().map(|m| m.attempt), s.created_at)));
     for sandbox in sandboxes {
         let Some(uid) = sandbox.labels.get(names::POD_UID) else { continue };
         let is_newest = newest.insert(uid.clone());
@@ -155,7 +158,8 @@ impl ImageGc {
     /// Removes all unused images that are old enough, whatever the thresholds of the collection say.
     pub async fn remove_unused(&mut self, kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
         let unused = self.list_unused(kubelet).await?;
-        self.free(kubelet, unused, u64::MAX).await.map(drop)
+        self.free(kubelet, unused, u64::MAX).await;
+        Ok(())
     }
 
     /// Runs one collection.
@@ -170,7 +174,7 @@ impl ImageGc {
             return Ok(());
         }
         let wanted = capacity / 100 * percent.saturating_sub(u64::from(policy.low_threshold));
-        let freed = self.free(kubelet, unused, wanted).await?;
+        let freed = self.free(kubelet, unused, wanted).await;
         if freed < wanted {
             let message = format!(
                 "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
@@ -180,7 +184,7 @@ impl ImageGc {
         Ok(())
     }
 
-    async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> Result<u64, cri::Error> {
+    async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> u64 {
         let mut kept = kubelet_images::import::imported(&kubelet.config.root_dir);
         if let crate::config::RuntimeChoice::Private(options) = &kubelet.config.runtime {
             kept.extend(options.pause_image.as_deref().and_then(apimachinery::image::stored_name));
@@ -198,11 +202,14 @@ impl ImageGc {
             if arrival.is_some_and(|at| at.elapsed() < kubelet.config.image_gc.min_age) {
                 continue;
             }
-            kubelet.images.remove(&image.id).await?;
+            if let Err(error) = kubelet.images.remove(&image.id).await {
+                warn_once!(&image.id, error, image = image.id, "cannot remove an unused image");
+                continue;
+            }
             tracing::info!(image = image.id, tags = ?image.repo_tags, size = image.size, "removed unused image");
             freed += image.size;
         }
-        Ok(freed)
+        freed
     }
 }
 
@@ -252,7 +259,7 @@ async fn collect_regularly(kubelet: &Arc<Kubelet>, images: &SharedImageGc) {
     ticks.tick().await;
     loop {
         ticks.tick().await;
-        if let Err(error) = remove_dead_containers(kubelet).await {
+        if let Err(error) = remove_dead_containers(kubelet, DEAD_KEPT).await {
             tracing::warn!(%error, "cannot remove dead containers");
         }
         if let Err(error) = images.lock().await.collect(kubelet).await {

@@ -79,6 +79,8 @@ pub struct Kubelet {
     pub disk_size: Mutex<i64>,
     pub crash_backoff: KeyedBackoff,
     pub allocations: PodAllocations,
+    /// Held while a new pod is judged.
+    pub admissions: tokio::sync::Mutex<()>,
     pub checkpoint: Option<Checkpoint>,
     /// The static pods, for which mirror pods are maintained.
     pub static_pods: tokio::sync::watch::Sender<Vec<Arc<Pod>>>,
@@ -268,8 +270,12 @@ impl Kubelet {
     }
 
     pub fn node_view(&self) -> NodeView {
+        self.view_of(self.own_node().as_deref())
+    }
+
+    pub fn view_of(&self, node: Option<&Node>) -> NodeView {
         let mut all = self.config.node_labels.clone();
-        all.extend(self.own_node().and_then(|n| n.metadata.labels.clone()).unwrap_or_default());
+        all.extend(node.and_then(|n| n.metadata.labels.clone()).unwrap_or_default());
         NodeView {
             name: self.config.node_name.clone(),
             labels: all,
@@ -298,10 +304,29 @@ impl Kubelet {
         self.workers.lock().contains_key(uid)
     }
 
-    /// Terminates a pod that the node cannot keep, although nobody deleted it.
-    pub fn evict(&self, uid: &str, failure: kubelet_base::reasons::PodFailure, grace: Duration) {
-        if let Some(handle) = self.workers.lock().get(uid) {
-            handle.evict(failure, grace, false);
+    /// Terminates a pod that the node cannot keep, although nobody deleted it. `grace_max` limits its own grace period.
+    pub fn evict(&self, pod: &Pod, failure: kubelet_base::reasons::PodFailure, grace_max: Duration) {
+        self.events.pod(pod, client::EventType::Warning, &failure.reason, &failure.message);
+        tracing::warn!(pod = pod.describe(), message = failure.message, "pod evicted");
+        if let Some(handle) = self.workers.lock().get(pod.uid()) {
+            handle.evict(failure, grace_max, false);
+        }
+    }
+
+    /// The pods of the same name that have left their source, and may still be stopping.
+    pub fn removed_namesakes(&self, pod: &Pod) -> Vec<Arc<Pod>> {
+        let workers = self.workers.lock();
+        let removed = workers.values().filter(|handle| !handle.is_active()).map(WorkerHandle::pod);
+        removed.filter(|other| (other.namespace(), other.name()) == (pod.namespace(), pod.name())).collect()
+    }
+
+    /// Waits until pods that are stopping have ended, but not much longer than their grace periods.
+    pub async fn wait_for_ends(&self, pods: &[Arc<Pod>]) {
+        const PATIENCE: Duration = Duration::from_secs(30);
+        let begun = tokio::time::Instant::now();
+        for pod in pods {
+            let Some(ended) = self.ended(pod.uid()) else { continue };
+            let _ = tokio::time::timeout_at(begun + pod.grace_period() + PATIENCE, ended.cancelled()).await;
         }
     }
 
@@ -316,6 +341,11 @@ impl Kubelet {
     /// A token that is triggered when nothing of the pod runs any more. `None` if there is no such pod.
     pub fn ended(&self, uid: &str) -> Option<CancellationToken> {
         self.workers.lock().get(uid).map(WorkerHandle::ended)
+    }
+
+    /// A token that is triggered when a pod that has ended has also given its files up.
+    pub fn freed(&self, uid: &str) -> Option<CancellationToken> {
+        self.workers.lock().get(uid).map(|handle| handle.freed.clone())
     }
 
     /// Whether the machine is shutting down.

@@ -225,6 +225,7 @@ fn build(
         pleg: Arc::new(pleg::Pleg::default()),
         crash_backoff: backoff::KeyedBackoff::kubernetes(),
         allocations: resize::PodAllocations::default(),
+        admissions: tokio::sync::Mutex::default(),
         checkpoint: config.client.is_some().then_some(checkpoint),
         static_pods: tokio::sync::watch::Sender::default(),
         workers: parking_lot::Mutex::default(),

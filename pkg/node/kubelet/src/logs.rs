@@ -45,15 +45,28 @@ pub fn remove_logs(directory: &Path) -> std::io::Result<()> {
     }
 }
 
-fn legacy_path(pod: &Pod, container: &str, id: &str) -> PathBuf {
-    let name = format!("{}_{}_{container}-{id}", pod.name(), pod.namespace());
+/// Removes the log of one run of a container, with its older parts and its link. What is left goes with the pod.
+pub fn remove_container_logs(container: &cri::v1::Container) {
+    let Some(directory) = labelled_log_directory(&container.labels) else { return };
+    let Some(run) = container.metadata.as_ref().filter(|run| is_safe_name(&run.name)) else { return };
+    let label = |name: &str| container.labels.get(name).map_or("", String::as_str);
+
+    let log = directory.join(&run.name).join(format!("{}.log", run.attempt));
+    let link = legacy_path(label(names::POD_NAMESPACE), label(names::POD_NAME), &run.name, &container.id);
+    for path in rotate::parts(&log).into_iter().chain([log, link]) {
+        let _ = fs::remove_file(path);
+    }
+}
+
+fn legacy_path(namespace: &str, pod: &str, container: &str, id: &str) -> PathBuf {
+    let name = format!("{pod}_{namespace}_{container}-{id}");
     // Upstream cuts the name in the same way, to the 255 bytes that file systems allow.
     Path::new(LEGACY).join(format!("{name:.251}.log"))
 }
 
 pub fn link_legacy(pod: &Pod, container: &str, id: &str, attempt: u32) {
     let target = log_directory(pod).join(container).join(format!("{attempt}.log"));
-    let link = legacy_path(pod, container, id);
+    let link = legacy_path(pod.namespace(), pod.name(), container, id);
     let made = fs::create_dir_all(LEGACY).and_then(|()| std::os::unix::fs::symlink(target, link));
     if let Err(error) = made {
         tracing::debug!(%error, "cannot create log link");
@@ -61,7 +74,7 @@ pub fn link_legacy(pod: &Pod, container: &str, id: &str, attempt: u32) {
 }
 
 pub fn unlink_legacy(pod: &Pod, container: &str, id: &str) {
-    let _ = fs::remove_file(legacy_path(pod, container, id));
+    let _ = fs::remove_file(legacy_path(pod.namespace(), pod.name(), container, id));
 }
 
 /// The highest attempt number with a log in a container's directory.

@@ -44,7 +44,11 @@ pub fn count_eviction(signal: &'static str) {
 /// Measures the start of a pod that begins to run between two statuses.
 pub fn measure_start(old: &PodStatus, new: &PodStatus) {
     let begins = old.phase.as_deref() == Some("Pending") && new.phase.as_deref() == Some("Running");
-    if let Some(arrival) = new.start_time.as_ref().filter(|_| begins) {
+    let is_first = new.container_statuses.iter().flatten().all(|container| container.restart_count == 0);
+    if begins
+        && is_first
+        && let Some(arrival) = &new.start_time
+    {
         START_SECONDS.observe(Timestamp::now().duration_since(arrival.0).as_secs_f64());
     }
 }

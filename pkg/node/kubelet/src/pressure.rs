@@ -15,7 +15,7 @@ pub struct EvictionSettings {
     /// Below these, a pod goes after the grace period of the signal.
     pub soft: EvictionThresholds,
     pub soft_grace: PerSignal<Duration>,
-    /// The longest time to stop that a pod gets for a soft threshold; zero for the same as with a hard one.
+    /// The longest time to stop that a pod gets for a soft threshold; zero for the default.
     pub max_pod_grace: Duration,
     /// How far a signal must rise above its threshold to end a shortage.
     pub minimum_reclaim: PerSignal<ThresholdAmount>,
@@ -60,6 +60,11 @@ pub struct PressureHistory {
 }
 
 impl PressureHistory {
+    /// The conditions of the node that were true at the last measurement.
+    pub fn conditions(&self) -> Vec<&'static str> {
+        self.last_seen.keys().copied().collect()
+    }
+
     pub fn judge(
         &mut self,
         policy: &EvictionSettings,
@@ -85,7 +90,7 @@ impl PressureHistory {
         }
         self.last_seen.retain(|_, seen| now.duration_since(*seen) <= policy.transition);
         let due = due.into_iter().min_by_key(|due| (due.shortage.signal, due.is_soft));
-        PressureVerdict { conditions: self.last_seen.keys().copied().collect(), due }
+        PressureVerdict { conditions: self.conditions(), due }
     }
 }
 

@@ -23,11 +23,19 @@ impl ResolvConf {
                     let domains = words.map(|domain| domain.strip_suffix('.').unwrap_or(domain));
                     parsed.searches = domains.filter(|domain| !domain.is_empty()).map(str::to_owned).collect();
                 }
-                Some("options") => parsed.options = words.map(str::to_owned).collect(),
+                Some("options") => parsed.set_options(words.map(str::to_owned)),
                 _ => {}
             }
         }
         parsed
+    }
+
+    /// An option replaces an earlier one with the same name.
+    pub fn set_options(&mut self, options: impl Iterator<Item = String>) {
+        for option in options {
+            self.options.retain(|earlier| earlier.split(':').next() != option.split(':').next());
+            self.options.push(option);
+        }
     }
 
     fn read(path: impl AsRef<Path>) -> std::io::Result<Self> {
@@ -77,5 +85,10 @@ mod tests {
         let source = ResolvConfSource::file(file.path()).unwrap();
         std::fs::write(&file, "search office.example").unwrap();
         assert_eq!(source.read().searches, ["office.example"]);
+    }
+
+    #[test]
+    fn lines_of_options_add_up() {
+        assert_eq!(ResolvConf::parse("options rotate ndots:1\noptions ndots:2").options, ["rotate", "ndots:2"]);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use apimachinery::decode::{self, ContentType};
 use apimachinery::tree::typed;
 use component_base::watcher::PathWatcher;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, Toleration};
 use kubelet_base::names;
 use kubelet_base::pod::PodExt as _;
 use sha2::{Digest as _, Sha256};
@@ -85,5 +85,23 @@ fn parse(text: &[u8], path: &Path, node: &str) -> Result<Pod, ManifestError> {
     annotations.insert(names::CONFIG_HASH.to_owned(), hash);
     let spec = pod.spec.as_mut().ok_or(ManifestError::Missing("spec"))?;
     spec.node_name = Some(node.to_owned());
+    // A taint cannot stop the pod, and would only delete its mirror pod again and again.
+    let all_evictions = Toleration {
+        operator: Some("Exists".to_owned()),
+        effect: Some("NoExecute".to_owned()),
+        ..Toleration::default()
+    };
+    spec.tolerations.get_or_insert_default().push(all_evictions);
     Ok(pod)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_taint_evicts_a_mirror_pod() {
+        let pod = parse(b"{metadata: {name: p}, spec: {containers: []}}", Path::new("p.yaml"), "n").unwrap();
+        assert_eq!(pod.spec.unwrap().tolerations.unwrap()[0].effect.as_deref(), Some("NoExecute"));
+    }
 }

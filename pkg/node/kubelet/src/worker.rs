@@ -1,12 +1,15 @@
 //! A pod's worker: one task that brings the running containers in line with the spec, step by step, and reports the
 //! status.
 
+mod admit;
 mod error;
 #[cfg(test)]
 mod hung_runtime_tests;
 mod kill;
 mod leaving_volumes;
 mod lifecycle;
+#[cfg(test)]
+mod lifecycle_tests;
 mod permit;
 mod resize;
 #[cfg(test)]
@@ -86,6 +89,7 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
         changed,
         stop: handle.stop.clone(),
         ended: handle.ended.clone(),
+        freed: handle.freed.clone(),
         runtime: PodRuntimeStatus::default(),
         waiting: HashMap::new(),
         status: pod.status.clone().unwrap_or_default(),
@@ -116,6 +120,7 @@ struct PodWorker {
     changed: Arc<Notify>,
     stop: CancellationToken,
     ended: CancellationToken,
+    freed: CancellationToken,
     objects: PodObjects,
     volumes: PodVolumes,
     /// Whether the runtime supports recursive read-only mounts; determined once a container requests one.

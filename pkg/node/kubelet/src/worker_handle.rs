@@ -32,6 +32,8 @@ pub struct WorkerHandle {
     pub stop: CancellationToken,
     /// Triggered when all containers have stopped.
     pub ended: CancellationToken,
+    /// Triggered after that, when the worker has tried to remove the volumes.
+    pub freed: CancellationToken,
 }
 
 impl WorkerHandle {
@@ -41,7 +43,13 @@ impl WorkerHandle {
             stop.cancel();
         }
         let desired = DesiredPod { pod, gone: false, evict: None, returns: false, successor: None };
-        Self { desired: Arc::new(Mutex::new(desired)), changed: Arc::default(), stop, ended: CancellationToken::new() }
+        Self {
+            desired: Arc::new(Mutex::new(desired)),
+            changed: Arc::default(),
+            stop,
+            ended: CancellationToken::new(),
+            freed: CancellationToken::new(),
+        }
     }
 
     pub fn pod(&self) -> Arc<Pod> {

@@ -155,7 +155,7 @@ impl VolumeBacking {
         self == Self::Disk
     }
 
-    /// Shared volumes are released as soon as the pod has ended, all others when it is deleted.
+    /// A pod that stops and may start again releases only its shared volumes.
     pub fn is_shared(self) -> bool {
         self != Self::Node
     }

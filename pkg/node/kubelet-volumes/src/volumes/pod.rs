@@ -102,6 +102,8 @@ enum VolumeNotReady {
 pub enum TearDownScope {
     /// Only volumes that other pods may use too.
     Shared,
+    /// All volumes.
+    Volumes,
     /// All volumes, with the pod's directory.
     All,
 }
@@ -251,10 +253,8 @@ impl PodVolumes {
         let _idle = self.threads.idle().await;
         unmount_below(&plugins.directories.sub_paths(uid)).map_err(io_error("unmounting parts of volumes"))?;
         for (plugin, reconstructed) in on_disk(plugins, uid) {
-            if part == TearDownScope::All || plugin.backing().is_shared() {
+            if part != TearDownScope::Shared || plugin.backing().is_shared() {
                 plugin.tear_down(&reconstructed).await?;
-            }
-            if plugin.backing().is_shared() {
                 remove(reconstructed.directory).await?;
             }
         }

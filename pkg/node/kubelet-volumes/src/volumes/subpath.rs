@@ -21,11 +21,11 @@ pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeE
     let root = root.map_err(io_error("opening the volume"))?;
     let part = open_or_make(&root, &without_links(source, path))
         .map_err(io_error(format!("failed to prepare subPath {path:?}")))?;
-    make_target(&part, target).map_err(io_error("making the mount point"))?;
     if is_mounted(target) {
-        // If the container is restarting, the old mount may show a file that has been replaced.
+        // If the container is restarting, the old mount may show a file that has been replaced, or be stale.
         let _ = rustix::mount::unmount(target, rustix::mount::UnmountFlags::DETACH);
     }
+    make_target(&part, target).map_err(io_error("making the mount point"))?;
     let opened = format!("/proc/self/fd/{}", part.as_raw_fd());
     rustix::mount::mount_bind(opened, target).map_err(|e| io_error("binding the subPath")(e.into()))?;
     Ok(target.to_owned())
@@ -117,6 +117,11 @@ fn make_target(part: &OwnedFd, target: &Path) -> io::Result<()> {
     }
     let stat = rustix::fs::statat(part, "", AtFlags::EMPTY_PATH)?;
     let directory = rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::Directory;
+    match std::fs::symlink_metadata(target) {
+        Ok(old) if old.is_dir() && !directory => std::fs::remove_dir(target)?,
+        Ok(old) if !old.is_dir() && directory => std::fs::remove_file(target)?,
+        _ => {}
+    }
     if directory {
         std::fs::create_dir_all(target)
     } else if target.exists() {
@@ -165,5 +170,17 @@ mod tests {
         assert_eq!(without_links(directory.path(), "in/new/below"), "./run/new/below");
         assert!(open_file_inside(directory.path(), "in/file").is_ok());
         assert!(open_file_inside(directory.path(), "out/passwd").is_err());
+    }
+
+    #[test]
+    fn the_mount_point_follows_a_part_that_was_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let target = directory.path().join("target");
+        std::fs::write(directory.path().join("file"), "").unwrap();
+        for name in ["file", ".", "file"] {
+            let part = open(CWD, &directory.path().join(name), OFlags::PATH, ResolveFlags::empty()).unwrap();
+            make_target(&part, &target).unwrap();
+            assert_eq!(target.is_dir(), name == ".");
+        }
     }
 }

@@ -233,3 +233,39 @@ async fn errors_that_hold_a_pod_back_reach_its_owner() {
         bench.until("removed", |bench| !bench.kubelet.has_worker("healed")).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_is_not_rejected_for_a_label_that_the_watch_has_not_shown_yet() {
+    let server = Server::default();
+    let bench = server.kubelet();
+    let node = |labels| json!({"metadata": {"name": bench.kubelet.config.node_name, "resourceVersion": "1", "labels": labels}});
+    server.set("nodes", node(json!({})));
+    bench.until("the node", |b| b.kubelet.own_node().is_some()).await;
+    // The watch is not woken.
+    server.objects.send_if_modified(|all| {
+        *all = Some(json!({"nodes": node(json!({"disk": "fast"}))}));
+        false
+    });
+
+    bench.bind("picky", json!({"nodeSelector": {"disk": "fast"}, "containers": [{"name": "a", "image": "busybox:1"}]}));
+    bench.until("running", |b| b.phase("picky") == "Running").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_pull_secret_is_reported_only_if_the_image_is_missing_too() {
+    let server = Server::default();
+    server.set("pods", Value::Null);
+    let bench = server.kubelet();
+    let spec = |image| json!({"imagePullSecrets": [{"name": "lost"}], "containers": [{"name": "a", "image": image, "imagePullPolicy": "Never"}]});
+    let warned = || -> Vec<Value> {
+        let events = server.events.lock();
+        let warnings = events.iter().filter(|event| event["reason"] == "FailedToRetrieveImagePullSecret");
+        warnings.map(|event| event["involvedObject"]["name"].clone()).collect()
+    };
+
+    bench.bind("has-image", spec("busybox:1"));
+    bench.until("running", |b| b.phase("has-image") == "Running").await;
+    bench.bind("lacks-image", spec("absent:1"));
+    bench.until("a warning", |_| !warned().is_empty()).await;
+    assert_eq!(warned(), ["lacks-image"]);
+}

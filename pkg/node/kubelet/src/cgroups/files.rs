@@ -25,6 +25,11 @@ pub fn v2(limits: &CgroupLimits) -> Vec<(&'static str, String)> {
     files
 }
 
+/// The reverse of [`cpu_weight`].
+pub fn cpu_shares(weight: u64) -> u64 {
+    2 + weight.saturating_sub(1) * 262_142 / 9999
+}
+
 /// Maps shares 2..262144 to weight 1..10000, like container runtimes do.
 pub fn cpu_weight(shares: i64) -> i64 {
     1 + ((shares - 2) * 9999) / 262_142

@@ -2,6 +2,7 @@
 //! They are created here, or by systemd if the runtime uses its cgroup driver.
 //! Follows `k8s.io/kubernetes/pkg/kubelet/cm`.
 
+mod counters;
 mod files;
 mod slices;
 
@@ -18,7 +19,9 @@ use kubelet_base::resources;
 use component_base::task;
 use slices::SystemdSlices;
 
-const ROOT: &str = "/sys/fs/cgroup";
+pub use counters::CgroupCounters;
+
+pub const ROOT: &str = "/sys/fs/cgroup";
 /// The version 1 controllers that have pod groups; runc creates the directories of the others itself.
 const V1_CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 const V2_CONTROLLERS: [&str; 4] = ["cpuset", "cpu", "memory", "pids"];
@@ -104,13 +107,28 @@ impl CgroupManager {
     }
 
     /// The place of the pod's group in a hierarchy.
-    fn pod_path(&self, pod: &Pod) -> String {
+    pub fn pod_path(&self, pod: &Pod) -> String {
         let group = self.pod_parent(pod);
         if self.systemd.is_none() {
             return group;
         }
         let parents: String = group.match_indices('-').map(|(at, _)| format!("{}.slice/", &group[..at])).collect();
-        parents + &group
+        format!("/{parents}{group}")
+    }
+
+    /// The place of the group that the runtime makes for a container or a sandbox.
+    pub fn container_path(&self, pod: &Pod, id: &str) -> String {
+        let parent = self.pod_path(pod);
+        if self.systemd.is_some() { format!("{parent}/cri-containerd-{id}.scope") } else { format!("{parent}/{id}") }
+    }
+
+    /// The place of the group that contains all pods.
+    pub fn top_path(&self) -> String {
+        format!("/{}", self.class_group(QosClass::Guaranteed).trim_start_matches('/'))
+    }
+
+    pub fn counters(&self, path: &str) -> CgroupCounters {
+        CgroupCounters::read(&self.root, path)
     }
 
     fn pod_group(&self, class: QosClass, uid: &str) -> String {
@@ -151,14 +169,7 @@ impl CgroupManager {
 
     /// The memory of all pods that the kernel cannot simply take back.
     pub fn working_set_of_pods(&self) -> Option<u64> {
-        let group = self.class_group(QosClass::Guaranteed);
-        let (root, usage, inactive) = match self.version {
-            CgroupVersion::V1 => (self.root.join("memory"), "memory.usage_in_bytes", "total_inactive_file "),
-            CgroupVersion::V2 => (self.root.clone(), "memory.current", "inactive_file "),
-        };
-        let read = |file: &str| fs::read_to_string(root.join(group.trim_start_matches('/')).join(file)).ok();
-        let inactive: u64 = read("memory.stat")?.lines().find_map(|line| line.strip_prefix(inactive)?.parse().ok())?;
-        Some(read(usage)?.trim().parse::<u64>().ok()?.saturating_sub(inactive))
+        self.counters(&self.top_path()).working_set
     }
 
     /// Creates the top-level groups.
@@ -360,5 +371,15 @@ mod tests {
         CgroupManager { root: root.path().to_owned(), version: CgroupVersion::V1, ..CgroupManager::detect(false) }
             .remove_orphan("u");
         assert!(groups.iter().all(|group| !group.exists()));
+    }
+
+    #[test]
+    fn the_groups_of_containers_are_named_as_the_runtime_names_them() {
+        let pod = serde_json::from_value(serde_json::json!({"metadata": {"uid": "u-1"}})).unwrap();
+        assert_eq!(CgroupManager::detect(false).container_path(&pod, "c"), "/kubepods/besteffort/podu-1/c");
+        assert_eq!(
+            CgroupManager::detect(true).container_path(&pod, "c"),
+            "/kubepods.slice/kubepods-besteffort.slice/kubepods-besteffort-podu_1.slice/cri-containerd-c.scope"
+        );
     }
 }

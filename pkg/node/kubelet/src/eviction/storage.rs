@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use component_base::task;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubelet_base::names;
-use kubelet_base::pod::PodExt as _;
+use kubelet_base::pod::{PodExt as _, is_sidecar};
 use kubelet_base::reasons::PodFailure;
 use kubelet_base::resources;
 use kubelet_volumes::volumes::{Directories, DirectorySize};
@@ -22,8 +22,6 @@ use crate::kubelet::Kubelet;
 use crate::logs::log_directory;
 
 const RESOURCE: &str = "ephemeral-storage";
-/// The grace period of a pod that exceeds its limits.
-const GRACE: Duration = Duration::from_secs(1);
 /// Measuring many files is slow: after each round, pause for this many times its duration.
 const REST: u32 = 20;
 
@@ -56,7 +54,7 @@ async fn round(kubelet: Arc<Kubelet>, pods: Vec<Arc<Pod>>) {
         let layers = layers.remove(pod.uid()).unwrap_or_default();
         let measure = move || limits.exceeded(&DiskUsage::measure(&directories, &measured, &limits, layers), one_disk);
         if let Ok(Some(message)) = task::spawn_blocking(measure).await {
-            super::evict(&kubelet, &pod, PodFailure::new(super::EVICTED, message), GRACE);
+            kubelet.evict(&pod, PodFailure::new(super::EVICTED, message), super::HARD_GRACE);
         }
     }
     tokio::time::sleep(started.elapsed() * REST).await;
@@ -76,8 +74,20 @@ async fn layers(kubelet: &Arc<Kubelet>) -> HashMap<String, BTreeMap<String, u64>
     layers
 }
 
+/// The bytes or inodes of each pod's logs and emptyDirs, by its uid.
+pub async fn files_of_pods(kubelet: &Kubelet, pods: Vec<Arc<Pod>>, counts_bytes: bool) -> HashMap<String, u64> {
+    let directories = kubelet.directories().clone();
+    let measure = move |pod: &Arc<Pod>| {
+        let volumes = pod.pod_spec().volumes.iter().flatten().filter(|volume| is_on_disk(volume));
+        let paths = volumes.filter_map(|volume| directories.own_volume(pod.uid(), volume)).chain([log_directory(pod)]);
+        let sizes = paths.map(DirectorySize::of).map(|size| if counts_bytes { size.bytes } else { size.inodes });
+        (pod.uid().to_owned(), sizes.sum::<u64>())
+    };
+    task::spawn_blocking(move || pods.iter().map(measure).collect()).await.unwrap_or_default()
+}
+
 /// Whether the writable layers are on the same disk as logs and volumes.
-async fn has_one_disk(kubelet: &Arc<Kubelet>) -> bool {
+pub async fn has_one_disk(kubelet: &Arc<Kubelet>) -> bool {
     let directory = crate::gc::image_directory(kubelet).await.unwrap_or_default();
     let device = |path: &Path| std::fs::metadata(path).map(|m| m.dev()).ok();
     let images = directory.and_then(|directory| device(&directory));
@@ -99,7 +109,7 @@ impl StorageLimits {
         let positive = |quantity: &Quantity| resources::whole(quantity) > 0;
         let volumes = pod.pod_spec().volumes.iter().flatten().filter(|v| is_on_disk(v));
         let size = |v: &Volume| v.empty_dir.as_ref()?.size_limit.clone().filter(positive);
-        let containers = pod.containers().iter();
+        let containers = pod.init_containers().iter().filter(|c| is_sidecar(c)).chain(pod.containers());
         let limits = Self {
             volumes: volumes.filter_map(|v| Some((v.name.clone(), size(v)?))).collect(),
             containers: containers
@@ -229,5 +239,15 @@ mod tests {
         let limits = StorageLimits::of(&pod).expect("limits");
         let used = DiskUsage::measure(&directories, &pod, &limits, BTreeMap::new());
         assert!((2 << 20..3 << 20).contains(&used.total()), "{used:?}");
+    }
+
+    #[test]
+    fn a_sidecar_has_its_own_limit() {
+        let mut pod = json!(pod());
+        let limit = json!({"limits": {"ephemeral-storage": "1Mi"}});
+        pod["spec"]["initContainers"] = json!([{"name": "s", "restartPolicy": "Always", "resources": limit}]);
+        let limits = StorageLimits::of(&serde_json::from_value(pod).unwrap()).unwrap();
+        let used = DiskUsage { logs: [("s".to_owned(), 2 << 20)].into(), ..DiskUsage::default() };
+        assert!(limits.exceeded(&used, true).unwrap().starts_with("Container s exceeded"));
     }
 }

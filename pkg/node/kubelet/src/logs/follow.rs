@@ -49,7 +49,7 @@ async fn stream_inner(
     ended: &mut watch::Receiver<bool>,
     out: &mpsc::Sender<Result<Bytes, io::Error>>,
 ) -> io::Result<()> {
-    let mut writer = LogWriter { options, left: options.limit_bytes, out };
+    let mut writer = LogWriter { options, left: options.limit_bytes, is_inside_line: false, out };
     let watcher = if options.follow { Some(watcher(path)?) } else { None };
     let mut part = LogFileExtent::open(path, options.tail_lines)?;
     // The rotated parts come first, unless only the last lines are requested.
@@ -142,6 +142,8 @@ async fn read_on(file: &mut impl io::Read, pending: &mut Vec<u8>, writer: &mut L
 struct LogWriter<'a> {
     options: &'a LogOptions,
     left: Option<u64>,
+    /// The last piece that was sent did not end its line.
+    is_inside_line: bool,
     out: &'a mpsc::Sender<Result<Bytes, io::Error>>,
 }
 
@@ -171,11 +173,12 @@ impl LogWriter<'_> {
             {
                 continue;
             }
-            if self.options.timestamps {
-                out.extend_from_slice(entry.time.as_bytes());
+            if self.options.timestamps && !self.is_inside_line {
+                out.extend_from_slice(entry.padded_time().as_bytes());
                 out.push(b' ');
             }
             out.extend_from_slice(entry.text);
+            self.is_inside_line = entry.partial;
             if !entry.partial {
                 out.push(b'\n');
             }
@@ -281,7 +284,7 @@ mod tests {
             grows.write_all(b"2026-01-01T00:01:00Z stdout F more\n").expect("written");
             let (out, mut receiver) = mpsc::channel(QUEUE);
             let options = LogOptions { tail_lines, ..LogOptions::default() };
-            let mut writer = LogWriter { options: &options, left: None, out: &out };
+            let mut writer = LogWriter { options: &options, left: None, is_inside_line: false, out: &out };
             read_on(&mut part.until_now(), &mut Vec::new(), &mut writer).await.expect("read");
             drop(out);
             let mut text = Vec::new();
@@ -322,5 +325,14 @@ mod tests {
         ended.send(true).expect("sent");
         assert_eq!(next().await, None);
         task.await.expect("ended");
+    }
+
+    #[tokio::test]
+    async fn a_long_line_has_one_timestamp_of_the_full_width() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let log = ["01.5Z stdout P lo", "02Z stdout F ng", "03-05:00 stdout F next"];
+        fs::write(&file, log.map(|line| format!("2026-01-01T00:00:{line}\n")).concat()).unwrap();
+        let text = read(file.path(), LogOptions { timestamps: true, ..LogOptions::default() }).await;
+        assert_eq!(text, "2026-01-01T00:00:01.500000000Z long\n2026-01-01T00:00:03.000000000-05:00 next\n");
     }
 }

@@ -13,6 +13,13 @@ pub struct LogLine<'a> {
 }
 
 impl LogLine<'_> {
+    /// The time with nine decimals, so that lines can be sorted as text. Runtimes leave out the last zeros.
+    pub fn padded_time(&self) -> String {
+        let (clock, zone) = self.time.split_at(self.time.rfind(['Z', '+', '-']).unwrap_or(self.time.len()));
+        let (seconds, fraction) = clock.split_once('.').unwrap_or((clock, ""));
+        format!("{seconds}.{fraction:0<9}{zone}")
+    }
+
     pub fn timestamp(&self) -> Option<Timestamp> {
         self.time.parse().ok()
     }

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,7 +133,7 @@ fn prune(path: &Path, files: usize) -> io::Result<()> {
     }
     for part in all.iter().rev().skip(1).filter(|p| p.extension().is_none_or(|e| e != "gz")) {
         let packed = PathBuf::from(format!("{}.gz", part.display()));
-        durable::write_with(&packed, 0o644, |file| {
+        durable::write_with(&packed, fs::metadata(part)?.mode() & 0o777, |file| {
             let mut encoder = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
             io::copy(&mut fs::File::open(part)?, &mut encoder)?;
             encoder.try_finish()
@@ -166,5 +167,15 @@ mod tests {
                 "0.log.20260105-000000"
             ]
         );
+    }
+
+    #[test]
+    fn compression_gives_a_log_no_new_readers() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["0.log.1", "0.log.2"] {
+            durable::write_with(&directory.path().join(name), 0o600, |_| io::Result::Ok(())).unwrap();
+        }
+        prune(&directory.path().join("0.log"), 5).unwrap();
+        assert_eq!(fs::metadata(directory.path().join("0.log.1.gz")).unwrap().mode() & 0o777, 0o600);
     }
 }

@@ -200,7 +200,7 @@ async fn exchange(stream: BoxStream, request: &ProbeRequest) -> Result<ProbeResp
         message = message.header(header::HOST, request.authority());
     }
     if !own("user-agent") {
-        message = message.header(header::USER_AGENT, "kube-probe/1.37");
+        message = message.header(header::USER_AGENT, component_base::version::PROBE_AGENT);
     }
     if !own("accept") {
         message = message.header(header::ACCEPT, "*/*");

@@ -61,6 +61,9 @@ impl ProbeKind {
     }
 }
 
+/// The number of attempts by container name, type of probe and result.
+pub type ProbeCounts = HashMap<(String, &'static str, &'static str), u64>;
+
 #[derive(Default)]
 struct PodProbes {
     results: ProbeResults,
@@ -71,6 +74,7 @@ struct PodProbes {
     /// A copy of a volume has frozen the pod.
     is_frozen: bool,
     thawed: Option<Instant>,
+    counts: ProbeCounts,
 }
 
 /// The probes of all pods.
@@ -95,6 +99,10 @@ impl ProbeManager {
 
     pub fn results(&self, uid: &str) -> ProbeResults {
         self.pods.lock().get(uid).map(|p| p.results.clone()).unwrap_or_default()
+    }
+
+    pub fn counts(&self, uid: &str) -> ProbeCounts {
+        self.pods.lock().get(uid).map(|pod| pod.counts.clone()).unwrap_or_default()
     }
 
     /// Runs `report` while no result changes, so that its status cannot replace one with a newer verdict.
@@ -164,10 +172,10 @@ impl ProbeManager {
     }
 
     pub fn stop_restarting(&self, uid: &str) {
-        if let Some(pod) = self.pods.lock().get_mut(uid) {
-            pod.stopping = true;
-            pod.tasks.retain(|(_, kind), _| *kind == ProbeKind::Readiness);
-        }
+        let mut pods = self.pods.lock();
+        let pod = pods.entry(uid.to_owned()).or_default();
+        pod.stopping = true;
+        pod.tasks.retain(|(_, kind), _| *kind == ProbeKind::Readiness);
     }
 
     /// A frozen pod gets no probes, and those that were under way do not count.
@@ -265,6 +273,7 @@ impl ProbeWorker {
         loop {
             ticks.tick().await;
             let Some(outcome) = self.attempt_unless_frozen(timeout).await else { continue };
+            self.count(&outcome);
             let good = match outcome {
                 ProbeOutcome::Success => true,
                 ProbeOutcome::Warning(message) => {
@@ -291,6 +300,17 @@ impl ProbeWorker {
                     return;
                 }
             }
+        }
+    }
+
+    fn count(&self, outcome: &ProbeOutcome) {
+        let result = match outcome {
+            ProbeOutcome::Success | ProbeOutcome::Warning(_) => "successful",
+            ProbeOutcome::Failure(_) => "failed",
+            ProbeOutcome::Unknown(_) => "unknown",
+        };
+        if let Some(pod) = self.probes.pods.lock().get_mut(self.pod.uid()) {
+            *pod.counts.entry((self.container.name.clone(), self.kind.as_str(), result)).or_default() += 1;
         }
     }
 

@@ -1,6 +1,8 @@
 //! Reads a pod's state from the runtime.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::io::{Read as _, Seek as _, SeekFrom};
 
 use cri::{RuntimeService, v1};
 use jiff::Timestamp;
@@ -38,10 +40,9 @@ pub async fn observe(
         };
         status.containers.extend(read);
     }
-    status.sandboxes.sort_stable_by(|a, b| b.created_at.cmp(&a.created_at).then(b.attempt.cmp(&a.attempt)));
-    status
-        .containers
-        .sort_stable_by(|a, b| b.created_at.cmp(&a.created_at).then(b.restart_count.cmp(&a.restart_count)));
+    // The attempts count first, because the clock may have been set back.
+    status.sandboxes.sort_stable_by_key(|sandbox| Reverse((sandbox.attempt, sandbox.created_at)));
+    status.containers.sort_stable_by_key(|container| Reverse((container.restart_count, container.created_at)));
     Ok(status)
 }
 
@@ -101,7 +102,7 @@ pub(crate) fn container_status(read: &v1::ContainerStatus, sandbox_id: &str) -> 
     }
 }
 
-fn nanoseconds(value: i64) -> Option<Timestamp> {
+pub fn nanoseconds(value: i64) -> Option<Timestamp> {
     if value == 0 { None } else { Timestamp::from_nanosecond(i128::from(value)).ok() }
 }
 
@@ -109,7 +110,7 @@ fn nanoseconds(value: i64) -> Option<Timestamp> {
 /// that.
 fn termination_message(read: &v1::ContainerStatus) -> String {
     let host_path = read.annotations.get(names::TERMINATION_MESSAGE_HOST_PATH);
-    let written = host_path.and_then(|path| read_head(path, names::TERMINATION_MESSAGE_BYTES_MAX)).unwrap_or_default();
+    let written = host_path.and_then(|path| read_end(path, names::TERMINATION_MESSAGE_BYTES_MAX)).unwrap_or_default();
     let policy = read.annotations.get(names::TERMINATION_MESSAGE_POLICY).map(String::as_str);
     if !written.is_empty() {
         return written;
@@ -120,15 +121,43 @@ fn termination_message(read: &v1::ContainerStatus) -> String {
             names::TERMINATION_LOG_LINES_MAX,
             names::TERMINATION_LOG_BYTES_MAX,
         );
-        return tail.unwrap_or_default();
+        if let Some(tail) = tail.filter(|tail| !tail.is_empty()) {
+            return tail;
+        }
     }
     // The runtime's own message, e.g. why a start failed.
     read.message.clone()
 }
 
-fn read_head(path: &str, limit: usize) -> Option<String> {
-    use std::io::Read as _;
-    let mut head = Vec::with_capacity(limit);
-    std::fs::File::open(path).ok()?.take(limit as u64).read_to_end(&mut head).ok()?;
-    Some(String::from_utf8_lossy(&head).into_owned())
+fn read_end(path: &str, limit: usize) -> Option<String> {
+    let mut file = std::fs::File::open(path).ok()?;
+    file.seek(SeekFrom::Start(file.metadata().ok()?.len().saturating_sub(limit as u64))).ok()?;
+    let mut end = Vec::new();
+    file.take(limit as u64).read_to_end(&mut end).ok()?;
+    Some(String::from_utf8_lossy(&end).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_message_is_the_end_of_the_file_or_else_that_of_the_runtime() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let annotations = [
+            (names::TERMINATION_MESSAGE_HOST_PATH.to_owned(), file.path().display().to_string()),
+            (names::TERMINATION_MESSAGE_POLICY.to_owned(), "FallbackToLogsOnError".to_owned()),
+        ]
+        .into();
+        let read = v1::ContainerStatus {
+            exit_code: 128,
+            message: "no such program".into(),
+            annotations,
+            ..Default::default()
+        };
+        assert_eq!(termination_message(&read), "no such program");
+
+        std::fs::write(&file, ".".repeat(5000) + "the cause").unwrap();
+        assert!(termination_message(&read).ends_with("the cause"));
+    }
 }

@@ -50,7 +50,7 @@ fn parse(unified: &str, old: [&str; 2]) -> ByDevice {
     all
 }
 
-fn device_path(number: &str) -> Option<String> {
+pub fn device_path(number: &str) -> Option<String> {
     let facts = std::fs::read_to_string(format!("/sys/dev/block/{number}/uevent")).ok()?;
     facts.lines().find_map(|line| line.strip_prefix("DEVNAME=")).map(|name| format!("/dev/{name}"))
 }

@@ -79,7 +79,9 @@ fn options(query: &QueryParameters) -> Result<LogOptions, LogError> {
     let since_seconds = number("sinceSeconds")?;
     let since = match query.get("sinceTime").filter(|v| !v.is_empty()) {
         Some(value) => Some(value.parse::<Timestamp>().map_err(LogError::SinceTime)?),
-        None => since_seconds.map(|seconds| Timestamp::now() - std::time::Duration::from_secs(seconds)),
+        None => {
+            since_seconds.and_then(|seconds| Timestamp::now().checked_sub(std::time::Duration::from_secs(seconds)).ok())
+        }
     };
     Ok(LogOptions {
         follow: query.flag(&["follow"]),
@@ -106,13 +108,10 @@ fn choose<'a>(
     let container = name.to_owned();
     let pod = pod.name().to_owned();
     if previous {
-        let ended = runtime.containers.iter().filter(|c| c.name == name && c.state == ContainerRunState::Exited);
-        // The newest exited instance, unless it is the latest one and has no successor yet.
-        let mut ended =
-            ended.skip(usize::from(runtime.find(name).is_some_and(|c| c.state == ContainerRunState::Exited)));
+        // This is the run that `lastState` describes.
         let waiting_to_restart =
             runtime.find(name).filter(|c| c.state == ContainerRunState::Exited && is_waiting(status, name));
-        return ended.next().or(waiting_to_restart).ok_or(LogError::NoPrevious { container, pod });
+        return waiting_to_restart.or(runtime.previous(name)).ok_or(LogError::NoPrevious { container, pod });
     }
     runtime.find(name).filter(|c| c.state != ContainerRunState::Created).ok_or_else(|| {
         let reason = waiting_reason(status, name).unwrap_or_else(|| reason::CONTAINER_CREATING.to_owned());
@@ -171,6 +170,20 @@ mod tests {
             let status = serde_json::from_value(status).expect("a status");
             let refusal = choose(&pod, "c", &PodRuntimeStatus::default(), &status, false).expect_err("no log");
             assert_eq!(refusal.to_string(), format!("container \"c\" in pod \"p\" is waiting to start: {why}"));
+        }
+    }
+
+    #[test]
+    fn the_previous_log_of_a_container_that_backs_off_is_that_of_its_last_crash() {
+        let run = |id: &str| {
+            let empty = observe::container_status(&cri::v1::ContainerStatus::default(), "");
+            ContainerStatus { id: id.into(), name: "a".into(), state: ContainerRunState::Exited, ..empty }
+        };
+        let runtime = PodRuntimeStatus { sandboxes: Vec::new(), containers: vec![run("last"), run("earlier")] };
+        for (state, expected) in [("waiting", "last"), ("terminated", "earlier")] {
+            let status = serde_json::json!({"containerStatuses": [{"name": "a", "state": {state: {"reason": "any"}}}]});
+            let status = serde_json::from_value(status).unwrap();
+            assert_eq!(choose(&Pod::default(), "a", &runtime, &status, true).unwrap().id, expected);
         }
     }
 }

@@ -39,6 +39,26 @@ pub async fn render(kubelet: &Kubelet) -> String {
     out + &volume_metrics(kubelet).await
 }
 
+/// `/metrics/probes`
+pub fn render_probes(kubelet: &Kubelet) -> String {
+    let mut out = String::new();
+    family(&mut out, "prober_probe_total", "counter", "Attempts of probes");
+    for pod in kubelet.pods() {
+        for ((container, kind, result), count) in kubelet.probes.counts(pod.uid()) {
+            let labels = labels(&[
+                ("container", &container),
+                ("namespace", pod.namespace()),
+                ("pod", pod.name()),
+                ("pod_uid", pod.uid()),
+                ("probe_type", kind),
+                ("result", result),
+            ]);
+            let _ = writeln!(out, "prober_probe_total{labels} {count}");
+        }
+    }
+    out
+}
+
 fn container_states(kubelet: &Kubelet, uid: &str) -> Vec<&'static str> {
     let status = kubelet.statuses.get(uid).unwrap_or_default();
     let all = [status.init_container_statuses, status.container_statuses, status.ephemeral_container_statuses];
@@ -59,4 +79,19 @@ fn count(all: impl Iterator<Item = String>) -> Vec<(String, i64)> {
     let mut counts = BTreeMap::new();
     all.for_each(|labels| *counts.entry(labels).or_default() += 1);
     counts.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn probes_are_counted_by_pod() {
+        let bench = crate::worker::tests::Bench::new();
+        let container =
+            serde_json::json!({"name": "a", "image": "busybox:1", "startupProbe": {"exec": {"command": ["true"]}}});
+        bench.run("counted", serde_json::json!({"containers": [container]}));
+        let series = r#"pod="counted",pod_uid="counted",probe_type="Startup",result="successful"} 1"#;
+        bench.until(series, |b| render_probes(&b.kubelet).contains(series)).await;
+    }
 }

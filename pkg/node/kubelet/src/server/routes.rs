@@ -29,7 +29,7 @@ fn routes() -> Vec<(&'static [&'static str], MethodRouter<Arc<ServerContext>>)> 
         (&["/metrics/slis"], get(async || metrics(component_base::metrics::PING_SLI.to_owned()))),
         (&["/metrics/resource"], get(resource_metrics)),
         (&["/metrics/cadvisor"], get(cadvisor_metrics)),
-        (&["/metrics/probes"], get(async || metrics(String::new()))),
+        (&["/metrics/probes"], get(async |state: ServerState| metrics(node_metrics::render_probes(&state.kubelet)))),
         (&["/stats/summary"], any(async |state: ServerState| json(&state.stats.summary(&state.kubelet).await))),
         (&["/containerLogs/{namespace}/{pod}/{container}"], get(container_log)),
         (&["/exec/{namespace}/{pod}/{container}", "/exec/{namespace}/{pod}/{uid}/{container}"], any(stream::exec)),
@@ -91,11 +91,11 @@ async fn prune_volume(state: ServerState, body: Bytes) -> Response {
 }
 
 async fn resource_metrics(state: ServerState) -> Response {
-    metrics(state.stats.resource_metrics(&state.kubelet).await)
+    metrics(cadvisor::resource::render(&state.kubelet, &state.stats).await)
 }
 
 async fn cadvisor_metrics(state: ServerState) -> Response {
-    metrics(cadvisor::render(&state.kubelet, &state.stats.samples(&state.kubelet).await))
+    metrics(cadvisor::render(&state.kubelet, &state.stats).await)
 }
 
 async fn pods(state: ServerState) -> Response {

@@ -1,4 +1,4 @@
-//! Resource usage of pods: `/stats/summary` and `/metrics/resource`.
+//! Resource usage of pods: the runtime's samples, and `/stats/summary`.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -15,13 +15,21 @@ use serde_json::{Value, json};
 use sorting::Sort as _;
 
 use crate::kubelet::Kubelet;
+use crate::runtime::observe;
 
 /// Remembers CPU counters, to compute the current usage.
 pub struct StatsProvider {
-    /// Container id → (time in ns, CPU ns).
-    before: Mutex<HashMap<String, (i64, u64)>>,
-    /// The same for the whole node.
+    /// The last sample of each container, by its id.
+    before: Mutex<HashMap<String, EarlierSample>>,
+    /// The time and the CPU counter of the whole node.
     node_before: Mutex<(Instant, u64)>,
+}
+
+#[derive(Clone, Copy)]
+struct EarlierSample {
+    at: i64,
+    cpu_total: u64,
+    started: Option<Timestamp>,
 }
 
 impl Default for StatsProvider {
@@ -32,8 +40,6 @@ impl Default for StatsProvider {
 
 pub(super) struct ContainerSample {
     pub id: String,
-    pub namespace: String,
-    pub pod: String,
     pub uid: String,
     pub container: String,
     pub at: i64,
@@ -47,11 +53,12 @@ pub(super) struct ContainerSample {
     pub started: Option<Timestamp>,
 }
 
-struct NodeSample {
-    cpu_total: u64,
-    memory_total: u64,
-    memory_available: u64,
-    memory_anonymous: u64,
+pub(super) struct NodeSample {
+    pub cpu_total: u64,
+    pub memory_total: u64,
+    pub memory_available: u64,
+    pub memory_anonymous: u64,
+    pub swap_used: u64,
 }
 
 fn value(number: &Option<v1::UInt64Value>) -> u64 {
@@ -59,11 +66,10 @@ fn value(number: &Option<v1::UInt64Value>) -> u64 {
 }
 
 impl StatsProvider {
-    pub(super) async fn samples(&self, kubelet: &Arc<Kubelet>) -> Vec<ContainerSample> {
-        let stats = kubelet.runtime.list_container_stats().await.unwrap_or_default();
-        let mut before = self.before.lock();
-        let mut now_known = HashMap::new();
-        let samples = stats
+    pub(super) async fn samples(&self, kubelet: &Arc<Kubelet>) -> Result<Vec<ContainerSample>, cri::Error> {
+        let stats = kubelet.runtime.list_container_stats().await?;
+        let before = self.before.lock().clone();
+        let mut samples: Vec<ContainerSample> = stats
             .into_iter()
             .filter_map(|stats| {
                 let attributes = stats.attributes?;
@@ -75,15 +81,13 @@ impl StatsProvider {
                     return None;
                 }
                 let total = value(&cpu.usage_core_nano_seconds);
-                let cpu_now = cpu.usage_nano_cores.as_ref().map(|v| v.value).or_else(|| {
-                    let (at, earlier) = before.get(&attributes.id).copied()?;
-                    rate(earlier, total, cpu.timestamp - at)
-                });
-                now_known.insert(attributes.id.clone(), (cpu.timestamp, total));
+                let earlier = before.get(&attributes.id);
+                let cpu_now = cpu
+                    .usage_nano_cores
+                    .map(|v| v.value)
+                    .or_else(|| rate(earlier?.cpu_total, total, cpu.timestamp - earlier?.at));
                 Some(ContainerSample {
                     id: attributes.id.clone(),
-                    namespace: label(names::POD_NAMESPACE),
-                    pod: label(names::POD_NAME),
                     uid: label(names::POD_UID),
                     container: label(names::CONTAINER_NAME),
                     at: cpu.timestamp,
@@ -94,17 +98,25 @@ impl StatsProvider {
                     rss: value(&memory.rss_bytes),
                     page_faults: value(&memory.page_faults),
                     rootfs: stats.writable_layer.as_ref().map_or(0, |l| value(&l.used_bytes)),
-                    started: None,
+                    started: earlier.and_then(|earlier| earlier.started),
                 })
             })
             .collect();
-        *before = now_known;
-        samples
+
+        for sample in samples.iter_mut().filter(|sample| sample.started.is_none()) {
+            let status = kubelet.runtime.container_status(&sample.id).await;
+            sample.started = status.ok().and_then(|status| observe::nanoseconds(status.started_at));
+        }
+        let remembered = |s: &ContainerSample| {
+            (s.id.clone(), EarlierSample { at: s.at, cpu_total: s.cpu_total, started: s.started })
+        };
+        *self.before.lock() = samples.iter().map(remembered).collect();
+        Ok(samples)
     }
 
     /// The Summary API.
     pub async fn summary(&self, kubelet: &Arc<Kubelet>) -> Value {
-        let mut samples = self.samples(kubelet).await;
+        let mut samples = self.samples(kubelet).await.unwrap_or_default();
         let node = node();
         let now = Timestamp::now();
         let time = apimachinery::time::format(now);
@@ -146,73 +158,6 @@ impl StatsProvider {
             },
             "pods": pods,
         })
-    }
-
-    /// The metrics that metrics-server reads.
-    pub async fn resource_metrics(&self, kubelet: &Arc<Kubelet>) -> String {
-        let samples = self.samples(kubelet).await;
-        let node = node();
-        let mut out = String::new();
-        let millis = |ns: i64| ns / 1_000_000;
-        let now = Timestamp::now().as_millisecond();
-        family(
-            &mut out,
-            "container_cpu_usage_seconds_total",
-            "counter",
-            "Cumulative cpu time consumed by the container in core-seconds",
-        );
-        for s in &samples {
-            let labels = labels(&[("container", &s.container), ("namespace", &s.namespace), ("pod", &s.pod)]);
-            let _ =
-                writeln!(out, "container_cpu_usage_seconds_total{labels} {} {}", seconds(s.cpu_total), millis(s.at));
-        }
-        family(
-            &mut out,
-            "container_memory_working_set_bytes",
-            "gauge",
-            "Current working set of the container in bytes",
-        );
-        for s in &samples {
-            let labels = labels(&[("container", &s.container), ("namespace", &s.namespace), ("pod", &s.pod)]);
-            let _ = writeln!(out, "container_memory_working_set_bytes{labels} {} {}", s.working_set, millis(s.at));
-        }
-        let mut pods: HashMap<(&str, &str), (u64, u64, i64)> = HashMap::new();
-        for s in &samples {
-            let sum = pods.entry((&s.namespace, &s.pod)).or_default();
-            *sum = (sum.0 + s.cpu_total, sum.1 + s.working_set, s.at);
-        }
-        family(
-            &mut out,
-            "pod_cpu_usage_seconds_total",
-            "counter",
-            "Cumulative cpu time consumed by the pod in core-seconds",
-        );
-        for ((namespace, pod), (cpu, _, at)) in &pods {
-            let labels = labels(&[("namespace", namespace), ("pod", pod)]);
-            let _ = writeln!(out, "pod_cpu_usage_seconds_total{labels} {} {}", seconds(*cpu), millis(*at));
-        }
-        family(&mut out, "pod_memory_working_set_bytes", "gauge", "Current working set of the pod in bytes");
-        for ((namespace, pod), (_, memory, at)) in &pods {
-            let labels = labels(&[("namespace", namespace), ("pod", pod)]);
-            let _ = writeln!(out, "pod_memory_working_set_bytes{labels} {memory} {}", millis(*at));
-        }
-        family(
-            &mut out,
-            "node_cpu_usage_seconds_total",
-            "counter",
-            "Cumulative cpu time consumed by the node in core-seconds",
-        );
-        let _ = writeln!(out, "node_cpu_usage_seconds_total {} {now}", seconds(node.cpu_total));
-        family(&mut out, "node_memory_working_set_bytes", "gauge", "Current working set of the node in bytes");
-        let _ = writeln!(out, "node_memory_working_set_bytes {} {now}", node.memory_total - node.memory_available);
-        family(
-            &mut out,
-            "resource_scrape_error",
-            "gauge",
-            "1 if there was an error while getting container metrics, 0 otherwise",
-        );
-        out.push_str("resource_scrape_error 0\n");
-        out
     }
 }
 
@@ -272,7 +217,7 @@ fn rate(before: u64, now: u64, nanoseconds: i64) -> Option<u64> {
     u64::try_from(u128::from(now.saturating_sub(before)) * 1_000_000_000 / passed).ok()
 }
 
-fn node() -> NodeSample {
+pub(super) fn node() -> NodeSample {
     let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let field = |name| u64::try_from(kubelet_base::machine::meminfo(&memory, name)).unwrap_or(0);
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
@@ -285,12 +230,8 @@ fn node() -> NodeSample {
         memory_total: field("MemTotal"),
         memory_available: field("MemAvailable"),
         memory_anonymous: field("AnonPages"),
+        swap_used: field("SwapTotal").saturating_sub(field("SwapFree")),
     }
-}
-
-#[allow(clippy::cast_precision_loss)]
-pub(super) fn seconds(nanoseconds: u64) -> String {
-    format!("{:.6}", nanoseconds as f64 / 1e9)
 }
 
 pub(super) fn family(out: &mut String, name: &str, kind: &str, help: &str) {

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
-
-/// Pods with at least this priority are critical, like `system-cluster-critical`.
-const CRITICAL: i32 = 2_000_000_000;
+use pod_rules::priority::is_critical_priority;
 
 /// The time that pods get during a shutdown. Upstream's `shutdownGracePeriod` and `shutdownGracePeriodCriticalPods`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,11 +28,10 @@ pub struct ShutdownGroup {
 /// Returns the groups in order. A pod's own grace period is limited by that of its group. A group without pods takes no
 /// time; the pods of a group without time are killed.
 pub fn groups(pods: &[Arc<Pod>], grace: ShutdownGrace) -> Vec<ShutdownGroup> {
-    let critical: fn(&Pod) -> bool = |pod| pod.pod_spec().priority.unwrap_or(0) >= CRITICAL;
-    let (last, first): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| critical(pod));
-    let group = |pods: Vec<&Arc<Pod>>, limit: Duration| {
-        let own = |pod: &Pod| Duration::from_secs(u64::try_from(pod.grace_period_seconds()).unwrap_or(0));
-        ShutdownGroup { limit, pods: pods.iter().map(|pod| (pod.uid().to_owned(), own(pod).min(limit))).collect() }
+    let (last, first): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| is_critical_priority(pod.pod_spec().priority));
+    let group = |pods: Vec<&Arc<Pod>>, limit: Duration| ShutdownGroup {
+        limit,
+        pods: pods.iter().map(|pod| (pod.uid().to_owned(), pod.grace_period().min(limit))).collect(),
     };
     let groups = [group(first, grace.total.saturating_sub(grace.critical)), group(last, grace.critical)];
     groups.into_iter().filter(|group| !group.pods.is_empty()).collect()
@@ -52,6 +49,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    const CRITICAL: i32 = pod_rules::priority::SYSTEM_CLUSTER_CRITICAL.1;
 
     fn pod(uid: &str, priority: Option<i32>, grace: i64) -> Arc<Pod> {
         let pod = json!({"metadata": {"uid": uid},

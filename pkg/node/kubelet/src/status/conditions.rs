@@ -2,12 +2,12 @@
 //! DisruptionTarget set through the API) are preserved.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodCondition, PodStatus};
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
 use super::PodStatusInputs;
-use super::phase::{PodPhase, find, is_running, terminated_code};
+use super::phase::{PodPhase, find, has_run, is_running, lets_next_start};
 use crate::resize::ResizeProgress;
 
 pub const RESIZE_PENDING: &str = "PodResizePending";
@@ -19,6 +19,7 @@ const RESTARTING: &str = "AllContainersRestarting";
 pub const SCHEDULED: &str = "PodScheduled";
 pub const OWNED: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", RESTARTING];
 
+const NO_SANDBOX: &str = "PodSandboxNotReady";
 const BY_KUBELET: &str = "TerminationByKubelet";
 
 /// Whether this is a condition that others write too, and that the kubelet sets if they have not.
@@ -44,7 +45,11 @@ pub fn compute(
     let old: Vec<PodCondition> = inputs.old.conditions.clone().unwrap_or_default();
     // The final phase is reported before the sandbox has stopped, and nothing starts in it anymore.
     let has_ended = matches!(phase, PodPhase::Succeeded | PodPhase::Failed);
-    let sandbox = (inputs.runtime.ready_sandbox().is_some() && !has_ended, "", String::new());
+    let sandbox = match inputs.runtime.sandboxes.first() {
+        Some(sandbox) if sandbox.ready && !has_ended => good(),
+        Some(_) => (false, NO_SANDBOX, "pod sandbox is not ready".to_owned()),
+        None => (false, NO_SANDBOX, "no pod sandbox exists".to_owned()),
+    };
     let containers = containers_ready(pod, phase, init, main);
     let ready = ready(pod, &containers, &current_conditions(pod, &old));
     let ours = [
@@ -61,7 +66,9 @@ pub fn compute(
             condition(kind, verdict, old.iter().find(|c| c.type_ == kind), pod.metadata.generation, inputs.now)
         })
         .collect();
-    if let Some(failure) = inputs.failure.filter(|failure| failure.is_disruption) {
+    if let Some(failure) = inputs.failure.filter(|failure| failure.is_disruption)
+        && inputs.runtime.running().next().is_none()
+    {
         let verdict = (true, BY_KUBELET, failure.message.clone());
         let before = old.iter().find(|c| c.type_ == DISRUPTION);
         all.push(condition(DISRUPTION, verdict, before, pod.metadata.generation, inputs.now));
@@ -135,18 +142,14 @@ fn condition(
 }
 
 fn initialized(pod: &Pod, phase: PodPhase, init: &[ContainerStatus], main: &[ContainerStatus]) -> Verdict {
-    let done = |c: &Container| {
-        find(init, &c.name)
-            .is_some_and(|s| if is_sidecar(c) { s.started == Some(true) } else { terminated_code(s) == Some(0) })
-    };
     if phase == PodPhase::Succeeded {
         return (true, "PodCompleted", String::new());
     }
-    let has_started = main.iter().any(|s| is_running(s) || terminated_code(s).is_some());
+    let has_started = main.iter().any(|s| is_running(s) || has_run(s));
     let incomplete: Vec<&str> = pod
         .init_containers()
         .iter()
-        .filter(|c| !(done(c) || is_sidecar(c) && has_started))
+        .filter(|c| !(lets_next_start(c, init) || is_sidecar(c) && has_started))
         .map(|c| c.name.as_str())
         .collect();
     if incomplete.is_empty() {

@@ -31,7 +31,7 @@ pub fn convert(
     let one = |container: &api::Container| {
         let old = phase::find(old.unwrap_or_default(), &container.name);
         let mut status = match inputs.runtime.find(&container.name) {
-            Some(found) => existing(container, found, inputs),
+            Some(found) => existing(container, found, old, inputs),
             None => missing(pod, container, old, inputs, kind),
         };
         show_why_it_waits(pod, container, &mut status, inputs, kind, round);
@@ -62,14 +62,19 @@ pub fn convert(
 }
 
 /// The status of a container that exists in the runtime.
-fn existing(container: &api::Container, found: &ContainerStatus, inputs: &PodStatusInputs<'_>) -> api::ContainerStatus {
+fn existing(
+    container: &api::Container,
+    found: &ContainerStatus,
+    old: Option<&api::ContainerStatus>,
+    inputs: &PodStatusInputs<'_>,
+) -> api::ContainerStatus {
     let state = match found.state {
         ContainerRunState::Running => running(found),
         ContainerRunState::Created => waiting(reason::CONTAINER_CREATING, ""),
         ContainerRunState::Exited => terminated(found),
         ContainerRunState::Unknown => lost(&found.id),
     };
-    let last = inputs.runtime.previous(&container.name).map(terminated);
+    let last = inputs.runtime.previous(&container.name).map(terminated).or_else(|| earlier_end(old?, found));
     api::ContainerStatus {
         name: container.name.clone(),
         image: kubelet_images::names::name_in_status(container.image.as_deref().unwrap_or_default(), &found.image),
@@ -87,6 +92,13 @@ fn existing(container: &api::Container, found: &ContainerStatus, inputs: &PodSta
         }),
         ..api::ContainerStatus::default()
     }
+}
+
+/// The last end that a status shows, apart from that of `current`. The runtime may have removed that container.
+fn earlier_end(old: &api::ContainerStatus, current: &ContainerStatus) -> Option<api::ContainerState> {
+    let own_id = Some(format!("containerd://{}", current.id));
+    let mut states = [&old.state, &old.last_state].into_iter().flatten();
+    states.find(|state| state.terminated.as_ref().is_some_and(|end| end.container_id != own_id)).cloned()
 }
 
 /// The status of a container that does not exist in the runtime: not created yet, or lost.
@@ -109,6 +121,14 @@ fn missing(
         last_state: Some(api::ContainerState::default()),
         ..api::ContainerStatus::default()
     };
+    let has_main_container = pod.containers().iter().any(|main| inputs.runtime.find(&main.name).is_some());
+    if kind == ContainerKind::Init && !is_sidecar(container) && has_main_container {
+        // Somebody has removed it from the runtime after it had done its work.
+        let end = api::ContainerStateTerminated { reason: Some("Completed".to_owned()), ..Default::default() };
+        status.state = Some(api::ContainerState { terminated: Some(end), ..Default::default() });
+        status.restart_count = old.map_or(0, |old| old.restart_count);
+        return status;
+    }
     let Some(old) = old else {
         return status;
     };

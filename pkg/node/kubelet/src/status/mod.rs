@@ -51,6 +51,11 @@ pub fn generate(pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodStatus {
     if inputs.rejected {
         return rejected(pod, inputs);
     }
+    // An earlier run of the kubelet has rejected the pod.
+    if pod.is_terminal() && has_ended(old) && old.container_statuses.is_none() && inputs.runtime.sandboxes.is_empty() {
+        return old.clone();
+    }
+
     let ephemeral: Vec<_> = pod.ephemeral_containers().iter().map(as_container).collect();
     let init_statuses = containers::convert(
         pod,
@@ -106,7 +111,18 @@ pub fn generate(pod: &Pod, inputs: &PodStatusInputs<'_>) -> PodStatus {
     status.init_container_statuses = Some(init_statuses).filter(|s| !s.is_empty());
     status.container_statuses = Some(statuses).filter(|s| !s.is_empty());
     status.ephemeral_container_statuses = Some(ephemeral_statuses).filter(|s| !s.is_empty());
+
+    // Controllers replace a pod that has ended, and the scheduler gives its resources away.
+    if has_ended(&status) && !has_ended(old) && inputs.runtime.running().next().is_some() {
+        status.phase = old.phase.clone().or_else(|| Some(phase::PodPhase::Pending.as_str().to_owned()));
+        status.reason = None;
+        status.message = None;
+    }
     status
+}
+
+pub fn has_ended(status: &PodStatus) -> bool {
+    matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"))
 }
 
 /// Only the failure, because there are no containers.
@@ -136,7 +152,7 @@ fn final_phase(old: &PodStatus, computed: phase::PodPhase) -> phase::PodPhase {
 fn addresses(pod: &Pod, inputs: &PodStatusInputs<'_>) -> (Vec<String>, Vec<String>) {
     let host: Vec<String> = inputs.node_ips.iter().map(ToString::to_string).collect();
     if pod.host_network() {
-        let started = !inputs.runtime.sandboxes.is_empty();
+        let started = !inputs.runtime.sandboxes.is_empty() || inputs.old.pod_ip.is_some();
         return (if started { host.clone() } else { Vec::new() }, host);
     }
     let current = inputs.runtime.ips();

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 use kubelet_base::pod::{PodExt as _, is_sidecar};
 
 use super::PodStatusInputs;
-use crate::runtime::restarts;
+use crate::runtime::{PodRuntimeStatus, restarts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PodPhase {
@@ -49,6 +49,9 @@ pub fn compute(
     if failed_init {
         return PodPhase::Failed;
     }
+    if count.restarting > 0 && !inputs.terminating && initializes_again(pod, init, inputs.runtime) {
+        return PodPhase::Pending;
+    }
     if pending_init || count.waiting > 0 {
         return if inputs.terminating && initialized {
             terminal_or_running(pod, &count, init, inputs.finished)
@@ -63,6 +66,22 @@ pub fn compute(
         return terminal_or_running(pod, &count, init, inputs.finished);
     }
     PodPhase::Pending
+}
+
+/// Whether the init containers are at work in a new sandbox, as after a reboot.
+fn initializes_again(pod: &Pod, init: &[ContainerStatus], runtime: &PodRuntimeStatus) -> bool {
+    let Some(sandbox) = runtime.ready_sandbox().filter(|sandbox| sandbox.attempt > 0) else { return false };
+    let is_inside =
+        |container: &Container| runtime.find(&container.name).is_some_and(|found| found.sandbox_id == sandbox.id);
+
+    !pod.containers().iter().any(is_inside)
+        && !pod.init_containers().iter().all(|container| is_inside(container) && lets_next_start(container, init))
+}
+
+/// Whether an init container has completed or, if it is a sidecar, has started.
+pub(super) fn lets_next_start(container: &Container, init: &[ContainerStatus]) -> bool {
+    let Some(status) = find(init, &container.name) else { return false };
+    if is_sidecar(container) { status.started == Some(true) } else { terminated_code(status) == Some(0) }
 }
 
 /// The phase of a pod whose containers have all stopped.
@@ -144,6 +163,6 @@ fn has_ended(status: &ContainerStatus) -> bool {
     terminated_code(status).is_some()
 }
 
-fn has_run(status: &ContainerStatus) -> bool {
+pub(super) fn has_run(status: &ContainerStatus) -> bool {
     has_ended(status) || last_code(status).is_some()
 }

@@ -7,7 +7,7 @@ use super::conditions;
 
 /// Sets whether the container with this id is ready. Returns whether that changed the status.
 pub fn set(pod: &Pod, status: &mut PodStatus, id: &str, is_ready: bool, now: Timestamp) -> bool {
-    if matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")) {
+    if super::has_ended(status) {
         return false;
     }
     let found =

@@ -186,7 +186,7 @@ fn conditions_say_what_is_missing() {
 fn a_finished_pod_is_not_ready_to_start_containers() {
     let spec = json!({"restartPolicy": "Never", "containers": [{"name": "a"}]});
     let finished = Case { containers: &[("a", "0")], ..Case::new(spec) }.status();
-    assert_eq!(condition(&finished, "PodReadyToStartContainers"), "False");
+    assert_eq!(condition(&finished, "PodReadyToStartContainers"), "False|PodSandboxNotReady|pod sandbox is not ready");
 }
 
 #[test]
@@ -232,4 +232,31 @@ fn a_lost_container_is_counted_and_named() {
     let container = &status["containerStatuses"][0];
     assert_eq!(container["lastState"]["terminated"]["reason"], "ContainerStatusUnknown");
     assert_eq!((container["restartCount"].as_i64(), container["state"]["waiting"].is_object()), (Some(3), true));
+}
+
+#[test]
+fn a_pod_stays_initialized_while_its_sidecar_and_its_main_container_crash() {
+    let spec = json!({"initContainers": [{"name": "s", "restartPolicy": "Always"}], "containers": [{"name": "a"}]});
+    let case = Case { containers: &[("s", "1"), ("a", "1")], waiting: &[("a", "CrashLoopBackOff")], ..Case::new(spec) };
+    assert_eq!(condition(&case.status(), "Initialized"), "True");
+}
+
+#[test]
+fn containers_that_were_pruned_leave_their_results() {
+    let spec = json!({"initContainers": [{"name": "i"}], "containers": [{"name": "a"}]});
+    let end = json!({"terminated": {"exitCode": 7, "containerID": "containerd://pruned"}});
+    let old = serde_json::from_value(json!({"containerStatuses": [{"name": "a", "lastState": end}]})).unwrap();
+    let status = Case { containers: &[("a", "running")], old, ..Case::new(spec) }.status();
+    assert_eq!(condition(&status, "Initialized"), "True");
+    assert_eq!(json!(status)["containerStatuses"][0]["lastState"], end);
+}
+
+#[test]
+fn a_failed_init_container_ends_the_pod_after_its_sidecar() {
+    let spec = json!({"restartPolicy": "Never", "containers": [{"name": "a"}],
+        "initContainers": [{"name": "s", "restartPolicy": "Always"}, {"name": "i"}]});
+    for (sidecar, phase) in [("running", "Pending"), ("143", "Failed")] {
+        let status = Case { containers: &[("s", sidecar), ("i", "1")], ..Case::new(spec.clone()) }.status();
+        assert_eq!(status.phase.unwrap(), phase);
+    }
 }

@@ -20,6 +20,10 @@ pub enum SyncError {
     Observe(#[source] cri::Error),
     #[error(transparent)]
     Runtime(#[from] cri::Error),
+    #[error("Cannot read the node to admit the pod: {0}")]
+    Node(#[source] Box<kube::Error>),
+    #[error("Container {0} did not stop")]
+    StillRunning(String),
     #[error("error killing pod: {0}")]
     Kill(#[source] cri::Error),
     #[error("error making pod data directory {}: {source}", path.display())]
@@ -73,7 +77,12 @@ impl SyncError {
             Self::PermitVolumes(_) => "FailedMount",
             Self::Kill(_) => "FailedKillPod",
             Self::Release(_) => "FailedUnmount",
-            Self::Observe(_) | Self::Runtime(_) | Self::ReleaseClaims(_) | Self::Logs(_) => "FailedSync",
+            Self::Observe(_)
+            | Self::Node(_)
+            | Self::StillRunning(_)
+            | Self::Runtime(_)
+            | Self::ReleaseClaims(_)
+            | Self::Logs(_) => "FailedSync",
         };
         events.pod(pod, Warning, reason, &self.to_string());
     }

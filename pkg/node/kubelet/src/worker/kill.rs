@@ -34,8 +34,7 @@ pub async fn kill_container(
     request: &KillRequest<'_>,
     turn: impl Future<Output = ()>,
 ) {
-    let seconds = u64::try_from(pod.grace_period_seconds()).unwrap_or(0);
-    let grace = request.grace.unwrap_or(Duration::from_secs(seconds));
+    let grace = request.grace.unwrap_or(pod.grace_period());
     let started = Instant::now();
     let message = if request.message.is_empty() {
         format!("Stopping container {}", request.name)

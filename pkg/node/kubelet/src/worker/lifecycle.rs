@@ -6,6 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::objects::PodObjects;
 use kubelet_base::pod::PodExt as _;
+use kubelet_base::reasons::EVICTED;
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::TearDownScope;
 
@@ -28,12 +29,13 @@ impl PodWorker {
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
+            // Readiness probes continue while a pod stops; probes that would restart a container do not.
+            self.kubelet.probes.stop_restarting(pod.uid());
+            self.kubelet.probes.sync(&pod, &self.runtime, &self.changed);
             self.report_unless_gone(&desired, false);
             if self.runtime.is_stopped() {
                 break;
             }
-            // Readiness probes continue while a pod stops; probes that would restart a container do not.
-            self.kubelet.probes.stop_restarting(pod.uid());
             let kubelet = self.kubelet.clone();
             let runtime = self.runtime.clone();
             let kill = kill::kill_pod(&kubelet, &pod, &runtime, grace(&desired));
@@ -86,7 +88,7 @@ impl PodWorker {
         loop {
             self.changed.notified().await;
             let now = self.desired.lock().clone();
-            let length = |d: &DesiredPod| grace(d).map_or(d.pod.grace_period_seconds().unsigned_abs(), |g| g.as_secs());
+            let length = |d: &DesiredPod| grace(d).unwrap_or(d.pod.grace_period());
             if now.gone != before.gone || length(&now) < length(before) {
                 return;
             }
@@ -98,7 +100,8 @@ impl PodWorker {
     pub(super) async fn wait_for_deletion(&mut self) {
         // No more containers will start, so the pod's objects need not be watched.
         self.objects = PodObjects::new(None, None, self.changed.clone());
-        let mut released = self.release(TearDownScope::Shared).await;
+        let mut released = self.release_ended().await;
+        self.freed.cancel();
         loop {
             let desired = self.desired.lock().clone();
             if desired.gone {
@@ -126,13 +129,25 @@ impl PodWorker {
                 self.changed.notified().await;
             } else {
                 let _ = tokio::time::timeout(RETRY_MAX, self.changed.notified()).await;
-                released = self.release(TearDownScope::Shared).await;
+                released = self.release_ended().await;
             }
         }
     }
 
-    /// Releases the volumes and the cgroup. Returns false if volumes are still in use. A pod that is only finished
-    /// keeps its scratch space until it is deleted.
+    /// Frees what a pod that has ended no longer needs. An evicted one also loses its containers and logs, or the
+    /// shortage would go on.
+    async fn release_ended(&mut self) -> bool {
+        let DesiredPod { pod, returns, .. } = self.desired.lock().clone();
+        if self.status.reason.as_deref() == Some(EVICTED)
+            && let Err(error) = self.clean_up_once(&pod).await
+        {
+            self.warn(&pod, &error, "clean up evicted pod");
+            return false;
+        }
+        self.release(if returns { TearDownScope::Shared } else { TearDownScope::Volumes }).await
+    }
+
+    /// Releases the volumes and the cgroup. Returns false if volumes are still in use.
     async fn release(&mut self, part: TearDownScope) -> bool {
         let pod = self.desired.lock().pod.clone();
         self.kubelet.tokens.forget(pod.uid());
@@ -225,7 +240,8 @@ impl PodWorker {
     }
 }
 
-/// The grace period that overrides the pod's own.
+/// The grace period of an eviction, which can only shorten the pod's own.
 fn grace(desired: &DesiredPod) -> Option<Duration> {
-    desired.evict.as_ref().map(|(_, grace)| *grace)
+    let own = desired.pod.grace_period();
+    desired.evict.as_ref().map(|(_, grace)| own.min(*grace))
 }

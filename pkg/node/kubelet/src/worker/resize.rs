@@ -36,6 +36,11 @@ impl PodWorker {
             false => kubelet.allocations.resize(pod, &kubelet.active_pods(""), &kubelet.node_view()).err(),
         };
         let pending = is_asked.then(ask).flatten();
+        if is_asked && pending.is_none() {
+            // The pod's cgroup changes even if no container runs. A container that ran out of memory tries again at once.
+            self.announce_resize(pod);
+            kubelet.crash_backoff.forget(&format!("{}/", pod.uid()));
+        }
         let before = std::mem::replace(&mut self.resize.pending, pending.clone());
         match pending {
             Some(pending) if before.is_none_or(|before| before.reason != pending.reason) => {
@@ -50,6 +55,12 @@ impl PodWorker {
         kubelet.allocations.accepted(pod)
     }
 
+    fn announce_resize(&mut self, pod: &Pod) {
+        if !std::mem::replace(&mut self.resize.is_under_way, true) {
+            self.kubelet.events.pod(pod, Normal, "ResizeStarted", "Pod resize started");
+        }
+    }
+
     fn had_pending_resize(&self) -> bool {
         self.status.conditions.iter().flatten().any(|c| c.type_ == crate::status::conditions::RESIZE_PENDING)
     }
@@ -59,12 +70,10 @@ impl PodWorker {
         self.given.follow(pod, &self.runtime);
         let changes = self.given.changes(pod, &self.runtime);
         self.resize.error = None;
-        if changes.is_empty() && !self.given.pod_differs(pod) {
+        if changes.is_empty() && !self.given.pod_differs(pod) && !self.resize.is_under_way {
             return Vec::new();
         }
-        if !std::mem::replace(&mut self.resize.is_under_way, true) {
-            self.kubelet.events.pod(pod, Normal, "ResizeStarted", "Pod resize started");
-        }
+        self.announce_resize(pod);
         if let Err(error) = self.resize_in_place(pod, &changes).await {
             self.resize_failed(pod, &error);
             return Vec::new();

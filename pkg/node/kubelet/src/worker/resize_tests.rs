@@ -62,3 +62,24 @@ async fn a_container_restarts_with_its_old_resources_while_a_resize_is_pending()
     let resources = bench.fake.config_of("sandbox-0-a-1").and_then(|config| config.linux?.resources);
     assert_eq!(resources.map(|resources| resources.cpu_shares), Some(10));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_resize_reaches_a_pod_whose_container_is_backing_off() {
+    let bench = Bench::new();
+    let pod = bench.run("crash-resize", spec("10m", "NotRequired"));
+    for id in ["sandbox-0-a-0", "sandbox-0-a-1"] {
+        bench.until("a start", |b| b.called(&format!("start_container {id}")) == 1).await;
+        bench.fake.exit(id, 137);
+    }
+    bench.until("a delay", |b| json!(b.kubelet.statuses.get("crash-resize")).to_string().contains("BackOff")).await;
+    let weights = || {
+        let directories = bench.kubelet.cgroups.pod_directories(&pod);
+        let files = directories.iter().flat_map(|path| [path.join("cpu.shares"), path.join("cpu.weight")]);
+        files.flat_map(std::fs::read_to_string).collect::<String>()
+    };
+    let before = weights();
+
+    resize(&bench, &pod, spec("500m", "NotRequired"));
+    bench.until("a restart", |b| b.called("start_container sandbox-0-a-2") == 1).await;
+    assert!(before.is_empty() || weights() != before, "the pod's cgroup still has {before}");
+}

@@ -225,11 +225,17 @@ impl ContainerStarter<'_> {
             container,
             changed: self.changed.clone(),
         });
-        self.kubelet.images.ensure(self.pod, wanted, &self.keyring().await, self.sandbox_config, &observer).await
+        let (keyring, missing) = self.keyring().await;
+        let outcome = self.kubelet.images.ensure(self.pod, wanted, &keyring, self.sandbox_config, &observer).await;
+        if matches!(outcome, ImageOutcome::Failed(_)) && !missing.is_empty() {
+            let what = format!("retrieve some image pull secrets ({})", missing.join(", "));
+            self.warn_of_secrets("FailedToRetrieveImagePullSecret", &what);
+        }
+        outcome
     }
 
-    /// Reads the pod's pull secrets, and reports those that are missing or unreadable.
-    async fn keyring(&self) -> Keyring {
+    /// Reads the pod's pull secrets, and reports unreadable ones. Also returns the names of missing ones.
+    async fn keyring(&self) -> (Keyring, Vec<&str>) {
         let mut keyring = Keyring::default();
         let mut missing = Vec::new();
         let names = self.pod.pod_spec().image_pull_secrets.iter().flatten().map(|reference| reference.name.as_str());
@@ -239,22 +245,17 @@ impl ContainerStarter<'_> {
                 Ok(None) | Err(_) => missing.push(name),
             }
         }
-        let warn = |reason, what: String| {
-            if client::should_log((self.pod.uid(), &what)) {
-                let message = format!("Unable to {what}; attempting to pull the image may not succeed.");
-                self.kubelet.events.pod(self.pod, Warning, reason, &message);
-            }
-        };
-        if !missing.is_empty() {
-            warn(
-                "FailedToRetrieveImagePullSecret",
-                format!("retrieve some image pull secrets ({})", missing.join(", ")),
-            );
-        }
         if !keyring.problems.is_empty() {
-            warn("InvalidImagePullSecret", format!("read {}", keyring.problems.join("; ")));
+            self.warn_of_secrets("InvalidImagePullSecret", &format!("read {}", keyring.problems.join("; ")));
         }
-        keyring
+        (keyring, missing)
+    }
+
+    fn warn_of_secrets(&self, reason: &str, what: &str) {
+        if client::should_log((self.pod.uid(), what)) {
+            let message = format!("Unable to {what}; attempting to pull the image may not succeed.");
+            self.kubelet.events.pod(self.pod, Warning, reason, &message);
+        }
     }
 
     /// Handles the result of requesting `image` for the container.

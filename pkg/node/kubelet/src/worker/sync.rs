@@ -19,7 +19,6 @@ use super::kill;
 use super::start::{ContainerStarter, NotStarted, backoff_key};
 use super::{PodWorker, SyncOutcome};
 use crate::actions::{ContainerToKill, KillReason, PodActions, compute_pod_actions};
-use crate::admission;
 use crate::runtime::container_config::container_hash;
 use crate::runtime::sandbox;
 use crate::volume_data::gate::PodGate;
@@ -72,7 +71,9 @@ impl PodWorker {
         self.kubelet.probes.sync(pod, &self.runtime, &self.changed);
         self.report(pod, false, false);
         outcome?;
-        if self.is_finished() {
+        // Such a pod gets no second sandbox, so its remaining containers would wait for ever.
+        let is_over = actions.kill_pod && actions.create_sandbox.is_none() && crate::runtime::restarts::never(pod);
+        if is_over || self.is_finished() {
             return Ok(SyncOutcome::Stop);
         }
         // Other containers may have waited for those that just started, and there is no event for a start.
@@ -87,39 +88,7 @@ impl PodWorker {
     }
 
     fn is_finished(&self) -> bool {
-        matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
-    }
-
-    /// Checks whether the node accepts the pod. Pods that were accepted before or are already running are not checked
-    /// again.
-    async fn admit(&self, pod: &Arc<Pod>) -> Result<Option<PodFailure>, SyncError> {
-        let accepted = self.status.start_time.is_some() || !self.runtime.sandboxes.is_empty() || pod.is_static();
-        if accepted {
-            return Ok(None);
-        }
-        let mut judged = if self.kubelet.is_going_down() {
-            Err(admission::going_down())
-        } else {
-            let sysctls = &self.kubelet.config.containers.allowed_unsafe_sysctls;
-            admission::admit(pod, &self.kubelet.active_pods(pod.uid()), &self.kubelet.node_view(), sysctls)
-        };
-        if judged.is_ok() && admission::wants_strict_groups(pod) {
-            let runtime = self.kubelet.runtime.status().await?;
-            judged = admission::check_groups(pod, &runtime);
-        }
-        let cpus = &self.kubelet.cpu_manager;
-        if judged.is_ok() && cpus.is_static() {
-            cpus.release(&*self.kubelet.runtime, || self.kubelet.unfinished_pods()).await?;
-            judged = cpus.assign(pod).map_err(|error| {
-                PodFailure::new(
-                    "UnexpectedAdmissionError",
-                    format!("Allocate failed due to {error}, which is unexpected"),
-                )
-            });
-        }
-        let Err(failure) = judged else { return Ok(None) };
-        self.kubelet.events.pod(pod, Warning, &failure.reason, &failure.message);
-        Ok(Some(PodFailure { message: format!("Pod was rejected: {}", failure.message), ..failure }))
+        crate::status::has_ended(&self.status)
     }
 
     /// Whether `activeDeadlineSeconds` have passed; otherwise schedules a wakeup for that time.
@@ -228,6 +197,10 @@ impl PodWorker {
         futures::future::join_all(kills).await;
         if !actions.kill.is_empty() {
             self.observe(pod).await?;
+        }
+        // Its successor would run beside it.
+        if let Some(kill) = actions.kill.iter().find(|kill| self.runtime.running().any(|found| found.id == kill.id)) {
+            return Err(SyncError::StillRunning(kill.name.clone()));
         }
         let attempt = actions.create_sandbox.or(self.runtime.sandboxes.first().map(|s| s.attempt)).unwrap_or(0);
         let users = kubelet.user_namespace(pod).await.map_err(SandboxError::from)?;

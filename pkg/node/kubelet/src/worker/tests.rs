@@ -55,6 +55,17 @@ impl Bench {
         pod
     }
 
+    /// Runs a pod of the API, which must pass admission and can be evicted.
+    pub fn bind(&self, uid: &str, spec: Value) -> Arc<Pod> {
+        self.bind_object(json!({"metadata": {"name": uid, "namespace": "n", "uid": uid}, "spec": spec}))
+    }
+
+    pub fn bind_object(&self, pod: Value) -> Arc<Pod> {
+        let pod: Arc<Pod> = Arc::new(serde_json::from_value(pod).expect("a pod"));
+        self.kubelet.upsert(pod.clone(), PodSource::Api);
+        pod
+    }
+
     pub async fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
         let check = async || {
             testkit::ensure!(holds(self), "{what}");
@@ -80,7 +91,7 @@ impl Drop for Bench {
     }
 }
 
-fn container(name: &str) -> Value {
+pub(super) fn container(name: &str) -> Value {
     json!({"name": name, "image": "busybox:1"})
 }
 

@@ -61,7 +61,7 @@ async fn a_hanging_thread_holds_up_the_end_of_its_pod_alone() {
 }
 
 #[tokio::test]
-async fn an_ended_pod_keeps_its_scratch_space() {
+async fn a_pod_that_may_start_again_keeps_its_scratch_space() {
     let root = tempfile::tempdir().expect("a directory");
     let plugins = Plugins::new(Directories::new(root.path()));
     let scratch = plugins.directories.volume("u", "empty-dir", "v");

@@ -1,0 +1,150 @@
+//! The kernel's counters and limits of a cgroup, from the files of version 2 or else those of version 1.
+
+use std::path::Path;
+
+/// Version 1 shows the lack of a memory limit as a number above this one.
+const UNLIMITED: u64 = 1 << 62;
+
+/// A field is `None` if the kernel lacks it, or if the group has no such limit.
+#[derive(Debug, Default, PartialEq)]
+pub struct CgroupCounters {
+    pub cpu_nanos: Option<u64>,
+    pub user_nanos: Option<u64>,
+    pub system_nanos: Option<u64>,
+    pub periods: Option<u64>,
+    pub throttled_periods: Option<u64>,
+    pub throttled_nanos: Option<u64>,
+    pub quota_micros: Option<u64>,
+    pub period_micros: Option<u64>,
+    pub shares: Option<u64>,
+    pub memory: Option<u64>,
+    /// The memory that the kernel cannot simply take back.
+    pub working_set: Option<u64>,
+    pub memory_peak: Option<u64>,
+    pub memory_limit: Option<u64>,
+    pub memory_limit_hits: Option<u64>,
+    pub rss: Option<u64>,
+    pub cache: Option<u64>,
+    pub mapped: Option<u64>,
+    pub swap: Option<u64>,
+    pub page_faults: Option<u64>,
+    pub major_page_faults: Option<u64>,
+    pub oom_kills: Option<u64>,
+    pub threads: Option<u64>,
+    pub threads_max: Option<u64>,
+    /// Those of the group itself, without the groups below it.
+    pub processes: Vec<u32>,
+}
+
+impl CgroupCounters {
+    /// Reads the group below `root`. Version 2 has one directory for all controllers, version 1 one for each.
+    pub fn read(root: &Path, group: &str) -> Self {
+        let below = group.trim_start_matches('/');
+        let text = |file: &str| {
+            let controller = if file == "cgroup.procs" { "cpu" } else { file.split('.').next().unwrap_or_default() };
+            let read = |directory: &Path| std::fs::read_to_string(directory.join(below).join(file));
+            read(root).or_else(|_| read(&root.join(controller))).unwrap_or_default()
+        };
+        let number = |file: &str| text(file).trim().parse::<u64>().ok();
+
+        let [cpu, cpu_max, ticks, memory, events] =
+            ["cpu.stat", "cpu.max", "cpuacct.stat", "memory.stat", "memory.events"].map(text);
+        let nanos = |name| field(&cpu, name).map(|micros| micros.saturating_mul(1000));
+        let nanos_of_ticks = |name| field(&ticks, name).map(|ticks| ticks.saturating_mul(10_000_000));
+        let bandwidth = |place| cpu_max.split_whitespace().nth(place)?.parse().ok();
+        // Version 1 has some names of version 2 as well, but they leave out the groups below.
+        let of_memory = |new, old| field(&memory, old).or_else(|| field(&memory, new));
+        let usage = number("memory.current").or_else(|| number("memory.usage_in_bytes"));
+        let inactive = of_memory("inactive_file", "total_inactive_file");
+
+        Self {
+            cpu_nanos: nanos("usage_usec").or_else(|| number("cpuacct.usage")),
+            user_nanos: nanos("user_usec").or_else(|| nanos_of_ticks("user")),
+            system_nanos: nanos("system_usec").or_else(|| nanos_of_ticks("system")),
+            periods: field(&cpu, "nr_periods"),
+            throttled_periods: field(&cpu, "nr_throttled"),
+            throttled_nanos: nanos("throttled_usec").or_else(|| field(&cpu, "throttled_time")),
+            quota_micros: bandwidth(0).or_else(|| number("cpu.cfs_quota_us")),
+            period_micros: bandwidth(1).or_else(|| number("cpu.cfs_period_us")),
+            shares: number("cpu.weight").map(super::files::cpu_shares).or_else(|| number("cpu.shares")),
+            memory: usage,
+            working_set: usage.zip(inactive).map(|(usage, inactive)| usage.saturating_sub(inactive)),
+            memory_peak: number("memory.peak").or_else(|| number("memory.max_usage_in_bytes")),
+            memory_limit: number("memory.max")
+                .or_else(|| number("memory.limit_in_bytes"))
+                .filter(|limit| *limit < UNLIMITED),
+            memory_limit_hits: field(&events, "max").or_else(|| number("memory.failcnt")),
+            rss: of_memory("anon", "total_rss"),
+            cache: of_memory("file", "total_cache"),
+            mapped: of_memory("file_mapped", "total_mapped_file"),
+            swap: number("memory.swap.current").or_else(|| field(&memory, "total_swap")),
+            page_faults: of_memory("pgfault", "total_pgfault"),
+            major_page_faults: of_memory("pgmajfault", "total_pgmajfault"),
+            oom_kills: field(&events, "oom_kill").or_else(|| field(&text("memory.oom_control"), "oom_kill")),
+            threads: number("pids.current"),
+            threads_max: number("pids.max"),
+            processes: text("cgroup.procs").lines().flat_map(str::parse).collect(),
+        }
+    }
+}
+
+/// The value of a line `<name> <value>`.
+fn field(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(files: &[(&str, &str)]) -> CgroupCounters {
+        let root = tempfile::tempdir().unwrap();
+        for (path, lines) in files {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, lines.replace(',', "\n") + "\n").unwrap();
+        }
+        CgroupCounters::read(root.path(), "/c")
+    }
+
+    #[test]
+    fn both_versions_give_the_same_counters() {
+        let old = read(&[
+            ("cpu/c/cpu.stat", "nr_periods 3,nr_throttled 4,throttled_time 9000"),
+            ("cpu/c/cpu.cfs_quota_us", "50000"),
+            ("cpu/c/cpu.cfs_period_us", "100000"),
+            ("cpu/c/cpu.shares", "2"),
+            ("cpu/c/cgroup.procs", "5,6"),
+            ("cpuacct/c/cpuacct.usage", "30000000"),
+            ("cpuacct/c/cpuacct.stat", "user 2"),
+            ("memory/c/memory.stat", "inactive_file 0,total_cache 8,total_rss 9,total_swap 2,total_inactive_file 7"),
+            ("memory/c/memory.usage_in_bytes", "17"),
+            ("memory/c/memory.limit_in_bytes", "64"),
+            ("memory/c/memory.oom_control", "oom_kill_disable 0,oom_kill 1"),
+            ("pids/c/pids.current", "12"),
+        ]);
+        let new = read(&[
+            ("c/cpu.stat", "usage_usec 30000,user_usec 20000,nr_periods 3,nr_throttled 4,throttled_usec 9"),
+            ("c/cpu.max", "50000 100000"),
+            ("c/cpu.weight", "1"),
+            ("c/cgroup.procs", "5,6"),
+            ("c/memory.stat", "anon 9,file 8,inactive_file 7"),
+            ("c/memory.swap.current", "2"),
+            ("c/memory.current", "17"),
+            ("c/memory.max", "64"),
+            ("c/memory.events", "oom 4,oom_kill 1"),
+            ("c/pids.current", "12"),
+        ]);
+        assert_eq!(old, new);
+        let found = [new.working_set, new.quota_micros, new.memory_limit, new.oom_kills, new.threads];
+        assert_eq!(found, [10, 50_000, 64, 1, 12].map(Some));
+    }
+
+    #[test]
+    fn each_spelling_of_no_limit_is_none() {
+        let old = [("cpu/c/cpu.cfs_quota_us", "-1"), ("memory/c/memory.limit_in_bytes", "9223372036854771712")];
+        for counters in [read(&old), read(&[("c/cpu.max", "max 100000"), ("c/memory.max", "max")])] {
+            assert_eq!((counters.quota_micros, counters.memory_limit), (None, None));
+        }
+    }
+}
