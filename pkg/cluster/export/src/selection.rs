@@ -27,6 +27,10 @@ const RECREATING: [&str; 7] =
 const WITH_DATA: [&str; 6] =
     ["ConfigMap", "Namespace", "PersistentVolume", "PersistentVolumeClaim", "Secret", "StorageClass"];
 
+/// The default roles whose names have no prefix.
+const DEFAULT_ROLES: [&str; 5] =
+    ["admin", "cluster-admin", "edit", "extension-apiserver-authentication-reader", "view"];
+
 fn group_of(object: &Value) -> &str {
     text(&object["apiVersion"]).split_once('/').map_or("", |(group, _)| group)
 }
@@ -90,7 +94,9 @@ fn is_made_again(object: &Value) -> bool {
 fn is_of_control_plane(object: &Value) -> bool {
     let name = object.name();
     let label = |key: &str| text(&object["metadata"]["labels"][key]);
-    let is_marked = label("kubernetes.io/bootstrapping") == "rbac-defaults"
+    // A user's copy of a default role keeps its label.
+    let has_default_name = name.starts_with("system:") || name.starts_with("coracle") || DEFAULT_ROLES.contains(&name);
+    let is_marked = label("kubernetes.io/bootstrapping") == "rbac-defaults" && has_default_name
         || object["metadata"]["annotations"]["apf.kubernetes.io/autoupdate-spec"] == "true"
         || !label("kube-aggregator.kubernetes.io/automanaged").is_empty();
 

@@ -1,4 +1,4 @@
-//! Requests to one of the two clusters, with objects as JSON.
+//! Requests to one of the two clusters. Objects that are copied stay JSON, so that they keep the fields of any version.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(250);
 
 pub struct ClusterApi {
-    client: Client,
+    pub(crate) client: Client,
     /// For exec.
     pub(crate) upgrades: Client,
     /// Its kubeconfig, for messages.
@@ -35,7 +35,7 @@ impl ClusterApi {
         ImportError::Api { server: self.name.clone(), error: Box::new(error) }
     }
 
-    async fn answer<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, ImportError> {
+    pub(crate) async fn answer<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, ImportError> {
         let answer = tokio::time::timeout(REQUEST_LIMIT, request).await;
         answer.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))).map_err(|error| self.failed(error))
     }

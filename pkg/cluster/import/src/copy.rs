@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::tree::json;
+use client::Api;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt as _;
 use serde_json::Value;
 use volume_binding::SELECTED_NODE;
 
 use crate::cluster::{Awaited, ClusterApi, describe, member, wait_for};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::helper::{DirectoryUse, HelperPod};
-use crate::selection::annotation;
 use crate::volumes::{self, COPYING, STATE, VolumeCopy, WAITING};
 
 const BIND_LIMIT: Duration = Duration::from_secs(120);
@@ -28,6 +30,10 @@ impl VolumeCopier<'_> {
         (self.report)(ImportProgress::Activity(format!("{}: {activity}", copy.claim)));
     }
 
+    fn claims(&self, copy: &VolumeCopy) -> Api<PersistentVolumeClaim> {
+        Api::namespaced(self.new.client.clone(), &copy.claim.namespace)
+    }
+
     async fn start_source(&self, copy: &VolumeCopy) -> Result<HelperPod<'_>, ImportError> {
         self.show(copy, "starting pods");
         HelperPod::start(self.source, self.image, &copy.old_node, &copy.directory, DirectoryUse::Read).await
@@ -35,7 +41,7 @@ impl VolumeCopier<'_> {
 
     /// Finds the obstacles to a copy that show while the old workloads still run. It changes no data.
     pub async fn rehearse(&self, copy: &VolumeCopy, retains: bool) -> Result<(), ImportError> {
-        if self.new.find(&volumes::claim_path(&copy.claim)).await?.is_some_and(|claim| is_bound(&claim)) {
+        if self.new.answer(self.claims(copy).get_opt(&copy.claim.name)).await?.is_some_and(|claim| is_bound(&claim)) {
             return self.start_pods(copy, retains).await.map(drop);
         }
         // The new volume does not exist yet, so this pod only tries the image.
@@ -45,9 +51,8 @@ impl VolumeCopier<'_> {
 
     /// Returns the pods on the old and on the new directory, unless the old one has not changed since its copy.
     async fn start_pods(&self, copy: &VolumeCopy, retains: bool) -> Result<Option<[HelperPod<'_>; 2]>, ImportError> {
-        let path = volumes::claim_path(&copy.claim);
-        let claim = self.new.get(&path).await?;
-        let state = annotation(&claim, STATE);
+        let claim = self.new.answer(self.claims(copy).get(&copy.claim.name)).await?;
+        let state = claim.annotations().get(STATE).map_or("", String::as_str);
         let source = self.start_source(copy).await?;
         if !["", WAITING, COPYING].contains(&state) {
             self.show(copy, "comparing with the last copy");
@@ -56,7 +61,7 @@ impl VolumeCopier<'_> {
             }
         }
         self.require_unused(copy).await?;
-        let target = self.start_target(copy, &path, retains).await?;
+        let target = self.start_target(copy, retains).await?;
         if target.shares_directory_with(&source).await? {
             return Err(ImportError::Blocked(
                 "both nodes mount the same directory; name the claim in --skip-data".to_owned(),
@@ -110,21 +115,17 @@ impl VolumeCopier<'_> {
     }
 
     /// Waits for the claim's volume, and starts a pod on its directory.
-    async fn start_target(
-        &self,
-        copy: &VolumeCopy,
-        claim_path: &str,
-        retains: bool,
-    ) -> Result<HelperPod<'_>, ImportError> {
+    async fn start_target(&self, copy: &VolumeCopy, retains: bool) -> Result<HelperPod<'_>, ImportError> {
         let volume = wait_for(BIND_LIMIT, async || {
-            let claim = self.new.get(claim_path).await?;
+            let claim = self.new.answer(self.claims(copy).get(&copy.claim.name)).await?;
+            let volume_name = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or_default();
             if is_bound(&claim) {
-                let path = member("/api/v1/persistentvolumes", claim.str_at("spec/volumeName"));
+                let path = member("/api/v1/persistentvolumes", volume_name);
                 return self.new.get(&path).await.map(Awaited::Ready);
             }
-            if claim.str_at("spec/volumeName").is_empty() && annotation(&claim, SELECTED_NODE).is_empty() {
+            if volume_name.is_empty() && !claim.annotations().contains_key(SELECTED_NODE) {
                 let patch = json!({"metadata": {"annotations": {SELECTED_NODE: copy.new_node}}});
-                self.new.send("PATCH", claim_path, &patch).await?;
+                self.new.send("PATCH", &volumes::claim_path(&copy.claim), &patch).await?;
             }
             Ok(Awaited::Pending("the claim gets no volume in the new cluster; its Events say why".to_owned()))
         })
@@ -151,27 +152,19 @@ impl VolumeCopier<'_> {
         copy: &VolumeCopy,
         total: u64,
     ) -> Result<u64, ImportError> {
-        let (mut packing, mut unpacking) = tokio::try_join!(source.pack(), target.unpack())?;
+        let (packing, unpacking) = tokio::try_join!(source.pack(), target.unpack())?;
         let mut done = 0;
-        loop {
-            let part = tokio::select! {
-                biased;
-                // It has no output, so this is a failure, such as a full disk.
-                Err(error) = unpacking.read() => return Err(error),
-                part = packing.read() => part?,
-            };
-            let Some(part) = part else { break };
-            unpacking.write(&part).await?;
-            done += part.len() as u64;
+        let progress = |bytes| {
+            done += bytes as u64;
             (self.report)(ImportProgress::Copying { claim: copy.claim.to_string(), done, total });
-        }
-        unpacking.close_input().await?;
-        unpacking.finish().await.map(|_| done)
+        };
+        packing.pipe_into(unpacking, progress).await?;
+        Ok(done)
     }
 }
 
-fn is_bound(claim: &Value) -> bool {
-    claim["status"]["phase"] == "Bound"
+fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
 }
 
 /// An import overwrites only what an import has written.

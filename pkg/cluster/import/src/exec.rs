@@ -1,131 +1,126 @@
-//! Runs a command in a pod, over WebSocket. Each message begins with the number of its channel.
-//! See <https://github.com/kubernetes/enhancements/tree/master/keps/sig-api-machinery/4006-transition-spdy-to-websockets>.
+//! Runs a shell script in a pod, with a limit on each wait.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use client::percent_encode;
-use futures::stream::{SplitSink, SplitStream};
-use futures::{SinkExt as _, StreamExt as _};
-use http::{Request, StatusCode};
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
-use serde_json::Value;
-use tokio::time::{Instant, timeout};
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::Message;
-use tokio_tungstenite::tungstenite::handshake::client::generate_key;
-use tokio_tungstenite::tungstenite::protocol::Role;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{AttachParams, AttachedProcess};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 use crate::cluster::ClusterApi;
 use crate::error::ImportError;
+use crate::selection::SYSTEM;
 
-const STDIN: u8 = 0;
-const STDOUT: u8 = 1;
-const STDERR: u8 = 2;
-const STATUS: u8 = 3;
-/// A message on this channel closes the channel that it names. It is new in version 5 of the protocol.
-const CLOSE: u8 = 255;
-/// A checksum is silent for a long time. The answers to pings show that its connection is alive.
-const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// A checksum is silent for a long time. Empty lines on standard error show that its connection is alive.
+const PRELUDE: &str = "set -eo pipefail; \
+    while sleep 15 >/dev/null 2>&1; do echo >&2; done & trap \"kill -9 $! || true\" EXIT";
+/// A runtime closes its connection when the script ends, and Kubernetes may then drop the output that a slow reader has
+/// not taken yet, and still report success. So the source of a pipe writes this mark, and waits until it has arrived.
+const END_MARK: &str = "coracle-import-end-of-output";
 const SILENCE_MAX: Duration = Duration::from_secs(300);
-const STDERR_MAX: usize = 2000;
-
-type Socket = WebSocketStream<TokioIo<Upgraded>>;
+const BUFFER: usize = 256 << 10;
+const TEXT_MAX: usize = 2000;
 
 pub struct PodCommand {
     pod: String,
-    input: SplitSink<Socket, Message>,
-    output: SplitStream<Socket>,
-    errors: Vec<u8>,
+    process: AttachedProcess,
 }
 
 impl PodCommand {
-    /// `path` is that of the pod.
-    pub async fn start(cluster: &ClusterApi, path: &str, script: &str, has_input: bool) -> Result<Self, ImportError> {
-        let pod = path.rsplit('/').next().unwrap_or_default().to_owned();
-        let mut uri = format!("{path}/exec?stdin={has_input}&stdout=true&stderr=true&command=sh&command=-c&command=");
-        percent_encode(&format!("set -eo pipefail; {script}"), &mut uri);
-        let request = Request::get(uri)
-            .header("connection", "Upgrade")
-            .header("upgrade", "websocket")
-            .header("sec-websocket-version", "13")
-            .header("sec-websocket-key", generate_key())
-            // Only the new cluster gets input, and the old one may not know version 5.
-            .header("sec-websocket-protocol", if has_input { "v5.channel.k8s.io" } else { "v4.channel.k8s.io" });
-        let failed = |cause: String| ImportError::Command { pod: pod.clone(), cause };
-        let request = request.body(kube::client::Body::empty()).map_err(|error| failed(error.to_string()))?;
-        let response =
-            timeout(SILENCE_MAX, cluster.upgrades.send(request)).await.map_err(|late| failed(late.to_string()))?;
-        let response = response.map_err(|error| cluster.failed(error))?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            let status = response.status();
-            let body = response.into_body().collect_bytes().await.unwrap_or_default();
-            return Err(failed(format!("exec answers {status}: {}", String::from_utf8_lossy(&body).trim())));
-        }
-        let upgraded = hyper::upgrade::on(response).await.map_err(|error| failed(error.to_string()))?;
-        let (input, output) = Socket::from_raw_socket(TokioIo::new(upgraded), Role::Client, None).await.split();
-        Ok(Self { pod, input, output, errors: Vec::new() })
+    /// `pod` is in `kube-system`.
+    pub async fn start(cluster: &ClusterApi, pod: &str, script: &str, has_input: bool) -> Result<Self, ImportError> {
+        let pods = kube::Api::<Pod>::namespaced(cluster.upgrades.clone(), SYSTEM);
+        let streams = AttachParams::default().stdin(has_input).max_stdin_buf_size(BUFFER).max_stdout_buf_size(BUFFER);
+        let script = format!("{PRELUDE}; {script}");
+        let process = cluster.answer(pods.exec(pod, ["sh", "-c", &script], &streams)).await?;
+        Ok(Self { pod: pod.to_owned(), process })
     }
 
-    fn failed(&self, cause: impl std::fmt::Display) -> ImportError {
-        let errors = String::from_utf8_lossy(&self.errors);
-        let cause = if errors.trim().is_empty() { cause.to_string() } else { errors.trim().to_owned() };
-        ImportError::Command { pod: self.pod.clone(), cause }
+    /// Starts the source for [`Self::pipe_into`]. Its target must ignore a few bytes after the output, as tar does.
+    pub async fn start_source(cluster: &ClusterApi, pod: &str, script: &str) -> Result<Self, ImportError> {
+        Self::start(cluster, pod, &format!("{script}; printf {END_MARK}; read -r _"), true).await
     }
 
-    /// The next part of the output, or `None` after the command has succeeded. Safe to cancel.
-    pub async fn read(&mut self) -> Result<Option<Bytes>, ImportError> {
-        let mut heard = Instant::now();
-        loop {
-            let message = match timeout(PING_INTERVAL, self.output.next()).await {
-                Ok(Some(Ok(message))) => message,
-                Ok(Some(Err(error))) => return Err(self.failed(error)),
-                Ok(None) => return Err(self.failed("the connection has ended")),
-                Err(_) if heard.elapsed() > SILENCE_MAX => return Err(self.failed("it does not answer")),
-                Err(_) => {
-                    self.send(Message::Ping(Bytes::new())).await?;
-                    continue;
-                }
-            };
-            heard = Instant::now();
-            let Message::Binary(data) = message else { continue };
-            match data.split_first() {
-                Some((&STDOUT, [_, ..])) => return Ok(Some(data.slice(1..))),
-                Some((&STDERR, text)) => {
-                    self.errors.extend(text.iter().take(STDERR_MAX.saturating_sub(self.errors.len())))
-                }
-                Some((&STATUS, status @ [_, ..])) => {
-                    let status: Value = apimachinery::tree::parse(status).unwrap_or_default();
-                    return if status["status"] == "Success" { Ok(None) } else { Err(self.failed(&status["message"])) };
-                }
-                _ => {}
+    /// Gives each part of the output to `take`, and waits for the end.
+    async fn run(mut self, mut take: impl AsyncFnMut(&[u8]) -> Result<(), ImportError>) -> Result<(), ImportError> {
+        let failed = |cause: &str| ImportError::Command { pod: self.pod.clone(), cause: cause.to_owned() };
+        let (Some(mut stdout), Some(stderr), Some(status)) =
+            (self.process.stdout(), self.process.stderr(), self.process.take_status())
+        else {
+            return Err(failed("it has no output"));
+        };
+
+        let output = async {
+            let mut part = vec![0; BUFFER];
+            while let Ok(count @ 1..) = stdout.read(&mut part).await {
+                take(&part[..count]).await?;
             }
+            Ok(())
+        };
+        let errors = async { read_errors(stderr).await.map_err(|_| failed("it does not answer")) };
+        // kube leaves the streams open if the connection breaks.
+        let status = async { status.await.ok_or_else(|| failed("the connection has ended")) };
+        let ((), errors, status) = tokio::try_join!(output, errors, status)?;
+
+        match errors.trim() {
+            _ if status.status.as_deref() == Some("Success") => Ok(()),
+            "" => Err(failed(&status.message.unwrap_or_default())),
+            errors => Err(failed(errors)),
         }
     }
 
-    async fn send(&mut self, message: Message) -> Result<(), ImportError> {
-        match timeout(SILENCE_MAX, self.input.send(message)).await {
-            Ok(sent) => sent.map_err(|error| self.failed(error)),
-            Err(_) => Err(self.failed("it takes no input")),
-        }
-    }
+    /// Sends the output to the input of `target`, and waits for both. `progress` gets the size of each part.
+    pub async fn pipe_into(mut self, mut target: Self, mut progress: impl FnMut(usize)) -> Result<(), ImportError> {
+        let pod = target.pod.clone();
+        let stalled = || ImportError::Command { pod: pod.clone(), cause: "it takes no input".to_owned() };
+        let mut input = target.process.stdin().ok_or_else(stalled)?;
+        let mut receipt = self.process.stdin().ok_or_else(stalled)?;
+        let mut end = Vec::new();
 
-    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), ImportError> {
-        self.send(Message::binary([&[STDIN], bytes].concat())).await
-    }
-
-    pub async fn close_input(&mut self) -> Result<(), ImportError> {
-        self.send(Message::binary(vec![CLOSE, STDIN])).await
+        let sending = async {
+            let send = async |part: &[u8]| {
+                let Ok(Ok(())) = timeout(SILENCE_MAX, input.write_all(part)).await else { return Err(stalled()) };
+                progress(part.len());
+                keep_end(&mut end, part, END_MARK.len());
+                if end == END_MARK.as_bytes() {
+                    receipt.write_all(b"\n").await.map_err(|_| stalled())?;
+                }
+                Ok(())
+            };
+            self.run(send).await?;
+            input.shutdown().await.map_err(|_| stalled())
+        };
+        tokio::try_join!(sending, target.finish()).map(drop)
     }
 
     /// Waits for the end, and returns the last line of the output.
-    pub async fn finish(mut self) -> Result<String, ImportError> {
+    pub async fn finish(self) -> Result<String, ImportError> {
         let mut output = Vec::new();
-        while let Some(part) = self.read().await? {
-            output.extend(part);
-            output.drain(..output.len().saturating_sub(STDERR_MAX));
-        }
+        let take = async |part: &[u8]| {
+            keep_end(&mut output, part, TEXT_MAX);
+            Ok(())
+        };
+        self.run(take).await?;
         Ok(String::from_utf8_lossy(&output).lines().last().unwrap_or_default().trim().to_owned())
     }
+}
+
+/// Appends `part`, and keeps the last `length` bytes.
+fn keep_end(end: &mut Vec<u8>, part: &[u8], length: usize) {
+    end.extend(&part[part.len().saturating_sub(length)..]);
+    end.drain(..end.len().saturating_sub(length));
+}
+
+/// Reads standard error to its end, and returns its beginning.
+async fn read_errors(mut stderr: impl AsyncRead + Unpin) -> Result<String, Elapsed> {
+    let mut text = Vec::new();
+    let mut part = [0; TEXT_MAX];
+    while let Ok(count @ 1..) = timeout(SILENCE_MAX, stderr.read(&mut part)).await? {
+        if !part[..count].trim_ascii().is_empty() {
+            text.extend(&part[..count]);
+            text.truncate(TEXT_MAX);
+        }
+    }
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }

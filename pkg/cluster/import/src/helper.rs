@@ -3,12 +3,17 @@
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::{json, text};
+use apimachinery::tree::json;
+use client::Api;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::{DeleteParams, ListParams};
 use serde_json::Value;
 
-use crate::cluster::{Awaited, ClusterApi, member, wait_for};
+use crate::cluster::{Awaited, ClusterApi, wait_for};
 use crate::error::ImportError;
 use crate::exec::PodCommand;
+use crate::selection::SYSTEM;
 
 /// Pod Security and quotas seldom apply there.
 const PODS: &str = "/api/v1/namespaces/kube-system/pods";
@@ -31,28 +36,38 @@ pub enum DirectoryUse {
 
 pub struct HelperPod<'a> {
     cluster: &'a ClusterApi,
-    path: String,
+    name: String,
 }
 
 /// Removes the pods of this run and of an interrupted one. Their commands must not write any more afterwards.
 pub async fn remove_all(cluster: &ClusterApi) -> Result<(), ImportError> {
-    let all = format!("{PODS}?labelSelector=app.kubernetes.io/name%3D{NAME}");
+    let api = Api::<Pod>::namespaced(cluster.client.clone(), SYSTEM);
+    let own = ListParams::default().labels(&format!("app.kubernetes.io/name={NAME}"));
     wait_for(START_LIMIT, async || {
-        let pods = cluster.list(&all).await?;
-        for pod in pods.iter().filter(|pod| !pod.is_deleting()) {
+        let pods = cluster.answer(api.list(&own)).await?;
+        for pod in pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
             // A pod that has not started may wait for a node that is gone.
-            let grace = u8::from(pod["status"]["phase"] != "Pending");
-            match cluster.send("DELETE", &member(PODS, pod.name()), &json!({"gracePeriodSeconds": grace})).await {
+            let options = DeleteParams::default().grace_period(u32::from(phase(pod) != "Pending"));
+            match cluster.answer(api.delete(&pod.name_any(), &options)).await {
                 Err(error) if error.code() != Some(404) => return Err(error),
                 _ => {}
             }
         }
-        let writer = pods.iter().find(|pod| pod["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] != true);
-        Ok(writer.map_or(Awaited::Ready(()), |pod| {
-            Awaited::Pending(format!("the pod kube-system/{} does not end", pod.name()))
-        }))
+        Ok(match pods.iter().find(|pod| can_write(pod)) {
+            Some(pod) => Awaited::Pending(format!("the pod kube-system/{} does not end", pod.name_any())),
+            None => Awaited::Ready(()),
+        })
     })
     .await
+}
+
+fn phase(pod: &Pod) -> &str {
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending")
+}
+
+fn can_write(pod: &Pod) -> bool {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    containers.flat_map(|container| container.volume_mounts.iter().flatten()).any(|mount| mount.read_only != Some(true))
 }
 
 fn pod(image: &str, node: &str, directory: &str, access: DirectoryUse) -> Value {
@@ -90,39 +105,39 @@ impl<'a> HelperPod<'a> {
         access: DirectoryUse,
     ) -> Result<Self, ImportError> {
         let created = cluster.send("POST", PODS, &pod(image, node, directory, access)).await?;
-        let path = member(PODS, created.name());
+        let name = created.name().to_owned();
+        let api = Api::<Pod>::namespaced(cluster.client.clone(), SYSTEM);
+        let problem =
+            |cause: &str| format!("the pod kube-system/{name} does not run {image} with {node}:{directory}: {cause}");
         wait_for(START_LIMIT, async || {
-            let pod = cluster.get(&path).await?;
-            let state = &pod["status"]["containerStatuses"][0]["state"];
-            let problem = |cause: &str| {
-                format!("the pod kube-system/{} does not run {image} with {node}:{directory}: {cause}", pod.name())
-            };
-            match (pod.str_at("status/phase"), text(&state["waiting"]["reason"])) {
+            let pod = cluster.answer(api.get(&name)).await?;
+            let status = pod.status.clone().unwrap_or_default();
+            let state = status.container_statuses.into_iter().flatten().find_map(|one| one.state).unwrap_or_default();
+            match (phase(&pod), state.waiting.and_then(|waiting| waiting.reason).unwrap_or_default().as_str()) {
                 ("Running", _) => Ok(Awaited::Ready(())),
                 ("Pending", "ImagePullBackOff" | "InvalidImageName") => Err(ImportError::Blocked(problem(
                     "the node cannot pull the image; name another with --helper-image",
                 ))),
                 ("Pending", _) => Ok(Awaited::Pending(problem("the node or the directory may be gone"))),
-                _ => Err(ImportError::Blocked(problem(&format!(
-                    "{} {}",
-                    pod.str_at("status/message"),
-                    state["terminated"]["message"]
-                )))),
+                _ => {
+                    let message = status.message.or(state.terminated.and_then(|end| end.message));
+                    Err(ImportError::Blocked(problem(message.as_deref().unwrap_or("it has ended"))))
+                }
             }
         })
         .await?;
-        Ok(Self { cluster, path })
+        Ok(Self { cluster, name })
     }
 
     async fn run(&self, script: &str) -> Result<String, ImportError> {
-        PodCommand::start(self.cluster, &self.path, script, false).await?.finish().await
+        PodCommand::start(self.cluster, &self.name, script, false).await?.finish().await
     }
 
     pub async fn checksum(&self) -> Result<String, ImportError> {
         let line = self.run(CHECKSUM).await?;
         match line.split(' ').next().filter(|digits| digits.len() == 64) {
             Some(digits) => Ok(format!("sha256:{digits}")),
-            None => Err(ImportError::Command { pod: self.path.clone(), cause: format!("{line:?} is no checksum") }),
+            None => Err(ImportError::Command { pod: self.name.clone(), cause: format!("{line:?} is no checksum") }),
         }
     }
 
@@ -132,7 +147,7 @@ impl<'a> HelperPod<'a> {
 
     /// A share of a NAS may have the same path on an old and a new node. Clearing it would delete the only copy.
     pub async fn shares_directory_with(&self, other: &Self) -> Result<bool, ImportError> {
-        let probe = format!("/data/.{}", self.path.rsplit('/').next().unwrap_or_default());
+        let probe = format!("/data/.{}", self.name);
         self.run(&format!("rm -f /data/.{NAME}-*; touch {probe}")).await?;
         let answer = other.run(&format!("if [ -e {probe} ]; then echo yes; else echo no; fi")).await;
         self.run(&format!("rm {probe}")).await?;
@@ -144,7 +159,7 @@ impl<'a> HelperPod<'a> {
         let line = self.run(script).await?;
         let kibibytes = line.split_whitespace().nth(place).and_then(|word| word.parse::<u64>().ok());
         let cause = || format!("{line:?} has no size");
-        kibibytes.map(|size| size << 10).ok_or_else(|| ImportError::Command { pod: self.path.clone(), cause: cause() })
+        kibibytes.map(|size| size << 10).ok_or_else(|| ImportError::Command { pod: self.name.clone(), cause: cause() })
     }
 
     pub async fn used_bytes(&self) -> Result<u64, ImportError> {
@@ -157,10 +172,10 @@ impl<'a> HelperPod<'a> {
     }
 
     pub async fn pack(&self) -> Result<PodCommand, ImportError> {
-        PodCommand::start(self.cluster, &self.path, "tar -c -f - -C /data .", false).await
+        PodCommand::start_source(self.cluster, &self.name, "tar -c -f - -C /data .").await
     }
 
     pub async fn unpack(&self) -> Result<PodCommand, ImportError> {
-        PodCommand::start(self.cluster, &self.path, "tar -x --numeric-owner -f - -C /data; sync -f /data", true).await
+        PodCommand::start(self.cluster, &self.name, "tar -x --numeric-owner -f - -C /data; sync -f /data", true).await
     }
 }

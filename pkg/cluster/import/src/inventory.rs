@@ -1,10 +1,12 @@
 //! All objects of a cluster at about one time. `--save` writes this as JSON.
 
 use apimachinery::meta::ObjectExt as _;
-use apimachinery::tree::{items, text};
+use apimachinery::tree::text;
 use futures::future::LocalBoxFuture;
+use kube::discovery::{ApiGroup, Discovery, verbs};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use sorting::Sort as _;
 
 use crate::cluster::{ClusterApi, member};
 use crate::error::ImportError;
@@ -102,31 +104,21 @@ fn custom_type(crd: &Value) -> Option<ResourceType> {
     })
 }
 
-/// Each in its preferred version. The objects of aggregated APIs belong to their own servers.
+/// Each type comes in its most stable version. The objects of aggregated APIs belong to their own servers.
 async fn built_in_types(cluster: &ClusterApi, crds: &[Value]) -> Result<Vec<ResourceType>, ImportError> {
     let mut services = cluster.list("/apis/apiregistration.k8s.io/v1/apiservices").await?;
     services.retain(|service| service["spec"]["service"].is_object());
-    let is_aggregated = |group: &Value| services.iter().any(|service| service["spec"]["group"] == group["name"]);
-    let mut versions = vec!["v1".to_owned()];
-    for group in items(&cluster.get("/apis").await?["groups"]).iter().filter(|group| !is_aggregated(group)) {
-        let all = [&group["preferredVersion"]].into_iter().chain(items(&group["versions"]));
-        versions.extend(all.map(|version| text(&version["groupVersion"]).to_owned()));
-    }
-    let mut types: Vec<ResourceType> = Vec::new();
-    for version in versions {
-        let root = ResourceType::built_in(&version, "").collection("");
-        let Some(discovery) = cluster.find(root.trim_end_matches('/')).await? else { continue };
-        for resource in items(&discovery["resources"]) {
-            let (plural, kind) = (text(&resource["name"]), text(&resource["kind"]));
-            let can = |verb: &str| items(&resource["verbs"]).iter().any(|one| one == verb);
-            let is_known =
-                types.iter().any(|one| one.plural == plural && group_of(&one.api_version) == group_of(&version));
-            let is_custom = crds.iter().any(|crd| crd.name() == format!("{plural}.{}", group_of(&version)));
-            let is_needed = kind == "Node" || !export::is_transient(kind);
-            if can("list") && can("create") && is_needed && !is_known && !is_custom {
-                types.push(ResourceType::built_in(&version, plural));
-            }
+    let aggregated: Vec<_> = services.iter().map(|service| service.str_at("spec/group")).collect();
+    let discovery = cluster.answer(Discovery::new(cluster.client.clone()).exclude(&aggregated).run()).await?;
+
+    let mut types = Vec::new();
+    for (resource, can) in discovery.groups().flat_map(ApiGroup::resources_by_stability) {
+        let is_custom = crds.iter().any(|crd| crd.name() == format!("{}.{}", resource.plural, resource.group));
+        let is_needed = resource.kind == "Node" || !export::is_transient(&resource.kind);
+        if can.supports_operation(verbs::LIST) && can.supports_operation(verbs::CREATE) && is_needed && !is_custom {
+            types.push(ResourceType::built_in(&resource.api_version, &resource.plural));
         }
     }
+    types.sort_stable_by_key(|resource| resource.collection(""));
     Ok(types)
 }

@@ -18,6 +18,7 @@ mod helper;
 mod inventory;
 mod k3s_files;
 pub mod kubelet_directory;
+mod left_out;
 mod managers;
 mod objects;
 mod plan;

@@ -16,6 +16,7 @@ use crate::difference::is_different;
 use crate::earlier_import::{ImportRecord, ImportSource};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::inventory::{Inventory, group_of};
+use crate::left_out::{self, UnmetNeed};
 use crate::objects::{self, ObjectWriter};
 use crate::prepare::{ImportedObject, ObjectPreparation};
 use crate::problems::{self, ImportProblem};
@@ -57,6 +58,8 @@ pub struct ImportPlan {
     /// The state of `kube-system` after the import.
     last_state: &'static str,
     pub problems: Vec<ImportProblem>,
+    /// Their problems are among the others.
+    needs: Vec<UnmetNeed>,
     pub helper_image: String,
 }
 
@@ -90,6 +93,8 @@ impl ImportPlan {
         let of_users: Vec<_> = old.all().filter(|(resource, object)| selection.is_imported(resource, object)).collect();
         let all: Vec<_> = of_users.iter().map(|(_, object)| *object).collect();
         let mut problems = problems::find(old, &all, new_nodes);
+        let needs = left_out::find(old, &selection, &all);
+        problems.extend(needs.iter().map(|need| need.problem.clone()));
         let nodes = NodeMap::new(old, new_nodes, &options.nodes, options.is_same_machine)?;
         let (copies, retained) = plan_copies(old, &all, &nodes, options, &mut problems);
         let preparation = ObjectPreparation { old, nodes: &nodes, copies: &copies };
@@ -120,6 +125,7 @@ impl ImportPlan {
             source: ImportSource::of(old),
             keeps_existing: options.keeps_existing,
             last_state: if options.is_data_only { IMPORT_STARTED } else { volumes::COMPLETE },
+            needs,
             problems,
             helper_image,
         })
@@ -144,6 +150,11 @@ impl ImportPlan {
                 self.problems.extend(
                     refusal.map(|why| ImportProblem::of(&object.body, format!("it would be refused: {why}"), remedy)),
                 );
+            }
+            for need in &self.needs {
+                if new.find(&need.path).await?.is_some() {
+                    self.problems.retain(|problem| *problem != need.problem);
+                }
             }
             self.problems.sort_stable();
             self.outdated = ImportRecord::compare(&self.source, &self.objects, new).await?.outdated;

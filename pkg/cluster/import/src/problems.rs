@@ -11,10 +11,10 @@ use crate::inventory::{Inventory, group_of};
 use crate::selection::{SYSTEM, annotation, label};
 use crate::volumes::{self, pod_spec};
 
-const REAL_TRAEFIK: &str = "install the real Traefik, as docs/from-k3s.md shows";
+pub const REAL_TRAEFIK: &str = "install the real Traefik, as docs/from-k3s.md shows";
 const TRAEFIK_GROUPS: [&str; 2] = ["traefik.io", "traefik.containo.us"];
 
-#[derive(Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ImportProblem {
     pub subject: String,
     pub problem: String,

@@ -13,9 +13,25 @@ pub const SYSTEM: &str = "kube-system";
 pub const SYSTEM_PATH: &str = "/api/v1/namespaces/kube-system";
 /// The type of the Secrets in which an import notes its objects.
 pub const RECORD_TYPE: &str = "coracle.io/import";
-/// The files that k3s puts into its manifests directory.
-const K3S_ADDONS: &str = "aggregated-metrics-reader auth-delegator auth-reader ccm coredns gateway-api-crd local-storage \
-    metrics-apiservice metrics-server-deployment metrics-server-service resource-reader rolebindings runtimes traefik";
+/// The files that k3s puts into its manifests directory. A user's file may have the same name, so each comes with words of
+/// which its objects have one in their name or kind.
+const K3S_ADDONS: [(&str, &str); 14] = [
+    ("aggregated-metrics-reader", "metrics-reader"),
+    ("auth-delegator", "metrics-server"),
+    ("auth-reader", "metrics-server"),
+    ("ccm", "k3s-cloud-controller"),
+    ("coredns", "coredns kube-dns"),
+    ("gateway-api-crd", "gateway"),
+    ("local-storage", "local-path"),
+    ("metrics-apiservice", "metrics.k8s.io"),
+    ("metrics-server-deployment", "metrics-server"),
+    ("metrics-server-service", "metrics-server"),
+    ("resource-reader", "metrics-server"),
+    ("rolebindings", "k3s kube-apiserver clustercidrs"),
+    ("runtimes", "RuntimeClass"),
+    ("traefik", "HelmChart"),
+];
+const RELEASE: &str = "meta.helm.sh/release-name";
 const PACKAGED_RELEASES: [&str; 2] = ["traefik", "traefik-crd"];
 /// Their controllers would act on the machines as if those ran k3s, or Coracle defines the kinds itself.
 const K3S_GROUPS: [&str; 3] = ["k3s.cattle.io", "helm.cattle.io", "upgrade.cattle.io"];
@@ -37,7 +53,18 @@ fn has_word(words: &str, word: &str) -> bool {
 
 /// `name` is that of a manifest, without its directory and ending.
 pub fn is_k3s_addon(name: &str) -> bool {
-    has_word(K3S_ADDONS, name)
+    K3S_ADDONS.iter().any(|(file, _)| *file == name)
+}
+
+fn is_of_k3s_addon(object: &Value) -> bool {
+    let owner = annotation(object, "objectset.rio.cattle.io/owner-name");
+    let mut words = K3S_ADDONS.iter().filter(|(file, _)| *file == owner).flat_map(|(_, words)| words.split(' '));
+    words.any(|word| object.name().contains(word) || object.kind() == word)
+        && (object.kind() != "HelmChart" || is_static_chart(object))
+}
+
+fn is_static_chart(chart: &Value) -> bool {
+    chart.str_at("spec/chart").contains("/static/charts/")
 }
 
 pub struct ObjectSelection<'a> {
@@ -50,7 +77,7 @@ pub struct ObjectSelection<'a> {
 impl<'a> ObjectSelection<'a> {
     pub fn new(inventory: &'a Inventory) -> Self {
         let chart = inventory.get("helmcharts.helm.cattle.io", SYSTEM, "traefik");
-        let has_packaged_traefik = chart.is_some_and(|chart| chart.str_at("spec/chart").contains("/static/charts/"));
+        let has_packaged_traefik = chart.is_some_and(is_static_chart);
         let mut selection = Self { inventory, has_packaged_traefik, used_groups: HashSet::new() };
         let of_users =
             inventory.all().filter(|(resource, object)| resource.is_custom && !selection.is_packaged(object));
@@ -60,27 +87,44 @@ impl<'a> ObjectSelection<'a> {
 
     /// Whether the object came with the old cluster's distribution.
     pub fn is_packaged(&self, object: &Value) -> bool {
+        let name = object.name();
+        let owner = annotation(object, "objectset.rio.cattle.io/owner-gvk");
+        let runs_helm = !label(object, addons::helm::CHART_LABEL).is_empty()
+            && ["helm-", "helm:", "chart-"].iter().any(|start| name.starts_with(start));
+        let is_load_balancer = owner == "/v1, Kind=Service" && name.starts_with("svclb-");
+        if runs_helm || is_load_balancer || owner == "helm.cattle.io/v1, Kind=HelmChart" {
+            return true;
+        }
+        // Labels and annotations come along when a user copies an object.
+        if !["", SYSTEM].contains(&object.namespace()) {
+            return false;
+        }
+
         let is_packaged_release =
             |namespace, name| self.has_packaged_traefik && namespace == SYSTEM && PACKAGED_RELEASES.contains(&name);
-        let owner = annotation(object, "objectset.rio.cattle.io/owner-gvk").rsplit('=').next();
-        let is_of_k3s = match owner.unwrap_or_default() {
-            "Addon" => is_k3s_addon(annotation(object, "objectset.rio.cattle.io/owner-name")),
-            "HelmChart" | "Service" => true,
-            _ => false,
-        };
-        let release =
-            ["meta.helm.sh/release-namespace", "meta.helm.sh/release-name"].map(|key| annotation(object, key));
-        is_of_k3s
-            || is_packaged_release(release[0], release[1])
-            || (label(object, "owner") == "helm" && is_packaged_release(object.namespace(), label(object, "name")))
-            || (object.namespace() == SYSTEM && ["kube-dns", "kube-proxy"].contains(&label(object, "k8s-app")))
-            || !label(object, addons::helm::CHART_LABEL).is_empty()
+        match annotation(object, RELEASE) {
+            _ if owner == "k3s.cattle.io/v1, Kind=Addon" => is_of_k3s_addon(object),
+            "" if label(object, "owner") == "helm" => is_packaged_release(object.namespace(), label(object, "name")),
+            // kubeadm installs these.
+            "" => matches!(
+                (export::built_in_kind(object), name, label(object, "k8s-app")),
+                ("Deployment", "coredns", "kube-dns")
+                    | ("Service", "kube-dns", "kube-dns")
+                    | ("DaemonSet", "kube-proxy", "kube-proxy")
+            ),
+            release => is_packaged_release(annotation(object, "meta.helm.sh/release-namespace"), release),
+        }
+    }
+
+    /// Whether the new cluster makes the object itself, or has no use for it.
+    pub fn is_made_again(&self, object: &Value) -> bool {
+        export::omission(object, || self.inventory.get("services", object.namespace(), object.name())).is_some()
     }
 
     pub fn is_imported(&self, resource: &ResourceType, object: &Value) -> bool {
         let namespace = self.inventory.get("namespaces", "", object.namespace());
-        let omission = export::omission(object, || self.inventory.get("services", object.namespace(), object.name()));
-        if object.is_deleting() || namespace.is_some_and(Value::is_deleting) || omission.is_some() {
+
+        if object.is_deleting() || namespace.is_some_and(Value::is_deleting) || self.is_made_again(object) {
             return false;
         }
         match (group_of(&resource.api_version), object.kind()) {
@@ -103,7 +147,7 @@ impl<'a> ObjectSelection<'a> {
         let name = object.name();
         match object.kind() {
             _ if ![SYSTEM, "kube-public"].contains(&object.namespace()) => false,
-            "ConfigMap" => has_word(OWN_CONFIG_MAPS, name),
+            "ConfigMap" => has_word(OWN_CONFIG_MAPS, name) && annotation(object, RELEASE).is_empty(),
             "Secret" => {
                 let is_of_k3s = name == "k3s-serving" || name.ends_with(".node-password.k3s");
                 is_of_k3s || object["type"] == "bootstrap.kubernetes.io/token" || object["type"] == RECORD_TYPE

@@ -66,6 +66,18 @@ pub fn pod_spec(object: &Value) -> &Value {
     workload.pointer("/spec/template/spec").unwrap_or(&object["spec"])
 }
 
+pub fn pod_labels(workload: &Value) -> &Value {
+    let template = workload.pointer("/spec/jobTemplate").unwrap_or(workload);
+    &template["spec"]["template"]["metadata"]["labels"]
+}
+
+/// An empty selector selects nothing.
+pub fn has_labels(labels: &Value, wanted: &Value) -> bool {
+    wanted
+        .as_object()
+        .is_some_and(|wanted| !wanted.is_empty() && wanted.iter().all(|(key, value)| labels[key] == *value))
+}
+
 pub fn claims_of(pod_spec: &Value) -> impl Iterator<Item = &str> {
     items(&pod_spec["volumes"]).iter().filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }

@@ -15,7 +15,7 @@ use crate::cluster::{Awaited, ClusterApi, describe, wait_for};
 use crate::error::{ImportError, ImportProgress, Reporter};
 use crate::inventory::{Inventory, ResourceType};
 use crate::selection::{ObjectSelection, SYSTEM_PATH, annotation};
-use crate::volumes::{self, claims_of, is_ready, pod_spec};
+use crate::volumes::{self, claims_of, has_labels, is_ready, pod_labels, pod_spec};
 use crate::{managers, switch};
 
 /// Databases may take minutes to stop, and the webhooks that judge other workloads to start.
@@ -42,17 +42,6 @@ async fn read(cluster: &ClusterApi, others: &[(&str, &str)]) -> Result<Inventory
 /// A Deployment copies its annotations to its ReplicaSets.
 fn is_switched_by_owner(object: &Value) -> bool {
     object.kind() == "ReplicaSet" && controller_of(object).is_some_and(|owner| owner["kind"] == "Deployment")
-}
-
-fn has_labels(labels: &Value, wanted: &Value) -> bool {
-    wanted
-        .as_object()
-        .is_some_and(|wanted| !wanted.is_empty() && wanted.iter().all(|(key, value)| labels[key] == *value))
-}
-
-fn pod_labels(workload: &Value) -> &Value {
-    let template = workload.pointer("/spec/jobTemplate").unwrap_or(workload);
-    &template["spec"]["template"]["metadata"]["labels"]
 }
 
 fn judges_workloads(webhook: &Value) -> bool {

@@ -5,8 +5,12 @@ use crate::inventory::ResourceType;
 use crate::selection::label;
 
 fn k3s() -> Inventory {
+    k3s_with("")
+}
+
+fn k3s_with(more: &str) -> Inventory {
     let mut inventory = Inventory::default();
-    for object in apimachinery::decode::decode_yaml_documents(include_str!("k3s.yaml")).unwrap() {
+    for object in apimachinery::decode::decode_yaml_documents(&[include_str!("k3s.yaml"), more].concat()).unwrap() {
         let kind = object.kind().to_lowercase();
         let plural = format!("{kind}{}", if kind.ends_with('s') { "es" } else { "s" });
         let group = group_of(object.api_version());
@@ -72,4 +76,19 @@ fn misspelt_names_are_refused() {
     assert!(matches!(plan(&ImportOptions { nodes, ..ImportOptions::default() }), Err(ImportError::UnknownNode { .. })));
     let skipped = vec![ObjectKey::new("shop", "bd")];
     assert!(matches!(plan(&ImportOptions { skipped, ..ImportOptions::default() }), Err(ImportError::UnknownClaim(_))));
+}
+
+#[test]
+fn objects_that_only_look_packaged_come_along_and_their_needs_are_named() {
+    let old = k3s_with(include_str!("near_k3s.yaml"));
+    let plan = ImportPlan::for_same_machines(&old).unwrap();
+    for (_, object) in old.all() {
+        let name = describe(object);
+        let is_imported = plan.objects.iter().any(|imported| describe(&imported.body) == name);
+        assert_eq!(is_imported, !label(object, "expected").is_empty(), "{name}");
+
+        let needs = plan.needs.iter().filter(|need| need.problem.subject == name);
+        let found: Vec<_> = needs.filter_map(|need| need.path.rsplit('/').next()).collect();
+        assert_eq!(found.join(" "), label(object, "needs"), "{name}");
+    }
 }
