@@ -11,6 +11,10 @@ use serde_json::Value;
 pub const FINALIZER: &str = "wrangler.cattle.io/on-helm-chart-remove";
 /// A HelmChart with this annotation gets no Job.
 pub const UNMANAGED: &str = "helmcharts.helm.cattle.io/unmanaged";
+/// The annotation with the name of the controller that has claimed a HelmChart.
+pub const MANAGED_BY: &str = "helmcharts.cattle.io/managed-by";
+/// The name of this controller, and of that of k3s.
+pub const MANAGER: &str = "helm-controller";
 /// A HelmChart with this annotation has its release already, and gets its first Job when its inputs change. The loop replaces
 /// the value `true` with the hash of the inputs that it finds.
 pub const INSTALLED: &str = "coracle.io/installed";
@@ -92,6 +96,10 @@ impl HelmChart {
         self.metadata.deletion_timestamp.is_some()
     }
 
+    pub fn is_claimed_by_another(&self) -> bool {
+        self.metadata.annotations.get(MANAGED_BY).is_some_and(|name| name != MANAGER)
+    }
+
     pub fn has_finalizer(&self) -> bool {
         self.metadata.finalizers.iter().any(|one| one == FINALIZER)
     }
@@ -157,5 +165,20 @@ impl HelmJob {
 
     pub fn annotation(&self, key: &str) -> &str {
         self.metadata.annotations.get(key).map_or("", String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_charts_of_k3s_are_ours_and_those_of_other_controllers_are_not() {
+        for (key, name, expected) in
+            [(MANAGED_BY, "helm-controller", false), (MANAGED_BY, "another", true), ("a", "b", false)]
+        {
+            let chart = serde_json::json!({"metadata": {"name": "web", "annotations": {key: name}}, "spec": {}});
+            assert_eq!(serde_json::from_value::<HelmChart>(chart).unwrap().is_claimed_by_another(), expected, "{name}");
+        }
     }
 }

@@ -27,6 +27,14 @@ pub struct HelmJobSettings {
     pub proxy_variables: Vec<(&'static str, String)>,
 }
 
+/// The image of the Jobs. As in k3s, `registry` applies only to the default one.
+pub fn job_image(image: &str, registry: Option<&str>) -> String {
+    match registry.map(|registry| registry.trim_end_matches('/')) {
+        Some(registry) if image == DEFAULT_IMAGE && !registry.is_empty() => format!("{registry}/{image}"),
+        _ => image.to_owned(),
+    }
+}
+
 /// One run of Helm.
 pub struct HelmRun<'a> {
     pub chart: &'a HelmChart,
@@ -317,5 +325,12 @@ mod tests {
         let expected =
             ["install", "--set", "a=1", "--set", "b=True", "--set-string", "c=1", "--set-string", r"d=x\,y\,z\\\,"];
         assert_eq!(job["spec"]["template"]["spec"]["containers"][0]["args"], json!(expected));
+    }
+
+    #[test]
+    fn only_the_default_image_comes_from_the_default_registry() {
+        assert_eq!(job_image(DEFAULT_IMAGE, Some("hub.test:5000")), format!("hub.test:5000/{DEFAULT_IMAGE}"));
+        assert_eq!(job_image(DEFAULT_IMAGE, Some("")), DEFAULT_IMAGE);
+        assert_eq!(job_image("own", Some("hub.test")), "own");
     }
 }

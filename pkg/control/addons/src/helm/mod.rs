@@ -23,7 +23,7 @@ use serde_json::Value;
 
 use self::chart::HelmChart;
 pub use self::chart::{CHART_LABEL, INSTALLED, UNMANAGED};
-pub use self::job::{DEFAULT_IMAGE, HelmJobSettings};
+pub use self::job::{DEFAULT_IMAGE, HelmJobSettings, job_image};
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const RETRY_FIRST: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use apimachinery::meta::ObjectExt as _;
 use client::{Client, raw};
 use serde_json::{Value, json};
 
-use super::chart::{FINALIZER, HelmChart};
+use super::chart::{FINALIZER, HelmChart, MANAGED_BY, MANAGER};
 
 pub const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
 
@@ -23,7 +23,12 @@ pub fn path_of(chart: &HelmChart) -> String {
 pub async fn set_finalizer(client: &Client, chart: &HelmChart, is_wanted: bool) -> Result<(), kube::Error> {
     let others = chart.metadata.finalizers.iter().map(String::as_str).filter(|one| *one != FINALIZER);
     let finalizers: Vec<_> = others.chain(is_wanted.then_some(FINALIZER)).collect();
-    patch_metadata(client, chart, json!({"finalizers": finalizers})).await
+    let mut metadata = json!({"finalizers": finalizers});
+    if is_wanted {
+        // Another controller would claim the chart too.
+        metadata["annotations"] = json!({MANAGED_BY: MANAGER});
+    }
+    patch_metadata(client, chart, metadata).await
 }
 
 pub async fn patch_metadata(client: &Client, chart: &HelmChart, mut metadata: Value) -> Result<(), kube::Error> {

@@ -15,13 +15,11 @@ use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use super::chart::{CHART_LABEL, HASH, HelmChart, HelmJob, INSTALLED, UNMANAGED};
+use super::chart::{CHART_LABEL, HASH, HelmChart, HelmJob, INSTALLED, MANAGER, UNMANAGED};
 use super::job::{HelmRun, REINSTALL, RETRY, SERVER_IMAGE};
 use super::requests::{BINDINGS, has_claims, patch_metadata, path_of, set_finalizer, unless_outdated};
 use super::retries::{DEPLOYED, FailureCounts, RetryVerdict, UNCONFIRMED, release_status};
 use super::{HelmControllerConfig, RETRY_FIRST, RETRY_MAX, is_for_gateway};
-
-const MANAGER: &str = "helm-controller";
 
 #[derive(Debug, thiserror::Error)]
 enum ChartError {
@@ -132,7 +130,7 @@ impl ChartController<'_> {
         self.needed.clear();
         self.has_pause = false;
         let mut is_done = true;
-        for chart in charts {
+        for chart in charts.iter().filter(|chart| !chart.is_claimed_by_another()) {
             let outcome = self.sync(chart).await;
             is_done &= !matches!(outcome, Err(ChartError::Api(_) | ChartError::NotImported(_)));
             is_done &= self.report(chart, outcome).await.is_ok();
