@@ -76,7 +76,7 @@ impl<'a> NodeEditor<'a> {
     }
 
     pub fn set_all(&mut self, key: &str, values: &[String]) {
-        if key.ends_with("-arg") {
+        if key.ends_with("-arg") || key == "kubelet-config" {
             for value in values {
                 self.set(key, value);
             }
@@ -110,9 +110,6 @@ impl<'a> NodeEditor<'a> {
             return self.origin.decline(key, &problem, self.source);
         }
         let Some(row) = k3s::table::foreign(key) else { return self.assign(key, values) };
-        if key == "kubelet-config" {
-            return self.append(key, &values.concat());
-        }
 
         let mut translation = K3sTranslation::default();
         translation.add(row, values, false);

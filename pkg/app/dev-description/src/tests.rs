@@ -10,6 +10,8 @@ containerdConfigPatches:
 - |-
   [plugins."io.containerd.grpc.v1.cri".registry.mirrors."localhost:5005"]
     endpoint = ["http://kind-registry:5000"]
+  [plugins."io.containerd.grpc.v1.cri".registry.configs."a.test".tls]
+    insecure_skip_verify = true
 nodes:
 - role: worker
   labels: {tier: 1}
@@ -69,7 +71,9 @@ fn a_file_of_kind_gives_its_cluster() {
 agents: 1
 api: {port: 7443}
 host-services: [5005]
-registries: {mirrors: {'localhost:5005': {endpoint: ['http://host.coracle.internal:5005']}}}
+registries:
+  mirrors: {'localhost:5005': {endpoint: ['http://host.coracle.internal:5005']}}
+  configs: {a.test: {tls: {insecure_skip_verify: true}}}
 settings: {cluster-cidr: 10.244.0.0/16, service-cidr: 10.96.0.0/16, flannel-backend: none}
 nodes:
   agent-1: {name: shop-worker, labels: {tier: 1}, mounts: ['/usr/bin:/tools:ro']}

@@ -1,6 +1,7 @@
 //! `coracle dev up` and `start`.
 
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Instant;
 
@@ -121,6 +122,14 @@ async fn greet((cluster, readiness): (DevCluster, ClusterReadiness), begun: Inst
     }
     if ports.len() > LINES_MAX {
         println!("  `coracle dev ports {}` lists all {} ports.", cluster.name, ports.len());
+    }
+
+    let is_public = |address: Option<IpAddr>| address.is_some_and(|address| !address.is_loopback());
+    if is_public(cluster.description.api_address) {
+        eprintln!("note: other machines can reach the API's port {}", cluster.api_port);
+    }
+    if ports.iter().any(|port| is_public(port.address)) {
+        eprintln!("note: other machines can reach the ports that are not on localhost");
     }
     Ok(())
 }

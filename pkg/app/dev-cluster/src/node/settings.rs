@@ -17,7 +17,7 @@ use serde_json::Value;
 use sorting::Sort as _;
 
 use super::network;
-use crate::driver::root_fs::{CONFIG_VARIABLE, GENERATED, PATH};
+use crate::driver::root_fs::{CONFIG_VARIABLE, DATA_DIR, GENERATED, PATH};
 use crate::record::{API_PORT, DevCluster, DevNode};
 
 const USER_CONFIG: &str = "/etc/coracle/config.yaml";
@@ -120,11 +120,14 @@ impl ServiceSettings {
 fn defaults(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<Value> {
     let first = cluster.first_server()?;
     let second_address = network::ipv6_address(node).map(|address| format!(",{address}")).unwrap_or_default();
+    // A server refuses any token but its own, which a rotation or the user's file may have replaced.
+    let has_other_token =
+        fs::read_to_string(format!("{DATA_DIR}/server/token")).is_ok_and(|own| !own.contains(&cluster.token));
     Ok(json!({
         "node-name": node.name,
         "node-ip": format!("{}{second_address}", node.address),
         "server": (first.name != node.name).then(|| format!("https://{}:{API_PORT}", first.address)),
-        "token": cluster.token,
+        "token": (!has_other_token).then_some(&cluster.token),
         "write-kubeconfig": format!("{GENERATED}/kubeconfig"),
         "write-kubeconfig-name": cluster.context(),
         "prefer-imported-images": true,

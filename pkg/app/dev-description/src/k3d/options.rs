@@ -10,8 +10,10 @@ use crate::settings::NodeEditor;
 
 pub(super) const NO_CONTAINER_OPTIONS: &str = "nodes take no options for their containers";
 #[rustfmt::skip]
-const TOOL_KEYS: [&str; 7] =
-    ["wait", "timeout", "disableRollback", "loadbalancer", "disableHostIPInjection", "disableLoadbalancer", "disableImageVolume"];
+const TOOL_KEYS: [&str; 7] = [
+    "wait", "timeout", "disableRollback", "loadbalancer", "disableHostIPInjection", "disableLoadbalancer",
+    "disableImageVolume",
+];
 
 pub(super) fn read(options: &FileField<'_>, request: &mut ClusterRequest) {
     let [tool, k3s, kubeconfig, runtime] = options.keys(["k3d", "k3s", "kubeconfig", "runtime"]);

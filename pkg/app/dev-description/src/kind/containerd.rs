@@ -4,7 +4,7 @@
 use apimachinery::tree::json;
 use toml::{Table, Value};
 
-use crate::field::FileField;
+use crate::field::{FileField, parse_yaml};
 use crate::foreign;
 use crate::request::ClusterRequest;
 
@@ -35,7 +35,8 @@ pub(super) fn apply(patches: &FileField<'_>, request: &mut ClusterRequest) {
 fn take_registries(section: &mut Table, patch: &FileField<'_>, request: &mut ClusterRequest) {
     let description = &mut request.description;
     for key in ["mirrors", "configs", "auths"] {
-        let entries = json!(section.remove(key));
+        // All scalars become texts, as in every other file.
+        let entries = patch.accept(parse_yaml(&json!(section.remove(key)).to_string())).unwrap_or_default();
         for (registry, entry) in patch.holding(&entries).entries() {
             description.registries[key][registry] = entry.value.clone();
         }

@@ -28,7 +28,8 @@ const NODE_KEYS: [&str; 7] =
     ["role", "image", "labels", "extraMounts", "extraPortMappings", "kubeadmConfigPatches", "kubeadmConfigPatchesJSON6902"];
 #[rustfmt::skip]
 const NETWORK_KEYS: [&str; 8] = [
-    "ipFamily", "apiServerAddress", "apiServerPort", "podSubnet", "serviceSubnet", "disableDefaultCNI", "kubeProxyMode", "dnsSearch",
+    "ipFamily", "apiServerAddress", "apiServerPort", "podSubnet", "serviceSubnet", "disableDefaultCNI",
+    "kubeProxyMode", "dnsSearch",
 ];
 
 pub(crate) fn read(top: &FileField<'_>, context: &FileContext, request: &mut ClusterRequest) {
