@@ -32,7 +32,7 @@ pub fn unknown(cli: &Command, key: &str) -> Option<String> {
 /// Whether a role, `server` or `agent`, has a use for a key. A key that it refuses counts, so that the refusal is seen.
 pub fn is_read_by(cli: &Command, role: &str, key: &str) -> bool {
     let flags = || cli.find_subcommand(role).into_iter().flat_map(Command::get_arguments);
-    let has = |name: &str| flags().any(|flag| flag.get_long() == Some(name));
+    let has = |name: &str| flags().any(|flag| flag.get_long() == Some(name) && !flag.is_hide_set());
     match k3s::table::foreign(key).map(|row| row.rule) {
         // The commands for administrators run on servers, and read further keys.
         _ if role == "server" => true,
