@@ -15,7 +15,7 @@ use std::time::Duration;
 use client::{Client, Informer, Informers, ObjectKey, Recorder, Store, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
@@ -83,6 +83,9 @@ struct SchedulingLoop {
     allotted: devices::DeviceBindings,
     /// The last message about each unschedulable pod, so that it is not repeated.
     said: HashMap<ObjectKey, String>,
+    /// Each write of such a message holds a receiver. A binding waits until none is left, or a late write would call the
+    /// bound pod unschedulable.
+    condition_writes: HashMap<ObjectKey, watch::Sender<()>>,
     /// Events since the queue was last notified.
     happened: PendingClusterEvents,
 }
@@ -115,6 +118,7 @@ pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdo
         waiting: volumes::VolumeWaiters::default(),
         allotted: devices::DeviceBindings::default(),
         said: HashMap::new(),
+        condition_writes: HashMap::new(),
         happened: PendingClusterEvents::default(),
     };
     let mut sources = changes::ClusterWatches::new(&informers);
@@ -281,7 +285,12 @@ impl SchedulingLoop {
         let begun = self.queue.begun(&key);
         metrics::BINDING.inc();
         let span = tracing::debug_span!("bind", pod = %key, node);
+        let condition_writes = self.condition_writes.get(&key).cloned();
         let binding = async move {
+            if let Some(writes) = condition_writes {
+                writes.closed().await;
+            }
+
             let permit = slot(permit, places).await;
             let outcome = match extenders.bind(&pod, &node).await {
                 Some(outcome) => outcome.inspect(|()| writer.scheduled(&pod, &node)).map_err(|error| error.to_string()),

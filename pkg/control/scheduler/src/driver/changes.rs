@@ -157,6 +157,7 @@ impl SchedulingLoop {
     fn stop_waiting(&mut self, key: &ObjectKey) {
         self.queue.remove(key);
         self.said.remove(key);
+        self.condition_writes.remove(key);
         self.cluster.nominated.remove(key);
         if let Some(pod) = self.assumed.remove(key) {
             self.forget_devices(&pod.metadata.uid);

@@ -232,9 +232,8 @@ impl SchedulingLoop {
         if nominated == NominationChange::Unchanged && self.said.get(&key) == Some(&message) {
             return;
         }
-        self.said.insert(key, message.clone());
-        let writer = self.writer.clone();
-        self.shutdown.spawn(async move { writer.unschedulable(&pod, "Unschedulable", &message, nominated).await });
+        let write = self.write_condition(key, pod, "Unschedulable", message, nominated);
+        self.shutdown.spawn(write);
     }
 
     /// Reports the state of a group, unless it was scheduled before.

@@ -52,12 +52,12 @@ impl SchedulingLoop {
         if nominated == NominationChange::Unchanged && self.said.get(&key) == Some(&message) {
             return;
         }
-        self.said.insert(key.clone(), message.clone());
+        let write = self.write_condition(key.clone(), pod.clone(), "Unschedulable", message, nominated);
         let writer = self.writer.clone();
         let reports = self.reports.clone();
         let requeue_triggers = error.requeue_triggers;
         self.shutdown.spawn(async move {
-            if !writer.unschedulable(&pod, "Unschedulable", &message, nominated).await {
+            if !write.await {
                 let _ = reports.send(WriteOutcome::Unsaid { key: key.clone(), uid: pod.metadata.uid.clone() }).await;
             }
             let Some(nomination) = nomination else { return };
@@ -78,10 +78,26 @@ impl SchedulingLoop {
     /// Reports that a decision failed for another reason than the nodes.
     pub(super) fn report_error(&mut self, key: ObjectKey, pod: Arc<Pod>, message: String) {
         metrics::attempt("error", self.queue.begun(&key));
-        self.said.insert(key, message.clone());
+        let write = self.write_condition(key, pod, "SchedulerError", message, NominationChange::Unchanged);
+        self.shutdown.spawn(write);
+    }
+
+    /// Prepares the write of `PodScheduled=False`, which yields false if it has to be repeated.
+    pub(super) fn write_condition(
+        &mut self,
+        key: ObjectKey,
+        pod: Arc<Pod>,
+        reason: &'static str,
+        message: String,
+        nominated: NominationChange,
+    ) -> impl Future<Output = bool> + use<> {
+        self.said.insert(key.clone(), message.clone());
+        let under_way = self.condition_writes.entry(key).or_default().subscribe();
         let writer = self.writer.clone();
-        self.shutdown.spawn(async move {
-            writer.unschedulable(&pod, "SchedulerError", &message, NominationChange::Unchanged).await;
-        });
+        async move {
+            let is_written = writer.unschedulable(&pod, reason, &message, nominated).await;
+            drop(under_way);
+            is_written
+        }
     }
 }

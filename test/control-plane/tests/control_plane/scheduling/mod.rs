@@ -1,5 +1,6 @@
 //! The scheduler with a real API server.
 
+mod conditions;
 mod decisions;
 mod gangs;
 mod memory;
@@ -28,13 +29,17 @@ async fn start() -> Api {
 }
 
 fn schedule(api: &Api) {
-    let user = Arc::new(UserInfo::new("system:kube-scheduler", []));
-    let service = api.server.service().map_request(move |mut request: http::Request<kube::client::Body>| {
-        request.extensions_mut().insert(user.clone());
-        request
-    });
+    schedule_with(api, client::in_process(api.server.service().map_request(as_scheduler), "default"));
+}
+
+fn as_scheduler(mut request: http::Request<kube::client::Body>) -> http::Request<kube::client::Body> {
+    request.extensions_mut().insert(Arc::new(UserInfo::new("system:kube-scheduler", [])));
+    request
+}
+
+fn schedule_with(api: &Api, client: client::Client) {
     let config = scheduler::Config {
-        client: client::in_process(service, "default"),
+        client,
         identity: "test".to_owned(),
         timings: ElectionTimings::default(),
         configuration: Arc::default(),
