@@ -74,7 +74,8 @@ impl<K: Namespaced> RevisionHistory<'_, K> {
         let equal = (0..old.len()).filter(|i| is_equal(&old[*i]));
         let found = equal.max_by_key(|i| ((self.is_live)(&old[*i]), &old[*i].metadata.creation_timestamp));
         let found = found.map(|i| old.remove(i));
-        let next = old.last().map_or(1, |newest| number(newest).saturating_add(1));
+        let next =
+            old.iter().rfind(|revision| !is_equal(revision)).map_or(1, |newest| number(newest).saturating_add(1));
 
         let api: Api<ControllerRevision> = Api::namespaced(self.client.clone(), self.owner.namespace());
         let Some(mut current) = found.map(Arc::unwrap_or_clone) else {

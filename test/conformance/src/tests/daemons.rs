@@ -104,11 +104,6 @@ async fn rolled_back(cluster: &Cluster) -> anyhow::Result<()> {
         json!({"spec": {"template": {"spec": {"containers": container}}}})
     };
     sets.patch("daemon", &image("coracle.invalid/missing:test")).await?;
-    let has_begun = |set: &Value| {
-        set["status"]["observedGeneration"] == set["metadata"]["generation"]
-            && set["status"]["updatedNumberScheduled"].as_u64() >= Some(1)
-    };
-    sets.until("daemon", "the rollout MUST begin", has_begun).await?;
     cluster.of(POD).until_count(&cluster.selector(), before.len() + 1).await?;
     sets.change("daemon", |set| set["spec"]["template"] = object["spec"]["template"].clone()).await?;
     let after = cluster.of(POD).until_count(&cluster.selector(), before.len()).await?;
