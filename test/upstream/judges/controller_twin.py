@@ -24,7 +24,7 @@ SUBJECTS: list[type[User]] = [Deployment, StatefulSet, DaemonSet, Job, Schedulin
                               Deployment, StatefulSet, DaemonSet, Job, Scheduling, ReplicationController, StatefulSet]
 # Seconds without a change after which equal results count as settled. The peer's Job controller collects changes for one second.
 QUIET = 1.5
-# A difference counts after this many quiet periods.
+# A difference counts when it has stayed the same for this many quiet periods.
 PATIENCE = 16
 # Seconds after which clusters that keep changing fail the story.
 STEP_LIMIT = 180
@@ -52,6 +52,7 @@ def settle(ours: User, theirs: User, changed: threading.Event, known: set[str]) 
     """Plays the nodes until both clusters rest with equal results, or else returns the differences. Those `known` were reported before."""
     deadline = time.monotonic() + STEP_LIMIT
     rests = 0
+    found: list[str] = []
     while time.monotonic() < deadline:
         changed.clear()
         ours.nodes.work()
@@ -61,8 +62,8 @@ def settle(ours: User, theirs: User, changed: threading.Event, known: set[str]) 
 
         if listed.catch_up(theirs.stage):
             continue
-        found = differences(ours, theirs)
-        rests += 1
+        before, found = found, differences(ours, theirs)
+        rests = rests + 1 if found == before else 1
         if not changed.is_set() and (known.issuperset(found) or rests >= PATIENCE):
             return found
         if rests % 4 == 2:
