@@ -264,6 +264,7 @@ pub struct ServerOptions {
     pub default_local_storage_path: Option<String>,
     /// Packaged components to leave out: dns, proxy, network-policy, ingress (Ingresses and Gateways, with the classes coracle),
     /// servicelb (addresses for Services of type LoadBalancer), local-storage (with its StorageClasses local-path and standby),
+    /// built-in-pods (the pods of DNS and the gateway under another network plugin),
     /// runtimes (RuntimeClasses for the nodes' runtimes), peer-checks (this node avoids machines that it cannot reach), offline-secrets (this node keeps its pods' Secrets
     /// and tokens on disk, to start them while no server answers), spare-pods (a Deployment's pod on a lost node gets another
     /// one at once)
@@ -317,7 +318,8 @@ impl ServerOptions {
 }
 
 /// The values of `--disable`. Agents accept all, so that they can share a file with servers.
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 11] = [
+    "built-in-pods",
     "dns",
     "ingress",
     "local-storage",

@@ -1,7 +1,7 @@
 //! The DaemonSets of DNS and the gateway, which only clusters with another network plugin have.
 
 use built_in_pods::{BuiltInPart, objects};
-use client::{Client, Informers};
+use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
 use component_base::task::supervise;
 use config::ServerOptions;
@@ -11,14 +11,20 @@ use crate::elected_loops::is_disabled;
 
 /// The selector of a user's DNS Service would match our pods too, so they go while `is_dns_ours` is false.
 pub fn start(options: &ServerOptions, is_dns_ours: watch::Receiver<Option<bool>>, admin: &Client, shutdown: &Shutdown) {
+    let has_pods = options.node.flannel_backend() == "none" && !is_disabled(options, "built-in-pods");
     let always = watch::channel(Some(true)).1;
     for (part, name, is_wanted) in [(BuiltInPart::Dns, "dns", is_dns_ours), (BuiltInPart::Gateway, "ingress", always)] {
         let admin = admin.clone();
-        if options.node.flannel_backend() == "none" && !is_disabled(options, name) {
-            let informers = Informers::new(admin, shutdown.clone());
-            supervise("built-in pods", shutdown, move || {
-                objects::maintain(informers.clone(), part, kubelet::pause::IMAGE, is_wanted.clone())
-            });
+        if has_pods && !is_disabled(options, name) {
+            let wanted = objects::PartObjects {
+                recorder: Recorder::new(admin.clone(), part.name(), "", shutdown),
+                informers: Informers::new(admin, shutdown.clone()),
+                part,
+                image: kubelet::pause::IMAGE,
+                node_dns_port: dns::PORT,
+                is_wanted,
+            };
+            supervise("built-in pods", shutdown, move || objects::maintain(wanted.clone()));
             continue;
         }
 

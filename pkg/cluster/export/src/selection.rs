@@ -98,6 +98,7 @@ fn is_of_control_plane(object: &Value) -> bool {
     let has_default_name = name.starts_with("system:") || name.starts_with("coracle") || DEFAULT_ROLES.contains(&name);
     let is_marked = label("kubernetes.io/bootstrapping") == "rbac-defaults" && has_default_name
         || object["metadata"]["annotations"]["apf.kubernetes.io/autoupdate-spec"] == "true"
+        || !label("coracle.io/built-in").is_empty()
         || !label("kube-aggregator.kubernetes.io/automanaged").is_empty();
 
     match built_in_kind(object) {

@@ -4,6 +4,7 @@
 //! It must not know its callers, nor the container runtime. Start reading at [`objects`], the servers' part. The node
 //! finds its pods, and passes them to DNS and the gateway as a [`LocalPod`].
 
+mod earlier_policies;
 mod namespace;
 pub mod objects;
 mod pod;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use apimachinery::tree::json;
-use client::{Client, Informers, WatchScope, raw};
+use client::{Client, Informers, Recorder, WatchScope, raw};
 use component_helpers::meta::ObjectMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use futures::future::BoxFuture;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use crate::{BuiltInPart, DNS_PORT, NAMESPACE, PART_LABEL};
+use crate::{BuiltInPart, DNS_PORT, NAMESPACE, PART_LABEL, earlier_policies};
 
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies";
@@ -31,14 +31,22 @@ struct NetworkPolicy {
 client::cached!(DaemonSet, "apps", "v1", "daemonsets", at metadata);
 client::cached!(NetworkPolicy, "networking.k8s.io", "v1", "networkpolicies", at metadata);
 
-/// Creates or removes the objects as `is_wanted` says; `None` leaves them alone. Returns only with an error.
-pub fn maintain(
-    informers: Informers,
-    part: BuiltInPart,
-    image: &'static str,
-    mut is_wanted: watch::Receiver<Option<bool>>,
-) -> BoxFuture<'static, Result<(), kube::Error>> {
+#[derive(Clone)]
+pub struct PartObjects {
+    pub informers: Informers,
+    pub recorder: Recorder,
+    pub part: BuiltInPart,
+    pub image: &'static str,
+    /// The port at which nodes answer queries without these pods.
+    pub node_dns_port: u16,
+    /// `None` leaves the objects alone.
+    pub is_wanted: watch::Receiver<Option<bool>>,
+}
+
+/// Creates or removes the objects. Returns only with an error.
+pub fn maintain(objects: PartObjects) -> BoxFuture<'static, Result<(), kube::Error>> {
     Box::pin(async move {
+        let PartObjects { informers, recorder, part, image, node_dns_port, mut is_wanted } = objects;
         let sets = informers.get::<DaemonSet>(WatchScope::object(NAMESPACE, part.name()));
         let policies = informers.get::<NetworkPolicy>(WatchScope::object(NAMESPACE, part.name()));
         let changed = Arc::new(Notify::new());
@@ -46,6 +54,10 @@ pub fn maintain(
         let _handlers =
             (sets.handle(move |_| of_sets.notify_one()), policies.handle(move |_| of_policies.notify_one()));
         tokio::join!(sets.synced(), policies.synced());
+
+        if part == BuiltInPart::Dns && sets.store().is_empty() {
+            earlier_policies::wait_until_adapted(&informers, &recorder, node_dns_port).await;
+        }
 
         let client = informers.client();
         loop {

@@ -87,6 +87,7 @@ pub async fn drop_clear_orders(options: &NodeOptions, storage: &Storage) -> anyh
     Ok(())
 }
 
+/// This keeps the Node's attributes for selectors itself, because the registry does not exist yet.
 fn without_order(stored: &StoredObject) -> NewObject {
     let mut node = stored.decode();
     if let Some(annotations) = node["metadata"]["annotations"].as_object_mut() {

@@ -64,7 +64,9 @@ pub fn policies_work() -> anyhow::Result<()> {
         step("br_netfilter is on, and DNS works without it", || {
             hosts[1].run(&format!("grep -qx 1 {BRIDGE_FILTER}"))?;
             hosts[1].run("sysctl net.bridge.bridge-nf-call-iptables=0")?;
-            k.until_ok(LOOKUP).map(drop)
+            let checks = hosts[1].command(&binary()).arg("check-config").output()?.stdout;
+            ensure!(String::from_utf8_lossy(&checks).contains("modprobe br_netfilter"), "check-config is silent");
+            both_work(k, hosts)
         })?;
         step("the pods leave the Service to the user", || {
             k.run(r#"-n kube-system patch service kube-dns -p '{"spec": {"selector": {"k8s-app": "kube-dns"}}}'"#)?;
@@ -90,10 +92,17 @@ pub fn upgraded() -> anyhow::Result<()> {
         let containers = k.run("get pods -o jsonpath={..containerID}")?;
         let lookup = lookup_without_kubelet(&hosts[1])?;
 
+        apply_policy(k, "default", "old", "podSelector: {}, egress: [{ports: [{protocol: UDP, port: 10053}]}]")?;
         for number in 0..2 {
             hosts[number].terminate()?;
             hosts[number].program = binary();
             hosts[number].relaunch()?;
+            if number == 0 {
+                k.until("get events --field-selector reason=OutdatedDNSPort -o name", |names| !names.is_empty())?;
+                k.lacks("-n kube-system daemonset coracle-dns")?;
+                k.run("delete networkpolicy old")?;
+            }
+
             // One failed lookup ends the wait.
             eventually(|| {
                 let answer = hosts[1].run(&lookup);
@@ -107,7 +116,12 @@ pub fn upgraded() -> anyhow::Result<()> {
 
         ensure!(k.run("get pods -o jsonpath={..containerID}")? == containers, "a pod has restarted");
         deny_all(k, hosts)?;
-        usual_policies(k, hosts)
+        usual_policies(k, hosts)?;
+
+        hosts[0].coracle("settings set disable=built-in-pods")?;
+        k.until("-n kube-system get pods,daemonsets -o name", str::is_empty)?;
+        k.run("delete networkpolicies --all")?;
+        both_work(k, hosts)
     })
 }
 
