@@ -17,15 +17,17 @@ pub(crate) const GENERATED: &str = "/run/coracle-dev";
 pub(crate) const CONFIG_VARIABLE: (&str, &str) = ("CORACLE_CONFIG_FILE", "/run/coracle-dev/config.yaml");
 /// What the first process keeps across boots.
 pub(crate) const NODE_STATE: &str = "/var/lib/coracle/dev-node";
+pub(crate) const TIME_ZONE: &str = "/etc/localtime";
+/// The first process copies the host's time zone from here.
+pub(crate) const HOST_TIME_ZONE: &str = "/coracle/localtime";
 pub(crate) const BINARY: &str = "/coracle/bin/coracle";
 const PROGRAMS: [&str; 5] = ["containerd", "containerd-shim-runc-v2", "runc", "nft", "mount"];
-/// Those that exist: programs, their libraries, the time zone, and the certificates of registries.
-const OF_HOST: [&str; 9] = [
+/// Those that exist: programs, their libraries, and the certificates of registries.
+const OF_HOST: [&str; 8] = [
     "/usr",
     "/etc/alternatives",
     "/etc/ca-certificates",
     "/etc/ld.so.cache",
-    "/etc/localtime",
     "/etc/pki",
     "/etc/protocols",
     "/etc/services",
@@ -89,6 +91,7 @@ pub(super) fn base_mounts(cluster: &DevCluster) -> anyhow::Result<Vec<HostMount>
     };
     let of_host = OF_HOST.into_iter().filter(|path| cluster.description.image.is_none() && Path::new(path).exists());
     let mut all: Vec<HostMount> = of_host.map(|path| mount(path.into(), path, true)).collect();
+    all.extend(Path::new(TIME_ZONE).is_file().then(|| mount(TIME_ZONE.into(), HOST_TIME_ZONE, true)));
     all.extend([mount(std::env::current_exe()?, BINARY, true), mount(cluster.directory.clone(), SHARED, false)]);
     Ok(all)
 }

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use sorting::CollectTree as _;
 
 use super::network::RESOLVER;
-use crate::driver::root_fs::{self, GENERATED, NODE_STATE};
+use crate::driver::root_fs::{self, GENERATED, HOST_TIME_ZONE, NODE_STATE, TIME_ZONE};
 use crate::record::{self, DevCluster, DevNode};
 
 pub(super) fn prepare_mounts(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<()> {
@@ -37,6 +37,11 @@ pub(super) fn prepare_mounts(cluster: &DevCluster, node: &DevNode) -> anyhow::Re
         mount_bind_recursive(&source, &mount.target).with_context(|| format!("mounting {mount}"))?;
     }
 
+    if Path::new(HOST_TIME_ZONE).exists() && make_room(node, TIME_ZONE.as_ref()) {
+        // In an image, it may be a link into the zones' directory.
+        let _ = fs::remove_file(TIME_ZONE);
+        fs::copy(HOST_TIME_ZONE, TIME_ZONE).context(TIME_ZONE)?;
+    }
     if !node.description.is_mounted("/tmp".as_ref()) {
         fs::set_permissions("/tmp", fs::Permissions::from_mode(0o1777))?;
     }
@@ -92,13 +97,17 @@ pub(super) fn write_all(cluster: &DevCluster, node: &DevNode) -> anyhow::Result<
     ];
     for (path, text) in of_machine.map(|(path, text)| (PathBuf::from(path), text)).into_iter().chain(described.clone())
     {
-        // A hostPath may have made a directory in the place of a file that an earlier version lacked.
-        if !node.description.is_mounted(&path) && (described.contains_key(&path) || !path.is_dir()) {
+        if make_room(node, &path) || described.contains_key(&path) && path.is_dir() {
             root_fs::host_tree_of(&path).map_or(Ok(()), make_writable)?;
             write(&path, &text)?;
         }
     }
     Ok(())
+}
+
+/// Returns false if the path is the user's. On an earlier version, a hostPath may have put an empty directory there.
+fn make_room(node: &DevNode, file: &Path) -> bool {
+    !node.description.is_mounted(file) && (!file.is_dir() || fs::remove_dir(file).is_ok())
 }
 
 /// Writes in place: in a container, some of these files are mounts.
