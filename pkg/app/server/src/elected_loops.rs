@@ -102,8 +102,9 @@ pub fn start(
 }
 
 fn helm_controller(context: &ServerContext, node: &LocalNode, client: Client, identity: &str) -> HelmControllerConfig {
+    let options = context.current_options();
     let jobs = HelmJobSettings {
-        image: context.current_options().helm_job_image.clone(),
+        image: addons::helm::job_image(&options.helm_job_image, options.system_default_registry.as_deref()),
         api_port: context.options.api.https_listen_port,
         proxy_variables: node.proxies().variables(),
     };

@@ -128,8 +128,11 @@ pub fn metrics(cluster: &mut Cluster) -> anyhow::Result<()> {
         let id = all.lines().find(wanted).and_then(|line| line.split("id=\"").nth(1)?.split('"').next());
         let id = id.unwrap_or_default().trim_start_matches('/');
         let group = ["/sys/fs/cgroup", "/sys/fs/cgroup/memory"].map(|root| Path::new(root).join(id));
-        let network = "container_network_receive_bytes_total{interface=\"eth0\",namespace=\"metrics\",pod=\"steady\"}";
-        ensure!(all.contains(network), "there is no {network}");
+        for name in ["network_receive_errors_total", "spec_memory_limit_bytes", "oom_events_total", "last_seen"] {
+            let is_it =
+                |line: &str| line.starts_with(&format!("container_{name}{{")) && line.contains("pod=\"steady\"");
+            ensure!(all.lines().any(|line| is_it(line) && !line.contains("image=\"\"")), "the pod has no {name}");
+        }
         ensure!(!id.is_empty() && group.iter().any(|path| path.exists()), "there is no control group {id}");
         Ok(())
     })

@@ -30,7 +30,7 @@ const VALUES: &str =
     terminated-pod-gc-threshold=99 default-not-ready-toleration-seconds=91 default-unreachable-toleration-seconds=92
     pod-mtu=1400 flannel-backend=host-gw embedded-registry=true scheduler-config=@scheduler disable-helm-controller=true
     helm-job-image=coracle.invalid/helm:walk disable=runtimes disable-on-agents=network-policy
-    default-local-storage-path=/var/lib/coracle/walk";
+    system-default-registry=coracle.invalid default-local-storage-path=/var/lib/coracle/walk";
 /// They exclude each other.
 const AUTHENTICATIONS: [&str; 2] = [
     "authentication-config=@authentication",
