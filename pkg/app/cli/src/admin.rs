@@ -7,9 +7,17 @@ use serde::de::DeserializeOwned;
 
 pub async fn connect(admin: &AdminOptions) -> anyhow::Result<Client> {
     let client = client::from_kubeconfig_with_agent(&admin.kubeconfig, "coracle").await;
-    client.map_err(|error| {
-        anyhow!("{error}. Run this on a server as root, or give the administrator's kubeconfig with --kubeconfig")
-    })
+    client.map_err(explain_kubeconfig)
+}
+
+fn explain_kubeconfig(error: client::Error) -> anyhow::Error {
+    if let client::Error::Kubeconfig { source, .. } = &error
+        && let kube::config::KubeconfigError::ReadConfig(cause, file) = &**source
+    {
+        let advice = "Run this on a server as root, or give the administrator's kubeconfig with --kubeconfig";
+        return anyhow!("cannot read {}: {cause}. {advice}", file.display());
+    }
+    error.into()
 }
 
 /// Reads JSON at `path` from the server in the kubeconfig.
@@ -30,7 +38,7 @@ pub fn explain(admin: &AdminOptions, error: kube::Error) -> anyhow::Error {
 
 /// The kubeconfig without the credentials of other clusters.
 pub fn current_context(admin: &AdminOptions) -> anyhow::Result<kube::config::Kubeconfig> {
-    let mut config = client::read_kubeconfig(&admin.kubeconfig).context("run this on a server, as root")?;
+    let mut config = client::read_kubeconfig(&admin.kubeconfig).map_err(explain_kubeconfig)?;
     config.contexts.retain(|named| Some(&named.name) == config.current_context.as_ref());
     let context = config.contexts.first().and_then(|named| named.context.clone()).unwrap_or_default();
     config.clusters.retain(|named| named.name == context.cluster);
