@@ -52,7 +52,7 @@ def settle(ours: User, theirs: User, changed: threading.Event, known: set[str]) 
     """Plays the nodes until both clusters rest with equal results, or else returns the differences. Those `known` were reported before."""
     deadline = time.monotonic() + STEP_LIMIT
     rests = 0
-    found: list[str] = []
+    before = None
     while time.monotonic() < deadline:
         changed.clear()
         ours.nodes.work()
@@ -62,8 +62,9 @@ def settle(ours: User, theirs: User, changed: threading.Event, known: set[str]) 
 
         if listed.catch_up(theirs.stage):
             continue
-        before, found = found, differences(ours, theirs)
-        rests = rests + 1 if found == before else 1
+        found = differences(ours, theirs)
+        rests = rests + 1 if (found, ours.stage.events) == before else 1
+        before = (found, ours.stage.events)
         if not changed.is_set() and (known.issuperset(found) or rests >= PATIENCE):
             return found
         if rests % 4 == 2:

@@ -60,6 +60,7 @@ class Stage:
         self.namespace = namespace
         self.changed = changed
         self.step = 0
+        self.events = 0
         self.objects: dict[str, Json] = {}
         # The step in which each UID appeared. It tells a kept object from a replaced one.
         self.born: dict[str, int] = {}
@@ -81,6 +82,7 @@ class Stage:
             self.objects.pop(uid_of(item), None)
         else:
             self.objects[uid_of(item)] = item
+        self.events += 1
         self.changed.set()
 
     def all(self, *kinds: str) -> list[Json]:
