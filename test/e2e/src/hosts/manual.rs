@@ -285,7 +285,7 @@ fn declare_off(manual: &Manual, hosts: &[Host]) -> anyhow::Result<()> {
         ensure!(events.contains("permits need 3 voting servers"), "the Events are {events}");
         Ok(())
     })?;
-    manual.follow(&hosts[0], (PAGE, "The price", 0), &[])?;
+    manual.follow(&hosts[0], (PAGE, "Risks of permits", 0), &[])?;
     k.run("delete statefulset db --cascade=foreground")?;
     let said = manual.follow(&hosts[0], (PAGE, "Pods that must be alone", 0), &[("NODE", "agent-1")])?;
     ensure!(said == "node/agent-1 tainted", "kubectl says {said:?}");
