@@ -44,6 +44,10 @@ pub(crate) fn make_current(cluster: &mut DevCluster, file: &Path) -> anyhow::Res
         cluster.save()?;
     }
 
+    if kubeconfig::is_public(file) {
+        tracing::warn!("every user can read the cluster's key in {0}; run `chmod 600 {0}`", file.display());
+    }
+
     let own = kubeconfig::read(&cluster.own_kubeconfig())?;
     // The port or the certificate may have changed.
     edit_others(cluster, |config, _| kubeconfig::replace_entries(config, &own, &name));
@@ -53,7 +57,7 @@ pub(crate) fn make_current(cluster: &mut DevCluster, file: &Path) -> anyhow::Res
 pub(crate) fn remove(cluster: &DevCluster) -> anyhow::Result<()> {
     let name = cluster.context();
     edit_others(cluster, |config, earlier| kubeconfig::remove(config, &name, earlier));
-    if cluster.kubeconfig.exists() {
+    if cluster.kubeconfig.is_file() {
         kubeconfig::edit(&cluster.kubeconfig, |config| kubeconfig::remove(config, &name, &cluster.earlier_contexts))?;
     }
     Ok(())

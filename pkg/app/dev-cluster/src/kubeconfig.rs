@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use apimachinery::tree::json;
@@ -15,6 +15,8 @@ use crate::{caller, record};
 const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 const CURRENT: &str = "current-context";
 const AUTHORITY: &str = "certificate-authority-data";
+/// As many symbolic links as Linux follows.
+const LINKS_MAX: usize = 40;
 
 pub(crate) type Kubeconfig = Map<String, Value>;
 
@@ -31,9 +33,29 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Kubeconfig> {
     Ok(config)
 }
 
+/// Follows symbolic links, also to a file that does not exist yet.
+fn real_file(file: &Path) -> anyhow::Result<PathBuf> {
+    let mut real = file.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = real.read_link() else { break };
+        real.pop();
+        real.push(target);
+    }
+
+    ensure!(real.is_file() || !real.exists(), "{} is not a regular file; KUBECONFIG can name another", file.display());
+    Ok(real)
+}
+
+/// Whether the modes of the file and of its directories let every user read it.
+pub(crate) fn is_public(file: &Path) -> bool {
+    let allows = |path: &Path, bit: u32| path.metadata().is_ok_and(|found| found.mode() & bit != 0);
+    let Ok(real) = file.canonicalize() else { return false };
+    allows(&real, 0o004) && real.ancestors().skip(1).all(|directory| allows(directory, 0o001))
+}
+
 /// Fails if the caller may not replace the file, or has made it read-only.
 pub(crate) fn check_writable(file: &Path) -> anyhow::Result<()> {
-    let real = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+    let real = real_file(file)?;
     let directory = real.ancestors().skip(1).find(|directory| directory.exists());
     for path in directory.into_iter().chain(real.exists().then_some(&*real)) {
         let access = rustix::fs::access(path, rustix::fs::Access::WRITE_OK);
@@ -44,7 +66,7 @@ pub(crate) fn check_writable(file: &Path) -> anyhow::Result<()> {
 
 /// Changes a file, which keeps its owner and its mode. One that ends up without entries is removed.
 pub(crate) fn edit(file: &Path, change: impl FnOnce(&mut Kubeconfig)) -> anyhow::Result<()> {
-    let real = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+    let real = real_file(file)?;
     let directory = real.parent().context("the kubeconfig has no directory")?;
     if !directory.exists() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
@@ -65,7 +87,6 @@ pub(crate) fn edit(file: &Path, change: impl FnOnce(&mut Kubeconfig)) -> anyhow:
         return Ok(fs::remove_file(real)?);
     }
     let old = fs::metadata(&real).ok();
-    ensure!(old.as_ref().is_none_or(fs::Metadata::is_file), "{} is not a regular file", real.display());
     let owner = old.as_ref().map(|old| (old.uid(), old.gid())).or_else(caller::sudo_user).filter(|_| caller::is_root());
     let text = serde_saphyr::to_string(&config)?;
     Ok(durable::write_with(&real, old.map_or(durable::PRIVATE, |old| old.mode() & 0o777), |new| {
@@ -171,6 +192,25 @@ mod tests {
         assert_eq!(current_context(&read(&file).unwrap()), Some("coracle-b"));
         edit(&file, |config| remove(config, "coracle-b", &["coracle-a".into(), "work".into()])).unwrap();
         assert_eq!(read(&file).unwrap(), before);
+    }
+
+    #[test]
+    fn a_link_to_a_missing_file_stays_a_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = directory.path().join("config");
+        std::os::unix::fs::symlink("dotfiles/kube", &link).unwrap();
+
+        edit(&link, |config| add(config, &own("a"), "a")).unwrap();
+        assert!(uses_name(&read(&directory.path().join("dotfiles/kube")).unwrap(), "a"));
+        assert!(!is_public(&link));
+
+        edit(&link, |config| remove(config, "a", &[])).unwrap();
+        assert!(link.is_symlink());
+    }
+
+    #[test]
+    fn a_device_is_refused_before_a_cluster_starts() {
+        assert!(check_writable(Path::new("/dev/null")).unwrap_err().to_string().contains("not a regular file"));
     }
 
     #[test]
