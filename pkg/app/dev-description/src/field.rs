@@ -11,10 +11,23 @@ use serde_json::Value;
 
 /// All scalars of the result are texts.
 pub(crate) fn parse_yaml(text: &str) -> Result<Value, SettingsError> {
+    let text = without_empty_last_document(text);
     if text.trim().is_empty() {
         return Ok(Value::Null);
     }
-    yaml_as_text(text).map_err(|error| SettingsError::Yaml(yaml_fault(&error)))
+    yaml_as_text(text).map_err(|error| {
+        let fault = yaml_fault(&error);
+        // The parser's advice is for programmers.
+        SettingsError::Yaml(fault.split("; use from_").next().unwrap_or_default().to_owned())
+    })
+}
+
+fn without_empty_last_document(text: &str) -> &str {
+    let is_blank = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#');
+    match text.rsplit_once("\n---") {
+        Some((first, last)) if last.lines().all(is_blank) => &text[..=first.len()],
+        _ => text,
+    }
 }
 
 #[derive(Default)]
@@ -158,6 +171,11 @@ impl<'a> FileField<'a> {
 
     pub fn texts(&self) -> Vec<String> {
         self.items().iter().filter_map(Self::text).map(str::to_owned).collect()
+    }
+
+    pub fn toml(&self) -> Option<toml::Table> {
+        let parsed = self.text()?.parse::<toml::Table>();
+        self.accept(parsed.map_err(|error| format!("not TOML: {}", error.message())))
     }
 
     pub fn expect(&self, text: &str) {

@@ -4,14 +4,17 @@ use std::net::Ipv4Addr;
 
 use config::dev::{PortMapping, PortProtocol, UpOptions};
 
-use crate::DescriptionError;
 use crate::description::{ClusterDescription, NodeRole};
 use crate::field::Findings;
 use crate::request::ClusterRequest;
 use crate::settings::NodeEditor;
+use crate::{DescriptionError, foreign};
 
 /// Each port takes a file descriptor. The whole range of NodePorts fits for both protocols.
 const PORTS_MAX: usize = 6000;
+
+/// With these, `--image` of kind and k3d chooses the version of Kubernetes.
+const FOREIGN_IMAGES: [&str; 2] = ["kindest/node", "rancher/k3s"];
 
 /// Also checks that the parts of the result fit together.
 pub fn apply_flags(request: &mut ClusterRequest, flags: &UpOptions) -> Result<(), DescriptionError> {
@@ -39,7 +42,13 @@ pub fn apply_flags(request: &mut ClusterRequest, flags: &UpOptions) -> Result<()
     description.api_port = flags.api_port.or(description.api_port);
     description.registry_port = flags.registry_port.or(description.registry_port);
     description.driver = flags.driver.or(description.driver);
-    description.image = flags.image.clone().or(description.image.take());
+    match flags.image.as_deref() {
+        Some(image) if FOREIGN_IMAGES.iter().any(|name| image.contains(name)) => {
+            foreign::leave_out_version(&findings.about("--image").holding(&image.into()));
+        }
+        Some(image) => description.image = Some(image.to_owned()),
+        None => {}
+    }
     if !flags.server_flags.is_empty() {
         description.server_flags.clone_from(&flags.server_flags);
     }

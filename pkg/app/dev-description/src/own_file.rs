@@ -39,7 +39,7 @@ pub(crate) fn read(top: &FileField<'_>, context: &FileContext, request: &mut Clu
         api_port: api_port.port(),
         registry_port: registry_port.port(),
         registries: read_registries(&registries, &context.file_directory),
-        containerd: containerd.texts(),
+        containerd: containerd.items().iter().filter(|item| item.toml().is_some()).flat_map(FileField::texts).collect(),
         dns_search: (!dns_search.value.is_null()).then(|| dns_search.host_names()),
         server_flags: server_flags.texts(),
         driver: driver.text().and_then(|text| driver.accept(parse_driver(text))),

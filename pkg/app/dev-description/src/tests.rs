@@ -202,3 +202,26 @@ fn a_plan_touches_only_what_has_changed() {
         assert_eq!(told, expected);
     }
 }
+
+#[test]
+fn only_an_empty_document_may_follow() {
+    let text = format!("{KIND}{KIND_PROJECT}");
+    assert_eq!(read(&format!("# start\n---\n{text}---\n# end\n")), read(&text));
+
+    let error = read_with("agents: 1\n---\nagents: 2", &UpOptions::default()).unwrap_err().to_string();
+    assert!(error.ends_with("multiple YAML documents detected"), "{error}");
+}
+
+#[test]
+fn wrong_toml_is_refused_before_a_node_restarts() {
+    let error = read_with("containerd: ['a = 1', '[[[']", &UpOptions::default()).unwrap_err().to_string();
+    assert!(error.starts_with("containerd[1]: not TOML"), "{error}");
+}
+
+#[test]
+fn the_flag_for_a_node_image_of_kind_gives_a_note() {
+    let flags = UpOptions { image: Some("kindest/node:v1.30.0".to_owned()), ..UpOptions::default() };
+    let request = read_with(KIND, &flags).unwrap();
+    assert_eq!(request.description.image, None);
+    assert!(request.notes[0].starts_with("--image: "), "{:?}", request.notes);
+}

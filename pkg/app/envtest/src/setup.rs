@@ -10,6 +10,8 @@ use config::envtest::{EnvtestAction, EnvtestOptions, EnvtestPrint};
 use crate::{API_SERVER, ETCD};
 
 const SETUP: &str = "setup-envtest";
+/// The commands of setup-envtest besides `use`. The parser takes them for a directory.
+const OTHER_COMMANDS: [&str; 4] = ["cleanup", "list", "sideload", "version"];
 
 /// The command line of this process. Started as setup-envtest, the binary runs `coracle envtest`.
 pub fn arguments() -> Vec<OsString> {
@@ -23,7 +25,13 @@ pub fn arguments() -> Vec<OsString> {
 /// Returns the text for standard output.
 pub fn run(options: EnvtestOptions) -> anyhow::Result<String> {
     let Some(EnvtestAction::Use { version, bin_dir, print, .. }) = options.action else {
-        return Ok(link(&options.directory.unwrap_or_default())?.display().to_string());
+        let directory = options.directory.unwrap_or_default();
+        ensure!(
+            !OTHER_COMMANDS.iter().any(|command| directory.as_os_str() == *command),
+            "Coracle has only the command `use` of setup-envtest, and serves {KUBERNETES}; for a directory, write ./{}",
+            directory.display()
+        );
+        return Ok(link(&directory)?.display().to_string());
     };
 
     if let Some(wanted) = version
@@ -66,4 +74,15 @@ fn link(directory: &Path) -> anyhow::Result<PathBuf> {
             .with_context(|| directory.display().to_string())?;
     }
     Ok(directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_command_of_setup_envtest_creates_no_directory() {
+        let error = run(EnvtestOptions { directory: Some("list".into()), action: None }).unwrap_err();
+        assert!(error.to_string().contains("only the command `use`"), "{error}");
+    }
 }

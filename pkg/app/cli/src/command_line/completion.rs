@@ -1,7 +1,7 @@
 //! Completion in shells. Their script asks this program at each Tab, so that it can offer the names of clusters.
 
 use anyhow::Context as _;
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command, CommandFactory as _, ValueHint};
 use clap_complete::env::Shells;
 use clap_complete::{ArgValueCandidates, CompleteEnv, CompletionCandidate, Shell};
 use config::Cli;
@@ -10,13 +10,18 @@ use config::Cli;
 const VARIABLE: &str = "CORACLE_COMPLETE";
 
 pub fn print_script(shell: Shell) -> anyhow::Result<()> {
+    print!("{}", script(shell)?);
+    Ok(())
+}
+
+fn script(shell: Shell) -> anyhow::Result<String> {
     let shells = Shells::builtins();
     let completer = shells.completer(&shell.to_string()).with_context(|| format!("there is no script for {shell}"))?;
 
     let mut script = Vec::new();
     completer.write_registration(VARIABLE, "coracle", "coracle", "coracle", &mut script)?;
-    print!("{}", String::from_utf8(script)?);
-    Ok(())
+    // Where this program has no candidate, bash offers files, as after `--config=` and `kubectl apply -f`.
+    Ok(String::from_utf8(script)?.replace("-o bashdefault", "-o bashdefault -o default"))
 }
 
 /// If a script has started this process, prints the candidates and exits.
@@ -41,7 +46,18 @@ fn with_names(argument: Arg) -> Arg {
     let names = match argument.get_value_names().and_then(<[_]>::first).map(|name| name.as_str()) {
         Some("CLUSTER") => dev_cluster::cluster_names,
         Some("NODE") => dev_cluster::node_names,
+        Some("IMAGE") if argument.is_positional() => return argument.value_hint(ValueHint::FilePath),
         _ => return argument,
     };
     argument.add(ArgValueCandidates::new(move || names().into_iter().map(CompletionCandidate::new).collect::<Vec<_>>()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bash_falls_back_to_files() {
+        assert!(script(Shell::Bash).unwrap().contains(" -o default "));
+    }
 }

@@ -7,8 +7,11 @@ use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 /// Commands of kind, k3d and minikube, with the same for a development cluster.
 const HABITS: [(&[&str], &str); 11] = [
     (&["create", "cluster create", "cluster up", "cluster edit", "node create", "registry", "start", "up"], "up"),
-    (&["delete", "cluster delete", "cluster down", "cluster rm", "down"], "down"),
-    (&["get clusters", "get nodes", "cluster list", "cluster ls", "node list", "profile list", "list"], "list"),
+    (&["delete", "cluster delete", "cluster down", "cluster rm", "down", "dev rm"], "down"),
+    (
+        &["get clusters", "get nodes", "cluster list", "cluster ls", "node list", "profile list", "list", "dev status"],
+        "list",
+    ),
     (&["cluster start"], "start"),
     (&["cluster stop", "stop"], "stop"),
     (&["load", "image load"], "load"),
@@ -17,6 +20,16 @@ const HABITS: [(&[&str], &str); 11] = [
     (&["ssh"], "shell"),
     (&["service", "tunnel"], "ports"),
     (&["node start", "node stop"], "power"),
+];
+
+/// Flags of those tools, with advice for `coracle dev up`.
+const FLAG_HABITS: [(&[&str], &str); 6] = [
+    (&["--name", "--profile"], "the name needs no flag: `coracle dev up NAME`"),
+    (&["--nodes", "--workers"], "use --agents and --servers"),
+    (&["--volume", "-v"], "use --mount"),
+    (&["--k3s-arg"], "use --set KEY=VALUE, or put the flags of the servers after --"),
+    (&["--registry-create"], "every cluster has a registry; --registry-port chooses its port"),
+    (&["--kubeconfig"], "the variable KUBECONFIG chooses the file"),
 ];
 
 /// A guess at a mistyped word never has one of these: such commands and flags erase machines or their data.
@@ -28,9 +41,7 @@ pub(super) fn improve(mut error: Error, arguments: &[OsString]) -> Error {
         return error;
     }
 
-    let is_typed =
-        |words: &&str| words.split(' ').zip(1..).all(|(word, at)| arguments.get(at).is_some_and(|given| given == word));
-    let habit = HABITS.iter().find(|(typed, _)| typed.iter().any(is_typed));
+    let habit = tip_for_habit(&error, arguments);
     let is_harmless = |guess: &String| habit.is_none() && !ERASING.iter().any(|word| guess.contains(word));
 
     for kind in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Suggested] {
@@ -49,11 +60,24 @@ pub(super) fn improve(mut error: Error, arguments: &[OsString]) -> Error {
         error.insert(kind, kept);
     }
 
-    if let Some((_, own)) = habit {
-        let tip = format!("for a development cluster on this machine, use `coracle dev {own}`");
+    if let Some(tip) = habit {
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
+}
+
+fn tip_for_habit(error: &Error, arguments: &[OsString]) -> Option<String> {
+    let is_typed =
+        |words: &str| words.split(' ').zip(1..).all(|(word, at)| arguments.get(at).is_some_and(|given| given == word));
+    if is_typed("dev up") {
+        let flag = error.get(ContextKind::InvalidArg)?.to_string();
+        return FLAG_HABITS.iter().find(|(flags, _)| flags.contains(&flag.as_str())).map(|(_, tip)| (*tip).to_owned());
+    }
+
+    let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
+    let is_meant = |words: &&str| is_typed(words) || (is_unknown && is_typed(&format!("dev {words}")));
+    let (_, own) = HABITS.iter().find(|(typed, _)| typed.iter().any(is_meant))?;
+    Some(format!("for a development cluster on this machine, use `coracle dev {own}`"))
 }
 
 #[cfg(test)]
@@ -75,6 +99,17 @@ mod tests {
             assert!(cli.find_subcommand("dev").unwrap().find_subcommand(own).is_some(), "{own}");
             for text in lines.iter().map(|line| message(line)) {
                 assert!(text.contains(&format!("`coracle dev {own}`")) && !text.contains("similar"), "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn habits_are_also_known_after_dev() {
+        assert!(message("dev create cluster").contains("`coracle dev up`"));
+        assert!(message("dev down --al").contains("'--all'"));
+        for (flags, tip) in FLAG_HABITS {
+            for text in flags.iter().map(|flag| message(&format!("dev up {flag} a"))) {
+                assert!(text.contains(tip) && !text.contains("as a value"), "{text}");
             }
         }
     }

@@ -13,10 +13,7 @@ const PLUGINS: [&str; 3] = ["cri", "io.containerd.grpc.v1.cri", "io.containerd.c
 
 pub(super) fn apply(patches: &FileField<'_>, request: &mut ClusterRequest) {
     for patch in patches.items() {
-        let parsed = patch.text().unwrap_or_default().parse::<Table>();
-        let Some(mut table) = patch.accept(parsed.map_err(|error| format!("not TOML: {}", error.message()))) else {
-            continue;
-        };
+        let Some(mut table) = patch.toml() else { continue };
 
         for plugin in PLUGINS {
             let section =
