@@ -8,10 +8,10 @@ use cni::trial::{KernelFeature, try_all};
 use component_base::task::spawn_blocking;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Pod;
+use kubelet::BANDWIDTH;
 use kubelet::pod_network::PodNetwork;
 
 const MODULES: &str = "sch_tbf, sch_ingress, cls_u32, act_mirred and ifb";
-const BANDWIDTH: [&str; 2] = ["kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth"];
 
 pub struct PodGate {
     pub policies: Option<network_policy::LocalPodAddresses>,

@@ -74,6 +74,7 @@ pub use config::{Config, HttpsServerConfig, RuntimeChoice, Timings};
 pub use inlet::KubeletInlet;
 pub use kubelet_images::{containerd, pause};
 pub use resolv_conf::ResolvConfSource;
+pub use runtime::pod_network::BANDWIDTH;
 
 /// The reason why the kubelet cannot start.
 #[derive(Debug, thiserror::Error)]

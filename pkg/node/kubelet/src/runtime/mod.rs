@@ -5,6 +5,7 @@ pub mod container_config;
 pub mod env;
 mod env_file;
 pub mod observe;
+pub mod pod_network;
 pub mod restarts;
 pub mod sandbox;
 pub mod security;

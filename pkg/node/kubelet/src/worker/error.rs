@@ -11,6 +11,7 @@ use kubelet_devices::claims::ClaimError;
 use kubelet_volumes::volumes::{PodVolumeErrors, VolumeError};
 
 use crate::lookup_error::LookupError;
+use crate::runtime::pod_network::PodNetworkError;
 use crate::userns::UserNamespaceError;
 
 /// The reason why a sync or the removal of a pod must be retried.
@@ -71,6 +72,7 @@ impl SyncError {
             Self::Directory { .. } => "Failed",
             Self::Cgroups { .. } => "FailedCreatePodContainer",
             Self::Claims(_) => "FailedPrepareDynamicResources",
+            Self::Sandbox(SandboxError::Network(PodNetworkError::NotReady(_))) => "NetworkNotReady",
             Self::Sandbox(_) => "FailedCreatePodSandBox",
             Self::Network(_) => "NetworkNotReady",
             Self::Permit(_) => "FailedPermit",
@@ -99,6 +101,8 @@ pub enum SandboxError {
     LongFqdn { name: String, max: usize, length: usize },
     #[error(transparent)]
     Lookup(#[from] LookupError),
+    #[error(transparent)]
+    Network(#[from] PodNetworkError),
     #[error(transparent)]
     UserNamespace(#[from] UserNamespaceError),
     #[error(transparent)]

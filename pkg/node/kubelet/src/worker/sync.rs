@@ -20,7 +20,7 @@ use super::start::{ContainerStarter, NotStarted, backoff_key};
 use super::{PodWorker, SyncOutcome};
 use crate::actions::{ContainerToKill, KillReason, PodActions, compute_pod_actions};
 use crate::runtime::container_config::container_hash;
-use crate::runtime::sandbox;
+use crate::runtime::{pod_network, sandbox};
 use crate::volume_data::gate::PodGate;
 
 impl PodWorker {
@@ -263,6 +263,10 @@ impl PodWorker {
         if length > sandbox::FQDN_MAX {
             return Err(SandboxError::LongFqdn { name: config.hostname.clone(), max: sandbox::FQDN_MAX, length });
         }
+        if !pod.host_network() {
+            pod_network::check(pod, &self.kubelet.runtime.status().await?)?;
+        }
+
         let path = crate::logs::log_directory(pod);
         std::fs::create_dir_all(&path).map_err(|source| SandboxError::LogDirectory { path, source })?;
         let handler = self.kubelet.runtime_handler(pod).await?;
