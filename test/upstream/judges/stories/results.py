@@ -32,6 +32,15 @@ def plain(value: Json, stage: Stage, key: str = "") -> Json:
     return value
 
 
+def without_race(condition: Json) -> Json:
+    """Kubernetes itself gives different texts for a Deployment's progress, by the intermediate states that its controller saw."""
+    if condition["reason"] in ("NewReplicaSetCreated", "ReplicaSetUpdated"):
+        return condition | {"reason": "created or updated", "message": None}
+    if condition["reason"] == "NewReplicaSetAvailable":
+        return condition | {"message": re.sub(r'".*"', "…", condition["message"])}
+    return condition
+
+
 def content(item: Json) -> Json:
     """The fields that controllers and the scheduler write."""
     spec, status = item.get("spec", {}), dict(item.get("status", {}))
@@ -42,6 +51,8 @@ def content(item: Json) -> Json:
             return {"taints": sorted(f"{taint['key']}:{taint['effect']}" for taint in spec.get("taints", []))}
         case "Service":
             return {}
+        case "Deployment":
+            status["conditions"] = [without_race(condition) for condition in status.get("conditions", [])]
     if "observedGeneration" in status:
         status["observedGeneration"] = status["observedGeneration"] == item["metadata"]["generation"]
     return {key: value for key, value in item.items() if key not in ("apiVersion", "kind", "metadata")} | {"status": status}
