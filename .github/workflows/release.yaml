@@ -22,8 +22,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     container:
       image: rust:1.95-bookworm
-      # The image's Debian is unpacked in a chroot with mounts.
-      options: --privileged
+      # The image's Debian is unpacked in a chroot with mounts. The training runs pods, whose layers cannot lie on an overlay.
+      options: --privileged --volume /var/lib/coracle-dev
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -34,6 +34,7 @@ jobs:
       - name: Build
         run: |
           git config --global --add safe.directory "$PWD"
+          rustup component add llvm-tools
           hack/dist
       - uses: actions/upload-artifact@v4
         with:

@@ -122,6 +122,7 @@ Without it, on Debian 12:
 }
 
 # build_release PACKAGE [arm64]: builds the package's program as releases have it, and prints its path.
+# PROFILE_FLAGS has further flags for the compiler: see hack/lib/profile.sh.
 build_release() (
     architecture=${2:-$(host_architecture)}
     target=$(rust_target "$architecture")
@@ -133,7 +134,7 @@ build_release() (
         export RUSTC CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
     fi
     # Static, so that it runs on every distribution.
-    export RUSTFLAGS="-C target-feature=+crt-static"
+    export RUSTFLAGS="-C target-feature=+crt-static ${PROFILE_FLAGS:-}"
     case $architecture in
     # Equal functions share their code. Only Rust's own linker can do that; it is the default on this architecture alone.
     # Elsewhere a static program has a fixed address, and so no relocations to pack.
