@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::cells::since;
 use crate::resource::{KindFunctions, ResourceRow, SelectableField, TableColumn};
-use crate::strategy::set_api_version;
+use crate::strategy::{path_segment_name, set_api_version};
 use crate::tree::{FillFields, JsonFields};
 
 pub const CORE: ResourceRow = ResourceRow {
@@ -17,7 +17,8 @@ pub const CORE: ResourceRow = ResourceRow {
     columns: COLUMNS,
     cells,
     selectable: SELECTABLE,
-    strategy: STRATEGY,
+    // Recorders name an event after its object, which may be a role such as `system:node`.
+    strategy: KindFunctions { validate_name: path_segment_name, ..STRATEGY },
     ..ResourceRow::namespaced("", "v1", "events", "event", "Event")
 };
 
@@ -348,6 +349,14 @@ mod tests {
         ];
         check_create(row("", "events"), &event(), rules);
         check_update(row("", "events"), &event(), &[("message = other ; count = 3", &[])]);
+    }
+
+    #[test]
+    fn only_the_newer_view_needs_a_dns_name() {
+        let accepts =
+            |group, name, is_prefix| (row(group, "events").strategy.validate_name)(name, is_prefix).is_empty();
+        assert!(accepts("", "system:node.1", false) && accepts("", "web.", true));
+        assert!(!accepts("", "a/b", false) && !accepts("events.k8s.io", "system:node.1", false));
     }
 
     fn new_event() -> Value {
