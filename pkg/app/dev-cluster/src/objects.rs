@@ -31,25 +31,38 @@ struct NodeMarks {
 /// Gives a Node its labels and taints. A kubelet could not remove any, nor set a role.
 pub(crate) async fn mark_node(client: &Client, node: &Node, description: &NodeDescription) -> anyhow::Result<()> {
     let wanted = NodeMarks { labels: description.labels.clone(), taints: description.taints.clone() };
+    if let Some(patch) = patch_for_marks(node, &wanted)? {
+        raw::send(client, "PATCH", &format!("/api/v1/nodes/{}", description.name), &patch).await?;
+    }
+    Ok(())
+}
+
+/// `None` if the Node has these marks, and none of an earlier description.
+fn patch_for_marks(node: &Node, wanted: &NodeMarks) -> serde_json::Result<Option<Value>> {
     let noted = node.metadata.annotations.as_ref().and_then(|all| all.get(MARKS_ANNOTATION));
     let before: NodeMarks = noted.and_then(|text| apimachinery::json::from_str(text).ok()).unwrap_or_default();
-    if before == wanted {
-        return Ok(());
+    let mut taints = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
+
+    let has_label = |(key, value)| node.metadata.labels.as_ref().and_then(|all| all.get(key)) == Some(value);
+    let has_taint = |text: &String| taints.iter().any(|taint| format_taint(taint) == *text);
+    if before == *wanted && wanted.labels.iter().all(has_label) && wanted.taints.iter().all(has_taint) {
+        return Ok(None);
     }
 
     let mut labels: Map<String, Value> = before.labels.into_keys().map(|key| (key, Value::Null)).collect();
     labels.extend(wanted.labels.iter().map(|(key, value)| (key.clone(), value.as_str().into())));
     let replaced: Vec<Taint> = before.taints.union(&wanted.taints).filter_map(|text| parse_taint(text)).collect();
-    let mut taints = node.spec.as_ref().and_then(|spec| spec.taints.clone()).unwrap_or_default();
     taints.retain(|taint| !replaced.iter().any(|own| own.key == taint.key && own.effect == taint.effect));
     taints.extend(wanted.taints.iter().filter_map(|text| parse_taint(text)));
 
-    let annotations = BTreeMap::from([(MARKS_ANNOTATION, serde_json::to_string(&wanted)?)]);
+    let annotations = BTreeMap::from([(MARKS_ANNOTATION, serde_json::to_string(wanted)?)]);
     let metadata =
         json!({"resourceVersion": node.metadata.resource_version, "labels": labels, "annotations": annotations});
-    let patch = json!({"metadata": metadata, "spec": {"taints": taints}});
-    raw::send(client, "PATCH", &format!("/api/v1/nodes/{}", description.name), &patch).await?;
-    Ok(())
+    Ok(Some(json!({"metadata": metadata, "spec": {"taints": taints}})))
+}
+
+fn format_taint(taint: &Taint) -> String {
+    format!("{}={}:{}", taint.key, taint.value.as_deref().unwrap_or_default(), taint.effect)
 }
 
 fn parse_taint(text: &str) -> Option<Taint> {
@@ -114,4 +127,23 @@ pub(crate) async fn announce_registry(client: &Client, port: u16) -> anyhow::Res
     let api = Api::<ConfigMap>::namespaced(client.clone(), "kube-public");
     api.patch(NAME, &PatchParams::apply("coracle-dev").force(), &Patch::Apply(announcement)).unread().await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_that_were_removed_by_hand_come_back() {
+        let wanted =
+            NodeMarks { labels: [("zone".into(), "a".into())].into(), taints: ["gpu=:NoSchedule".into()].into() };
+        let patch = patch_for_marks(&Node::default(), &wanted).unwrap();
+        let marked: Node = apimachinery::json::from_str(&patch.as_ref().unwrap().to_string()).unwrap();
+        assert_eq!(patch_for_marks(&marked, &wanted).unwrap(), None);
+
+        let mut without_label = marked.clone();
+        without_label.metadata.labels = None;
+        assert_eq!(patch_for_marks(&without_label, &wanted).unwrap(), patch);
+        assert_eq!(patch_for_marks(&Node { spec: None, ..marked }, &wanted).unwrap(), patch);
+    }
 }
