@@ -254,7 +254,7 @@ impl Pod {
 
     /// The host ports that the pod uses: (address, protocol, port).
     pub fn host_ports(&self) -> impl Iterator<Item = (&str, &str, i32)> {
-        let sidecars = self.spec.init_containers.iter().filter(|c| c.restart_policy == "Always");
+        let sidecars = self.spec.init_containers.iter().filter(|c| pod_rules::is_sidecar(Some(&c.restart_policy)));
         let ports = self.spec.containers.iter().chain(sidecars).flat_map(|c| &c.ports);
         ports.filter(|p| p.host_port > 0).map(|p| {
             let address = if p.host_ip.is_empty() { "0.0.0.0" } else { &p.host_ip };

@@ -107,7 +107,7 @@ fn init(errors: &mut ErrorList, list_at: &Path, containers: &[Value], context: &
             errors.push(Error::duplicate(&at.child("name"), name));
         }
         host_port_conflicts(errors, || list_at.index(0), container, &mut BTreeSet::new());
-        if fields.restart_policy == "Always" {
+        if pod_rules::is_sidecar(fields.restart_policy.as_str()) {
             probe::validate_container(errors, &at, container, context.grace, context.os());
             continue;
         }

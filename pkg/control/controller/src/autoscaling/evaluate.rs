@@ -94,7 +94,7 @@ pub(super) fn requests(
             return Ok((name, milli(request).saturating_add(overhead.map_or(0, milli))));
         }
         let sidecars = spec.into_iter().flat_map(|spec| spec.init_containers.iter().flatten());
-        let sidecars = sidecars.filter(|own| own.restart_policy.as_deref() == Some("Always"));
+        let sidecars = sidecars.filter(|own| pod_rules::is_sidecar(own.restart_policy.as_deref()));
         let all = spec.into_iter().flat_map(|spec| &spec.containers).chain(sidecars);
         let chosen = all.filter(|own| container.is_none_or(|container| own.name == container));
         let sum: Result<i64, AutoscalerError> = chosen.map(|own| of_container(own, &name)).sum();

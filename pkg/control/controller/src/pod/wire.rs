@@ -298,7 +298,7 @@ fn named_ports(
     containers: Option<Vec<SpecContainer>>,
     init: Option<Vec<SpecContainer>>,
 ) -> Box<[(CompactString, i32, CompactString)]> {
-    let sidecars = init.into_iter().flatten().filter(|c| c.restart_policy.as_deref() == Some("Always"));
+    let sidecars = init.into_iter().flatten().filter(|c| pod_rules::is_sidecar(c.restart_policy.as_deref()));
     let ports = containers.into_iter().flatten().chain(sidecars).flat_map(|c| c.ports.unwrap_or_default());
     let named = ports.filter(|port| !port.name.is_empty());
     named.map(|port| (port.name, port.container_port, port.protocol)).collect()

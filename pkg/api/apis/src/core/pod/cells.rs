@@ -173,7 +173,7 @@ fn exit_reason(ended: &Value) -> String {
 }
 
 fn is_sidecar(container: &Value) -> bool {
-    container.text("restartPolicy") == "Always"
+    pod_rules::is_sidecar(Some(container.text("restartPolicy")))
 }
 
 fn find_sidecar(spec: &Value, status: &Value) -> bool {

@@ -90,7 +90,7 @@ fn divide(pod: &Pod, resource: &str) -> (Vec<(String, i64)>, Vec<ContainerExtend
                 resource_name: resource.to_owned(),
             });
         };
-        let is_lasting = at >= pod.spec.init_containers.len() || container.restart_policy == "Always";
+        let is_lasting = at >= pod.spec.init_containers.len() || pod_rules::is_sidecar(Some(&container.restart_policy));
         if is_lasting && count > 0 {
             map(&name);
             lasting.insert(0, (name, count));
