@@ -7,7 +7,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::DNS_PORT;
 
-/// Returns when no policy allows `node_port` without port 53. Each one that does gets an Event.
+/// Returns when no policy allows `node_port` without port 53. Each one that does gets an Event for its owner, and a
+/// line in the log for the administrator.
 pub async fn wait_until_adapted(informers: &Informers, recorder: &Recorder, node_port: u16) {
     let policies = informers.get::<NetworkPolicy>(WatchScope::all());
     let mut changes = policies.subscribe();
@@ -22,6 +23,7 @@ pub async fn wait_until_adapted(informers: &Informers, recorder: &Recorder, node
         // Only a shutdown ends the changes.
         let Some(change) = changes.next().await else { return std::future::pending().await };
         if let Some(policy) = change.new.filter(|policy| is_outdated(policy)) {
+            tracing::warn!(namespace = policy.metadata.namespace, policy = policy.metadata.name, "{message}");
             recorder.event(&client::recorder::reference(&*policy), EventType::Warning, "OutdatedDNSPort", &message);
         }
     }
