@@ -645,6 +645,33 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeMany"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// The same for one batch after another. Earlier versions do not know it.
+        pub async fn propose_batches(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::ProposeManyRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ProposeReply>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/coracle.peer.v1.Peer/ProposeBatches",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("coracle.peer.v1.Peer", "ProposeBatches"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// The index that a read has to wait for.
         pub async fn read_index(
             &mut self,
@@ -890,6 +917,20 @@ pub mod peer_server {
             request: tonic::Request<super::ProposeManyRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::ProposeManyStream>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ProposeBatches method.
+        type ProposeBatchesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ProposeReply, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// The same for one batch after another. Earlier versions do not know it.
+        async fn propose_batches(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ProposeManyRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ProposeBatchesStream>,
             tonic::Status,
         >;
         /// The index that a read has to wait for.
@@ -1333,6 +1374,54 @@ pub mod peer_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/coracle.peer.v1.Peer/ProposeBatches" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProposeBatchesSvc<T: Peer>(pub Arc<T>);
+                    impl<
+                        T: Peer,
+                    > tonic::server::StreamingService<super::ProposeManyRequest>
+                    for ProposeBatchesSvc<T> {
+                        type Response = super::ProposeReply;
+                        type ResponseStream = T::ProposeBatchesStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ProposeManyRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::propose_batches(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProposeBatchesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -148,6 +148,7 @@ impl PeerLinks {
             address: address.to_owned(),
             links: self.clone(),
             writes: Arc::default(),
+            write_streams: PeerQuestions::default(),
             term_requests: Arc::default(),
             terms: PeerQuestions::default(),
             read_indexes: PeerQuestions::default(),
@@ -214,6 +215,7 @@ pub(crate) struct PeerLink {
     links: Arc<PeerLinks>,
     /// Writes on their way to this peer.
     pub(crate) writes: Arc<ProposalBatches>,
+    pub(super) write_streams: PeerQuestions<proto::ProposeManyRequest, proto::ProposeReply>,
     /// The requests that confirm reads; one is on its way at a time.
     pub(crate) term_requests: Arc<CoalescedRequests>,
     terms: PeerQuestions<proto::TermRequest, proto::TermReply>,

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Status, Streaming};
@@ -19,24 +19,22 @@ pub(crate) struct QuestionStream<Q, S>(Mutex<StreamState<Q, S>>);
 /// A [`QuestionStream`] over gRPC.
 pub(crate) type PeerQuestions<Q, A> = QuestionStream<Q, Streaming<A>>;
 
-enum StreamState<Q, S> {
-    /// Also while a question is under way.
-    Closed,
-    Idle(OpenStream<Q, S>),
-    /// The peer has an earlier version.
-    Unknown {
-        since: Instant,
-    },
+struct StreamState<Q, S> {
+    /// Streams without an open question; at most one for each concurrent caller.
+    idle: Vec<OpenStream<Q, S>>,
+    /// When the peer turned out to have an earlier version.
+    unknown_since: Option<Instant>,
 }
 
-struct OpenStream<Q, S> {
-    questions: UnboundedSender<Q>,
-    answers: S,
+/// A stream that one caller owns. Dropping it closes the stream.
+pub(super) struct OpenStream<Q, S> {
+    pub(super) questions: UnboundedSender<Q>,
+    pub(super) answers: S,
 }
 
 impl<Q, S> Default for QuestionStream<Q, S> {
     fn default() -> Self {
-        Self(Mutex::new(StreamState::Closed))
+        Self(Mutex::new(StreamState { idle: Vec::new(), unknown_since: None }))
     }
 }
 
@@ -59,28 +57,52 @@ impl<Q: Clone, A, S: Stream<Item = Result<A, Status>> + Unpin> QuestionStream<Q,
         let (questions, asked) = unbounded();
         // Cannot fail, because the receiver is here.
         let _ = questions.unbounded_send(question);
-        let answers = open(asked).await.inspect_err(|status| {
-            if status.code() == Code::Unimplemented {
-                *self.0.lock() = StreamState::Unknown { since: Instant::now() };
-            }
-        })?;
+        let answers = open(asked).await.inspect_err(|status| self.note_refusal(status))?;
         self.answer_on(OpenStream { questions, answers }).await
+    }
+
+    /// A stream for a question that must not arrive twice. The peer has accepted it, and it is not known to be broken.
+    pub(super) async fn reserve<F>(
+        &self,
+        open: impl FnOnce(UnboundedReceiver<Q>) -> F,
+    ) -> Result<OpenStream<Q, S>, Status>
+    where
+        F: Future<Output = Result<S, Status>>,
+    {
+        while let Some(mut stream) = self.take()? {
+            // Nothing arrives on an idle stream but its end.
+            if stream.answers.next().now_or_never().is_none() {
+                return Ok(stream);
+            }
+        }
+
+        let (questions, asked) = unbounded();
+        let answers = open(asked).await.inspect_err(|status| self.note_refusal(status))?;
+        Ok(OpenStream { questions, answers })
+    }
+
+    /// Keeps a stream for the next caller. All its answers must have been read.
+    pub(super) fn release(&self, stream: OpenStream<Q, S>) {
+        self.0.lock().idle.push(stream);
+    }
+
+    fn note_refusal(&self, status: &Status) {
+        if status.code() == Code::Unimplemented {
+            self.0.lock().unknown_since = Some(Instant::now());
+        }
     }
 
     fn take(&self) -> Result<Option<OpenStream<Q, S>>, Status> {
         let mut state = self.0.lock();
-        if matches!(*state, StreamState::Unknown { since } if since.elapsed() < RETRY_UNKNOWN) {
+        if state.unknown_since.is_some_and(|since| since.elapsed() < RETRY_UNKNOWN) {
             return Err(Status::unimplemented("the other server has an earlier version"));
         }
-        match std::mem::replace(&mut *state, StreamState::Closed) {
-            StreamState::Idle(stream) => Ok(Some(stream)),
-            StreamState::Closed | StreamState::Unknown { .. } => Ok(None),
-        }
+        Ok(state.idle.pop())
     }
 
     async fn answer_on(&self, mut stream: OpenStream<Q, S>) -> Result<A, Status> {
         let answer = stream.answers.next().await.ok_or_else(|| Status::unavailable("the stream has ended"))??;
-        *self.0.lock() = StreamState::Idle(stream);
+        self.release(stream);
         Ok(answer)
     }
 }
@@ -90,7 +112,6 @@ mod tests {
     use std::cell::Cell;
     use std::future::{Ready, ready};
 
-    use futures::FutureExt as _;
     use futures::stream::BoxStream;
 
     use super::*;
@@ -112,6 +133,19 @@ mod tests {
         let opened = Cell::new(0);
         for question in 0..6 {
             assert_eq!(stream.ask(question, echo(&opened, 3)).await.unwrap(), question);
+        }
+        assert_eq!(opened.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_ended_while_idle_is_not_reserved() {
+        let streams = QuestionStream::default();
+        let opened = Cell::new(0);
+        for question in 0..4 {
+            let mut stream = streams.reserve(echo(&opened, 2)).await.unwrap();
+            stream.questions.unbounded_send(question).unwrap();
+            assert_eq!(stream.answers.next().await.unwrap().unwrap(), question);
+            streams.release(stream);
         }
         assert_eq!(opened.get(), 2);
     }

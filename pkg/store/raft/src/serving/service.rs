@@ -172,6 +172,15 @@ impl PeerService {
         }
     }
 
+    /// Writes the transactions at the same time. Each gets one reply, in their order.
+    fn write_batch(&self, batch: proto::ProposeManyRequest) -> Replies<proto::ProposeReply> {
+        let write = |transaction| {
+            let service = self.clone();
+            async move { Ok(service.write(transaction).await) }
+        };
+        Box::pin(batch.transactions.into_iter().map(write).collect::<FuturesOrdered<_>>())
+    }
+
     fn only_leader(&self) -> Result<(), ProposeError> {
         // Requests are forwarded only once: the sender has to find the leader itself.
         if self.core.leads() { Ok(()) } else { Err(ProposeError::NotLeader { leader: None }) }
@@ -199,6 +208,7 @@ fn marked(why: String, mark: &'static str, value: &str) -> Status {
 impl Peer for PeerService {
     type AppendStream = Replies<proto::AppendReply>;
     type ProposeManyStream = Replies<proto::ProposeReply>;
+    type ProposeBatchesStream = Replies<proto::ProposeReply>;
     type ReadIndexesStream = Replies<proto::ReadIndexReply>;
     type TermsStream = Replies<proto::TermReply>;
 
@@ -292,12 +302,16 @@ impl Peer for PeerService {
         request: Request<proto::ProposeManyRequest>,
     ) -> Result<Response<Self::ProposeManyStream>, Status> {
         self.admit(&request, PeerRequestKind::Member)?;
-        let write = |transaction| {
-            let service = self.clone();
-            async move { Ok(service.write(transaction).await) }
-        };
-        let replies: FuturesOrdered<_> = request.into_inner().transactions.into_iter().map(write).collect();
-        Ok(Response::new(Box::pin(replies)))
+        Ok(Response::new(self.write_batch(request.into_inner())))
+    }
+
+    async fn propose_batches(
+        &self,
+        request: Request<Streaming<proto::ProposeManyRequest>>,
+    ) -> Result<Response<Self::ProposeBatchesStream>, Status> {
+        let service = self.clone();
+        let batches = self.admit_each(request, PeerRequestKind::Member);
+        Ok(Response::new(Box::pin(batches.map_ok(move |(_, batch)| service.write_batch(batch)).try_flatten())))
     }
 
     async fn read_index(

@@ -10,6 +10,7 @@ mod dropped_calls;
 mod erase;
 mod failover;
 mod follower;
+mod forwarding;
 mod group;
 mod install;
 mod integrity;
