@@ -51,7 +51,8 @@ pub fn answer(
         return splice::protobuf(context.headers(), &head, messages?);
     }
     if render::is_partial_message(found, media) && media.form == Representation::PartialList {
-        let messages: ApiResult<_> = page.items.iter().map(|item| render::partial_message(item.body())).collect();
+        let messages: ApiResult<_> =
+            page.items.iter().map(|item| render::partial_message(item.body()).map(Bytes::from)).collect();
         return splice::protobuf(context.headers(), &partial_head(&head, media), messages?);
     }
     let items: ApiResult<Vec<Value>> =

@@ -195,8 +195,8 @@ pub fn cut(body: &[u8], version: MetaVersion) -> ApiResult<Vec<u8>> {
 }
 
 /// The same as a protobuf message.
-pub fn partial_message(body: &[u8]) -> ApiResult<Bytes> {
-    protobuf::partial_object_metadata(&mut at_metadata(body)?).map(Bytes::from).ok_or_else(malformed)
+pub fn partial_message(body: &[u8]) -> ApiResult<Vec<u8>> {
+    protobuf::partial_object_metadata(&mut at_metadata(body)?).ok_or_else(malformed)
 }
 
 /// Returns true if the response is protobuf, and can be made of the stored metadata.

@@ -3,7 +3,7 @@
 use apimachinery::GroupVersionKind;
 use serde_json::Value;
 
-use super::wire::{WireFields, WireValue, put_bytes, put_length, put_nested, varint_length};
+use super::wire::{WireFields, WireValue, field_length, put_bytes, put_length, varint_length};
 use super::{MAGIC, ProtobufError, Result, read, write};
 use crate::table::Type;
 
@@ -16,23 +16,36 @@ pub struct ProtobufEnvelope<'a> {
 impl ProtobufEnvelope<'_> {
     /// The bytes before a message of `length` bytes. No bytes follow it.
     pub fn head(&self, length: usize) -> Vec<u8> {
-        let mut out = Vec::with_capacity(MAGIC.len() + self.api_version.len() + self.kind.len() + 24);
+        let mut out = Vec::with_capacity(self.body_length(length) - length);
+        self.put_head(length, &mut out);
+        out
+    }
+
+    fn type_length(&self) -> usize {
+        field_length(self.api_version.len()) + field_length(self.kind.len())
+    }
+
+    /// The length of a complete body with a message of `length` bytes.
+    fn body_length(&self, length: usize) -> usize {
+        MAGIC.len() + field_length(self.type_length()) + 2 * field_length(0) + field_length(length)
+    }
+
+    fn put_head(&self, length: usize, out: &mut Vec<u8>) {
         out.extend_from_slice(MAGIC);
-        put_nested(&mut out, 1, |out| {
-            put_bytes(out, 1, self.api_version.as_bytes());
-            put_bytes(out, 2, self.kind.as_bytes());
-        });
+        put_length(out, 1, self.type_length());
+        put_bytes(out, 1, self.api_version.as_bytes());
+        put_bytes(out, 2, self.kind.as_bytes());
         // Encoding and media type are empty. They come before the message, so that it can be sent from where it is
         // stored.
-        put_bytes(&mut out, 3, b"");
-        put_bytes(&mut out, 4, b"");
-        put_length(&mut out, 2, length);
-        out
+        put_bytes(out, 3, b"");
+        put_bytes(out, 4, b"");
+        put_length(out, 2, length);
     }
 
     /// A complete body.
     pub fn around(&self, message: &[u8]) -> Vec<u8> {
-        let mut out = self.head(message.len());
+        let mut out = Vec::with_capacity(self.body_length(message.len()));
+        self.put_head(message.len(), &mut out);
         out.extend_from_slice(message);
         out
     }
@@ -161,18 +174,17 @@ pub struct WatchFrame<'a> {
 impl WatchFrame<'_> {
     /// Appends the frame of an object, given its message.
     pub fn put(&self, message: &[u8], out: &mut Vec<u8>) {
-        let head = self.envelope.head(message.len());
-        let object = head.len() + message.len();
+        let object = self.envelope.body_length(message.len());
         // Field 1 of RawExtension contains the object, and field 2 of the event contains that.
-        let raw = 1 + varint_length(object as u64) + object;
-        let event = 2 + self.event.len() + 1 + varint_length(raw as u64) + raw;
+        let raw = field_length(object);
+        let event = field_length(self.event.len()) + field_length(raw);
         out.reserve(event + 4);
         // A body is far smaller than this limit.
         out.extend_from_slice(&u32::try_from(event).unwrap_or(u32::MAX).to_be_bytes());
         put_bytes(out, 1, self.event.as_bytes());
         put_length(out, 2, raw);
         put_length(out, 1, object);
-        out.extend_from_slice(&head);
+        self.envelope.put_head(message.len(), out);
         out.extend_from_slice(message);
     }
 }

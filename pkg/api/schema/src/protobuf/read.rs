@@ -62,7 +62,7 @@ fn message(
             return Err(ProtobufError::IllegalTag(type_.short_name(), number, wire.number()));
         }
         let Ok(number) = u8::try_from(number) else { continue };
-        let here = |f: &Field| f.wire().strip_prefix(prefix).is_some_and(|rest| rest.first() == Some(&number));
+        let here = |f: &Field| f.wire().get(prefix.len()) == Some(&number) && f.wire().starts_with(prefix);
         let Some(found) = type_.fields().find(here) else { continue };
         match (&found.wire()[prefix.len()..], wire) {
             // Programs put random bytes into a Secret's `stringData`. They must reach `data` unchanged.
@@ -87,10 +87,7 @@ fn set(field: Field, wire: WireValue<'_>, object: &mut Map<String, Value>, depth
             let value = value(field, wire, depth)?;
             object.insert(name.to_owned(), value);
         }
-        TypeContainer::List => {
-            let items = items(field, wire, depth)?;
-            list_of(object, name).extend(items);
-        }
+        TypeContainer::List => push_items(field, wire, list_of(object, name), depth)?,
         TypeContainer::ListOfLists => {
             let inner = inner_list(field, wire, depth)?;
             list_of(object, name).push(inner);
@@ -116,17 +113,20 @@ fn list_of<'a>(object: &'a mut Map<String, Value>, name: &str) -> &'a mut Vec<Va
     }
 }
 
-/// A single item, or several packed numbers.
-fn items(field: Field, wire: WireValue<'_>, depth: DecodeBudget<'_>) -> Result<Vec<Value>> {
+/// Appends a single item, or several packed numbers.
+fn push_items(field: Field, wire: WireValue<'_>, values: &mut Vec<Value>, depth: DecodeBudget<'_>) -> Result<()> {
     let numeric = matches!(field.base(), BaseType::Int32 | BaseType::Int64 | BaseType::Bool);
-    let (WireValue::Bytes(bytes), true) = (wire, numeric) else { return Ok(vec![value(field, wire, depth)?]) };
+    let (WireValue::Bytes(bytes), true) = (wire, numeric) else {
+        values.push(value(field, wire, depth)?);
+        return Ok(());
+    };
+
     let mut parts = WireFields(bytes);
-    let mut values = Vec::new();
     while !parts.0.is_empty() {
         depth.spend(size::VALUE)?;
         values.push(value(field, WireValue::Varint(parts.varint()?), depth)?);
     }
-    Ok(values)
+    Ok(())
 }
 
 /// The list inside an entry: a message whose field 1 is repeated.

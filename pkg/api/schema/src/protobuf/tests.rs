@@ -242,3 +242,23 @@ fn strings_may_hold_any_bytes() {
     assert_eq!((&secret["data"], secret.get("stringData")), (&json!({"a": "/wA="}), None));
     assert_eq!(read("v1", "ConfigMap", &entry(2, b"1\xe2\x82")).unwrap()["data"]["a"], "1\u{fffd}\u{fffd}");
 }
+
+#[test]
+fn a_length_that_is_filled_in_equals_one_that_is_known() {
+    for length in [0, 127, 128, 16_383, 16_384, 1 << 21] {
+        let content: Vec<u8> = (0..=u8::MAX).cycle().take(length).collect();
+        let [mut nested, mut plain] = [vec![7], vec![7]];
+        wire::put_nested(&mut nested, 1, |out| out.extend_from_slice(&content));
+        wire::put_bytes(&mut plain, 1, &content);
+        assert!(nested == plain, "{length}");
+        assert_eq!(wire::field_length(length), plain.len() - 1);
+    }
+}
+
+#[test]
+fn fields_are_transcoded_in_any_order_and_after_unknown_ones() {
+    let type_ = Type::lookup("", "v1", "ConfigMap").unwrap();
+    let json = r#"{"metadata":{"a":1,"uid":"u","name":"é\n"},"data":{"k\"":"é"},"immutable":true}"#;
+    let by_tree = message(type_, &serde_json::from_str(json).unwrap());
+    assert_eq!(message_of_json(type_, json.as_bytes()), Some(by_tree));
+}

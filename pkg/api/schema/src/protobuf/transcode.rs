@@ -1,11 +1,12 @@
 //! Converts stored JSON to a message in one pass. The result equals the message of its tree, except that embedded JSON,
 //! such as the field owners, is copied as it is stored.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use apimachinery::compact::{FieldProjection, JsonCursor, unescape};
 
-use super::wire::{put_bytes, put_nested};
+use super::wire::{field_length, put_bytes, put_length, put_nested};
 use super::write::{self, PresentField};
 use crate::table::{BaseType, Field, Type, TypeContainer};
 
@@ -26,6 +27,14 @@ pub fn partial_object_metadata(cursor: &mut JsonCursor<'_>) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// The bytes of a string, given the text between its quotes. The server wrote it, so it is UTF-8.
+fn string_bytes(text: &[u8]) -> Option<Cow<'_, [u8]>> {
+    if text.contains(&b'\\') {
+        return Some(unescape(text)?.into_owned().into_bytes().into());
+    }
+    Some(text.into())
+}
+
 /// Buffers that all levels of a message share.
 #[derive(Default)]
 struct Transcoder {
@@ -40,10 +49,14 @@ impl Transcoder {
     fn structure(&mut self, type_: Type, cursor: &mut JsonCursor<'_>, out: &mut Vec<u8>) -> Option<()> {
         let start = out.len();
         let outer = self.written.len();
+        let mut later_fields = type_.fields();
         cursor.fields(|cursor, name| {
             let is_null = cursor.rest().first() == Some(&b'n');
-            let known =
-                type_.field(std::str::from_utf8(name).ok()?).filter(|of| !is_null || of.base() == BaseType::Any);
+            // Stored objects have the order of the type's fields, so one walk through both finds them all.
+            let known = later_fields
+                .find(|of| of.name().as_bytes() == name)
+                .or_else(|| type_.field(std::str::from_utf8(name).ok()?))
+                .filter(|of| !is_null || of.base() == BaseType::Any);
             let Some((of, number)) = known.and_then(|of| Some((of, *of.wire().last()?))) else {
                 return cursor.skip().map(drop);
             };
@@ -54,9 +67,13 @@ impl Transcoder {
             }
             Some(())
         })?;
-        if self.keeps_json_order {
+
+        let written = &self.written[outer..];
+        if written.iter().all(|field| field.wire.len() == 1) && written.is_sorted_by_key(|field| field.wire[0]) {
+            self.written.truncate(outer);
             return Some(());
         }
+
         // JSON orders the fields by name, and the message by number.
         self.unordered.clear();
         self.unordered.extend_from_slice(&out[start..]);
@@ -74,7 +91,7 @@ impl Transcoder {
             (TypeContainer::List, b'[') => cursor.items(|cursor| self.value(of, number, cursor, out)),
             (TypeContainer::Map, b'{') => cursor.fields(|cursor, key| {
                 let mut written = None;
-                write::entry(number, &unescape(key)?, out, |out| written = self.value(of, 2, cursor, out));
+                write::entry(number, &string_bytes(key)?, out, |out| written = self.value(of, 2, cursor, out));
                 written
             }),
             _ => cursor.project(FieldProjection::All).map(|tree| write::field(of, number, &tree, out)),
@@ -83,7 +100,7 @@ impl Transcoder {
 
     fn value(&mut self, of: Field, number: u8, cursor: &mut JsonCursor<'_>, out: &mut Vec<u8>) -> Option<()> {
         match (of.base(), cursor.rest().first()?) {
-            (BaseType::String, b'"') => put_bytes(out, number, unescape(cursor.string()?)?.as_bytes()),
+            (BaseType::String, b'"') => put_bytes(out, number, &string_bytes(cursor.string()?)?),
             (BaseType::Time | BaseType::MicroTime, b'"') => {
                 let text = unescape(cursor.string()?)?;
                 put_nested(out, number, |out| write::instant(&text, out));
@@ -96,7 +113,8 @@ impl Transcoder {
             }
             (BaseType::Any, b'{') => {
                 let json = cursor.skip()?;
-                put_nested(out, number, |out| put_bytes(out, 1, json));
+                put_length(out, number, field_length(json.len()));
+                put_bytes(out, 1, json);
             }
             _ => write::put(of, number, &cursor.project(FieldProjection::All)?, out),
         }

@@ -121,6 +121,11 @@ pub fn varint_length(value: u64) -> usize {
     (70 - (value | 1).leading_zeros() as usize) / 7
 }
 
+/// Encoded length of a field with a number below 16 that holds `length` bytes.
+pub fn field_length(length: usize) -> usize {
+    1 + varint_length(length as u64) + length
+}
+
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -166,7 +171,10 @@ pub fn put_nested(out: &mut Vec<u8>, number: u8, write: impl FnOnce(&mut Vec<u8>
         out[at] = short;
         return;
     }
-    let mut digits = Vec::with_capacity(5);
-    put_varint(&mut digits, length as u64);
-    out.splice(at..=at, digits);
+
+    // The first digit has its place. The others move from the end to the front.
+    let digits = varint_length(length as u64);
+    put_varint(out, length as u64);
+    out[at] = out.remove(at + 1 + length);
+    out[at + 1..].rotate_right(digits - 1);
 }

@@ -65,21 +65,21 @@ pub(super) fn field(field: Field, number: u8, value: &Value, out: &mut Vec<u8>) 
         }
         (TypeContainer::Map, Value::Object(map)) => {
             for (key, value) in map {
-                entry(number, key, out, |out| put(field, 2, value, out));
+                entry(number, key.as_bytes(), out, |out| put(field, 2, value, out));
             }
         }
         (TypeContainer::MapOfLists, Value::Object(map)) => {
             for (key, list) in map {
-                entry(number, key, out, |out| put_nested(out, 2, |out| inner_list(field, list, out)));
+                entry(number, key.as_bytes(), out, |out| put_nested(out, 2, |out| inner_list(field, list, out)));
             }
         }
         _ => {}
     }
 }
 
-pub(super) fn entry(number: u8, key: &str, out: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn entry(number: u8, key: &[u8], out: &mut Vec<u8>, value: impl FnOnce(&mut Vec<u8>)) {
     put_nested(out, number, |out| {
-        put_bytes(out, 1, key.as_bytes());
+        put_bytes(out, 1, key);
         value(out);
     });
 }
