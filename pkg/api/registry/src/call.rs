@@ -141,7 +141,7 @@ pub trait AdmissionHook: Send + Sync {
         object: Option<&Value>,
         old: Option<&Value>,
     ) -> ApiResult<()>;
-    /// Whether a new object needs its `managedFields` for admission.
+    /// Whether a written object needs its `managedFields` for admission.
     fn reads_managed_fields(&self) -> bool {
         false
     }

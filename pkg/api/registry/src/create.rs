@@ -25,7 +25,7 @@ pub(crate) enum FieldOwnership {
 
 /// An object that is ready to be stored.
 ///
-/// The `managedFields` of a new object are kept as text beside it: to build a tree that is serialized once and dropped
+/// New `managedFields` are kept as text beside it: to build a tree that is serialized once and dropped
 /// would take a tenth of the time of a pod's creation. The tree is built only for webhooks and policies.
 pub(crate) struct PreparedObject {
     pub object: Value,
@@ -46,15 +46,29 @@ impl PreparedObject {
 
     /// The result of a dry run: the serialized object, with `managedFields` inserted into the tree.
     pub(crate) fn dry_run(&mut self, resource: &Resource) -> ApiResult<Bytes> {
+        self.make_whole();
+        answer(resource, &self.object)
+    }
+
+    /// Moves `managedFields` into the tree.
+    pub(crate) fn make_whole(&mut self) {
         if let Some(text) = self.managed_fields.take() {
             // Serialized by this process, so it is valid JSON.
             managed::put(&mut self.object, apimachinery::tree::parse_text(&text).ok());
         }
-        answer(resource, &self.object)
+    }
+
+    /// [`size::check`] of the object together with its `managedFields`.
+    pub(crate) fn check_size(&mut self, old: &Value) -> ApiResult<()> {
+        if self.managed_fields.as_ref().is_some_and(|text| size::has_room_for(&self.object, managed::FIELD, text)) {
+            return Ok(());
+        }
+        self.make_whole();
+        size::check(&self.object, Some(old))
     }
 
     /// Drops `managedFields`; returns false if there are none.
-    fn forget_owners(&mut self) -> bool {
+    pub(crate) fn forget_owners(&mut self) -> bool {
         self.managed_fields.take().is_some() | managed::take(&mut self.object).is_some()
     }
 }

@@ -6,7 +6,8 @@
 
 use apimachinery::decode::TypeError;
 use apimachinery::managed::{
-    self, AppliedConfiguration, ManagedFieldsUpdater, OrderedTree, OwnershipFilter, VersionConverter, WritingManager,
+    self, AppliedConfiguration, FieldManagers, ManagedFieldsUpdater, OrderedTree, OwnershipFilter, VersionConverter,
+    WritingManager,
 };
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::patch::{MergeSchema, TypeId};
@@ -15,9 +16,10 @@ use model::{Resource, ResourceCatalogue};
 use serde_json::{Map, Value};
 
 use crate::call::WriteCall;
+use crate::create::PreparedObject;
 use crate::{Registry, metadata};
 
-const FIELD: &str = "managedFields";
+pub(crate) const FIELD: &str = "managedFields";
 
 /// Checks a new object before it is written; the second argument is the old one, `None` on creation.
 pub type Check<'a> = dyn Fn(&Value, Option<&Value>) -> ApiResult<()> + Send + Sync + 'a;
@@ -140,14 +142,22 @@ pub(crate) fn own_made(resource: &Resource, object: &mut Value) {
 pub(crate) const SERVER: &str = "kube-apiserver";
 
 /// The `apiVersion` that the client uses.
-fn api_version(call: &WriteCall<'_>) -> String {
+pub(crate) fn api_version(call: &WriteCall<'_>) -> String {
     GroupVersion::new(call.resource.group, call.version.name).to_string()
+}
+
+fn writer<'a>(call: &WriteCall<'a>, api_version: &'a str, now: &'a str) -> WritingManager<'a> {
+    WritingManager { manager: call.field_manager, api_version, subresource: call.subresource, now }
+}
+
+/// Whether the client uses the storage version.
+pub(crate) fn is_in_storage_version(call: &WriteCall<'_>) -> bool {
+    call.version.name == call.resource.storage_version && call.resource.group == call.resource.storage_group
 }
 
 /// The object in the client's version; `None` if it is the same.
 fn seen(call: &WriteCall<'_>, object: &Value) -> Option<Value> {
-    let same = call.version.name == call.resource.storage_version && call.resource.group == call.resource.storage_group;
-    if same || call.resource.form.is_some() {
+    if is_in_storage_version(call) || call.resource.form.is_some() {
         return None;
     }
     let mut view = object.clone();
@@ -178,21 +188,25 @@ impl Registry {
         let kind = UnstoredKind(kind);
         let now = metadata::now();
         let api_version = &kind.api_version();
-        let writer =
-            WritingManager { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
+        let writer = writer(call, api_version, &now);
         let managers = managed::track_create(ManagedFieldsUpdater::new(&kind), object, writer);
         put(object, managers.encode());
     }
 
     /// Makes the caller the owner of the fields that differ between `old` and `new`, both in the storage version.
-    pub(crate) fn own_changed(&self, call: &WriteCall<'_>, old: &Value, new: &mut Value) {
+    /// Returns the new owners and removes `managedFields` from `new`. If the owners stay, it gets those of `old` instead.
+    pub(crate) fn own_changed(&self, call: &WriteCall<'_>, old: &Value, new: &mut Value) -> Option<FieldManagers> {
         let kind = self.kind(call, call.subresource);
         let old_view = seen(call, old);
         let new_view = seen(call, new);
         let old = old_view.as_ref().unwrap_or(old);
         let view = new_view.as_ref().unwrap_or(new);
-        let list = changed_by(&kind, call, &api_version(call), old, view);
-        put(new, list);
+
+        let (version, now) = (api_version(call), metadata::now());
+        let writer = writer(call, &version, &now);
+        let managers = managed::managers_after_update(ManagedFieldsUpdater::new(&kind), old, view, writer);
+        put(new, old.at("metadata/managedFields").filter(|_| managers.is_none()).cloned());
+        managers
     }
 
     /// Applies the configuration to `live`, which is in the caller's version. Returns the object in canonical form.
@@ -223,7 +237,7 @@ pub(crate) fn changed_by(
     new: &Value,
 ) -> Option<Value> {
     let now = metadata::now();
-    let writer = WritingManager { manager: call.field_manager, api_version, subresource: call.subresource, now: &now };
+    let writer = writer(call, api_version, &now);
     managed::track_update(ManagedFieldsUpdater::new(kind), old, new, writer)
 }
 
@@ -245,8 +259,7 @@ pub(crate) fn apply_to(
     let ApplyRequest { config, force, check } = application;
     let version = GroupVersion::new(&*gvk.group, &*gvk.version).to_string();
     let now = metadata::now();
-    let writer =
-        WritingManager { manager: call.field_manager, api_version: &version, subresource: call.subresource, now: &now };
+    let writer = writer(call, &version, &now);
     let mut object = managed::apply(
         ManagedFieldsUpdater::new(kind),
         live,
@@ -303,16 +316,17 @@ pub(crate) fn is_too_large(error: &ApiError) -> bool {
 }
 
 /// Returns true if `new` and `old` differ at most in the times of `managedFields`, which is not worth a write.
-pub(crate) fn is_unchanged(new: &Value, old: &Value) -> bool {
-    let (Some(new), Some(old)) = (new.as_object(), old.as_object()) else { return new == old };
-    let new_metadata = metadata_of(new);
-    let old_metadata = metadata_of(old);
-    let lists = (new_metadata.and_then(|m| m.get(FIELD)), old_metadata.and_then(|m| m.get(FIELD)));
-    let same_lists = match lists {
+pub(crate) fn is_unchanged(new: &mut PreparedObject, old: &Value) -> bool {
+    let (Some(fields), Some(before)) = (new.object.as_object(), old.as_object()) else { return new.object == *old };
+    if !same_but(metadata_of(fields), metadata_of(before), FIELD) || !same_but(Some(fields), Some(before), "metadata") {
+        return false;
+    }
+
+    new.make_whole();
+    match (new.object.at("metadata/managedFields"), old.at("metadata/managedFields")) {
         (Some(new), Some(old)) => same_but_times(new, old),
         (new, old) => new == old,
-    };
-    same_lists && same_but(new_metadata, old_metadata, FIELD) && same_but(Some(new), Some(old), "metadata")
+    }
 }
 
 fn metadata_of(object: &Map<String, Value>) -> Option<&Map<String, Value>> {

@@ -182,6 +182,9 @@ impl Registry {
             }
             ObjectChange::Patch(patch) => (patch(view()?)?, FieldOwnership::Writer),
             ObjectChange::Settled(patch) => (patch(view()?)?, FieldOwnership::Settled),
+            ObjectChange::Apply(application) if old.api_version() == managed::api_version(call) => {
+                (self.apply(call, Some(old), application)?, FieldOwnership::Settled)
+            }
             ObjectChange::Apply(application) => {
                 (self.apply(call, Some(&view()?), application)?, FieldOwnership::Settled)
             }
@@ -208,37 +211,72 @@ impl Registry {
         forms::to_judged(call.resource, call.version, &mut new)?;
         strategy.default(&mut new);
         size::check(&new, Some(&old))?;
-        if ownership == FieldOwnership::Writer {
-            self.own_changed(call, &old, &mut new);
+
+        let mut built = self.mutate_update(call, new, &old, ownership).await?;
+        if owners == ManagedFieldsMode::Dropped {
+            built.forget_owners();
         }
-        let review = call.review(Operation::Update, call.name);
-        call.admission.mutate(&review, Some(&mut new), Some(&old)).await?;
-        if new.at("metadata/managedFields").is_some_and(managed::is_spoilt) {
-            call.warn(managed::SPOILT);
-            self.own_changed(call, &old, &mut new);
-        }
-        metadata::dedup_owners(call, &mut new, DuplicateOwnerStage::AfterAdmission);
-        metadata::settle_namespace(call, &mut new)?;
-        strategy.default(&mut new);
-        size::check(&new, Some(&old))?;
+
+        let new = &mut built.object;
         // Endpoints that write a part of the object restore the rest, except for `managedFields`.
-        let list = managed::take(&mut new);
-        self.prepare_update(call, &mut new, &old)?;
-        managed::put(&mut new, list.filter(|_| owners == ManagedFieldsMode::Kept));
-        call.admission.validate(&review, Some(&new), Some(&old)).await?;
-        if is_finished(&new) {
+        let list = managed::take(new);
+        self.prepare_update(call, new, &old)?;
+        managed::put(new, list);
+        let review = call.review(Operation::Update, call.name);
+        call.admission.validate(&review, Some(new), Some(&old)).await?;
+        if is_finished(new) {
             if call.dry_run {
-                return finish(call, PreparedObject::whole(new), attempt);
+                return finish(call, built, attempt);
             }
             return Ok(self.services.removal(call.resource, &old));
         }
-        attempt.charged = self.charge(&review, &new, Some(&old)).await?;
-        attempt.charged.companions.extend(self.services.allocate(call, &mut new, Some(&old)).await?);
-        if managed::is_unchanged(&new, &old) && !forms::needs_migration(call.resource, stored) {
+
+        attempt.charged = self.charge(&review, new, Some(&old)).await?;
+        attempt.charged.companions.extend(self.services.allocate(call, new, Some(&old)).await?);
+        if managed::is_unchanged(&mut built, &old) && !forms::needs_migration(call.resource, stored) {
             attempt.dry = call.dry_run.then(|| forms::current_body(call.resource, stored.clone())).transpose()?;
             return Ok(storage::UpdateChange::Keep);
         }
-        finish(call, PreparedObject::whole(new), attempt)
+        finish(call, built, attempt)
+    }
+
+    /// Finds the owners of the changed fields, runs mutating admission and completes its result.
+    async fn mutate_update(
+        &self,
+        call: &WriteCall<'_>,
+        new: Value,
+        old: &Value,
+        ownership: FieldOwnership,
+    ) -> ApiResult<PreparedObject> {
+        let mut built = PreparedObject::whole(new);
+        let new = &mut built.object;
+        if ownership == FieldOwnership::Writer
+            && let Some(managers) = self.own_changed(call, old, new)
+        {
+            // Conversion webhooks see the list too.
+            if call.admission.reads_managed_fields() || !managed::is_in_storage_version(call) {
+                managed::put(new, managers.encode());
+            } else {
+                built.managed_fields = managers.to_json();
+            }
+        }
+
+        call.admission.mutate(&call.review(Operation::Update, call.name), Some(new), Some(old)).await?;
+        if let Some(list) = new.at("metadata/managedFields") {
+            built.managed_fields = None;
+            if managed::is_spoilt(list) {
+                call.warn(managed::SPOILT);
+                if let Some(managers) = self.own_changed(call, old, new) {
+                    managed::put(new, managers.encode());
+                }
+            }
+        }
+
+        metadata::dedup_owners(call, new, DuplicateOwnerStage::AfterAdmission);
+        metadata::settle_namespace(call, new)?;
+        call.resource.strategy.default(new);
+        built.check_size(old)?;
+        Ok(built)
     }
 
     /// Restores protected fields of `new` and validates it.

@@ -105,6 +105,13 @@ pub fn check(object: &Value, old: Option<&Value>) -> ApiResult<()> {
     }
 }
 
+/// Whether an object is sure to stay within the limits if this JSON becomes a field of its `metadata`.
+pub fn has_room_for(object: &Value, name: &str, json: &str) -> bool {
+    let (weight, depth) = measure_without_owners(object);
+    let field = MAP + KEY + name.len() + VALUE + weight_of_json(json.as_bytes());
+    weight + field <= WEIGHT_MAX && depth <= DEPTH_MAX
+}
+
 /// `managedFields` mirror the object a few levels deeper, so `metadata` does not count for the depth.
 fn measure_without_owners(object: &Value) -> (usize, usize) {
     object.as_object().into_iter().flatten().fold((0, 0), |(weight, depth), (name, value)| {
@@ -133,6 +140,15 @@ mod tests {
         assert_eq!(check(&wide(70_000), None), Ok(()));
         assert_eq!(check(&wide(80_000), None).unwrap_err().code(), 413);
         assert_eq!(check(&wide(80_000), Some(&wide(80_001))), Ok(()));
+    }
+
+    #[test]
+    fn text_beside_an_object_counts_for_its_weight() {
+        let list = |count| json!(vec![json!({}); count]);
+        let object = json!({ "spec": list(70_000) });
+        assert!(has_room_for(&object, "a", &list(10).to_string()));
+        assert!(!has_room_for(&object, "a", &list(10_000).to_string()));
+        assert!(!has_room_for(&nested(DEPTH_MAX + 1), "a", "[]"));
     }
 
     #[test]

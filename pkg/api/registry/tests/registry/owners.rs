@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 /// Adds a label and, optionally, damages `managedFields`.
 struct Meddler {
     spoils: bool,
+    reads: bool,
 }
 
 #[async_trait]
@@ -23,19 +24,23 @@ impl AdmissionHook for Meddler {
         Ok(())
     }
 
-    async fn validate(&self, _: &AdmissionRequest<'_>, _: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
+    async fn validate(&self, _: &AdmissionRequest<'_>, new: Option<&Value>, _: Option<&Value>) -> ApiResult<()> {
+        assert!(!self.reads || new.unwrap().at("metadata/managedFields").is_some());
         Ok(())
+    }
+
+    fn reads_managed_fields(&self) -> bool {
+        self.reads
     }
 }
 
 /// The fields of the single owner after creation and after an update, and the warnings.
-async fn owned(spoils: bool) -> (Value, Value, Vec<String>) {
+async fn owned(meddler: Meddler) -> (Value, Value, Vec<String>) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let storage = storage::Storage::open(storage::Config::new(directory.path().join("db"))).await.unwrap();
     let options = registry::Options { storage, resources: apis::resources(), services: ServiceOptions::default() };
     let registry = Registry::new(options).unwrap();
     let user = UserInfo::new("test", []);
-    let meddler = Meddler { spoils };
     let found = registry.built_in().newest("", "configmaps").unwrap();
     let call = WriteCall {
         resource: found.resource,
@@ -67,8 +72,15 @@ async fn owned(spoils: bool) -> (Value, Value, Vec<String>) {
 }
 
 #[tokio::test]
+async fn owners_are_the_same_whether_admission_reads_them_or_not() {
+    for spoils in [false, true] {
+        assert_eq!(owned(Meddler { spoils, reads: true }).await, owned(Meddler { spoils, reads: false }).await);
+    }
+}
+
+#[tokio::test]
 async fn fields_added_by_admission_have_no_owner() {
-    let (made, changed, warnings) = owned(false).await;
+    let (made, changed, warnings) = owned(Meddler { spoils: false, reads: false }).await;
     assert_eq!(made, json!({ "f:data": { ".": {}, "f:a": {} } }));
     assert_eq!(changed, json!({ "f:data": { ".": {}, "f:a": {}, "f:b": {} } }));
     assert!(warnings.is_empty(), "{warnings:?}");
@@ -76,7 +88,7 @@ async fn fields_added_by_admission_have_no_owner() {
 
 #[tokio::test]
 async fn managed_fields_damaged_by_admission_are_rebuilt() {
-    let (made, changed, warnings) = owned(true).await;
+    let (made, changed, warnings) = owned(Meddler { spoils: true, reads: false }).await;
     assert_eq!(made["f:data"], json!({ ".": {}, "f:a": {} }));
     assert_eq!(changed["f:data"], json!({ ".": {}, "f:a": {}, "f:b": {} }));
     assert_eq!(warnings.len(), 2);

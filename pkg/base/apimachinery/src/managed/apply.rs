@@ -97,12 +97,13 @@ fn merge(
     let types = updater.types();
     let set = updater.settable(types.collect(shape, config));
     let own = writer.entry(ManagerOperation::Apply, set);
-    let last = managers.find(&own).cloned();
-    managers.put(own.clone());
-    let merged = types.merge(shape, live, config);
+    let last = managers.put(own.clone());
+    let merged = types.merge(shape, live.clone(), config);
     let object = match &last {
-        Some(last) => updater.prune(merged, writer.api_version, &managers, last),
-        None => merged,
+        Some(last) if updater.may_prune(&merged, &managers, last) => {
+            updater.prune(merged, writer.api_version, &managers, last)
+        }
+        _ => merged,
     };
     let from = VersionedObject { object: live, api_version: writer.api_version };
     let comparison = updater.compare(live, &object, writer.api_version).unwrap_or_default();
@@ -115,8 +116,8 @@ fn merge(
         // All remaining conflicts are with fields that kubectl itself set before.
         let _ = updater.take(from, &object, &comparison, &mut managers, Some(&own), true);
     }
-    let fields = updater.owned(own.fields.clone());
     managers.0.retain(|entry| !entry.is_same_manager(&own));
+    let fields = updater.owned(own.fields);
     if !fields.is_empty() {
         // As upstream, an apply that changes no value keeps the previous time, if there was one.
         let time = if object == *live { last.and_then(|last| last.time) } else { own.time.clone() };

@@ -91,17 +91,6 @@ impl TypedWalker<'_> {
 
     fn claim_items(self, shape: MergeShape<'_>, items: &[Value]) -> FieldSet {
         let inner = self.item(shape);
-        let mut set = FieldSet::with_capacity(items.len());
-        let mut items = self.sorted(shape, items).into_iter().peekable();
-        while let Some((element, item)) = items.next() {
-            let mut has_twin = false;
-            while items.next_if(|(other, _)| *other == element).is_some() {
-                has_twin = true;
-            }
-            // For items with the same key, only their existence can be recorded.
-            let spot = if has_twin { FieldSetNode::MEMBER } else { self.claim(inner, ComparisonBase::Nothing, item) };
-            set.add(element, spot);
-        }
-        set
+        self.of_each_item(shape, items, |item| self.claim(inner, ComparisonBase::Nothing, item))
     }
 }

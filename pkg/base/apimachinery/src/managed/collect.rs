@@ -1,7 +1,6 @@
 //! Collects the fields of an object.
 
 use serde_json::Value;
-use sorting::Sort as _;
 
 use super::element::PathElement;
 use super::set::{FieldSet, FieldSetChild as SetNode, FieldSetNode};
@@ -13,7 +12,7 @@ impl<'a> TypedWalker<'a> {
         match node(shape, value) {
             TypedValue::Leaf => FieldSet::default(),
             TypedValue::Fields(map) => {
-                let mut set = FieldSet::default();
+                let mut set = FieldSet::with_capacity(map.len());
                 for (name, value) in map {
                     let known = self.field(shape, name);
                     // Keys of maps are members themselves; fields of structs only through their content.
@@ -39,20 +38,26 @@ impl<'a> TypedWalker<'a> {
     }
 
     fn collect_items(self, shape: MergeShape<'_>, items: &[Value]) -> FieldSet {
-        let mut set = FieldSet::default();
-        let mut seen: Vec<(PathElement, usize)> = Vec::with_capacity(items.len());
-        for (i, item) in items.iter().enumerate() {
-            // Lists were checked before, so an item without a key has no field.
-            let Ok(element) = self.element(shape, item) else { continue };
-            seen.push((element, i));
-        }
-        seen.sort_stable_by(|a, b| a.0.cmp(&b.0));
         let inner = self.item(shape);
-        for twins in seen.chunk_by(|a, b| a.0 == b.0) {
-            let [(element, first), ..] = twins else { continue };
+        self.of_each_item(shape, items, |item| FieldSetNode { member: true, below: self.collect(inner, item) })
+    }
+
+    /// The set of a list's items, given the fields of one. An item without a key has no field.
+    pub(super) fn of_each_item(
+        self,
+        shape: MergeShape<'_>,
+        items: &[Value],
+        fields_of: impl Fn(&Value) -> FieldSetNode,
+    ) -> FieldSet {
+        let mut set = FieldSet::with_capacity(items.len());
+        let mut items = self.sorted(shape, items).into_iter().peekable();
+        while let Some((element, item)) = items.next() {
+            let mut has_twin = false;
+            while items.next_if(|(other, _)| *other == element).is_some() {
+                has_twin = true;
+            }
             // For items with the same key, only their existence can be recorded.
-            let below = if twins.len() > 1 { FieldSet::default() } else { self.collect(inner, &items[*first]) };
-            set.add(element.clone(), FieldSetNode { member: true, below });
+            set.add(element, if has_twin { FieldSetNode::MEMBER } else { fields_of(item) });
         }
         set
     }

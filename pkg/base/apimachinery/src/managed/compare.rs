@@ -42,7 +42,7 @@ impl SubtreeChange {
     }
 
     /// Adds the changes at `element`.
-    fn push(&mut self, element: PathElement, inner: Self) {
+    fn push(&mut self, element: &PathElement, inner: Self) {
         let SubtreeChange { added, modified, removed } = inner;
         let sides = [(&mut self.added, added), (&mut self.modified, modified), (&mut self.removed, removed)];
         // Usually only one kind of change is not empty.
@@ -62,10 +62,10 @@ impl TypedWalker<'_> {
     }
 
     fn change(self, shape: MergeShape<'_>, old: Option<&Value>, new: Option<&Value>) -> SubtreeChange {
-        // Most parts of two objects are equal, which needs no schema to find out.
-        if old == new {
-            return SubtreeChange::default();
-        }
+        if old == new { SubtreeChange::default() } else { self.change_of_unequal(shape, old, new) }
+    }
+
+    fn change_of_unequal(self, shape: MergeShape<'_>, old: Option<&Value>, new: Option<&Value>) -> SubtreeChange {
         let old_node = old.map(|v| node(shape, v));
         let new_node = new.map(|v| node(shape, v));
         let mut change = match (old_node, new_node) {
@@ -122,14 +122,18 @@ impl TypedWalker<'_> {
             let has_new = at(news.peek());
             let left = if has_old { olds.next().map(|(_, v)| v) } else { old.and(default) };
             let right = if has_new { news.next().map(|(_, v)| v) } else { new.and(default) };
+            // Most parts of two objects are equal, which needs no schema to find out.
+            if left == right {
+                continue;
+            }
             let inner = if has_old || has_new {
-                self.change(self.field_or_deduced(shape, name), left, right)
+                self.change_of_unequal(self.field_or_deduced(shape, name), left, right)
             } else {
                 // Nobody set this field: it comes and goes with the surrounding struct.
                 leaf(left, right)
             };
             if !inner.is_empty() {
-                change.push(PathElement::field(name), inner);
+                change.push(&PathElement::field(name), inner);
             }
         }
     }
@@ -144,7 +148,7 @@ impl TypedWalker<'_> {
         while let Some(element) = old.first().into_iter().chain(new.first()).map(|(element, _)| element).min() {
             let (left, old_rest) = split(old, element);
             let (right, new_rest) = split(new, element);
-            change.push(element.clone(), self.twins(inner, left, right));
+            change.push(element, self.twins(inner, left, right));
             (old, new) = (old_rest, new_rest);
         }
         change

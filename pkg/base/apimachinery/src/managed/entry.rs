@@ -69,7 +69,7 @@ impl ManagerEntry {
     }
 
     fn decode(index: usize, value: &Value) -> Result<Self, EntryError> {
-        let text = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+        let text = |name: &str| value.get(name).and_then(Value::as_str).unwrap_or_default();
         let operation = match value.get("operation").and_then(Value::as_str) {
             Some("Apply") => ManagerOperation::Apply,
             Some("Update") => ManagerOperation::Update,
@@ -78,17 +78,17 @@ impl ManagerEntry {
         if text("apiVersion").is_empty() {
             return Err(EntryError::ApiVersion);
         }
-        match text("fieldsType").as_str() {
+        match text("fieldsType") {
             "FieldsV1" => {}
             "" => return Err(EntryError::MissingFieldsType(index)),
             other => return Err(EntryError::FieldsType(other.to_owned(), index)),
         }
         let fields = FieldSet::from_value(value.get("fieldsV1").unwrap_or(&Value::Null)).map_err(EntryError::Fields)?;
         Ok(Self {
-            manager: text("manager"),
+            manager: text("manager").to_owned(),
             operation,
-            api_version: text("apiVersion"),
-            subresource: text("subresource"),
+            api_version: text("apiVersion").to_owned(),
+            subresource: text("subresource").to_owned(),
             time: value.get("time").and_then(Value::as_str).map(str::to_owned),
             fields,
         })
@@ -184,8 +184,9 @@ impl FieldManagers {
 
     fn sort(&mut self) {
         self.0.sort_stable_by(|a, b| {
-            (a.operation, a.seconds())
-                .cmp(&(b.operation, b.seconds()))
+            a.operation
+                .cmp(&b.operation)
+                .then_with(|| a.seconds().cmp(&b.seconds()))
                 .then_with(|| a.manager.cmp(&b.manager))
                 .then_with(|| a.api_version.cmp(&b.api_version))
                 .then_with(|| a.subresource.cmp(&b.subresource))
@@ -200,12 +201,13 @@ impl FieldManagers {
         self.0.iter().find(|entry| entry.is_same_manager(like))
     }
 
-    /// Adds an entry, replacing the one of the same manager.
-    pub fn put(&mut self, entry: ManagerEntry) {
-        match self.0.iter_mut().find(|other| other.is_same_manager(&entry)) {
-            Some(slot) => *slot = entry,
-            None => self.0.push(entry),
+    /// Adds an entry. Returns the one of the same manager, which it replaces.
+    pub fn put(&mut self, entry: ManagerEntry) -> Option<ManagerEntry> {
+        if let Some(slot) = self.0.iter_mut().find(|other| other.is_same_manager(&entry)) {
+            return Some(std::mem::replace(slot, entry));
         }
+        self.0.push(entry);
+        None
     }
 
     /// Whether the client's list means that all ownership should be reset: `[]` or `[{}]`.

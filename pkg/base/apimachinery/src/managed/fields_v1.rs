@@ -95,7 +95,7 @@ fn read(map: &Map<String, Value>, depth: usize, budget: &mut usize) -> Result<Fi
     if depth > DEPTH_MAX {
         return Err(FieldsError::TooDeep);
     }
-    let mut spot = FieldSetNode::default();
+    let mut spot = FieldSetNode { member: false, below: FieldSet::with_capacity(map.len()) };
     for (key, value) in map {
         *budget = budget.checked_sub(1).ok_or(FieldsError::TooMany)?;
         if key == SELF {

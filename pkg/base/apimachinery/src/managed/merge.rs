@@ -9,36 +9,38 @@ use super::shape::{MergeShape, TypedValue, TypedWalker, node};
 
 impl TypedWalker<'_> {
     /// Merges `config` into `live`: its leaves take precedence, maps and keyed lists merge, and nothing is removed.
-    pub fn merge(self, shape: MergeShape<'_>, live: &Value, config: &Value) -> Value {
-        match (node(shape, live), node(shape, config)) {
-            (TypedValue::Fields(old), TypedValue::Fields(new)) => {
-                let mut merged = old.clone();
+    pub fn merge(self, shape: MergeShape<'_>, mut live: Value, config: &Value) -> Value {
+        match (&mut live, node(shape, config)) {
+            (Value::Object(old), TypedValue::Fields(new)) => {
                 for (name, value) in new {
-                    let inner = self.field_or_deduced(shape, name);
-                    let value = old.get(name).map_or_else(|| value.clone(), |old| self.merge(inner, old, value));
-                    merged.insert(name.clone(), value);
+                    if let Some(field) = old.get_mut(name) {
+                        *field = self.merge(self.field_or_deduced(shape, name), field.take(), value);
+                    } else {
+                        old.insert(name.clone(), value.clone());
+                    }
                 }
-                Value::Object(merged)
             }
-            (TypedValue::Items(old), TypedValue::Items(new)) => Value::Array(self.merge_items(shape, old, new)),
+            (Value::Array(old), TypedValue::Items(new)) => *old = self.merge_items(shape, std::mem::take(old), new),
+            (Value::String(old), _) if config == old.as_str() => {}
             // Null for a list or map that consists of fields has no effect.
-            (TypedValue::Fields(_) | TypedValue::Items(_), TypedValue::Leaf)
-                if config.is_null() && shape != MergeShape::Deduced =>
-            {
-                live.clone()
-            }
-            _ => config.clone(),
+            (old, _)
+                if config.is_null()
+                    && shape != MergeShape::Deduced
+                    && !matches!(node(shape, old), TypedValue::Leaf) => {}
+            (old, _) => *old = config.clone(),
         }
+        live
     }
 
-    /// Items of both lists in the order of `new`; items only in `old` keep their places between them.
-    fn merge_items(self, shape: MergeShape<'_>, old: &[Value], new: &[Value]) -> Vec<Value> {
+    /// Items of both lists in the order of `new`; items only in `old` keep their places between them. The items of `new`
+    /// must have distinct keys, which [`Self::check`] ensures.
+    fn merge_items(self, shape: MergeShape<'_>, mut old: Vec<Value>, new: &[Value]) -> Vec<Value> {
         let inner = self.item(shape);
         let keyed = |items: &[Value]| -> Vec<(PathElement, usize)> {
             let elements = items.iter().enumerate().map(|(i, item)| Some((self.element(shape, item).ok()?, i)));
             elements.flatten().collect()
         };
-        let left = ListIndex::new(keyed(old));
+        let left = ListIndex::new(keyed(&old));
         let right = ListIndex::new(keyed(new));
         let mut out = Vec::with_capacity(old.len().max(new.len()));
         let mut shared = right.order.iter().filter(|(element, _)| left.find(element).is_some()).peekable();
@@ -58,7 +60,7 @@ impl TypedWalker<'_> {
             if let Some((element, at)) = left.order.get(l) {
                 match right.find(element) {
                     None => {
-                        out.push(old[*at].clone());
+                        out.push(old[*at].take());
                         l += 1;
                         continue;
                     }
@@ -72,7 +74,7 @@ impl TypedWalker<'_> {
             let Some((element, at)) = right.order.get(r) else { continue };
             // If the live object has several items with the same key, the new item replaces them all instead of
             // merging.
-            let twin = left.find_single(element).map(|twin| &old[twin]);
+            let twin = left.find_single(element).map(|twin| old[twin].take());
             out.push(twin.map_or_else(|| new[*at].clone(), |twin| self.merge(inner, twin, &new[*at])));
             done[*at] = true;
             r += 1;
@@ -113,7 +115,7 @@ impl TypedWalker<'_> {
                 let kept: Vec<Value> = items
                     .iter()
                     .filter_map(|item| {
-                        let spot = self.element(shape, item).ok().and_then(|element| set.get(&element).cloned());
+                        let spot = self.element(shape, item).ok().and_then(|element| set.get(&element));
                         match spot {
                             Some(spot) if spot.member => None,
                             Some(spot) => self.remove(inner, item, &spot.below),

@@ -40,5 +40,5 @@ pub use filter::{OwnershipFilter, Pattern};
 pub use ordered::OrderedTree;
 pub use overlay::overlay;
 pub use set::{FieldSet, FieldSetNode};
-pub use track::{MANAGER_LENGTH_MAX, WritingManager, track_create, track_update};
+pub use track::{MANAGER_LENGTH_MAX, WritingManager, managers_after_update, track_create, track_update};
 pub use updater::{ManagedFieldsUpdater, VersionConverter};

@@ -29,7 +29,7 @@ pub fn overlay(
     if !atomics.is_empty() {
         return Err(OverlayError::Atomic(atomics));
     }
-    Ok(types.merge(shape, live, configuration))
+    Ok(types.merge(shape, live.clone(), configuration))
 }
 
 impl TypedWalker<'_> {

@@ -91,6 +91,24 @@ impl FieldSet {
         false
     }
 
+    /// Whether `other` has every member of this set.
+    pub(super) fn is_subset(&self, other: &Self) -> bool {
+        self.all_twins(other, |spot, twin| (twin.member || !spot.member) && spot.below.is_subset(&twin.below))
+    }
+
+    /// Whether all [`Self::leaves`] of this set are leaves of `other` too.
+    pub(super) fn has_only_leaves_of(&self, other: &Self) -> bool {
+        self.all_twins(other, |spot, twin| {
+            spot.below.is_empty() == twin.below.is_empty() && spot.below.has_only_leaves_of(&twin.below)
+        })
+    }
+
+    /// Whether `other` has each node too, and every such pair passes `test`.
+    fn all_twins(&self, other: &Self, test: fn(&FieldSetNode, &FieldSetNode) -> bool) -> bool {
+        let mut rest = other.nodes.as_slice();
+        self.nodes.iter().all(|node| twin(&mut rest, &node.element).is_some_and(|twin| test(&node.spot, twin)))
+    }
+
     /// Adds one field, without its parent fields.
     pub fn insert(&mut self, path: ElementPath) {
         let mut set = self;

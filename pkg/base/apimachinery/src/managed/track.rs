@@ -63,15 +63,25 @@ pub fn track_update(
     new: &Value,
     writer: WritingManager<'_>,
 ) -> Option<Value> {
+    managers_after_update(updater, old, new, writer).map_or_else(|| list_of(old).cloned(), FieldManagers::encode)
+}
+
+/// The entries of [`track_update`] before they are encoded; `None` if the list of `old` stays as it is.
+pub fn managers_after_update(
+    updater: ManagedFieldsUpdater<'_>,
+    old: &Value,
+    new: &Value,
+    writer: WritingManager<'_>,
+) -> Option<FieldManagers> {
     let before = list_of(old);
     let sent = list_of(new).filter(|_| writer.subresource.is_empty());
     if FieldManagers::is_reset(sent) {
-        return None;
+        return Some(FieldManagers::default());
     }
     let is_new = sent.is_some_and(|sent| Some(sent) != before);
-    let Some(comparison) = updater.compare(old, new, writer.api_version) else { return before.cloned() };
+    let comparison = updater.compare(old, new, writer.api_version)?;
     if comparison.is_same() && !is_new {
-        return before.cloned();
+        return None;
     }
     let given = sent.filter(|_| is_new).and_then(|list| updater.managers(Some(list)).ok());
     let managers = match given.filter(|managers| !managers.is_empty()) {
@@ -79,9 +89,9 @@ pub fn track_update(
         None => updater.managers(before).unwrap_or_default(),
     };
     if managers.is_empty() {
-        return None;
+        return Some(managers);
     }
-    take_over(updater, old, new, comparison, managers, writer).encode()
+    Some(take_over(updater, old, new, comparison, managers, writer))
 }
 
 fn list_of(object: &Value) -> Option<&Value> {
@@ -110,8 +120,8 @@ pub(super) fn add_update(managers: &mut FieldManagers, writer: WritingManager<'_
         return;
     }
     let mut entry = writer.entry(ManagerOperation::Update, fields);
-    if let Some(previous) = managers.find(&entry) {
-        entry.fields = entry.fields.union(previous.fields.clone());
+    if let Some(previous) = managers.0.iter_mut().find(|other| other.is_same_manager(&entry)) {
+        entry.fields = entry.fields.union(std::mem::take(&mut previous.fields));
     }
     managers.put(entry);
 }

@@ -163,13 +163,13 @@ impl<'a> ManagedFieldsUpdater<'a> {
             let changed = entry.fields.intersection(&comparison.modified);
             let changed = changed.union(entry.fields.intersection(&comparison.added));
             let removed = entry.fields.intersection(&comparison.removed);
-            if !changed.is_empty() {
+            if !force && !changed.is_empty() {
                 conflicts.push(entry, changed.clone());
             }
             Some((changed, removed))
         };
         let lost: Vec<_> = managers.0.iter().map(&mut changed_of).collect();
-        if !force && !conflicts.is_empty() {
+        if !conflicts.is_empty() {
             return Err(conflicts);
         }
         let entries = std::mem::take(&mut managers.0).into_iter().zip(lost);
@@ -203,6 +203,16 @@ impl<'a> ManagedFieldsUpdater<'a> {
         known.last().and_then(|(_, comparison)| comparison.as_ref())
     }
 
+    /// False if [`Self::prune`] is sure to remove nothing, as for most applies: they name the same fields again.
+    pub(super) fn may_prune(self, merged: &Value, managers: &FieldManagers, last: &ManagerEntry) -> bool {
+        let (Some(shape), Some(own)) = (self.shape(&last.api_version), managers.find(last)) else { return true };
+
+        // An applied `{}` can go together with the unowned fields in it, and a conversion can lose any field.
+        managers.0.iter().any(|entry| entry.api_version != last.api_version)
+            || !last.fields.is_subset(&own.fields)
+            || !own.fields.has_only_leaves_of(&self.types().collect(shape, merged))
+    }
+
     /// Removes from `merged` what the applier owned `last` time and no longer names, unless somebody owns it.
     /// `managers` already contains the applier's new entry.
     pub(super) fn prune(
@@ -213,8 +223,7 @@ impl<'a> ManagedFieldsUpdater<'a> {
         last: &ManagerEntry,
     ) -> Value {
         let (Some(shape), false) = (self.shape(&last.api_version), last.fields.is_empty()) else { return merged };
-        let merged_then =
-            self.convert(VersionedObject { object: &merged, api_version }, &last.api_version).into_owned();
+        let merged_then = self.convert(VersionedObject { object: &merged, api_version }, &last.api_version);
         let last_set = self.types().ensure_named(shape, &last.fields);
         let pruned = self.types().remove(shape, &merged_then, &last_set).unwrap_or(Value::Null);
         let pruned = self.add_back_owned(&merged_then, pruned, &last.api_version, managers);

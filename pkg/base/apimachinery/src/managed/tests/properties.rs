@@ -202,6 +202,30 @@ fn tree() -> impl Strategy<Value = Value> {
     })
 }
 
+/// Applies `config` after `earlier`. Returns the merged object, the pruned one, and whether pruning counts as needed.
+fn pruning(live: Value, earlier: &Value, config: &Value) -> (Value, Value, bool) {
+    let updater = ManagedFieldsUpdater::new(&THINGS);
+    let types = updater.types();
+    let shape = updater.shape("v1").expect("a version");
+    let writer = WritingManager { manager: "a", api_version: "v1", subresource: "", now: FIRST };
+    let last = writer.entry(ManagerOperation::Apply, updater.fields_of(earlier, "v1").expect("a version"));
+    let managers = FieldManagers(vec![writer.entry(ManagerOperation::Apply, types.collect(shape, config))]);
+
+    let merged = types.merge(shape, types.merge(shape, live, earlier), config);
+    let may_prune = updater.may_prune(&merged, &managers, &last);
+    (merged.clone(), updater.prune(merged, "v1", &managers, &last), may_prune)
+}
+
+#[test]
+fn the_same_fields_need_pruning_only_around_unowned_contents() {
+    let live = json!({ "spec": { "struct": { "count": 1, "list": [] } } });
+    for (part, is_pruned) in [(json!({ "name": "a" }), false), (json!({}), true)] {
+        let config = json!({ "spec": { "name": "a", "struct": part } });
+        let (merged, pruned, may_prune) = pruning(live.clone(), &config, &config);
+        assert_eq!((pruned != merged, may_prune), (is_pruned, is_pruned), "{config}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, max_global_rejects: 65_536, ..ProptestConfig::default() })]
 
@@ -212,6 +236,14 @@ proptest! {
         prop_assert_eq!(without_list(&once), without_list(&live));
         let twice = applied(Some(&once), "b", &second, SECOND);
         prop_assert_eq!(&twice, &once);
+    }
+
+    #[test]
+    fn pruning_is_only_skipped_if_it_removes_nothing(
+        live in prop_oneof![config(), tree()], config in config(), earlier in prop::option::of(config()),
+    ) {
+        let (merged, pruned, may_prune) = pruning(live, earlier.as_ref().unwrap_or(&config), &config);
+        prop_assert!(may_prune || pruned == merged);
     }
 
     #[test]
