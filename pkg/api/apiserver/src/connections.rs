@@ -201,6 +201,12 @@ impl ListenerState {
         activity: &ConnectionActivity,
         peer: &ConnectionPeer,
     ) -> hyper::Result<()> {
+        // Every wake-up of the connection would poll a revocation that cannot come.
+        if peer.certificates().is_empty() {
+            let end = self.server.shutdown.triggered();
+            return activity.drive(connection, finish, self.bounds.idle, end).await.unwrap_or(Ok(()));
+        }
+
         let revoked = self.server.config.client_authorities.clients.until_refused(peer.certificates()).shared();
         let end = async {
             tokio::select! {

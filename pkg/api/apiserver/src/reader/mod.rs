@@ -2,10 +2,10 @@
 
 mod cache;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use admission::{AccessDecision, AccessRequest};
+use apimachinery::compact::{JsonCursor, unescape};
 use apimachinery::meta::ObjectExt as _;
 use apimachinery::time::parse_seconds;
 use apimachinery::tree::json;
@@ -19,7 +19,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::task::spawn;
 use registry::Registry;
-use serde::Deserialize;
 use serde_json::Value;
 use sorting::CollectTree as _;
 
@@ -36,22 +35,24 @@ impl TokenLister {
 
     /// Reads only what tokens are compared with, because this happens for every request.
     fn bound(&self, plural: &str, namespace: &str, name: &str) -> Option<BoundObject> {
-        #[derive(Deserialize)]
-        struct StoredIdentity<'a> {
-            #[serde(borrow)]
-            metadata: Metadata<'a>,
-        }
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Metadata<'a> {
-            #[serde(borrow)]
-            uid: Cow<'a, str>,
-            deletion_timestamp: Option<Cow<'a, str>>,
-        }
         let stored = self.0.read_stored("", plural, namespace, name)?;
-        let StoredIdentity { metadata } = serde_json::from_slice(stored.body()).ok()?;
-        let deletion_timestamp = metadata.deletion_timestamp.and_then(|text| parse_seconds(&text));
-        Some(BoundObject { uid: metadata.uid.into_owned(), deletion_timestamp, ..BoundObject::default() })
+        let mut cursor = JsonCursor::new(stored.body());
+        cursor.find("metadata")?;
+
+        let mut uid = None;
+        let mut deleted = None;
+        cursor.fields(|cursor, field| {
+            let mut value = JsonCursor::new(cursor.skip()?);
+            match field {
+                b"uid" => uid = value.string().and_then(unescape),
+                b"deletionTimestamp" => deleted = value.string().and_then(unescape),
+                _ => {}
+            }
+            Some(())
+        })?;
+
+        let deletion_timestamp = deleted.and_then(|text| parse_seconds(&text));
+        Some(BoundObject { uid: uid?.into_owned(), deletion_timestamp, ..BoundObject::default() })
     }
 }
 

@@ -2,6 +2,7 @@
 //! isolation, dispatch, metrics.
 
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -79,7 +80,8 @@ pub async fn serve(server: Arc<ServerState>, request: Request<RequestBody>, peer
         RequestGuards { started, caught_up, audited: OnceLock::new(), flow: OnceLock::new(), ticket: OnceLock::new() };
     let outcome = match limit {
         Ok(limit) => {
-            let work = run(&server, &parts, info, found, query, body, upgrade, &peer, limit, &admitted);
+            // Pinned here, or each wrapper would copy its kilobytes.
+            let work = pin!(run(&server, &parts, info, found, query, body, upgrade, &peer, limit, &admitted));
             let work = AssertUnwindSafe(work).catch_unwind();
             match deadline {
                 None => work.await,
