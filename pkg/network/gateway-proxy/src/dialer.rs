@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use ipnet::IpNet;
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 
@@ -72,8 +73,6 @@ impl SourceIdentity {
         }
 
         let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // Sockets with different destinations may share a port.
-        socket.set_reuseaddr(true)?;
         self.give_to(&socket, to)?;
         Ok(socket)
     }
@@ -93,10 +92,18 @@ impl SourceIdentity {
         if let Some(range) = node.iter().flat_map(|node| node.pod_ranges()).find(|range| range.family() == to.family())
         {
             // Until the bridge has that address, the request counts as one of the node.
-            let _ = socket.bind((families::address_at(&range, 1), 0).into());
+            let _ = bind_address(socket, families::address_at(&range, 1));
         }
         Ok(())
     }
+}
+
+/// Leaves the port to `connect`, which shares one among destinations. `bind` would search for one that no socket has,
+/// which takes milliseconds after many connections.
+fn bind_address(socket: &TcpSocket, address: IpAddr) -> io::Result<()> {
+    // Network policies need the address, also where the kernel lacks this option.
+    let _ = setsockopt(socket, sockopt::IpBindAddressNoPort, &true);
+    socket.bind((address, 0).into())
 }
 
 #[derive(Clone)]
@@ -173,6 +180,18 @@ impl tower::Service<Uri> for Dialer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_bound_socket_has_its_address_and_takes_no_port_until_it_connects() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let source = IpAddr::from([127, 0, 0, 2]);
+        let socket = TcpSocket::new_v4().unwrap();
+        bind_address(&socket, source).unwrap();
+        assert_eq!(socket.local_addr().unwrap().port(), 0);
+
+        let _stream = socket.connect(listener.local_addr().unwrap()).await.unwrap();
+        assert_eq!(listener.accept().await.unwrap().1.ip(), source);
+    }
 
     #[tokio::test]
     async fn a_url_of_an_ingress_cannot_reach_the_servers_loopback() {

@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::Notify;
 use tokio_rustls::TlsAcceptor;
 
 use crate::connection::{CONNECTION_WINDOW, HEADER_LINES_MAX, HEADERS_MAX, STREAM_WINDOW, watch_over};
@@ -108,7 +109,8 @@ impl Listener {
 
 fn http1() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(HEAD_LIMIT).max_headers(HEADER_LINES_MAX);
+    // hyper would set a timer for each request. The limit for idle connections also ends a slow head, except the first.
+    builder.header_read_timeout(None).max_headers(HEADER_LINES_MAX);
     builder.preserve_header_case(true).allow_multiple_spaces_in_request_line_delimiters(true);
     builder
 }
@@ -206,14 +208,16 @@ impl ListenerState {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let proxy = self.proxy.clone();
-        let active = activity.clone();
-        let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let proxy = proxy.clone();
-            let origin = origin.clone();
-            let mut running = active.begin();
+        // All threads would contend for the proxy's own reference count.
+        let shared = Arc::new((self.proxy.clone(), origin));
+        let has_head = Notify::new();
+        let service = hyper::service::service_fn(|request: Request<Incoming>| {
+            has_head.notify_one();
+            let shared = shared.clone();
+            let mut running = activity.begin();
             async move {
-                let response = proxy.handle(request, &origin).await;
+                let (proxy, origin) = &*shared;
+                let response = proxy.handle(request, origin).await;
                 // The applications at both ends decide how long these streams may pause.
                 let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
                 if is_upgrade || crate::headers::is_grpc(response.headers()) {
@@ -229,7 +233,11 @@ impl ListenerState {
             listener_handle.drive(connection, http2::Connection::graceful_shutdown, activity).await
         } else {
             let connection = pin!(self.http1.serve_connection(stream, service).with_upgrades());
-            listener_handle.drive(connection, http1::UpgradeableConnection::graceful_shutdown, activity).await
+            let finish = http1::UpgradeableConnection::graceful_shutdown;
+            tokio::select! {
+                ended = listener_handle.drive(connection, finish, activity) => ended,
+                Err(_) = tokio::time::timeout(HEAD_LIMIT, has_head.notified()) => Ok(()),
+            }
         }
     }
 }
@@ -260,4 +268,43 @@ async fn starts_with_http2(stream: &TcpStream) -> io::Result<bool> {
     let mut start = [0; 3];
     let length = stream.peek(&mut start).await?;
     Ok(&start[..length] == b"PRI")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::site::ListenerAddress;
+
+    /// Returns the responses to a client that sends this and then waits, and how long its connection lasts.
+    async fn exchange(sent: &str) -> (usize, Duration) {
+        let server = ListenerState {
+            proxy: Arc::new(Proxy::new(Default::default(), Arc::default(), Default::default(), Shutdown::new())),
+            listener_handles: Arc::new(ArcSwap::from_pointee(ListenerHandles::new(Default::default()))),
+            http1: http1(),
+            http2: http2(),
+        };
+        let handle = ListenerHandle::new(false, Shutdown::new()).unwrap();
+        let origin = ClientConnection::new(Ipv4Addr::LOCALHOST.into(), ListenerAddress::shared(80), false);
+        let (mut client, stream) = tokio::io::duplex(4096);
+        client.write_all(sent.as_bytes()).await.unwrap();
+
+        let started = Instant::now();
+        server.serve(stream, false, origin, &handle, &ConnectionActivity::new(STALL_LIMIT)).await.unwrap();
+        let mut received = String::new();
+        client.read_to_string(&mut received).await.unwrap();
+        (received.matches("HTTP/1.1 404").count(), started.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_ends_if_a_head_does_not_arrive_in_time() {
+        for requests in [0, 1, 2] {
+            for rest in ["", "GET / HTTP/1.1\r\nHo"] {
+                let sent = "GET / HTTP/1.1\r\nHost: a\r\n\r\n".repeat(requests) + rest;
+                assert_eq!(exchange(&sent).await, (requests, HEAD_LIMIT), "{sent}");
+            }
+        }
+    }
 }

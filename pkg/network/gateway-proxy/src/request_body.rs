@@ -43,7 +43,6 @@ impl BodyIdleTimer {
 }
 
 enum BodyInput {
-    Empty,
     Client(Incoming),
     Copy { frames: mpsc::Receiver<Copied>, size: SizeHint, is_over: bool },
 }
@@ -101,24 +100,33 @@ impl BodySource {
 }
 
 /// The body of a client's request. Clones share it, so that a request that reached no backend can be sent again.
+/// Most requests have none, and share nothing.
 #[derive(Clone)]
-pub struct RequestBody(Arc<Mutex<BodySource>>);
+pub struct RequestBody(Option<Arc<Mutex<BodySource>>>);
 
 impl RequestBody {
     /// `silence` is how long the client may send nothing.
     pub fn new(incoming: Incoming, size_limit: Option<u64>, silence: Option<Duration>) -> Self {
+        if incoming.is_end_stream() {
+            return Self::empty();
+        }
+
         let allowance = size_limit.unwrap_or(u64::MAX);
         let silence = BodyIdleTimer::new(silence);
-        Self(Arc::new(Mutex::new(BodySource { allowance, silence, ..BodySource::new(BodyInput::Client(incoming)) })))
+        Self::sharing(BodySource { allowance, silence, ..BodySource::new(BodyInput::Client(incoming)) })
+    }
+
+    fn sharing(source: BodySource) -> Self {
+        Self(Some(Arc::new(Mutex::new(source))))
     }
 
     pub fn empty() -> Self {
-        Self(Arc::new(Mutex::new(BodySource::new(BodyInput::Empty))))
+        Self(None)
     }
 
     /// The limit that the client has broken.
     pub fn fault(&self) -> Option<RequestRefusal> {
-        self.0.lock().fault
+        self.0.as_ref()?.lock().fault
     }
 
     /// Returns when the endpoint has not read the body for `send`, or when it has had all of it for `read`.
@@ -126,10 +134,11 @@ impl RequestBody {
         let Some(shortest) = send.into_iter().chain(read).min() else { return std::future::pending().await };
         let started = Instant::now();
         loop {
-            let due = {
-                let source = self.0.lock();
-                source.taken_at.zip(if source.is_sent { read } else { send }).map(|(at, limit)| at.max(started) + limit)
-            };
+            let (taken_at, is_sent) = self.0.as_ref().map_or((Some(started), true), |source| {
+                let source = source.lock();
+                (source.taken_at, source.is_sent)
+            });
+            let due = taken_at.zip(if is_sent { read } else { send }).map(|(at, limit)| at.max(started) + limit);
             let now = Instant::now();
             let next = Instant::now() + shortest;
             if due.is_some_and(|due| due <= now) {
@@ -141,16 +150,17 @@ impl RequestBody {
 
     /// Returns a second body with the same contents, which arrive when this one is read.
     pub fn copied(&self) -> Self {
+        let Some(source) = &self.0 else { return Self::empty() };
         let (sender, frames) = mpsc::channel(COPY_LAG_MAX);
         let is_over = self.is_end_stream();
         let size = self.size_hint();
-        self.0.lock().copies.push(sender);
-        Self(Arc::new(Mutex::new(BodySource::new(BodyInput::Copy { frames, size, is_over }))))
+        source.lock().copies.push(sender);
+        Self::sharing(BodySource::new(BodyInput::Copy { frames, size, is_over }))
     }
 
     /// Whether a part may have been sent.
     pub fn is_started(&self) -> bool {
-        self.0.lock().is_started
+        self.0.as_ref().is_some_and(|source| source.lock().is_started)
     }
 }
 
@@ -159,11 +169,12 @@ impl Body for RequestBody {
     type Error = BoxError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let mut source = self.0.lock();
+        let Some(source) = &self.0 else { return Poll::Ready(None) };
+        let mut source = source.lock();
         source.is_started = true;
         let incoming = match &mut source.input {
             BodyInput::Client(incoming) => incoming,
-            BodyInput::Empty | BodyInput::Copy { is_over: true, .. } => return Poll::Ready(None),
+            BodyInput::Copy { is_over: true, .. } => return Poll::Ready(None),
             BodyInput::Copy { frames, is_over, .. } => {
                 let copied = std::task::ready!(frames.poll_recv(cx));
                 *is_over = !matches!(copied, Some(Some(_)));
@@ -196,14 +207,14 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.lock().input.is_end()
+        self.0.as_ref().is_none_or(|source| source.lock().input.is_end())
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.0.lock().input {
+        let Some(source) = &self.0 else { return SizeHint::with_exact(0) };
+        match &source.lock().input {
             BodyInput::Client(incoming) => incoming.size_hint(),
             BodyInput::Copy { size, .. } => *size,
-            BodyInput::Empty => SizeHint::with_exact(0),
         }
     }
 }
@@ -213,7 +224,19 @@ impl BodyInput {
         match self {
             Self::Client(incoming) => incoming.is_end_stream(),
             Self::Copy { is_over, .. } => *is_over,
-            Self::Empty => true,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_without_a_body_has_only_the_limit_for_reading() {
+        let [send, read] = [2, 5].map(Duration::from_secs);
+        let started = Instant::now();
+        RequestBody::empty().until_overdue(Some(send), Some(read)).await;
+        assert_eq!(started.elapsed(), read);
     }
 }

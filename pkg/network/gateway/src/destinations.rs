@@ -132,8 +132,8 @@ impl Destinations {
         let is_allowed = service.metadata.namespace == namespace
             || is_shared_with(&service.metadata.annotations, namespace)
                 .unwrap_or_else(|| !self.is_protected(service, namespace, used));
-        let key = service.metadata.key();
         (!is_allowed).then(|| {
+            let key = service.metadata.key();
             format!("the Service {key} is protected, and its annotation {SHARED_WITH} does not name this namespace")
         })
     }
@@ -198,13 +198,13 @@ impl Destinations {
         }
 
         // Other Services can have the same pods.
-        let mut endpoints = HashSet::from([(ip, port)]);
+        let mut behind = HashSet::new();
         for service in &found {
-            endpoints.extend(self.endpoints_behind(service, port));
+            behind.extend(self.endpoints_behind(service, port));
         }
         let mut seen = HashSet::new();
-        for (ip, port) in endpoints {
-            let slices = indices.slices.get(&ip.to_string());
+        for (ip, port) in behind.into_iter().map(|(ip, port)| (ip.to_string(), port)).chain([(text, port)]) {
+            let slices = indices.slices.get(&ip);
             for slice in slices.iter().filter(|slice| slice.ports.iter().any(|own| own.port == Some(port))) {
                 let service = slice.service().and_then(|name| self.services.get(&slice.metadata.namespace, name));
                 // A hand-made slice does not make an address the property of its namespace.
