@@ -51,7 +51,7 @@ impl PreparedObject {
     }
 
     /// Moves `managedFields` into the tree.
-    pub(crate) fn make_whole(&mut self) {
+    fn make_whole(&mut self) {
         if let Some(text) = self.managed_fields.take() {
             // Serialized by this process, so it is valid JSON.
             managed::put(&mut self.object, apimachinery::tree::parse_text(&text).ok());
@@ -65,6 +65,16 @@ impl PreparedObject {
         }
         self.make_whole();
         size::check(&self.object, Some(old))
+    }
+
+    /// Whether the object differs from `old` at most in the times of `managedFields`, which is not worth a write.
+    pub(crate) fn is_unchanged(&mut self, old: &Value) -> bool {
+        if !managed::has_same_values(&self.object, old) {
+            return false;
+        }
+
+        self.make_whole();
+        managed::has_same_owners(&self.object, old)
     }
 
     /// Drops `managedFields`; returns false if there are none.

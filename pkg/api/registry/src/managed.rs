@@ -16,7 +16,6 @@ use model::{Resource, ResourceCatalogue};
 use serde_json::{Map, Value};
 
 use crate::call::WriteCall;
-use crate::create::PreparedObject;
 use crate::{Registry, metadata};
 
 pub(crate) const FIELD: &str = "managedFields";
@@ -315,15 +314,15 @@ pub(crate) fn is_too_large(error: &ApiError) -> bool {
     error.reason() == "RequestEntityTooLarge"
 }
 
-/// Returns true if `new` and `old` differ at most in the times of `managedFields`, which is not worth a write.
-pub(crate) fn is_unchanged(new: &mut PreparedObject, old: &Value) -> bool {
-    let (Some(fields), Some(before)) = (new.object.as_object(), old.as_object()) else { return new.object == *old };
-    if !same_but(metadata_of(fields), metadata_of(before), FIELD) || !same_but(Some(fields), Some(before), "metadata") {
-        return false;
-    }
+/// Whether `new` and `old` differ at most in `managedFields`.
+pub(crate) fn has_same_values(new: &Value, old: &Value) -> bool {
+    let (Some(new), Some(old)) = (new.as_object(), old.as_object()) else { return new == old };
+    same_but(metadata_of(new), metadata_of(old), FIELD) && same_but(Some(new), Some(old), "metadata")
+}
 
-    new.make_whole();
-    match (new.object.at("metadata/managedFields"), old.at("metadata/managedFields")) {
+/// Whether the `managedFields` of `new` and `old` differ at most in their times.
+pub(crate) fn has_same_owners(new: &Value, old: &Value) -> bool {
+    match (new.at("metadata/managedFields"), old.at("metadata/managedFields")) {
         (Some(new), Some(old)) => same_but_times(new, old),
         (new, old) => new == old,
     }

@@ -233,7 +233,7 @@ impl Registry {
 
         attempt.charged = self.charge(&review, new, Some(&old)).await?;
         attempt.charged.companions.extend(self.services.allocate(call, new, Some(&old)).await?);
-        if managed::is_unchanged(&mut built, &old) && !forms::needs_migration(call.resource, stored) {
+        if built.is_unchanged(&old) && !forms::needs_migration(call.resource, stored) {
             attempt.dry = call.dry_run.then(|| forms::current_body(call.resource, stored.clone())).transpose()?;
             return Ok(storage::UpdateChange::Keep);
         }
