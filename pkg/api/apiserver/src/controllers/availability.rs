@@ -136,7 +136,9 @@ fn read(server: &ServerState, known: &mut BTreeMap<String, ApiServiceSchedule>) 
         match known.get_mut(&remote.name) {
             Some(one) if is_same(&one.remote, &remote) => {}
             Some(one) => {
-                one.remote = RemoteApi { resources: one.remote.resources.take(), ..remote };
+                // As upstream, the last results hold until the next check ends.
+                let RemoteApi { available, resources, document, foreign, .. } = one.remote.clone();
+                one.remote = RemoteApi { available, resources, document, foreign, ..remote };
                 one.next = Instant::now();
             }
             None => {

@@ -18,7 +18,7 @@ use hyper_util::server::conn::auto;
 use pki::{CertificateAuthority, Sans};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use crate::network::connect;
@@ -182,6 +182,39 @@ async fn another_server_serves_a_group_version() {
     until(&mut events, "ServiceNotFound").await;
     api.delete(&format!("{APIS}/v1.ext.test")).await.expect(200);
     while events.brief().await != "DELETED v1.ext.test" {}
+}
+
+/// Passes connections on to the local `port`.
+async fn relay(listener: &TcpListener, port: u16) -> Infallible {
+    loop {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    }
+}
+
+#[tokio::test]
+async fn a_changed_api_service_stays_available_during_its_check() {
+    let api = Api::start().await;
+    let (port, bundle) = extension(&api).await;
+    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    backends::put(&api, "ext", 443, front.local_addr().unwrap().port()).await;
+    let mut events = api.watch(&format!("{APIS}?watch=1&fieldSelector=metadata.name%3Dv1.ext.test")).await;
+    api.post(APIS, &registration(&bundle)).await.expect(201);
+    tokio::select! {
+        _ = until(&mut events, "Passed") => {}
+        never = relay(&front, port) => match never {},
+    }
+
+    // Other trust needs a new connection, on which the check gets no answer.
+    let change = json!({"spec": {"caBundle": null, "insecureSkipTLSVerify": true}});
+    api.merge(&format!("{APIS}/v1.ext.test"), &change).await.expect(200);
+    let _check = tokio::time::timeout(PATIENCE, front.accept()).await.unwrap().unwrap();
+
+    let groups = api.get_as("/apis", AGGREGATED).await.expect(200);
+    let group = groups.array_at("items").iter().find(|group| group.name() == "ext.test").unwrap();
+    assert_eq!(group["versions"][0]["freshness"], "Current");
+    assert!(api.get("/openapi/v3").await.expect(200)["paths"]["apis/ext.test/v1"].is_object());
 }
 
 /// Names of the groups in a list.
