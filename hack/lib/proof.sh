@@ -11,7 +11,7 @@ columns=$'row\tresult\tattempt\ttested\tversion\tcommit\tcheckout\ttime\tseconds
 table=docs/proof.md
 logs=build/prove
 
-is_in_gate() { [[ " ${gate[*]} " = *" $1 "* ]]; }
+is_in_gate() { local IFS=' '; [[ " ${gate[*]} " = *" $1 "* ]]; }
 
 # log_of ROW COMMIT ATTEMPT
 log_of() { echo "$logs/$1.$2.$3.log"; }
