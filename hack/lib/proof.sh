@@ -11,7 +11,7 @@ columns=$'row\tresult\tattempt\ttested\tversion\tcommit\tcheckout\ttime\tseconds
 table=docs/proof.md
 logs=build/prove
 
-is_in_gate() { local IFS=' '; [[ " ${gate[*]} " = *" $1 "* ]]; }
+is_in_gate() { [[ " ${gate[*]} " = *" $1 "* ]]; }
 
 # log_of ROW COMMIT ATTEMPT
 log_of() { echo "$logs/$1.$2.$3.log"; }
@@ -25,10 +25,10 @@ field_of() {
 
 # record ROW RESULT ATTEMPT TESTED SECONDS COUNTS
 record() {
-    local IFS=$'\t' line=("${@:1:4}" "$version" "$commit" "$checkout" "$(date --utc +%FT%T.%3NZ)" "${@:5}")
+    local line=("${@:1:4}" "$version" "$commit" "$checkout" "$(date --utc +%FT%T.%3NZ)" "${@:5}")
     {
         echo "$columns"
-        { [ ! -e "$results" ] || awk -F '\t' -v row="$1" 'NR > 1 && $1 != row' "$results"; echo "${line[*]}"; } | LC_ALL=C sort
+        { [ ! -e "$results" ] || awk -F '\t' -v row="$1" 'NR > 1 && $1 != row' "$results"; (IFS=$'\t'; echo "${line[*]}"); } | LC_ALL=C sort
     } >"$logs/results.part"
     sync "$logs/results.part"
     mv "$logs/results.part" "$results"
