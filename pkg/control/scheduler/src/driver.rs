@@ -7,6 +7,7 @@ mod devices;
 mod gangs;
 mod unschedulable;
 mod volumes;
+mod write_order;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use client::{Client, Informer, Informers, ObjectKey, Recorder, Store, WatchScope};
 use component_base::Shutdown;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
@@ -32,6 +33,7 @@ use crate::queue::SchedulingQueue;
 use crate::types::Pod;
 use crate::writer::ApiWriter;
 use choice::SchedulingFailure;
+use write_order::WriteOrder;
 
 /// The number of concurrent bindings; a decision waits until one is free.
 const BINDINGS: usize = 128;
@@ -83,9 +85,9 @@ struct SchedulingLoop {
     allotted: devices::DeviceBindings,
     /// The last message about each unschedulable pod, so that it is not repeated.
     said: HashMap<ObjectKey, String>,
-    /// Each write of such a message holds a receiver. A binding waits until none is left, or a late write would call the
-    /// bound pod unschedulable.
-    condition_writes: HashMap<ObjectKey, watch::Sender<()>>,
+    /// The writes of these messages. A binding waits for them, or a late one would call the bound pod unschedulable.
+    condition_writes: WriteOrder,
+    group_writes: WriteOrder,
     /// Events since the queue was last notified.
     happened: PendingClusterEvents,
 }
@@ -118,7 +120,8 @@ pub async fn run(client: Client, configuration: &Configuration, shutdown: Shutdo
         waiting: volumes::VolumeWaiters::default(),
         allotted: devices::DeviceBindings::default(),
         said: HashMap::new(),
-        condition_writes: HashMap::new(),
+        condition_writes: WriteOrder::default(),
+        group_writes: WriteOrder::default(),
         happened: PendingClusterEvents::default(),
     };
     let mut sources = changes::ClusterWatches::new(&informers);
@@ -285,11 +288,9 @@ impl SchedulingLoop {
         let begun = self.queue.begun(&key);
         metrics::BINDING.inc();
         let span = tracing::debug_span!("bind", pod = %key, node);
-        let condition_writes = self.condition_writes.get(&key).cloned();
+        let conditions_written = self.condition_writes.written(&key);
         let binding = async move {
-            if let Some(writes) = condition_writes {
-                writes.closed().await;
-            }
+            conditions_written.await;
 
             let permit = slot(permit, places).await;
             let outcome = match extenders.bind(&pod, &node).await {

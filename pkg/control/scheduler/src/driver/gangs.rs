@@ -38,6 +38,10 @@ struct GangAttempt {
 
 impl SchedulingLoop {
     pub(super) fn pod_group_changed(&mut self, change: &ObjectChange<PodGroup>) {
+        if change.new.is_none() {
+            self.group_writes.remove(&change.key);
+        }
+
         let needed = |group: &Option<Arc<PodGroup>>| group.as_ref().map(|group| group.min_count());
         if needed(&change.old) != needed(&change.new) {
             self.group_changed(&change.key);
@@ -237,13 +241,15 @@ impl SchedulingLoop {
     }
 
     /// Reports the state of a group, unless it was scheduled before.
-    fn tell_group(&self, group: &Arc<PodGroup>, status: &'static str, reason: &'static str, message: &str) {
+    fn tell_group(&mut self, group: &Arc<PodGroup>, status: &'static str, reason: &'static str, message: &str) {
         if group.was_scheduled() || group.says(status, message) {
             return;
         }
         let writer = self.writer.clone();
         let group = group.clone();
         let message = message.to_owned();
-        self.shutdown.spawn(async move { writer.group_scheduled(&group, status, reason, &message).await });
+        let key = ObjectKey::of(&*group);
+        let write = async move { writer.group_scheduled(&group, status, reason, &message).await };
+        self.shutdown.spawn(self.group_writes.queue(key, write));
     }
 }

@@ -92,12 +92,7 @@ impl SchedulingLoop {
         nominated: NominationChange,
     ) -> impl Future<Output = bool> + use<> {
         self.said.insert(key.clone(), message.clone());
-        let under_way = self.condition_writes.entry(key).or_default().subscribe();
         let writer = self.writer.clone();
-        async move {
-            let is_written = writer.unschedulable(&pod, reason, &message, nominated).await;
-            drop(under_way);
-            is_written
-        }
+        self.condition_writes.queue(key, async move { writer.unschedulable(&pod, reason, &message, nominated).await })
     }
 }
