@@ -42,7 +42,8 @@ fn endpoints() -> Script {
 fn mirrored_endpoints() -> Script {
     let subset = json!({ "addresses": [{ "ip": "192.0.2.7" }], "ports": [{ "port": 80 }] });
     Script::new("endpointslicemirroring-controller")
-        .create(&format!("{CORE}/services"), named("db", json!({ "ports": [{ "port": 80 }] })))
+        // No fault replaces the Service: as in Kubernetes, its deletion would take the user's Endpoints along.
+        .give(&format!("{CORE}/services"), named("db", json!({ "ports": [{ "port": 80 }] })))
         .create(&format!("{CORE}/endpoints"), json!({ "metadata": { "name": "db" }, "subsets": [subset] }))
         .until_count(SLICES, 1, json!({ "endpoints": [{ "addresses": ["192.0.2.7"] }] }))
         .delete(&format!("{CORE}/endpoints/db"))
