@@ -43,6 +43,8 @@ counts_in() {
         /^[0-9]+ passed(, [0-9]+ [a-z]+)+$/ || / tests run: .* failed/ {
             for (at = 2; at <= NF; at++) { word = $at; sub(/,/, "", word); totals[word] += $(at - 1) }
         }
+        # The summary of hack/test repeats the failures and skips.
+        /\] summary$/, /^in all: / { next }
         /^(PASS|FAIL|SKIP|KNOWN) / { lines[$1]++ }
         /\| \*\*worse\*\* \|$/ { worse++ }
         /\| better \|$/ { better++ }
