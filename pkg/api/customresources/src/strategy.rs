@@ -5,7 +5,7 @@ use std::mem;
 use apimachinery::decode::TypeError;
 use apimachinery::field::ErrorList;
 use apimachinery::meta::{ObjectExt as _, object_mut};
-use apimachinery::patch::MergeSchema;
+use apimachinery::patch::{MergeSchema, TypeId};
 use apimachinery::validation::{is_dns1123_subdomain, mask_trailing_dash};
 use apimachinery::{ApiResult, Object};
 use model::{ServedVersion, Strategy};
@@ -80,6 +80,10 @@ fn contents(object: &Object) -> impl Iterator<Item = (&String, &Value)> {
 impl Strategy for CustomResourceStrategy {
     fn types(&self) -> &(dyn MergeSchema + Sync) {
         &self.schemas
+    }
+
+    fn root(&self, version: &str) -> Option<TypeId> {
+        self.schemas.version(version)?.root()
     }
 
     fn conform(&self, version: &ServedVersion, object: &mut Object) -> Result<Vec<String>, TypeError> {

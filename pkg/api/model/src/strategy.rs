@@ -2,7 +2,7 @@
 
 use apimachinery::compact::FieldProjection;
 use apimachinery::decode::TypeError;
-use apimachinery::patch::MergeSchema;
+use apimachinery::patch::{MergeSchema, TypeId};
 use apimachinery::{ApiResult, Object, UserInfo, field::ErrorList};
 use serde_json::Value;
 
@@ -13,6 +13,10 @@ use crate::ServedVersion;
 pub trait Strategy: Send + Sync {
     /// The types of all versions.
     fn types(&self) -> &(dyn MergeSchema + Sync);
+    /// The type of a version that need not be served. Field managers keep the version of their last write.
+    fn root(&self, _version: &str) -> Option<TypeId> {
+        None
+    }
     /// Brings a decoded object into canonical form. Returns the paths of unknown fields, which it removes, or an error
     /// if the object does not fit the kind.
     fn conform(&self, version: &ServedVersion, object: &mut Object) -> Result<Vec<String>, TypeError>;

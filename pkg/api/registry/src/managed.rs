@@ -49,7 +49,8 @@ impl VersionConverter for EndpointVersions<'_> {
     fn root(&self, api_version: &str) -> Option<Option<TypeId>> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         if group == self.resource.group {
-            return self.resource.version(version).map(|version| version.root);
+            let served = self.resource.version(version).map(|version| version.root);
+            return served.or_else(|| self.resource.strategy.root(version).map(Some));
         }
         let view = self.built_in.views(self.resource).find(|row| row.group == group)?;
         view.version(version).map(|version| version.root)

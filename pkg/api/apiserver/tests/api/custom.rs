@@ -207,6 +207,27 @@ async fn apply_merges_lists_by_their_keys() {
 }
 
 #[tokio::test]
+async fn owners_keep_their_fields_when_their_version_is_no_longer_served() {
+    let api = defined().await;
+    let mut old = widget("a", json!({ "size": 1, "replicas": 2 }));
+    old["apiVersion"] = json!("example.com/v1beta1");
+    let old_path = "/apis/example.com/v1beta1/namespaces/default/widgets/a?fieldManager=one";
+    api.send_bytes("PATCH", old_path, "application/apply-patch+yaml", old.to_string()).await.expect(201);
+    let mut events = api.watch(&format!("{WIDGETS}?watch=1")).await;
+    assert_eq!(events.brief().await, "ADDED a");
+
+    let mut changed = definition();
+    changed["spec"]["versions"][1]["served"] = json!(false);
+    api.merge(&format!("{DEFINITIONS}/widgets.example.com"), &changed).await.expect(200);
+    assert_eq!(events.next().await, None, "the changed definition is in use");
+    api.merge(&format!("{WIDGETS}/a"), &json!({ "metadata": { "labels": { "a": "b" } } })).await.expect(200);
+
+    apply(&api, "two", &widget("a", json!({ "size": 3 }))).await.expect(409);
+    let pruned = apply(&api, "one", &widget("a", json!({ "size": 1 }))).await.expect(200);
+    assert_eq!(pruned["spec"], json!({ "colour": "red", "size": 1 }));
+}
+
+#[tokio::test]
 async fn columns_selectors_and_watches_follow_the_definition() {
     let api = defined().await;
     let mut events = api.watch(&format!("{WIDGETS}?watch=1&fieldSelector=spec.colour=blue")).await;
