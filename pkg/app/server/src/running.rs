@@ -90,7 +90,7 @@ impl RunningServer<'_> {
         if restarts? && signal.now_or_never().is_none() { host::restart::now() } else { Ok(()) }
     }
 
-    /// Returns when the server has to restart for new settings, or with the reason to stop.
+    /// Returns when the server has to restart for new settings or a restored cluster, or with the reason to stop.
     async fn start(&self, node: Option<CheckedNode>, started: Instant) -> anyhow::Result<()> {
         let mut ready =
             Box::pin(readiness::reach(self.context, self.server, self.storage, &self.keys.rotations, started));

@@ -1,4 +1,4 @@
-//! Follows `coracle recover --to` on another server: this one stops, and joins the restored cluster at its next start.
+//! Follows `coracle recover --to` on another server: this one restarts, and then waits to join the restored cluster.
 //!
 //! The notice comes through the cluster's own store. A copy of the cluster on a spare machine has another store, so it
 //! cannot stop the original. The notice is sealed with a key that only servers have, so access to Secrets is not enough to
@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use component_base::backoff::Backoff;
@@ -47,7 +47,7 @@ fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("successor.json")
 }
 
-/// Returns only with the reason to stop. A notice from before the call does not count: its recovery may have been given up.
+/// Returns when the server has to restart. A notice from before the call does not count: its recovery may have been given up.
 pub(crate) async fn watch(storage: &Storage, data_dir: &Path) -> anyhow::Result<()> {
     let key = format!("{}kube-system/{SECRET}", registry::SECRET_KEYS);
     let start = storage.revision().get();
@@ -62,7 +62,8 @@ pub(crate) async fn watch(storage: &Storage, data_dir: &Path) -> anyhow::Result<
         let changes = storage.watch(&key, storage.revision().get());
         if let Some(notice) = read() {
             durable::write_private(&path(data_dir), &serde_json::to_vec(&notice)?)?;
-            bail!("`coracle recover` restores the cluster on {}; this server joins it at its next start", notice.url);
+            tracing::warn!(url = notice.url, "`coracle recover` restores the cluster; restarting to join it");
+            return Ok(());
         }
         if !matches!(async { changes.ok()?.next().await }.await, Some(Ok(_))) {
             tokio::time::sleep(RETRY_FIRST).await;

@@ -73,7 +73,7 @@ pub fn recovered() -> anyhow::Result<()> {
         step("four applications have backups", || deploy(&hosts[0]))?;
         step("deleted namespaces return", || admin.namespaces(&hosts[0]))?;
         step("a namespace goes back to a moment", || admin.moment_of_namespace(&hosts[0]))?;
-        step("three servers go back to a moment", || admin.moment_of_cluster(&mut hosts[..3]))?;
+        step("three servers go back to a moment", || admin.moment_of_cluster(&hosts[0]))?;
         refused(&hosts[3], &admin.line("--yes"), &["--rehearsal", "are running"])?;
         refused(&hosts[0], &admin.line("--yes --rehearsal"), &["spare machine"])?;
 
@@ -233,22 +233,13 @@ impl Administrator {
         check_data(server, "warm")
     }
 
-    fn moment_of_cluster(&self, servers: &mut [Host]) -> anyhow::Result<()> {
-        let (server, others) = servers.split_first_mut().context("no server")?;
+    fn moment_of_cluster(&self, server: &Host) -> anyhow::Result<()> {
         server.coracle("volume backup -A")?;
         let moment = self.archived_moment(server)?;
         inside(server, "shop", &format!("{PSQL} 'delete from orders'"))?;
         server.kubectl()?.run("delete namespace copied")?;
 
-        let mut recovery = self.command(server, &format!("--to={moment} --yes")).spawn()?;
-        // systemd would start them again.
-        for other in others {
-            eventually(|| other.check_alive().err().context("the server has not stopped"))?;
-            other.kill()?;
-            other.relaunch()?;
-        }
-        ensure!(recovery.wait()?.success(), "the recovery has failed");
-
+        self.recover(server, &format!("--to={moment} --yes"))?;
         check_data(server, "warm")?;
         crate::hosts::wait_members(server, 3)
     }
