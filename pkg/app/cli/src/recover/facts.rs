@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use join::protocol::ClusterInfoResponse;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use volume_api::catalogue::BackupListing;
+use volume_api::files::RepositoryName;
 use volume_api::keys;
 use volume_api::lines::ClusterLine;
 use volume_api::volume::{LocalVolume, OPERATION};
@@ -14,6 +15,7 @@ use volume_plan::{ClusterFacts, NodeFacts, NodeReport, observe};
 use volume_relay::BackupShelf;
 
 use super::request::RecoveryRequest;
+use super::service;
 use super::states::objects;
 use crate::volume::cluster::explain;
 
@@ -51,7 +53,27 @@ pub async fn backups(
     let secret = Api::namespaced(client.clone(), keys::NAMESPACE).get_opt(keys::SECRET).await.map_err(explain)?;
     let info = raw::get(client, CONFIG_PATH).await.map_err(explain)?;
     let known = apimachinery::json::from_str::<ClusterInfoResponse>(&info)?.lineage;
-    list(request, ClusterLine::new(known.cluster, &known.earlier), secret, claims).await
+    let Some(server) = other_home(request, secret.as_ref()).await? else {
+        return list(request, ClusterLine::new(known.cluster, &known.earlier), secret, claims).await;
+    };
+
+    // An empty listing would give the claims empty volumes.
+    let why = format!("they are on the server {server}; run this there, or remove that server if it is lost for good");
+    let unreadable = |claim: &ObjectKey| (RepositoryName { claim: claim.clone(), volume: String::new() }, why.clone());
+    Ok(BackupListing { unreadable: claims.iter().map(unreadable).collect(), ..BackupListing::default() })
+}
+
+/// The server that keeps the backups in a directory which this machine lacks.
+async fn other_home(request: &RecoveryRequest, secret: Option<&Secret>) -> anyhow::Result<Option<String>> {
+    let Some(home) = secret.and_then(keys::home) else { return Ok(None) };
+    if request.bucket.is_some() || request.backup_place().is_directory_of(home).await {
+        return Ok(None);
+    }
+
+    let servers = request.servers().await?;
+    let own = (!service::is_blank(request.data_dir())).then_some(servers.answered_by);
+    let is_elsewhere = servers.members.iter().any(|member| member.name == home && Some(member.id) != own);
+    Ok(is_elsewhere.then(|| home.to_owned()))
 }
 
 async fn list(

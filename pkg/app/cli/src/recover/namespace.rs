@@ -106,7 +106,10 @@ async fn find_state(
         None if live.is_some() => bail!(
             "no snapshot has the namespace {name}; give --to TIME for the log archive, or leave out --namespace to recover only the data of claims"
         ),
-        None => bail!("no snapshot has the namespace {name}; see `coracle snapshot ls`"),
+        None => bail!(
+            "no snapshot has the namespace {name}; this command reads {} and the bucket, but no directory of another machine",
+            request.snapshot_directory().display()
+        ),
     }
 }
 

@@ -76,7 +76,7 @@ impl BackupCatalogue {
             && !place.is_directory_of(home).await
         {
             eprintln!(
-                "warning: the server {home} has made the backups, and {} is not its directory",
+                "warning: the server {home} has made the backups, and {} is not its directory; run this on {home}",
                 directory.display()
             );
         }

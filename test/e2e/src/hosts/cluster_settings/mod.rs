@@ -5,6 +5,7 @@ pub mod walk;
 use std::path::PathBuf;
 
 use anyhow::ensure;
+use k8s_openapi::jiff::Timestamp;
 
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
@@ -64,6 +65,12 @@ pub fn change_everywhere() -> anyhow::Result<()> {
             hosts[0].relaunch()?;
             hosts[1].kubectl()?.until(LEADER, |holder| holder.starts_with("server-1"))?;
             hosts[1].coracle("volume backup -A").map(drop)
+        })?;
+        step("a recovery on another server names the server with the backups", || {
+            hosts[1].coracle("snapshot save")?;
+            // The snapshot counts from the next second on.
+            let line = || format!("recover -n shop --to={:.0} --dry-run", Timestamp::now());
+            eventually(|| refused(&hosts[1], &line(), &["they are on the server server-1"]))
         })?;
         step("a bucket and an address need no restart", || change_live(hosts, &(bucket.settings("one") + &recipient)))?;
         step("servers restart in turn, for a command and for a file", || change_with_restarts(&mut hosts[..3]))?;
