@@ -75,10 +75,15 @@ impl VolumeRow {
     pub fn of_orphan(facts: &ClusterFacts, node: &str, held: &HeldData) -> Self {
         let claim = survey::claim_of(facts, held);
         let path = survey::path_of(held).display().to_string();
+        let is_taken = facts.volumes.iter().any(|volume| volume.claim == claim && volume.is_bound());
         let way_back = match held.role {
-            DataRole::Live if held.stamp.is_some() => {
-                format!("`coracle volume restore -n {} {}` binds it again, and ", claim.namespace, claim.name)
-            }
+            DataRole::Live if held.stamp.is_some() => format!(
+                "`coracle volume restore -n {} {} --from-volume {}` binds it {}, and ",
+                claim.namespace,
+                claim.name,
+                held.location.volume,
+                if is_taken { "once you have created the claim again" } else { "again" }
+            ),
             _ => String::new(),
         };
         Self {

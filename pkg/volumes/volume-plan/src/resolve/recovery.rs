@@ -138,6 +138,7 @@ fn options_of(facts: &ClusterFacts, original: &ObjectKey, spec: &OperationSpec) 
                 DataVerdict::Elsewhere(node) => (plan.source, plan.node) = (DataSource::Directory, node),
                 DataVerdict::Present => plan.source = replacement(facts, volume, original, spec)?,
                 DataVerdict::Missing | DataVerdict::Unknown => {
+                    target::refuse_forgotten(facts, volume, spec)?;
                     (plan.source, local) = refill(facts, volume, original, spec)?
                 }
             }

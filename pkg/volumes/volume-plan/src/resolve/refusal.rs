@@ -61,6 +61,8 @@ pub enum Refusal {
         "node {1} has an earlier directory of {0}, which may be newer than the backup; take it with `coracle volume choose`, or the backup with `coracle volume restore`"
     )]
     EarlierDirectory(ObjectKey, String),
+    #[error("node {node} has another volume of {claim}, which may be newer; to take it, create the claim again without its pod, and run `coracle volume restore -n {} {} --from-volume {volume}`; to take the backup, leave the claim and omit that flag", .claim.namespace, .claim.name)]
+    ForgottenVolume { claim: ObjectKey, node: String, volume: String },
     #[error("node {1} has no version of {0} to choose")]
     NoDirectory(ObjectKey, String),
     #[error("{0} has no standby copy; `coracle recover` takes a backup")]

@@ -3,7 +3,7 @@
 use client::ObjectKey;
 use volume_api::inventory::{DataRole, HeldData};
 use volume_api::volume::LocalVolume;
-use volume_api::volume_operation::OperationSpec;
+use volume_api::volume_operation::{OperationAction, OperationSpec};
 
 use super::{Refusal, backups};
 use crate::disks;
@@ -52,6 +52,24 @@ pub fn find<'a>(facts: &'a ClusterFacts, key: &ObjectKey, spec: &OperationSpec) 
     }
 }
 
+fn is_directory_of(held: &HeldData, claim: &ObjectKey) -> bool {
+    held.role == DataRole::Live
+        && held.stamp.as_ref().is_some_and(|it| ObjectKey::new(&it.claim.namespace, &it.claim.name) == *claim)
+}
+
+/// A claim that was created again after a snapshot has its newest data in a volume that the restored store does not know.
+pub fn refuse_forgotten(facts: &ClusterFacts, volume: &LocalVolume, spec: &OperationSpec) -> Result<(), Refusal> {
+    let wants_newest = spec.action == OperationAction::Recover && spec.time.is_none() && !spec.replace;
+    if !wants_newest || volume.is_confirmed_by(&facts.cluster) {
+        return Ok(());
+    }
+
+    let claim = volume.claim.clone();
+    let found = disks::orphans(facts).into_iter().find(|(_, held)| !held.is_empty && is_directory_of(held, &claim));
+    let Some((node, held)) = found else { return Ok(()) };
+    Err(Refusal::ForgottenVolume { claim, node: node.to_owned(), volume: held.location.volume.clone() })
+}
+
 /// A directory that has outlived its claim. It is newer than the backups of its volume.
 fn surviving<'a>(
     facts: &'a ClusterFacts,
@@ -64,10 +82,8 @@ fn surviving<'a>(
 
     let is_candidate = |held: &HeldData| {
         let name = &held.location.volume;
-        let is_of_claim =
-            held.stamp.as_ref().is_some_and(|it| ObjectKey::new(&it.claim.namespace, &it.claim.name) == *key);
         let is_last = newest.is_none_or(|newest| newest.repository.volume == *name);
-        held.role == DataRole::Live && is_of_claim && is_wanted(name) && is_last && spec.time.is_none()
+        is_directory_of(held, key) && is_wanted(name) && is_last && spec.time.is_none()
     };
     let orphans = disks::orphans(facts).into_iter().filter(|(_, held)| is_candidate(held));
     if let Some((node, held)) = orphans.max_by_key(|(_, held)| disks::version_of(held).map(|version| version.epoch)) {

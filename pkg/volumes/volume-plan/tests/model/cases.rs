@@ -95,6 +95,29 @@ fn a_restored_store_follows_a_promotion() {
 }
 
 #[test]
+fn a_recovery_does_not_pass_over_a_volume_that_the_restored_store_has_forgotten() {
+    let mut world = running(PLAIN);
+    let snapshot = world.store.clone();
+    world.delete_claims();
+    world.recover();
+    world.settle();
+    world.write();
+    let later = world.first();
+    world.restore_store(&snapshot);
+    world.settle();
+
+    let refusal = Refusal::ForgottenVolume { claim: data(), node: later.node, volume: later.name.clone() };
+    assert_eq!(world.plan(&spec(OperationAction::Recover)), Err(refusal));
+    assert!(matches!(world.plan(&spec(OperationAction::Restore)).unwrap()[0].source, DataSource::Backup { .. }));
+
+    world.delete_claims();
+    world.create_claims();
+    let named = OperationSpec { from_volume: Some(later.name.clone()), alone: true, ..spec(OperationAction::Restore) };
+    let plan = world.plan(&named).unwrap().remove(0);
+    assert_eq!((plan.volume, plan.source), (later.name, DataSource::Directory));
+}
+
+#[test]
 fn a_node_that_returns_late_with_newer_data_leaves_the_choice_to_a_person() {
     let mut world = running(COPIED);
     let writes = world.forget_a_promotion();
