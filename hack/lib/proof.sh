@@ -91,14 +91,14 @@ A row tests the release's \`files\`, the \`binary\` from its archive, or a build
 
 ## The gate of a release
 
-A release needs these rows to pass with files of its version. The gate is less than the whole proof.
+A release needs these rows to pass with files of its version.
 
 $head
 $(for row in "${suites[@]}"; do ! is_in_gate "$row" || table_line "$row"; done)
 
 ## The other rows
 
-They run in turn on main.
+\`hack/prove --main\` runs them in turn. "Not run" means that it has recorded no result yet.
 
 $head
 $(for row in "${suites[@]}"; do is_in_gate "$row" || table_line "$row"; done)
