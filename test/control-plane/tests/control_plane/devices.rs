@@ -67,12 +67,12 @@ async fn device_of(api: &Api, pod: &str) -> (String, String) {
     (result["pool"].as_str().unwrap().to_owned(), result["device"].as_str().unwrap().to_owned())
 }
 
-/// Waits until the pod cannot be scheduled, and returns the message.
+/// Waits until the pod cannot be scheduled, and returns the message. The scheduler may see the pod before its claim.
 async fn refusal(api: &Api, pod: &str) -> String {
     let message = |_, pod: &Value| {
         let conditions = pod["status"]["conditions"].as_array()?;
         let condition = conditions.iter().find(|c| c["type"] == "PodScheduled" && c["status"] == "False")?;
-        condition["message"].as_str().map(str::to_owned)
+        condition["message"].as_str().filter(|text| !text.contains("could not find ResourceClaim")).map(str::to_owned)
     };
     until(api, &format!("{PODS}/{pod}"), message).await
 }
