@@ -82,7 +82,7 @@ impl VolumeRow {
                 claim.namespace,
                 claim.name,
                 held.location.volume,
-                if is_taken { "once you have created the claim again" } else { "again" }
+                if is_taken { "to a new claim (deleting the present claim can delete its data)" } else { "again" }
             ),
             _ => String::new(),
         };
