@@ -162,7 +162,8 @@ where
     let uid = metadata.uid.as_deref().unwrap_or("");
     let namespace = metadata.namespace.as_deref().unwrap_or("");
     let claim = PodAdopter { uid, deleting: metadata.deletion_timestamp.is_some() };
-    let sorted = filter_claimed(&claim, candidates, matches);
+    // An editor of another namespace can name any UID as a pod's owner.
+    let sorted = filter_claimed(&claim, candidates.filter(|pod| pod.namespace == namespace), matches);
     let mut owned = sorted.owned;
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     if !sorted.adopt.is_empty() {

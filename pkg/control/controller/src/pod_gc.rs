@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use client::{Api, Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::{Patch, PatchParams};
+use kube::api::{DeleteParams, Patch, PatchParams};
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 use sorting::Sort as _;
 use tokio::time::Instant;
 
@@ -148,19 +148,35 @@ impl PodGcController {
 /// Deletes a pod without waiting for its node, and marks it as failed unless it has finished. `disruption` has the reason
 /// and the message of its condition `DisruptionTarget`, if it gets one.
 pub async fn remove(context: &ControllerContext, pod: &SlimPod, disruption: Option<(&str, &str)>) -> Result<(), Error> {
-    let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
+    let mut status = None;
     if !pod.is_finished() {
-        let mut patch = json!({ "metadata": { "uid": pod.uid }, "status": { "phase": "Failed" } });
+        let status = status.insert(json!({ "phase": "Failed" }));
         if let Some((reason, message)) = disruption {
-            patch["status"]["conditions"] = json!([disruption_target(reason, message)]);
+            status["conditions"] = json!([disruption_target(reason, message)]);
         }
-        ignore_not_found(
-            api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).unread().await,
-        )?;
     }
-    let mut params = delete_uid(&pod.uid);
-    params.grace_period_seconds = Some(0);
-    Ok(ignore_not_found(api.delete(pod.name(), &params).await)?)
+    mark_and_delete(context, pod, status, Some(0)).await
+}
+
+/// Patches the status of a pod, and deletes it. One that cannot take the patch, for example for its size, goes all the same.
+pub async fn mark_and_delete(
+    context: &ControllerContext,
+    pod: &SlimPod,
+    status: Option<Value>,
+    grace_period_seconds: Option<u32>,
+) -> Result<(), Error> {
+    let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
+    if let Some(status) = status {
+        let patch = json!({ "metadata": { "uid": pod.uid }, "status": status });
+        let written = api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).unread().await;
+        match ignore_not_found(written).map_err(Error::from) {
+            Err(error) if error.is_refusal() => tracing::debug!(%error, "deleting a pod without its last status"),
+            marked => marked?,
+        }
+    }
+
+    let parameters = DeleteParams { grace_period_seconds, ..delete_uid(&pod.uid) };
+    Ok(ignore_not_found(api.delete(pod.name(), &parameters).await)?)
 }
 
 #[cfg(test)]

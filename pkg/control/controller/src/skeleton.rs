@@ -59,6 +59,8 @@ pub enum Error {
     /// Not a fault: the caches first have to show the latest changes.
     #[error("{0}")]
     Wait(&'static str),
+    #[error("an internal error occurred; the server's log has the details")]
+    Panic,
     #[error("a task of the controller ended unexpectedly: {0}")]
     Task(String),
 }
@@ -72,8 +74,13 @@ impl Error {
         matches!(self, Self::Client(error) if api_code(error).is_none_or(|(code, _)| code >= 500))
     }
 
+    /// Whether the server does not take this object, and would answer a retry alike.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Client(error) if matches!(api_code(error), Some((400 | 403 | 413 | 422, _))))
+    }
+
     /// Whether a retry resolves the error, so that it need not be logged.
-    fn is_expected(&self) -> bool {
+    pub(crate) fn is_expected(&self) -> bool {
         match self {
             Self::Client(error) => is_conflict(error) || is_not_found(error) || is_terminating(error),
             Self::Wait(_) | Self::Collision => true,
@@ -181,15 +188,18 @@ where
 {
     while let Some(key) = queue.get().await {
         let span = tracing::debug_span!("reconcile", controller = name, ?key);
-        let outcome = AssertUnwindSafe(sync(key.clone())).catch_unwind().instrument(span).await;
-        match outcome {
-            Ok(Ok(again)) => {
+        match catch_panic(sync(key.clone())).instrument(span).await {
+            Ok(again) => {
                 queue.forget(&key);
                 if let Some(delay) = again {
                     queue.add_after(key.clone(), delay);
                 }
             }
-            Ok(Err(error)) => {
+            Err(Error::Panic) => {
+                tracing::error!(controller = name, ?key, "sync panicked, retrying");
+                queue.add_rate_limited(key.clone());
+            }
+            Err(error) => {
                 if error.is_expected()
                     || !client::should_log((name, (!error.is_outage()).then_some(&key), std::mem::discriminant(&error)))
                 {
@@ -202,23 +212,31 @@ where
                 }
                 queue.add_rate_limited(key.clone());
             }
-            Err(_) => {
-                tracing::error!(controller = name, ?key, "sync panicked, retrying");
-                queue.add_rate_limited(key.clone());
-            }
         }
         queue.done(&key);
     }
 }
 
-/// Makes all calls even if some fail; returns the first error.
+pub async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or(Err(Error::Panic))
+}
+
+/// Makes all calls even if some fail, and returns the [`most_urgent`] error.
 pub async fn each<F: Future<Output = Result<(), Error>>>(calls: Vec<F>) -> Result<(), Error> {
     let mut outcome = Ok(());
     for call in calls {
-        let next = call.await;
-        outcome = outcome.and(next);
+        outcome = most_urgent(outcome, call.await);
     }
     outcome
+}
+
+/// The first error, unless only the second is an outage. The long delays after one object's lasting error must not become
+/// those of another.
+pub fn most_urgent(first: Result<(), Error>, second: Result<(), Error>) -> Result<(), Error> {
+    match (first, second) {
+        (Err(first), Err(second)) if second.is_outage() && !first.is_outage() => Err(second),
+        (first, second) => first.and(second),
+    }
 }
 
 /// Enqueues an object's own key on each change.
@@ -324,6 +342,12 @@ mod tests {
         };
         assert_eq!(each([1, 2, 3, 4].map(call).into()).await.unwrap_err().to_string(), "2");
         assert_eq!(*made.borrow(), [1, 2, 3, 4]);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_does_not_hide_an_outage() {
+        let errors = [Error::Invalid("refused".into()), kube::Error::Service("no answer".into()).into()];
+        assert!(each(errors.map(|error| async { Err(error) }).into()).await.unwrap_err().is_outage());
     }
 
     #[tokio::test]

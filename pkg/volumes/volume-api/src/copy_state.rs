@@ -60,8 +60,9 @@ impl CopyState {
         self.failure = None;
     }
 
+    /// The message is shortened, because it may quote a user's values, and the record must fit into an annotation.
     pub fn fail(&mut self, now: Timestamp, message: &str) {
         let count = self.failure.as_ref().map_or(1, |failure| failure.count.saturating_add(1));
-        self.failure = Some(CopyFailure { time: now, count, message: message.to_owned() });
+        self.failure = Some(CopyFailure { time: now, count, message: format!("{message:.2000}") });
     }
 }

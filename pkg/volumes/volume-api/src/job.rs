@@ -258,9 +258,10 @@ pub enum FileRoute {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
     /// The job may work when it is repeated.
-    #[error("{0}")]
+    #[error("{0:.2000}")]
     Interrupted(String),
-    #[error("{0}")]
+    /// The texts may quote a hook's output, and go into statuses. So only their starts are shown.
+    #[error("{0:.2000}")]
     Failed(String),
 }
 

@@ -43,13 +43,19 @@ fn condition(kind: &str, is_true: bool, reason: &str, message: String) -> Persis
 }
 
 /// Its `lastProbeTime` is the instant of the last complete copy.
-fn copy_condition(kind: &str, what: &str, state: &CopyState) -> Option<PersistentVolumeClaimCondition> {
+fn copy_condition(
+    kind: &str,
+    what: &str,
+    state: &CopyState,
+    is_overdue: bool,
+) -> Option<PersistentVolumeClaimCondition> {
     let last = state.last.as_ref().map(|copy| describe(what, copy));
     let mut condition = match &state.failure {
         Some(failure) => {
             let last = last.unwrap_or_else(|| format!("There is no {what}"));
             condition(kind, false, "Failed", format!("{}. {last}", failure.message))
         }
+        None if is_overdue => condition(kind, false, "Overdue", last?),
         None => condition(kind, true, "Complete", last?),
     };
     let second = state.last.as_ref().and_then(|copy| Timestamp::from_second(copy.time.as_second()).ok());
@@ -80,16 +86,29 @@ fn backup_problem(volume: &LocalVolume, now: Timestamp) -> Option<String> {
     (now > state.overdue_at?).then(|| format!("its backup is overdue, and the last one is {age} old; {advice}"))
 }
 
-pub fn conditions(volume: &LocalVolume) -> Vec<PersistentVolumeClaimCondition> {
+/// From this time on, the last standby copy is too old. The clock of the volume's node may be behind.
+fn standby_overdue_at(volume: &LocalVolume) -> Option<Timestamp> {
+    let state = &volume.record.standby;
+    let time = state.last.as_ref()?.time.max(state.attempted.unwrap_or(Timestamp::MIN));
+    time.checked_add(volume.standby_settings()?.ok()?.age_max()).ok()
+}
+
+/// The next time at which the [`conditions`] change although the record does not.
+pub fn next_overdue(volume: &LocalVolume, now: Timestamp) -> Option<Timestamp> {
+    [volume.record.backup.overdue_at, standby_overdue_at(volume)].into_iter().flatten().filter(|it| *it > now).min()
+}
+
+pub fn conditions(volume: &LocalVolume, now: Timestamp) -> Vec<PersistentVolumeClaimCondition> {
     let record = &volume.record;
+    let has_come = |time: Option<Timestamp>| time.is_some_and(|time| time <= now);
     let backup = match record.is_excluded {
         true => Some(condition(BACKED_UP, false, "Excluded", "The claim has opted out of backups".to_owned())),
         false if lacks_backup(volume) && record.backup.failure.is_none() => {
             Some(condition(BACKED_UP, false, "NoBackup", "The volume has no backup yet".to_owned()))
         }
-        false => copy_condition(BACKED_UP, "backup", &record.backup),
+        false => copy_condition(BACKED_UP, "backup", &record.backup, has_come(record.backup.overdue_at)),
     };
-    let standby = copy_condition(STANDBY_COPY, "standby copy", &record.standby);
+    let standby = copy_condition(STANDBY_COPY, "standby copy", &record.standby, has_come(standby_overdue_at(volume)));
     let lost = record.writes_lost.clone().map(|message| condition(WRITES_LOST, true, "Promoted", message));
     let data =
         data_report::conditions(volume).into_iter().map(|(kind, reason, text)| condition(kind, true, reason, text));
@@ -133,7 +152,7 @@ mod tests {
 
         volume.record.backup.is_expected = true;
         assert!(problems(&volume, at(0))[0].starts_with("claim shop/db: it is without a backup"));
-        assert_eq!(conditions(&volume)[0].status, "False");
+        assert_eq!(conditions(&volume, at(0))[0].status, "False");
 
         volume.record.backup.succeed(at(0), CompleteCopy::default());
         volume.record.backup.overdue_at = Some(at(200));
@@ -142,16 +161,36 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_that_is_too_old_is_not_green() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let mut volume = example("db", Some(r#"{"standbyInterval": "1m"}"#));
+        volume.record.standby.succeed(at(0), CompleteCopy::default());
+        volume.record.backup.succeed(at(0), CompleteCopy::default());
+        volume.record.backup.overdue_at = Some(at(500));
+
+        let statuses = |now| conditions(&volume, at(now)).into_iter().map(|it| it.status).collect::<Vec<_>>();
+        assert_eq!([239, 240, 500].map(statuses), [["True", "True"], ["True", "False"], ["False", "False"]]);
+        assert_eq!([0, 240, 500].map(|now| next_overdue(&volume, at(now))), [Some(at(240)), Some(at(500)), None]);
+    }
+
+    #[test]
+    fn a_long_failure_is_shortened() {
+        let mut volume = example("db", None);
+        volume.record.backup.fail(Timestamp::UNIX_EPOCH, &"\u{1}".repeat(300_000));
+        assert!(serde_json::to_string(&volume.record).unwrap().len() < 16_000);
+    }
+
+    #[test]
     fn a_failure_does_not_hide_the_last_copy() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut volume = example("db", Some(r#"{"standbyInterval": "1m"}"#));
-        assert!(conditions(&volume).is_empty());
+        assert!(conditions(&volume, at(0)).is_empty());
         volume.record.standby.succeed(at(0), CompleteCopy { time: at(5), node: "b".into(), ..CompleteCopy::default() });
-        assert_eq!(conditions(&volume)[0].status, "True");
+        assert_eq!(conditions(&volume, at(0))[0].status, "True");
         assert!(problems(&volume, at(245)).is_empty());
         assert_eq!(problems(&volume, at(305)), ["claim shop/db: its standby copy is 5m old"]);
         volume.record.standby.fail(at(60), "the disk is full");
-        let [condition] = &conditions(&volume)[..] else { panic!("one condition") };
+        let [condition] = &conditions(&volume, at(0))[..] else { panic!("one condition") };
         assert_eq!((&*condition.status, &condition.last_probe_time), ("False", &Some(Time(at(5)))));
         assert_eq!(
             condition.message.as_deref(),

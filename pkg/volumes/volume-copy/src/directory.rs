@@ -85,15 +85,6 @@ pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     durable::sync(parent)
 }
 
-/// Removes a file, or a directory with its contents. It follows no symbolic link.
-pub(crate) fn remove_any(path: &Path) -> io::Result<()> {
-    match unless_missing(path.symlink_metadata())? {
-        None => Ok(()),
-        Some(found) if found.is_dir() => fs::remove_dir_all(path),
-        Some(_) => fs::remove_file(path),
-    }
-}
-
 /// Creates a directory, and waits until no other worker uses it. The worker of a killed Coracle may live for a moment.
 pub(crate) fn lock_directory(path: &Path) -> io::Result<File> {
     loop {

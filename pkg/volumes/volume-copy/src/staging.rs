@@ -6,11 +6,12 @@ use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use component_base::cleanup::remove_tree;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 use volume_api::job::Task;
 
-use crate::directory::{is_linked, lock_directory, remove_any};
+use crate::directory::{is_linked, lock_directory};
 use crate::entry::FileStamp;
 use crate::error::{AtPath as _, Result};
 
@@ -45,7 +46,7 @@ impl Stage {
     }
 
     fn clear(&self) -> io::Result<()> {
-        fs::read_dir(&self.path)?.try_for_each(|entry| remove_any(&entry?.path()))
+        fs::read_dir(&self.path)?.try_for_each(|entry| remove_tree(&entry?.path()))
     }
 
     /// Makes the copy equal to the file. Returns false if the deadline came first.
@@ -84,7 +85,7 @@ impl Stage {
 impl Drop for Stage {
     fn drop(&mut self) {
         // The next job tries again.
-        let _ = remove_any(&self.path);
+        let _ = remove_tree(&self.path);
     }
 }
 
@@ -97,7 +98,7 @@ pub fn remove_abandoned_stages(task: &Task) {
             && directory.try_lock().is_ok()
             && is_linked(&directory).unwrap_or(false)
         {
-            let _ = remove_any(&entry.path());
+            let _ = remove_tree(&entry.path());
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::error::unless_missing;
 /// Turns the errors of a missing directory and of a dead disk into `None`. Others, such as a lack of memory, say nothing
 /// about the data.
 pub(crate) fn unless_lost<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
-    const MISSING: [Errno; 3] = [Errno::NOENT, Errno::NOTDIR, Errno::NAMETOOLONG];
+    const MISSING: [Errno; 4] = [Errno::NOENT, Errno::NOTDIR, Errno::NAMETOOLONG, Errno::LOOP];
     const DEAD: [Errno; 6] = [Errno::IO, Errno::NXIO, Errno::NODEV, Errno::STALE, Errno::UCLEAN, Errno::BADMSG];
     match outcome.as_ref().err().and_then(Errno::from_io_error) {
         Some(errno) if MISSING.contains(&errno) || DEAD.contains(&errno) => Ok(None),

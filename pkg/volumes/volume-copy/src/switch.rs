@@ -6,6 +6,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use component_base::cleanup::remove_tree;
 use component_base::durable;
 use jiff::Timestamp;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, RenameFlags};
@@ -13,7 +14,7 @@ use rustix::io::Errno;
 use volume_api::location::VolumeLocation;
 use volume_api::stamp::DataStamp;
 
-use crate::directory::{create_private_directory, lock_directory, remove_any};
+use crate::directory::{create_private_directory, lock_directory};
 use crate::error::{AtPath as _, Error, Result, unless_missing};
 use crate::stamps::{DataPlace, emptiness, lock_root, unless_lost};
 use crate::unpack::UnpackedState;
@@ -252,8 +253,8 @@ pub(crate) fn activate(
 pub(crate) fn remove_copies(location: &VolumeLocation) -> Result<()> {
     let copies = location.copies();
     // First, so that a half-removed directory never counts as whole.
-    let forgotten = remove_any(&copies.join("copy.json")).and_then(|()| DataPlace::copy(location).forget());
-    forgotten.and_then(|()| remove_any(&copies)).at("remove", &copies)
+    let forgotten = remove_tree(&copies.join("copy.json")).and_then(|()| DataPlace::copy(location).forget());
+    forgotten.and_then(|()| remove_tree(&copies)).at("remove", &copies)
 }
 
 pub(crate) fn remove_set_aside(location: &VolumeLocation, id: &str) -> Result<()> {
@@ -266,7 +267,7 @@ pub(crate) fn remove_set_aside(location: &VolumeLocation, id: &str) -> Result<()
         let _ = durable::rename(&aside.directory, &hidden);
         aside.forget()?;
         drop(root);
-        remove_any(&hidden).and_then(|()| remove_any(&aside.directory))
+        remove_tree(&hidden).and_then(|()| remove_tree(&aside.directory))
     };
     remove().at("remove", &aside.directory)?;
     remove_placeholder(location)

@@ -245,7 +245,7 @@ fn change_at_random(nodes: &Nodes, rng: &mut StdRng) {
         5 => fs::hard_link(&other, &path),
         6 => fs::rename(&other, &path),
         7 => fs::create_dir(&path),
-        _ => crate::directory::remove_any(&path),
+        _ => component_base::cleanup::remove_tree(&path),
     };
 }
 

@@ -129,7 +129,8 @@ impl DeploymentSync<'_> {
     fn old_pods_run(&self) -> bool {
         self.old.iter().any(|set| {
             let pods = self.controller.pods_by_owner.get(set.metadata.uid.as_deref().unwrap_or(""));
-            set.status.as_ref().is_some_and(|status| status.replicas > 0) || pods.iter().any(|pod| !pod.is_finished())
+            set.status.as_ref().is_some_and(|status| status.replicas > 0)
+                || pods.iter().any(|pod| !pod.is_finished() && pod.namespace == set.namespace())
         })
     }
 

@@ -236,7 +236,7 @@ impl GarbageCollector {
         let dependents: Vec<(Uid, ObjectIdentity)> = {
             let graph = self.graph.lock();
             let known = |uid: Uid| graph.get(&uid).map(|node| (uid.clone(), node.identity.clone()));
-            graph.dependents(&uid).into_iter().filter_map(known).collect()
+            graph.valid_dependents(&uid).into_iter().filter_map(known).collect()
         };
         for (dependent, identity) in dependents {
             let Some(resource) = self.mapper.resource(&identity.api_version, &identity.kind) else {

@@ -230,13 +230,21 @@ impl OwnerGraph {
         self.nodes.get(uid).map(|node| node.dependents.iter().cloned().collect()).unwrap_or_default()
     }
 
+    /// The same without those of other namespaces. Their references are invalid, and must not hold up the deletion.
+    pub(super) fn valid_dependents(&self, uid: &str) -> Vec<Uid> {
+        let namespace = |uid: &str| self.nodes.get(uid).map_or("", |node| node.identity.namespace.as_str());
+        let mut dependents = self.dependents(uid);
+        dependents.retain(|dependent| namespace(uid).is_empty() || namespace(uid) == namespace(dependent));
+        dependents
+    }
+
     /// Dependents that the object's foreground deletion has to wait for.
     pub(super) fn blocking(&self, uid: &str) -> Vec<Uid> {
         let blocks = |dependent: &Uid| {
             let mut owners = self.nodes.get(dependent).into_iter().flat_map(|node| &*node.owners);
             owners.any(|owner| owner.uid == uid && owner.blocks)
         };
-        self.dependents(uid).into_iter().filter(blocks).collect()
+        self.valid_dependents(uid).into_iter().filter(blocks).collect()
     }
 }
 
@@ -277,6 +285,19 @@ mod tests {
         assert_eq!(graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[])), GcWork::default());
         assert!(!graph.get("rs").unwrap().is_virtual);
         assert_eq!(graph.dependents("rs"), ["pod"]);
+    }
+
+    #[test]
+    fn an_object_of_another_namespace_blocks_no_owner() {
+        let mut graph = OwnerGraph::default();
+        graph.upsert("apps/v1", "ReplicaSet", seen("rs", &[]));
+        graph.upsert("v1", "Pod", seen("own", &[owner("rs", true)]));
+        graph.upsert(
+            "v1",
+            "Pod",
+            ObservedObject { namespace: "other".into(), ..seen("foreign", &[owner("rs", true)]) },
+        );
+        assert_eq!(graph.blocking("rs"), ["own"]);
     }
 
     #[test]

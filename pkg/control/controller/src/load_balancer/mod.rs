@@ -37,7 +37,7 @@ use self::plan::{AddressAssignment, LoadBalancerPlan};
 use self::pool::AddressRange;
 use self::service::Service;
 use crate::endpoint::{SERVICE_NAME, slices};
-use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each, ignore_not_found, most_urgent};
 
 pub const NAME: &str = "service-lb-controller";
 /// The field manager by which a status of this controller is recognized.
@@ -136,7 +136,7 @@ impl LoadBalancerController {
         let changed = plan.assignments.iter().filter(|assignment| assignment.is_new());
         let written = each(changed.map(|assignment| self.write(assignment)).collect()).await;
         let moved = plan.reaches.iter().filter(|reach| reach.is_new());
-        written.and(each(moved.map(|reach| self.write_gateway(reach)).collect()).await)?;
+        most_urgent(written, each(moved.map(|reach| self.write_gateway(reach)).collect()).await)?;
         Ok(self.reported.lock().values().min().map(|due| due.saturating_duration_since(Instant::now())))
     }
 

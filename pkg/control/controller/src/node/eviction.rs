@@ -5,11 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Api, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use client::{EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use failover::permit;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use kube::api::{Patch, PatchParams};
+use k8s_openapi::api::core::v1::{Node, Taint};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::Instant;
@@ -17,7 +16,7 @@ use tokio::time::Instant;
 use super::lifecycle::pods_by_node;
 use super::plan::{self, TolerationTime};
 use crate::pod::SlimPod;
-use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, ignore_not_found};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 const NAME: &str = "noexec_taint_pod";
 const WORKERS: usize = 8;
@@ -136,14 +135,8 @@ impl TaintEvictionController {
 
 /// Deletes a pod, whose condition says why.
 pub async fn evict(context: &ControllerContext, pod: &SlimPod, reason: &str, message: &str) -> Result<(), Error> {
-    let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
-    if !pod.is_condition_true("DisruptionTarget") {
-        let condition = crate::pod::disruption_target(reason, message);
-        let patch = json!({ "metadata": { "uid": pod.uid }, "status": { "conditions": [condition] } });
-        let written = api.patch_status(&pod.name, &PatchParams::default(), &Patch::Strategic(&patch)).await;
-        ignore_not_found(written)?;
-    }
-    Ok(ignore_not_found(api.delete(&pod.name, &delete_uid(&pod.uid)).await)?)
+    let status = || json!({ "conditions": [crate::pod::disruption_target(reason, message)] });
+    crate::pod_gc::mark_and_delete(context, pod, (!pod.is_condition_true("DisruptionTarget")).then(status), None).await
 }
 
 #[cfg(test)]

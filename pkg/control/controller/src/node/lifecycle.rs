@@ -196,9 +196,12 @@ impl NodeLifecycleController {
             }
             ignore_not_found(written)?;
         }
-        marked?;
-        let silence = (!left.is_zero()).then_some(left);
-        Ok(silence.into_iter().chain(wait).min())
+        let again = (!left.is_zero()).then_some(left).into_iter().chain(wait).min();
+        if let Some(delay) = again.filter(|_| marked.is_err()) {
+            // The delays after one pod's error must not postpone the eviction of all.
+            self.queue.add_after(ObjectKey::new("", name), delay);
+        }
+        marked.map(|()| again)
     }
 
     /// Writes the conditions of a silent node, unless only the caches have missed its heartbeat.

@@ -18,7 +18,7 @@ use volume_binding::{Claim, Volume};
 use crate::node::lifecycle::pods_by_node;
 use crate::pod::SlimPod;
 use crate::pod_gc;
-use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, each};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, most_urgent};
 use crate::volume::attach::names_in_use;
 
 pub const NAME: &str = "permit-controller";
@@ -114,7 +114,23 @@ impl FencingController {
         let text =
             format!("The permits of node {} have ended, so the pod is deleted and may start elsewhere", node.name());
         self.tell(&pods, EventType::Warning, "Fenced", &text);
-        each(pods.iter().map(|pod| pod_gc::remove(&self.context, pod, Some(("PermitEnded", &text)))).collect()).await?;
+        let mut outcome = Ok(());
+        let mut stuck = HashSet::new();
+        for pod in &pods {
+            let removed = pod_gc::remove(&self.context, pod, Some(("PermitEnded", &text))).await;
+            stuck.extend(removed.is_err().then_some(&*pod.uid));
+            outcome = most_urgent(outcome, removed);
+        }
+
+        if outcome.is_err() {
+            // The volumes of the others are promoted only when their pods have left the record.
+            let mut rest = record.clone();
+            rest.pods.retain(|uid, _| stuck.contains(uid.as_str()));
+            if rest != *record {
+                self.write(node, Some(rest)).await?;
+            }
+            return outcome;
+        }
         self.write(node, None).await?;
         tracing::warn!(node = node.name(), pods = pods.len(), "deleted the pods whose permits have ended");
         Ok(())

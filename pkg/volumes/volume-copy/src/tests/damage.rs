@@ -47,7 +47,7 @@ impl Nodes {
     }
 
     fn assert_restores(&self, time: Timestamp) {
-        crate::directory::remove_any(&self.b.root).unwrap();
+        component_base::cleanup::remove_tree(&self.b.root).unwrap();
         self.unpack(time).unwrap();
         assert_eq!(listing(&self.b.unpacked()), listing(&self.a.path()));
     }

@@ -13,6 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use apimachinery::json;
+use component_base::cleanup::remove_tree;
 use component_base::durable;
 use jiff::Timestamp;
 use rustic_core::repofile::{Node, NodeType, SnapshotFile, Tree};
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use volume_api::job::UnpackTask;
 use volume_api::location::VolumeLocation;
 
-use crate::directory::{lock_directory, remove_any};
+use crate::directory::lock_directory;
 use crate::error::{AtPath as _, Error, NAMES_MAX, Result, name_some, unless_missing};
 use crate::meter::Meter;
 use crate::repository::{TOP, VolumeRepository};
@@ -267,7 +268,7 @@ impl Unpacker<'_> {
 
     fn replace<T>(&mut self, path: &Path, create: impl FnOnce() -> std::io::Result<T>) -> Result<T> {
         self.changes += 1;
-        remove_any(path).and_then(|()| create()).at("write", path)
+        remove_tree(path).and_then(|()| create()).at("write", path)
     }
 
     fn special(&mut self, path: &Path, node: &Node, device: u64) -> Result<()> {

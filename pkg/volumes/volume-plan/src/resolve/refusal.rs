@@ -42,6 +42,8 @@ pub enum Refusal {
     NoFit(ObjectKey),
     #[error("no other node can take the copy; add one that its class allows, or bring a lost one back")]
     NoStandbyNode,
+    #[error("the annotation {annotation} names no node: {0:?}", annotation = crate::upkeep::CHOSEN_NODE)]
+    NoChosenNode(String),
 
     #[error("the controller is still comparing {0} with the disks")]
     Unsettled(ObjectKey),

@@ -13,7 +13,7 @@ use volume_api::volume::LocalVolume;
 use volume_api::volume_operation::OperationSpec;
 
 pub use self::automatic::address;
-pub use self::standby::{may_copy, standby_node};
+pub use self::standby::{CHOSEN_NODE, may_copy, standby_node};
 use crate::disks::{self, DataVerdict};
 use crate::effect::Effect;
 use crate::facts::ClusterFacts;

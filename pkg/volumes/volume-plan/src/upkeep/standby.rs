@@ -8,7 +8,7 @@ use crate::facts::ClusterFacts;
 use crate::resolve::{Refusal, nodes};
 
 /// On a claim: the node for its standby copy.
-const CHOSEN_NODE: &str = "coracle.io/standby-node";
+pub const CHOSEN_NODE: &str = "coracle.io/standby-node";
 /// After this many failures in a row, another node takes the place of a lost one. That is a few minutes.
 const FAILURES_BEFORE_CHANGE: u32 = 5;
 
@@ -38,6 +38,10 @@ pub fn standby_node(facts: &ClusterFacts, volumes: &[LocalVolume], taken: &[Stri
     let is_other = |node: &&String| volumes.iter().all(|volume| volume.node != **node);
     let chosen = |volume| facts.claim_of(volume)?.metadata.annotations.as_ref()?.get(CHOSEN_NODE);
     if let Some(node) = volumes.iter().filter_map(chosen).find(is_other) {
+        // Any editor writes this value, and the result goes into the records.
+        if !facts.nodes.contains_key(node) {
+            return Err(Refusal::NoChosenNode(format!("{node:.253}")));
+        }
         if nodes::is_forbidden(facts, &claims, node) {
             nodes::require_fit(facts, &claims, node)?;
         }

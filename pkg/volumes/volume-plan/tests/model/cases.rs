@@ -268,6 +268,24 @@ fn no_data_goes_to_a_node_that_the_class_excludes() {
 }
 
 #[test]
+fn a_chosen_node_that_does_not_exist_stays_out_of_the_record() {
+    let mut facts = running(COPIED).facts();
+    let long = "0".repeat(140_000);
+    for value in ["typo", "", &long] {
+        facts.claims[0].metadata.annotations = Some([(upkeep::CHOSEN_NODE.into(), value.into())].into());
+        let refusal = upkeep::standby_node(&facts, &facts.volumes, &[]).unwrap_err().to_string();
+        assert!(refusal.contains("names no node") && refusal.len() < 400, "{refusal}");
+    }
+
+    let sound = facts.volumes[0].record.copies_on.clone();
+    facts.volumes[0].record.copies_on.insert(long.clone());
+    facts.volumes[0].record.standby_node = Some(long.clone());
+    let effects = upkeep::next(&facts, &facts.volumes[0]);
+    let Some(volume_plan::Effect::WriteVolume(written)) = effects.first() else { panic!("no write") };
+    assert!(written.record.copies_on == sound && written.record.standby_node != Some(long));
+}
+
+#[test]
 fn a_command_of_the_last_release_gets_its_answer() {
     let mut world = running(PLAIN);
     let writes = world.writes();

@@ -14,7 +14,7 @@ use crate::world::{Rule, World};
 const NOTICES: [&str; 4] = ["WritesLost", "Restored", "DataInDoubt", "BackupAvailable"];
 
 fn has_notice(volume: &LocalVolume) -> bool {
-    report::conditions(volume).iter().any(|condition| NOTICES.contains(&&*condition.type_))
+    report::conditions(volume, Default::default()).iter().any(|condition| NOTICES.contains(&&*condition.type_))
 }
 
 impl World {

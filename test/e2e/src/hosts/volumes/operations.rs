@@ -215,7 +215,9 @@ fn suitable_nodes(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     app.refused("move data-db-0 --to server-3", &["unschedulable"])?;
     k.run("uncordon server-3")?;
 
-    k.run("-n trusted annotate pvc data-db-0 coracle.io/standby-node=server-1")?;
+    k.run("-n trusted annotate pvc data-db-0 coracle.io/standby-node=typo")?;
+    k.until("-n trusted get pvc data-db-0 -o jsonpath={.status.conditions}", |it| it.contains("names no node"))?;
+    k.run("-n trusted annotate --overwrite pvc data-db-0 coracle.io/standby-node=server-1")?;
     k.until("-n trusted get pvc data-db-0 -o jsonpath={.status.conditions}", |it| it.contains("allowedTopologies"))?;
     let copy = format!("{STORAGE}/_copies/{}", app.volume_name()?);
     ensure!(!hosts[0].path(&copy).exists(), "an excluded node has a copy");

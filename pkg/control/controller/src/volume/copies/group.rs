@@ -7,7 +7,7 @@ use client::{Api, ObjectKey};
 use component_base::backoff::exponential_delay;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use volume_api::copy_rules::{CopyObstacle, backup_choice};
+use volume_api::copy_rules::backup_choice;
 use volume_api::job::{CopyMethod, JobOutcome};
 use volume_api::record::{CompleteCopy, CopyState};
 use volume_api::volume::{BACKUP_CHOICE, LocalVolume};
@@ -49,40 +49,7 @@ pub fn complete_copy(outcome: &JobOutcome, method: CopyMethod, all: &[LocalVolum
     }
 }
 
-/// What a sync of a node's volumes does next.
-pub enum NextCopy {
-    Wait(Option<Duration>),
-    /// The volume that is due comes first.
-    Group(Vec<LocalVolume>),
-}
-
 impl VolumeCopyController {
-    /// Finds the volume that is due first, with those that share a pod with it. `due` is `None` for a volume that needs no
-    /// copy, and `joins` says which may be copied with another.
-    pub(super) async fn next_copy(
-        &self,
-        node: &str,
-        due: impl Fn(&LocalVolume) -> Option<Timestamp>,
-        joins: impl Fn(&LocalVolume) -> bool,
-    ) -> Result<NextCopy, Error> {
-        let is_ready = |it: &LocalVolume| {
-            it.is_bound() && it.record.fault.is_none() && CopyObstacle::of(it, &self.settings.cluster).is_none()
-        };
-        let due = |volume: &LocalVolume| if is_ready(volume) && volume.node == node { due(volume) } else { None };
-        let all = self.cached_on(node);
-        let Some((time, first)) = all.iter().filter_map(|it| Some((due(it)?, it))).min_by_key(|(time, _)| *time) else {
-            return Ok(NextCopy::Wait(None));
-        };
-        if time > self.context.now() {
-            return Ok(NextCopy::Wait(Some(self.time_until(time))));
-        }
-        let first = self.live(&first.name).await?.filter(|it| due(it).is_some_and(|time| time <= self.context.now()));
-        let mut group = self.group_of(first.ok_or(Error::Wait("the cache has to catch up"))?).await?;
-        let partners = group.split_off(1);
-        group.extend(partners.into_iter().filter(|it| is_ready(it) && joins(it)));
-        Ok(NextCopy::Group(group))
-    }
-
     /// The volume, and then all others on its node that share a pod with it or with each other.
     pub(super) async fn group_of(&self, first: LocalVolume) -> Result<Vec<LocalVolume>, Error> {
         let node = first.node.clone();
@@ -143,6 +110,7 @@ impl VolumeCopyController {
             None | Some("frozen") => CopyMethod::Frozen,
             Some("live") => CopyMethod::Live,
             Some(other) => {
+                let other = format!("{other:.64}");
                 let text = format!(
                     "The annotation {BACKUP_CHOICE} is {other:?}, but must be frozen, live or none. Taking frozen"
                 );

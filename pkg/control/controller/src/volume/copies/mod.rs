@@ -14,6 +14,7 @@ mod metrics;
 mod operations;
 mod standby;
 mod surveys;
+mod turns;
 mod upkeep;
 
 use std::sync::Arc;
@@ -91,6 +92,7 @@ struct VolumeCopyController {
     queues: CopyQueues,
     backups: backup::BackupQueue,
     surveys: surveys::NodeSurveys,
+    turns: turns::StandbyTurns,
     /// The node of each long copy that runs.
     long_copies: Mutex<Vec<String>>,
     metrics: metrics::CopyMetrics,
@@ -159,6 +161,7 @@ async fn run_workers(context: ControllerContext, settings: VolumeCopySettings) -
         operations: operations.store(),
         backups: backup::BackupQueue::default(),
         surveys: surveys::NodeSurveys::new(),
+        turns: turns::StandbyTurns::default(),
         long_copies: Mutex::default(),
         metrics: metrics::CopyMetrics::default(),
     });
@@ -199,6 +202,9 @@ impl VolumeCopyController {
     fn on_volume(&self, change: &ObjectChange<PersistentVolume>) {
         self.changes.send_replace(());
         self.queues.upkeep.add(change.key.name.clone());
+        if change.new.is_none() {
+            self.turns.forget(&change.key.name);
+        }
         for volume in change.old.iter().chain(&change.new).filter_map(|it| LocalVolume::of((**it).clone()).ok()) {
             self.enqueue(&volume);
         }

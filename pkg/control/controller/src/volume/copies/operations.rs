@@ -13,7 +13,7 @@ use volume_plan::{Effect, JobFiles, PlannedJob, operation};
 
 use super::VolumeCopyController;
 use super::jobs::{StepError, failed};
-use crate::skeleton::{Error, SyncResult, is_already_exists, is_invalid, message};
+use crate::skeleton::{Error, SyncResult, is_already_exists};
 
 /// Each report is a write to the store.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,7 +85,7 @@ impl VolumeCopyController {
 
             match self.record(object, effects).await {
                 // A quota or a policy refuses the object, and would do so again.
-                Err(Error::Client(error)) if creates && is_refusal(&error) => return Err(failed(message(&error))),
+                Err(error) if creates && is_final(&error) => return Err(failed(error)),
                 outcome => delay = outcome?.or(delay),
             }
         }
@@ -195,8 +195,6 @@ impl VolumeCopyController {
     }
 }
 
-fn is_refusal(error: &kube::Error) -> bool {
-    is_invalid(error)
-        || is_already_exists(error)
-        || matches!(error, kube::Error::Api(status) if matches!(status.code, 400 | 403))
+fn is_final(error: &Error) -> bool {
+    error.is_refusal() || matches!(error, Error::Client(error) if is_already_exists(error))
 }

@@ -4,60 +4,119 @@ use std::time::Duration;
 
 use client::Cached as _;
 use client::EventType::Warning;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+use volume_api::copy_rules::CopyObstacle;
 use volume_api::job::{CopyMethod, FileRoute, JobOutcome, SavePurpose, SaveTask, ServedRepository, Task, UnpackTask};
 use volume_api::record::CompleteCopy;
 use volume_api::volume::LocalVolume;
 use volume_plan::{ClusterFacts, upkeep};
 
-use super::VolumeCopyController;
-use super::group::{self, NextCopy};
 use super::jobs::{NodeJob, StepError, failed, is_same_intent};
-use crate::skeleton::{Error, SyncResult};
+use super::{NAME, VolumeCopyController, group};
+use crate::skeleton::{Error, SyncResult, catch_panic};
 
 /// For settings that cannot be read.
 const INTERVAL_FALLBACK: Duration = Duration::from_secs(300);
+/// The longest delay after an obstacle that usually passes, such as a late cache or a change of the leader.
+const RECHECK_MAX: Duration = Duration::from_secs(5);
+/// After this many attempts, such an obstacle counts as a failure. That is about two minutes.
+const RECHECKS_MAX: u32 = 30;
+
+fn interval_of(volume: &LocalVolume) -> Option<Duration> {
+    Some(volume.standby_settings()?.map_or(INTERVAL_FALLBACK, |settings| settings.interval))
+}
 
 impl VolumeCopyController {
-    fn standby_due(&self, volume: &LocalVolume) -> Option<Timestamp> {
-        let interval = volume.standby_settings()?.map_or(INTERVAL_FALLBACK, |settings| settings.interval);
-        let next = |last: Option<Timestamp>| last.map_or(Some(Timestamp::MIN), |last| last.checked_add(interval).ok());
-        group::due(&volume.record.standby, interval, self.context.now(), next)
+    fn may_be_sent(&self, volume: &LocalVolume) -> bool {
+        volume.is_bound() && volume.record.fault.is_none() && CopyObstacle::of(volume, &self.settings.cluster).is_none()
     }
 
+    /// The time until the next copy by the volume's record; negative if that is overdue.
+    fn standby_due(&self, volume: &LocalVolume) -> Option<SignedDuration> {
+        let interval = interval_of(volume).filter(|_| self.may_be_sent(volume))?;
+        let next = |last: Option<Timestamp>| last.map_or(Some(Timestamp::MIN), |last| last.checked_add(interval).ok());
+        let now = self.context.now();
+        Some(group::due(&volume.record.standby, interval, now, next)?.duration_since(now))
+    }
+
+    /// Gives one volume its turn. No error of that volume is one of the node's key.
     pub(super) async fn sync_standby(&self, node: &str) -> SyncResult {
-        let joins = |volume: &LocalVolume| matches!(volume.standby_settings(), Some(Ok(_)));
-        let volumes = match self.next_copy(node, |volume| self.standby_due(volume), joins).await? {
-            NextCopy::Wait(delay) => return Ok(delay),
-            NextCopy::Group(group) => group,
+        let turn = |it: LocalVolume| Some((self.turns.turn_in(&it.name, self.standby_due(&it)?), it));
+        let Some((wait, due)) = self.cached_on(node).into_iter().filter_map(turn).min_by_key(|(wait, _)| *wait) else {
+            return Ok(None);
         };
+        if wait.is_positive() {
+            return Ok(Some(wait.unsigned_abs()));
+        }
+
+        match catch_panic(self.copy_group(&due)).await {
+            Ok(()) => self.turns.forget(&due.name),
+            Err(error) => self.set_back(&due, &error).await,
+        }
+        Ok(Some(Duration::ZERO))
+    }
+
+    async fn set_back(&self, volume: &LocalVolume, error: &Error) {
+        if (error.is_expected() || error.is_outage()) && self.turns.setbacks(&volume.name) < RECHECKS_MAX {
+            tracing::debug!(claim = %volume.claim, %error, "retrying a standby copy");
+            return self.turns.step_back(&volume.name, RECHECK_MAX);
+        }
+
+        let failure = Err(error.to_string());
+        let recorded =
+            catch_panic(self.record_standby(std::slice::from_ref(volume), self.context.now(), failure)).await;
+        if let Err(error) = recorded
+            && client::should_log((NAME, &volume.name))
+        {
+            tracing::warn!(claim = %volume.claim, %error, "cannot record the failure of a standby copy");
+        }
+        self.turns.step_back(&volume.name, interval_of(volume).unwrap_or(INTERVAL_FALLBACK));
+    }
+
+    /// Copies the volume with those that share a pod with it, and records the result.
+    async fn copy_group(&self, due: &LocalVolume) -> Result<(), Error> {
+        let is_due = |it: &LocalVolume| it.node == due.node && self.standby_due(it).is_some_and(|it| !it.is_positive());
+        let first = self.live(&due.name).await?.filter(is_due).ok_or(Error::Wait("the cache has to catch up"))?;
+        let mut volumes = self.group_of(first).await?;
+        volumes
+            .retain(|it| it.name == due.name || self.may_be_sent(it) && matches!(it.standby_settings(), Some(Ok(_))));
+
         let begun = self.context.now();
-        let outcome = match self.send_standby(node, &volumes).await {
+        let outcome = match self.send_standby(&due.node, &volumes).await {
             Ok(outcome) => Ok(outcome),
             Err(StepError::Job(error)) => Err(error.to_string()),
-            Err(StepError::Outdated) => return Ok(None),
+            Err(StepError::Outdated) => return Err(Error::Wait("a volume has changed during its copy")),
             Err(StepError::Api(error)) => return Err(error),
         };
+        self.record_standby(&volumes, begun, outcome).await
+    }
+
+    /// `outcome` has the node of the copy, or the reason for a failure.
+    async fn record_standby(
+        &self,
+        volumes: &[LocalVolume],
+        begun: Timestamp,
+        outcome: Result<(String, JobOutcome), String>,
+    ) -> Result<(), Error> {
         let now = self.context.now();
         for (index, then) in volumes.iter().enumerate() {
+            if let Err(message) = &outcome {
+                self.tell(then, Warning, "StandbyCopyFailed", message);
+            }
+
             let record = |volume: &mut LocalVolume| match &outcome {
                 // A copy of an earlier epoch must not be promoted.
                 _ if !is_same_intent(then, volume) => {}
                 Ok((target, outcome)) => {
-                    let copy = group::complete_copy(outcome, CopyMethod::Frozen, &volumes, index);
+                    let copy = group::complete_copy(outcome, CopyMethod::Frozen, volumes, index);
                     volume.record.standby.succeed(begun, CompleteCopy { node: target.clone(), ..copy });
                     volume.record.directory_born = outcome.born.get(index).copied().flatten();
                 }
                 Err(message) => volume.record.standby.fail(now, message),
             };
             self.update(&then.name, record).await?;
-            outcome
-                .as_ref()
-                .err()
-                .into_iter()
-                .for_each(|message| self.tell(then, Warning, "StandbyCopyFailed", message));
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Returns the node that has the copy now.

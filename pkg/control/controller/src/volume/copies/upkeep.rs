@@ -41,6 +41,10 @@ impl VolumeCopyController {
 
         let Some(volume) = self.live(name).await? else { return Ok(None) };
         self.metrics.show(&volume);
+        if let Some(time) = report::next_overdue(&volume, self.context.now()) {
+            self.queues.upkeep.add_after(name.into(), self.time_until(time));
+        }
+
         let facts = self.facts_for_upkeep(&volume).await?;
         // The claim shows a doubt before a stamp lets its pods start. A team's policy that refuses this holds up nothing.
         let shown = match facts.claim_of(&volume) {
@@ -125,7 +129,7 @@ impl VolumeCopyController {
         let (ours, mut all): (Vec<_>, Vec<_>) = present
             .into_iter()
             .partition(|it| [report::CONDITIONS, data_report::CONDITIONS].as_flattened().contains(&&*it.type_));
-        let wanted = report::conditions(volume);
+        let wanted = report::conditions(volume, self.context.now());
         if ours != wanted {
             all.extend(wanted);
             let patch =
