@@ -1,9 +1,10 @@
 //! Shared basics of every component: logging, metrics, version, clock, listeners, supervised tasks, back-off, rate
-//! limits, durable files, the table of mounts, file watching, graceful shutdown, and an HTTP client and server.
+//! limits, durable files, the table of mounts, unmounts, file watching, graceful shutdown, and an HTTP client and server.
 //!
 //! It must not know Kubernetes objects. Start reading at [`task`].
 
 pub mod backoff;
+pub mod cleanup;
 pub mod clock;
 pub mod durable;
 pub mod hash;

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Mount<'t> {
+    pub id: &'t str,
+    /// The ID of the mount that has the mount point.
+    pub parent: &'t str,
     /// `major:minor`, which all mounts of one file system share.
     pub device: &'t str,
     /// The part of the file system that is mounted.
@@ -31,8 +34,10 @@ pub fn read_of(process: &Path) -> io::Result<String> {
 pub fn mounts(table: &str) -> impl Iterator<Item = Mount<'_>> {
     table.lines().filter_map(|line| {
         let (of_mount, of_system) = line.split_once(" - ")?;
-        let mut fields = of_mount.split(' ').skip(2);
+        let mut fields = of_mount.split(' ');
         Some(Mount {
+            id: fields.next()?,
+            parent: fields.next()?,
             device: fields.next()?,
             root: unescape(fields.next()?),
             at: unescape(fields.next()?),
@@ -57,6 +62,8 @@ mod tests {
     fn a_line_gives_a_mount() {
         let table = "36 35 98:0 /mnt1 /a\\040b\\011c rw,noatime master:1 - ext3 /dev/root rw\nshort\n";
         let mount = || Mount {
+            id: "36",
+            parent: "35",
             device: "98:0",
             root: "/mnt1".into(),
             at: "/a b\tc".into(),

@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use backup::mounted;
+use component_base::cleanup::remove_tree;
 use component_base::durable;
 use component_base::task::spawn_blocking;
 use raft::offline::{owner, read};
@@ -84,8 +85,7 @@ impl ServerDirectory {
     /// Removes everything that a join has written.
     pub(crate) fn clear(&self) -> std::io::Result<()> {
         for path in [&self.0, &self.draft()] {
-            let removed =
-                if mounted::stays_in_place(path) { mounted::vacate(path) } else { std::fs::remove_dir_all(path) };
+            let removed = if mounted::stays_in_place(path) { mounted::vacate(path) } else { remove_tree(path) };
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
                 _ => {}

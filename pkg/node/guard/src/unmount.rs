@@ -4,8 +4,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use component_base::cleanup::{Unmount, unmount_below};
 use component_base::mountinfo::{self, Mount, mounts};
-use rustix::mount::{UnmountFlags, unmount};
 
 use crate::mounts::{FileSystems, flush};
 
@@ -19,8 +19,8 @@ pub enum Error {
     Vanished,
     #[error("only its driver can stop the program behind the FUSE volume {}", .0.display())]
     Fuse(PathBuf),
-    #[error("unmounting {}: {}", .0.display(), .1)]
-    Unmount(PathBuf, io::Error),
+    #[error("unmounting {0}")]
+    Unmount(io::Error),
 }
 
 /// Blocks for as long as the storage is silent. `known` are the file systems that the kubelet has left below `volumes`.
@@ -30,7 +30,7 @@ pub fn release(volumes: &Path, known: &FileSystems) -> Result<(), Error> {
 
     for place in places {
         // A lazy unmount would return before the last write.
-        unmount(&place, UnmountFlags::NOFOLLOW).map_err(|error| Error::Unmount(place, error.into()))?;
+        unmount_below(&place, Unmount::Completely).map_err(Error::Unmount)?;
     }
     Ok(())
 }
@@ -54,7 +54,20 @@ fn plan(table: &str, volumes: &Path, known: &FileSystems) -> Result<Vec<PathBuf>
     let is_used =
         |mount: &Mount<'_>| others.iter().any(|other| other.device == mount.device && other.at.starts_with(all_pods));
     let staged = others.iter().filter(|mount| mount.at.starts_with(&drivers) && known.has(mount) && !is_used(mount));
-    Ok(own.iter().rev().chain(staged.rev()).map(|mount| mount.at.clone()).collect())
+
+    // A mount inside of a volume may be a copy of the machine's, so it goes only with the volume.
+    let is_volume = |mount: &Mount<'_>| {
+        mount.at.starts_with(pod) || mount.at.starts_with(&drivers) && own.iter().any(|own| own.device == mount.device)
+    };
+    let mut places = Vec::new();
+    for mount in own.iter().rev().chain(staged.rev()) {
+        let around = mounts(table).filter(|outer| mount.at.starts_with(&outer.at) && is_volume(outer));
+        let outermost = around.map(|outer| outer.at).min().unwrap_or_else(|| mount.at.clone());
+        if !places.contains(&outermost) {
+            places.push(outermost);
+        }
+    }
+    Ok(places)
 }
 
 #[cfg(test)]
@@ -78,6 +91,8 @@ mod tests {
         let all = ["/k/pods/u/volume-subpaths/0", "/k/pods/u/volumes/data", "/k/plugins/disk"].map(PathBuf::from);
         assert_eq!(planned(DISK, DISK).unwrap(), all);
         assert_eq!(planned(DISK, &[DISK, "7 1 8:16 / /mnt rw - ext4 b rw\n"].concat()).unwrap(), all);
+        let inner = "7 6 8:48 / /k/pods/u/volume-subpaths/0/usb rw - vfat d rw\n";
+        assert_eq!(planned(DISK, &[DISK, inner].concat()).unwrap(), all);
         let shared = [DISK, "7 1 8:16 / /k/pods/v/volumes/data rw - ext4 b rw\n"].concat();
         assert_eq!(planned(DISK, &shared).unwrap(), all[..2]);
     }

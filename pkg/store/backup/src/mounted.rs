@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use component_base::cleanup::remove_tree;
 use component_base::durable;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
@@ -106,13 +107,6 @@ fn finish(current: &Path) -> io::Result<()> {
     remove_tree(&used)
 }
 
-pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome,
-    }
-}
-
 fn clear(directory: &Path) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -120,8 +114,7 @@ fn clear(directory: &Path) -> io::Result<()> {
             _ if is_of_user(&entry.path()) => {}
             (Some(LOCK), _) => {}
             (Some("db"), true) => clear(&entry.path())?,
-            (_, true) => fs::remove_dir_all(entry.path())?,
-            (_, false) => fs::remove_file(entry.path())?,
+            _ => remove_tree(&entry.path())?,
         }
     }
     durable::sync(directory)

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use component_base::cleanup::remove_tree;
 use component_base::durable::{self, sync};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
@@ -59,7 +60,7 @@ pub(crate) fn take_place(new: &Path, current: &Path, now: u64, unused: bool) -> 
     }
     sync(parent).map_err(Error::io(parent))?;
     if unused {
-        fs::remove_dir_all(&aside).map_err(Error::io(&aside))?;
+        remove_tree(&aside).map_err(Error::io(&aside))?;
         return Ok(None);
     }
     keep_alone(current, aside).map(Some)
@@ -84,10 +85,10 @@ pub(crate) fn move_aside(current: &Path, now: u64) -> Result<ReplacedDataDir, Er
 fn copy_aside(current: &Path, now: u64) -> Result<PathBuf, Error> {
     let partial = current.with_extension("partial");
     let aside = free_name(current, now);
-    mounted::remove_tree(&partial).map_err(Error::io(&partial))?;
+    remove_tree(&partial).map_err(Error::io(&partial))?;
 
     let copied = mounted::copy_tree(current, &partial).and_then(|()| durable::rename(&partial, &aside));
-    copied.and(mounted::remove_tree(&partial)).map_err(Error::io(&partial))?;
+    copied.and(remove_tree(&partial)).map_err(Error::io(&partial))?;
     Ok(aside)
 }
 
@@ -106,7 +107,7 @@ fn keep_alone(current: &Path, path: PathBuf) -> Result<ReplacedDataDir, Error> {
     let mut removed = kept(current);
     removed.retain(|other| *other != path);
     // The replacement is done, so a failure here is no error. Directories that remain are logged at the next start.
-    removed.retain(|other| fs::remove_dir_all(other).is_ok());
+    removed.retain(|other| remove_tree(other).is_ok());
     Ok(ReplacedDataDir { path, removed })
 }
 

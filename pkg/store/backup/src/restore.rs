@@ -11,6 +11,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use component_base::cleanup::remove_tree;
 use component_base::durable;
 pub use mvcc::Snapshot as StoreState;
 use raft::offline;
@@ -250,7 +251,7 @@ pub fn half_done(data_dir: &Path) -> Option<PathBuf> {
 }
 
 fn remove_directory(path: &Path) -> Result<(), Error> {
-    mounted::remove_tree(path).map_err(Error::io(path))
+    remove_tree(path).map_err(Error::io(path))
 }
 
 #[cfg(test)]

@@ -206,8 +206,60 @@ pub fn shared_mounts(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run(&format!("-n shared exec driver -- umount {inside}"))?;
         ensure!(!is_there()?, "what the container unmounts stays on the node");
         k.run("-n shared delete pod driver --timeout=60s")?;
-        Ok(fs::remove_dir_all(kubelet.join("plugins/shared.example"))?)
+        fs::remove_dir_all(kubelet.join("plugins/shared.example"))?;
+
+        let media = fresh_directory("media")?.display().to_string();
+        shell(&format!("mount -t tmpfs --make-shared media {media}"))?;
+        let outcome = the_machine_keeps_its_disks(k, &media);
+        shell(&format!("umount --lazy {media}")).and(outcome)
     })
+}
+
+/// The machine mounts disks below and on the sources of a subPath and of a local volume, while their pods run.
+fn the_machine_keeps_its_disks(k: &Kubectl, media: &str) -> anyhow::Result<()> {
+    shell(&format!("mkdir -p {media}/part/usb {media}/local/usb"))?;
+    let local = format!("local: {{path: {media}/local}}\n  {}", AFFINITY.replace("HOST", "node-1"));
+    k.apply(&claim("shared", "local", &local))?;
+    let host_path = format!("hostPath: {{path: {media}}}");
+    for (name, volume, more) in
+        [("part", &*host_path, ", subPath: part"), ("local", "persistentVolumeClaim: {claimName: local}", "")]
+    {
+        let script = "trap exit TERM; sleep 3600 & wait";
+        let mount = format!("mountPath: /data, mountPropagation: HostToContainer{more}");
+        k.apply(&pod("shared", name, volume, script).replace("mountPath: /data", &mount))?;
+    }
+    k.run("-n shared wait --for=condition=Ready pod/part pod/local --timeout=60s")?;
+
+    let mount = |path: &str| {
+        shell(&format!("mount -t tmpfs disk {media}/{path}")).and(Ok(fs::write(format!("{media}/{path}/film"), "")?))
+    };
+    let disks = || {
+        let table = fs::read_to_string("/proc/mounts")?;
+        Ok::<_, anyhow::Error>(table.lines().filter(|line| line.starts_with(&format!("disk {media}/"))).count())
+    };
+    for name in ["part", "local"] {
+        mount(&format!("{name}/usb"))?;
+        k.run(&format!("-n shared exec {name} -- ls /data/usb/film"))?;
+    }
+    // The command may end with its container.
+    let _ = k.run("-n shared exec part -- kill 1");
+    k.until("-n shared get pod part -o 'jsonpath={..restartCount} {..ready}'", |text| text == "1 true")?;
+    ensure!(disks()? == 2, "the restart of a container has unmounted a disk");
+
+    mount("part")?;
+    k.run("-n shared delete pod part local --timeout=60s")?;
+    k.run("-n shared delete pvc local --timeout=60s")?;
+    k.run("delete pv shared-local --timeout=60s")?;
+    eventually(|| {
+        let table = fs::read_to_string("/proc/mounts")?;
+        ensure!(
+            !table.lines().any(|line| line.starts_with("media ") && line.contains("/pods/")),
+            "mounts of pods stay"
+        );
+        Ok(())
+    })?;
+    ensure!(disks()? == 3, "the end of a pod has unmounted a disk");
+    Ok(())
 }
 
 pub fn certificates(cluster: &mut Cluster) -> anyhow::Result<()> {

@@ -5,8 +5,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use component_base::cleanup::{Unmount, unmount_below};
 use rustix::io::Errno;
-use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::mount::MountFlags;
 
 pub const OVERLAYFS: &str = "overlayfs";
 pub const NATIVE: &str = "native";
@@ -58,7 +59,7 @@ fn mount_in(directory: &Path) -> io::Result<()> {
     rustix::mount::mount("overlay", &merged, "overlay", MountFlags::empty(), options.as_c_str())?;
     // Some file systems mount, and then fail to copy a file up or to hide one.
     let changed = fs::write(merged.join("old"), "y").and_then(|()| fs::remove_file(merged.join("old")));
-    rustix::mount::unmount(&merged, UnmountFlags::DETACH)?;
+    unmount_below(&merged, Unmount::Lazily)?;
     changed
 }
 

@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
+use component_base::cleanup::remove_tree;
 use sorting::CollectTree as _;
 
 use super::Files;
@@ -51,7 +52,7 @@ pub fn write(directory: &Path, files: &Files, group: Option<FsGroup>) -> io::Res
     let fresh = make_dated(directory)?;
     let written = files.iter().try_for_each(|(path, file)| write_file(&fresh, path, file));
     if let Err(error) = written.and_then(|()| group.map_or(Ok(()), |group| ownership::apply(&fresh, group))) {
-        let _ = fs::remove_dir_all(&fresh);
+        let _ = remove_tree(&fresh);
         return Err(error);
     }
     let _ = fs::remove_file(directory.join(DATA_NEW));
@@ -73,7 +74,7 @@ fn remove_old(directory: &Path, current: &Path) -> io::Result<()> {
         let entry = entry?;
         let is_dated = entry.file_name().to_string_lossy().starts_with("..") && entry.file_type()?.is_dir();
         if is_dated && entry.path() != current {
-            fs::remove_dir_all(entry.path())?;
+            remove_tree(&entry.path())?;
         }
     }
     Ok(())

@@ -47,7 +47,9 @@ pub fn bind_for_pod(from: &Path, at: &Path, group: Option<FsGroup>) -> Result<()
 mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
-    use super::super::mount_table::{binds_of, is_mounted, unmount_below};
+    use component_base::cleanup::{Unmount, unmount_below};
+
+    use super::super::mount_table::{binds_of, is_mounted};
     use super::*;
 
     #[test]
@@ -70,7 +72,7 @@ mod tests {
         let gid = |path: PathBuf| std::fs::metadata(path).expect("it is there").gid();
         let found = (is_mounted(&at), gid(at.clone()), gid(at.join("file")));
         let binds = binds_of(&from, &root.path().join("pods"));
-        unmount_below(&at).expect("unmounted");
+        unmount_below(&at, Unmount::Lazily).expect("unmounted");
         assert_eq!((found, binds.expect("read")), ((true, 7, 7), vec![at]));
         assert_eq!(binds_of(&from, root.path()).expect("read"), Vec::<PathBuf>::new());
     }

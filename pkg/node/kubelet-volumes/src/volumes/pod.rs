@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::EventType::Warning;
+use component_base::cleanup::{Unmount, remove_tree, unmount_below};
 use component_base::task;
 use cri::v1;
 use futures::future::join_all;
@@ -19,7 +20,7 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
 
 use super::container::VolumeImages;
-use super::mount_table::{self, is_mounted, remove_tree, unmount_below};
+use super::mount_table::{self, is_mounted};
 use super::spec::{ResolveError, VolumeUses, resolve};
 use super::{
     FailedStep, MountedVolume, Plugins, ReconstructedVolume, SetUpContext, SetUpRequest, VolumeError, VolumeFailure,
@@ -251,7 +252,7 @@ impl PodVolumes {
             return Ok(());
         }
         let _idle = self.threads.idle().await;
-        unmount_below(&plugins.directories.sub_paths(uid)).map_err(io_error("unmounting parts of volumes"))?;
+        remove(plugins.directories.sub_paths(uid)).await?;
         for (plugin, reconstructed) in on_disk(plugins, uid) {
             if part != TearDownScope::Shared || plugin.backing().is_shared() {
                 plugin.tear_down(&reconstructed).await?;
@@ -292,7 +293,8 @@ fn is_whole(volume: &Volume, path: &Path) -> bool {
 /// Unmounts everything in the directory and removes it. Fails if something cannot be unmounted.
 async fn remove(directory: PathBuf) -> Result<(), VolumeError> {
     let what = format!("removing {}", directory.display());
-    let work = task::spawn_blocking(move || unmount_below(&directory).and_then(|()| remove_tree(&directory)));
+    let work =
+        task::spawn_blocking(move || unmount_below(&directory, Unmount::Lazily).and_then(|()| remove_tree(&directory)));
     work.await.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(io_error(what))
 }
 

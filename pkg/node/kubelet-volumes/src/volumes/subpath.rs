@@ -5,10 +5,10 @@ use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
+use component_base::cleanup::{Unmount, unmount_below};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags};
 
 use super::atomic_writer::MOUNT_POINT;
-use super::mount_table::is_mounted;
 use super::{VolumeError, io_error};
 
 /// Bind-mounts `<source>/<path>` at `target`, creating a missing directory, and returns the path to mount from.
@@ -21,10 +21,8 @@ pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeE
     let root = root.map_err(io_error("opening the volume"))?;
     let part = open_or_make(&root, &without_links(source, path))
         .map_err(io_error(format!("failed to prepare subPath {path:?}")))?;
-    if is_mounted(target) {
-        // If the container is restarting, the old mount may show a file that has been replaced, or be stale.
-        let _ = rustix::mount::unmount(target, rustix::mount::UnmountFlags::DETACH);
-    }
+    // If the container is restarting, the old mount may show a file that has been replaced, or be stale.
+    unmount_below(target, Unmount::Lazily).map_err(io_error("unmounting the old subPath"))?;
     make_target(&part, target).map_err(io_error("making the mount point"))?;
     let opened = format!("/proc/self/fd/{}", part.as_raw_fd());
     rustix::mount::mount_bind(opened, target).map_err(|e| io_error("binding the subPath")(e.into()))?;

@@ -11,8 +11,9 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use apimachinery::validation::{is_dns1123_label, is_dns1123_subdomain};
+use component_base::cleanup::remove_tree;
 use component_base::task::spawn_blocking;
-use kubelet_volumes::volumes::mount_table::{is_mounted_anywhere, remove_tree};
+use kubelet_volumes::volumes::mount_table::is_mounted_anywhere;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use tokio::sync::Semaphore;
 use volume_api::location::VolumeLocation;

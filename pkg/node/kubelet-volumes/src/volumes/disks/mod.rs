@@ -14,17 +14,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use component_base::cleanup::{Unmount, unmount_below};
 use component_base::task::spawn_blocking;
 use kubelet_base::checkpoint::{read, write_changed};
 use kubelet_base::pod::PodExt as _;
 use kubelet_base::turns::{KeyedMutex, Turn};
-use rustix::mount::UnmountFlags;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::file_system::DeviceMount;
 use super::detached_mount::bind_for_pod;
-use super::mount_table::{is_mounted, unmount_below};
+use super::mount_table::is_mounted;
 use super::ownership::FsGroup;
 use super::tools::HostTools;
 use super::{
@@ -127,7 +127,11 @@ impl<D: Disk> DiskPlugin<D> {
         let directory = reconstructed.directory.clone();
         let is_device = reconstructed.is_device;
         blocking("letting go of the volume", move || {
-            if is_device { gone_is_fine(std::fs::remove_file(directory)) } else { unmount_below(&directory) }
+            if is_device {
+                gone_is_fine(std::fs::remove_file(directory))
+            } else {
+                unmount_below(&directory, Unmount::Lazily)
+            }
         })
         .await?;
         let others = self.others(&record);
@@ -151,11 +155,9 @@ impl<D: Disk> DiskPlugin<D> {
     }
 }
 
-/// Unmounts without `DETACH`, so that all data is written before the device disappears.
+/// Returns when all data is written, because the device disappears next.
 fn unstage(path: &Path) -> io::Result<()> {
-    while is_mounted(path) {
-        rustix::mount::unmount(path, UnmountFlags::empty())?;
-    }
+    unmount_below(path, Unmount::Completely)?;
     gone_is_fine(std::fs::remove_dir(path))
 }
 
