@@ -18,6 +18,8 @@ pub const WARNING: &str = "the API server refused a write";
 /// A `Status` can quote parts of an object several times.
 const STATUS_BYTES_MAX: usize = 16 << 20;
 const MESSAGE_CHARS_MAX: usize = 1000;
+/// In the message of a `Status`, the JSON of a field's value follows each of these.
+const BEFORE_VALUE: [&str; 4] = ["Invalid value: ", "Unsupported value: ", "Duplicate value: ", "Not found: "];
 
 /// A client for `service` that reports refused writes.
 pub(crate) fn reporting_client<S, B>(service: S, default_namespace: &str) -> Client
@@ -57,13 +59,52 @@ fn report(method: &Method, path: &str, code: u16, body: &[u8]) {
     }
     metrics::refused_write(method.as_str(), code);
     if should_log((method, path, code)) {
-        let reason: String = status.message.chars().take(MESSAGE_CHARS_MAX).collect();
+        let reason = without_values(&status.message);
         tracing::warn!(%method, path, code, reason, "{WARNING}");
     }
+}
+
+/// A message of the API server for the log. It keeps the fields and the rules, but a value may be a password.
+pub fn without_values(message: &str) -> String {
+    let mut kept = String::new();
+    let mut rest = message;
+    while kept.chars().count() < MESSAGE_CHARS_MAX
+        && let Some(start) = BEFORE_VALUE.iter().filter_map(|before| Some(rest.find(before)? + before.len())).min()
+    {
+        kept.extend([&rest[..start], "…"]);
+        // The server may have cut a long value, whose end is then unknown.
+        let mut values = serde_json::Deserializer::from_str(&rest[start..]).into_iter::<serde::de::IgnoredAny>();
+        let Some(Ok(_)) = values.next() else {
+            rest = "";
+            break;
+        };
+        rest = &rest[start + values.byte_offset()..];
+    }
+
+    kept.chars().chain(rest.chars()).take(MESSAGE_CHARS_MAX).collect()
 }
 
 /// Whether the namespace is being deleted, or another object has taken the name. The loop will soon see that.
 fn lost_race_with_deletion(status: &Status) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     causes.any(|cause| cause.reason == "NamespaceTerminating" || cause.field == "metadata.uid")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_gets_fields_and_rules_but_no_values() {
+        for (message, expected) in [
+            (
+                r#"[a: Invalid value: "x: \"y": too short, b: Duplicate value: {"c":"x"}]"#,
+                "[a: Invalid value: …: too short, b: Duplicate value: …]",
+            ),
+            (r#"a: Unsupported value: "cut"#, "a: Unsupported value: …"),
+            ("exceeded quota: team", "exceeded quota: team"),
+        ] {
+            assert_eq!(without_values(message), expected);
+        }
+    }
 }

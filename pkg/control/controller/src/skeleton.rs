@@ -205,6 +205,7 @@ where
                 {
                     tracing::debug!(controller = name, ?key, %error, "retrying sync");
                 } else {
+                    let error = client::refusals::without_values(&error.to_string());
                     tracing::warn!(controller = name, ?key, %error, "sync failed, retrying");
                 }
                 if error.is_outage() {

@@ -5,7 +5,7 @@ use regex::Regex;
 const MARK: &str = "REDACTED";
 
 /// The first group of each stays. None crosses the end of a string in JSON.
-const PATTERNS: [&str; 7] = [
+const PATTERNS: [&str; 9] = [
     r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?-----END [A-Z ]*PRIVATE KEY-----"#,
     // Join tokens, bootstrap tokens and JSON web tokens.
     r#"()K10[0-9a-f]{64}::[^\s"\\]+"#,
@@ -15,6 +15,9 @@ const PATTERNS: [&str; 7] = [
     r#"(://)[^\s"/\\]+(?<after>@)"#,
     r"((?:Bearer|Basic) )[\w.~+/=-]{12,}",
     r#"(?i)((?:password|passwd|secret|token|signature|credential|(?:secret|access|api)[-_]?key)=(?:\\?"\b|')?)[^\s"'&\\]+"#,
+    // The output of a pod's backup hook, and a value that the API server has refused, in the message of a problem.
+    r#"(the backup hook of the pod \S+ failed: (?:it exited with \d+: )?)(?:[^"\\\n]|\\.)+"#,
+    r#"((?:Invalid|Unsupported|Duplicate) value: )(?:\\"|[\[{])(?:[^"\\\n]|\\.)+"#,
 ];
 
 pub struct Redactor {
@@ -59,6 +62,11 @@ mod tests {
             ),
             (r#"token="abc" a=eyJh.eyJi.c-d"#, r#"token="REDACTED" a=REDACTED"#),
             ("a -----BEGIN EC PRIVATE KEY-----\nAA\n-----END EC PRIVATE KEY----- b", "a REDACTED b"),
+            (
+                r#"["the backup hook of the pod db failed: it exited with 1: \"x1\"\n", "b"]"#,
+                r#"["the backup hook of the pod db failed: it exited with 1: REDACTED", "b"]"#,
+            ),
+            (r#"["a: Invalid value: \"x1\": too short", "b"]"#, r#"["a: Invalid value: REDACTED", "b"]"#),
             ("https://192.0.2.1:6443/readyz", "https://192.0.2.1:6443/readyz"),
         ] {
             assert_eq!(redactor.apply(text), expected);
