@@ -15,6 +15,9 @@ pub type Contents = nft::TableContents<String>;
 
 /// Maximum length of readable names; nft allows more.
 const NAME_MAX: usize = 110;
+/// More exceptions of a block go into a set. Each takes three of the 128 expressions that the kernel allows in a rule, and a
+/// refused rule fails the policies of all namespaces. Sets are slow to create, so few exceptions get none.
+const COMPARED_EXCEPTIONS_MAX: usize = 32;
 
 /// The members of a set.
 #[derive(Clone, Debug)]
@@ -199,7 +202,10 @@ impl Compiler {
         ports_chain: String,
         compiled: &mut CompiledRuleset,
     ) -> Vec<String> {
-        if rule.peers.len() * rule.ports.len() <= rule.peers.len() + rule.ports.len() {
+        let has_set =
+            |peer: &Peer| matches!(peer, Peer::Block { except, .. } if except.len() > COMPARED_EXCEPTIONS_MAX);
+        if rule.peers.len() * rule.ports.len() <= rule.peers.len() + rule.ports.len() && !rule.peers.iter().any(has_set)
+        {
             return self
                 .conditions(rule, direction, compiled)
                 .into_iter()
@@ -233,7 +239,11 @@ impl Compiler {
             Peer::Pods(pods) => Some(format!("{field} @{} ", self.set(SetMembers::Pods(pods.clone()), compiled))),
             Peer::Block { cidr, except } => {
                 let is_ours = |cidr: &&IpNet| self.family.includes(cidr.addr());
-                let except = except.iter().filter(is_ours).map(|cidr| format!("{field} != {} ", cidr.trunc()));
+                let mut except = Vec::from_iter(except.iter().filter(is_ours).map(|cidr| cidr.trunc().to_string()));
+                if except.len() > COMPARED_EXCEPTIONS_MAX {
+                    except = vec![format!("{{ {} }}", except.join(", "))];
+                }
+                let except = except.iter().map(|ranges| format!("{field} != {ranges} "));
                 is_ours(&cidr).then(|| format!("{field} {} ", cidr.trunc()) + &except.collect::<String>())
             }
         }
@@ -292,6 +302,16 @@ mod tests {
 
             let chains = Compiler::new(Family::V4).compile(&[pod]).contents.chains;
             assert_eq!(chains.values().map(Vec::len).sum::<usize>(), expected);
+        }
+    }
+
+    #[test]
+    fn many_exceptions_fit_into_a_rule_of_the_kernel() {
+        for (count, comparisons) in [(32, 32), (70, 1)] {
+            let except = (0..count).map(|number| format!("10.{number}.0.0/17").parse().unwrap()).collect();
+            let block = Peer::Block { cidr: "10.0.0.0/8".parse().unwrap(), except };
+            let condition = Compiler::new(Family::V4).peer(&block, Direction::Ingress, &mut CompiledRuleset::default());
+            assert_eq!(condition.unwrap().matches("!=").count(), comparisons);
         }
     }
 }
