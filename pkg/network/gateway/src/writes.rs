@@ -20,7 +20,7 @@ pub async fn insist<F: Future<Output = Result<(), kube::Error>>>(what: &'static 
     }
 }
 
-fn report(what: &str, error: &kube::Error) {
+pub fn report(what: &str, error: &kube::Error) {
     if client::should_log(("gateway", what)) {
         tracing::warn!(error = root_cause(error), "cannot write {what}; trying again");
     }
@@ -33,6 +33,7 @@ pub struct StatusWrites(HashMap<String, WrittenStatus>);
 struct WrittenStatus {
     status: Value,
     times: u32,
+    is_refused: bool,
     at: Instant,
 }
 
@@ -49,23 +50,25 @@ impl StatusWrites {
         status: &Value,
         patch: impl Future<Output = Result<T, kube::Error>>,
     ) -> bool {
-        let times = self.0.get(object).filter(|last| last.status == *status).map_or(0, |last| last.times);
-        if times >= REPEATS_MAX {
+        let last = self.0.get(object);
+        let times = last.filter(|last| last.status == *status).map_or(0, |last| last.times);
+        // A refusal can take long, and the other objects wait meanwhile.
+        if times >= REPEATS_MAX || last.is_some_and(|last| last.is_refused) {
             return false;
         }
-        match patch.await {
-            Ok(_) => {
-                let written = WrittenStatus { status: status.clone(), times: times + 1, at: Instant::now() };
-                self.0.insert(object.to_owned(), written);
-                true
-            }
+
+        let is_refused = match patch.await {
+            Ok(_) => false,
             // It was deleted or changed in the meantime. A change leads to another look.
-            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => true,
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => return true,
             Err(error) => {
                 report(object, &error);
-                false
+                true
             }
-        }
+        };
+        let written = WrittenStatus { status: status.clone(), times: times + 1, is_refused, at: Instant::now() };
+        self.0.insert(object.to_owned(), written);
+        !is_refused
     }
 }
 
@@ -81,5 +84,13 @@ mod tests {
         {
             assert_eq!(writes.write(object, &status.into(), async { Ok(()) }).await, is_sent);
         }
+    }
+
+    #[tokio::test]
+    async fn only_the_refused_object_pauses() {
+        let mut writes = StatusWrites::default();
+        assert!(!writes.write("a", &1.into(), async { Err::<(), _>(kube::Error::TlsRequired) }).await);
+        assert!(!writes.write("a", &2.into(), async { Ok(()) }).await);
+        assert!(writes.write("b", &2.into(), async { Ok(()) }).await);
     }
 }

@@ -15,7 +15,7 @@ use super::{CRDS, is_own_definition};
 /// The time that another server, or a controller that the user has installed, gets to begin. An election fits in.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Runs until it is dropped or a request fails.
+/// Runs until it is dropped or its first request fails.
 pub fn run(informers: Informers) -> BoxFuture<'static, Result<(), kube::Error>> {
     Box::pin(async move {
         let client = informers.client();
@@ -38,7 +38,13 @@ pub fn run(informers: Informers) -> BoxFuture<'static, Result<(), kube::Error>> 
                     || job(true).is_some_and(|job| !job.has_ended());
                 match before.get(&chart.metadata.uid).copied().unwrap_or_else(|| Instant::now() + PATIENCE) {
                     _ if is_uninstalling => {}
-                    deadline if deadline <= Instant::now() => release(client, chart).await?,
+                    deadline if deadline <= Instant::now() => {
+                        if let Err(error) = release(client, chart).await {
+                            let cause = client::refusals::without_values(&raw::root_cause(&error));
+                            tracing::warn!(chart = %chart.metadata.key(), cause, "cannot let a deleted HelmChart go; retrying");
+                            deadlines.insert(chart.metadata.uid.clone(), Instant::now() + PATIENCE);
+                        }
+                    }
                     deadline => _ = deadlines.insert(chart.metadata.uid.clone(), deadline),
                 }
             }
