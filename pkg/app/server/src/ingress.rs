@@ -41,6 +41,7 @@ pub fn start(
         virtual_address: options.virtual_addresses.vip,
         trusted_proxies: options.proxies_in_front.for_gateway(),
         redirects_to_https: options.proxies_in_front.redirect_to_https,
+        default_certificate: Some(options.common.data_dir.join("server/last-known/gateway.pem")),
         peers: node.peers.clone(),
         has_detour: true,
         has_routes,

@@ -123,7 +123,9 @@ impl RouteOwnership {
             return None;
         }
 
-        for (group, plural) in [("", "services"), ("discovery.k8s.io", "endpointslices"), (NETWORKING, "ingresses")] {
+        for (group, plural) in
+            [("", "services"), ("discovery.k8s.io", "endpointslices"), (NETWORKING, "ingresses"), ("", "pods")]
+        {
             for other in self.list_outside(namespace, group, plural) {
                 if let Some(socket) = wanted.find_common(&Sockets::served_by(plural, &other)) {
                     return Some(format!("the external IP {socket} is in use in the namespace {}", other.namespace()));
@@ -168,12 +170,48 @@ impl Sockets {
                 let addresses = object.array_at("endpoints").iter().flat_map(|one| one.array_at("addresses"));
                 Self::new(addresses, object.array_at("ports"))
             }
+            "pods" => Self::of_host_ports(object),
             _ => Self { ports: ["80/TCP", "443/TCP"].map(str::to_owned).into(), ..Self::new(balanced, &[]) },
+        }
+    }
+
+    fn of_host_ports(pod: &Value) -> Self {
+        let containers = pod.array_at("spec/containers").iter().chain(pod.array_at("spec/initContainers"));
+        let ports = containers.flat_map(|container| container.array_at("ports"));
+        let is_finished = matches!(pod.str_at("status/phase"), "Succeeded" | "Failed");
+        let ports = ports.filter(|port| !is_finished && !port["hostPort"].is_null());
+
+        let of_node = pod.array_at("status/hostIPs").iter().map(|address| &address["ip"]);
+        Self {
+            ports: ports.clone().map(|port| format!("{}/{}", port["hostPort"], port.str_at("protocol"))).collect(),
+            ..Self::new(of_node.chain(ports.map(|port| &port["hostIP"])), &[])
         }
     }
 
     fn find_common(&self, other: &Self) -> Option<String> {
         let address = self.addresses.intersection(&other.addresses).next()?;
         Some(format!("{address} with the port {}", self.ports.intersection(&other.ports).next()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_host_port_is_in_use_at_the_addresses_of_its_node() {
+        let pod = Sockets::served_by(
+            "pods",
+            &json!({
+                "spec": {"containers": [{"ports": [{"containerPort": 80, "hostPort": 8099, "protocol": "TCP"}]}]},
+                "status": {"hostIPs": [{"ip": "192.0.2.1"}]},
+            }),
+        );
+        for (ip, port, is_taken) in [("192.0.2.1", 8099, true), ("192.0.2.1", 80, false), ("192.0.2.2", 8099, false)] {
+            let wanted = Sockets::new([json!(ip)].iter(), &[json!({"port": port, "protocol": "TCP"})]);
+            assert_eq!(wanted.find_common(&pod).is_some(), is_taken, "{ip}:{port}");
+        }
     }
 }

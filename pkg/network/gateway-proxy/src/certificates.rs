@@ -7,7 +7,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use arc_swap::ArcSwap;
 use client::ObjectKey;
 use pki::inspect::{CertificateFacts, certificate_facts};
-use pki::{CertificateAuthority, Sans};
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -91,15 +90,6 @@ impl ResolvesServerCert for Certificates {
         let found = preferred(names.listeners.find(&host).next(), of_ingress);
         found.or(names.fallback.as_ref()).cloned()
     }
-}
-
-/// A certificate for hosts of Ingresses without one.
-pub fn self_signed() -> Result<Arc<CertifiedKey>, pki::Error> {
-    let authority = CertificateAuthority::generate("coracle-ingress")?;
-    let names = Sans { hostnames: vec!["ingress.invalid".to_owned()], ips: Vec::new() };
-    let leaf = authority.issue_server("Coracle Ingress", &[], &names)?;
-    let key = CertifiedKey::from_der(vec![leaf.cert.clone()], leaf.key.to_rustls(), &pki::tls::provider())?;
-    Ok(Arc::new(key))
 }
 
 /// A Secret's certificate, or why there is none, and the version that it was read from.

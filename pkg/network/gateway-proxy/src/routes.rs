@@ -112,6 +112,8 @@ pub struct Routes {
     pub redirecting_port: Option<u16>,
     /// Those of the flags together with those in the values for Traefik.
     pub trusted_proxies: Option<TrustedProxies>,
+    /// Whether some objects are not read yet. Clients and caches would take a 404 as final.
+    pub is_partial: bool,
 }
 
 impl Routes {
@@ -161,7 +163,8 @@ impl Routes {
         }
         let find = |path: &str| port?.find(host, path, request);
         let path = request.uri().path();
-        let found = find(path).ok_or(RequestRefusal::NO_ROUTE)?;
+        let found =
+            find(path).ok_or(if self.is_partial { RequestRefusal::LOADING } else { RequestRefusal::NO_ROUTE })?;
         // Otherwise `/public/..%2Fadmin` would pass the guard of `/admin`.
         let is_same = |reading: &String| find(reading).is_some_and(|other| Arc::ptr_eq(&other.rule, &found.rule));
         if lenient_readings(path).iter().all(is_same) { Ok(found) } else { Err(AMBIGUOUS_PATH) }

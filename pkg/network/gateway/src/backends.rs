@@ -59,6 +59,10 @@ impl Backends {
         self.current.get(service).into_iter().flatten().map(|(port, known)| (port, &known.backend))
     }
 
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Backend>> {
+        self.current.values().flatten().map(|(_, known)| &known.backend)
+    }
+
     pub fn services(&self) -> impl Iterator<Item = &ObjectKey> {
         self.current.keys()
     }

@@ -4,8 +4,10 @@
 //! may lead to a Service of another namespace only if that passes no protection, or if the Service is shared. The check
 //! looks at addresses, because any outside name can resolve to one of the cluster.
 
+mod targets;
+
 use std::collections::{BTreeMap, HashSet};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -21,11 +23,14 @@ use gateway_proxy::snippets::only_adds_headers;
 use gateway_proxy::types::{Ingress, Service};
 use gateway_proxy::{HTTP_PORT, HTTPS_PORT, ranges};
 use ipnet::IpNet;
-use sorting::Sort as _;
 
+use self::targets::{AddressTargets, addresses_of, is_local};
 use crate::compile::PathClaim;
+use crate::host_ports::{HostPortTarget, HostPorts};
 use crate::isolation::PodIsolation;
 use crate::own_service;
+
+pub const HOST_PORTS_UNKNOWN: &str = "the address may be a host port, and the gateway has not yet read the pods";
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum ReferenceUse {
@@ -51,6 +56,9 @@ pub struct Destinations {
     pub slices_by_service: Index<EndpointSlice>,
     pub ingresses: Store<Ingress>,
     pub isolation: PodIsolation,
+    pub host_ports: HostPorts,
+    /// The name of the own node.
+    pub node: String,
     /// Whether the values of Traefik keep some clients from its class.
     pub is_traefik_restricted: AtomicBool,
     pub nodes: Informer<Node>,
@@ -103,7 +111,7 @@ impl Destinations {
             return Some(format!("{address} is the gateway itself"));
         }
 
-        let services = self.services_at(ip, address.port());
+        let AddressTargets { services, bare_pods, is_complete } = self.targets_of((ip, address.port()).into());
         if is_backend && services.iter().any(|service| own_service::is_own(service)) {
             return Some(format!("{address} is the gateway's own Service"));
         }
@@ -118,13 +126,23 @@ impl Destinations {
             return Some(format!("{address} is in the pod network, and no Service with a selector leads there"));
         }
 
+        let is_isolated = |target: &&HostPortTarget| {
+            target.namespace != namespace
+                && !target.pod.host_network
+                && self.isolation.may_keep_out(namespace, &target.namespace, &target.pod.labels)
+        };
+        if is_backend && let Some(target) = bare_pods.iter().find(is_isolated) {
+            return Some(format!("{address} is a host port of a pod in {} behind a network policy", target.namespace));
+        }
+
         // Several Services can have the same pods. Their owner needs to share only one.
         let shared =
             services.iter().find(|service| is_shared_with(&service.metadata.annotations, namespace) == Some(true));
         let others = services
             .iter()
             .filter(|service| shared.is_none_or(|one| one.metadata.namespace != service.metadata.namespace));
-        others.chain(&named).find_map(|service| self.find_refusal(service, namespace, used))
+        let refusal = others.chain(&named).find_map(|service| self.find_refusal(service, namespace, used));
+        refusal.or_else(|| (!is_complete).then(|| HOST_PORTS_UNKNOWN.to_owned()))
     }
 
     /// Says why `namespace` may not use a Service.
@@ -160,7 +178,9 @@ impl Destinations {
         });
         let mut claims = open.iter().flat_map(|ingress| PathClaim::of_all(ingress));
         let is_public = claims.any(|claim| claim.service.name == key.name && claim.has_all_paths());
-        !is_public && (!restricted.is_empty() || self.isolation.may_keep_out(namespace, service))
+        !is_public
+            && (!restricted.is_empty()
+                || self.isolation.may_keep_out(namespace, &key.namespace, &service.spec.selector))
     }
 
     /// A canary has the protections of its main Ingress, and some annotations cover all Ingresses of a host.
@@ -176,61 +196,6 @@ impl Destinations {
             .any(|ingress| used.passed_restrictions(&ingress.metadata.annotations).any(covers))
     }
 
-    fn may_be_of_node(&self, ip: IpAddr) -> bool {
-        !self.nodes.is_synced() || !self.indices().nodes.get(&ip.to_string()).is_empty() || self.is_of_server(ip)
-    }
-
-    fn is_of_server(&self, ip: IpAddr) -> bool {
-        self.virtual_address == Some(ip)
-            || self.servers.list().iter().any(|server| server.addresses().any(|own| own == ip))
-            || is_local(ip)
-    }
-
-    /// The Services whose pods an address leads to.
-    fn services_at(&self, ip: IpAddr, port: u16) -> Vec<Arc<Service>> {
-        let indices = self.indices();
-        let text = ip.to_string();
-        let mut found = indices.services.get(&text);
-        found.retain(|service| service.spec.ports.iter().any(|own| own.port == port));
-        let on_nodes = indices.services.get(&port.to_string());
-        if !on_nodes.is_empty() && self.may_be_of_node(ip) {
-            found.extend(on_nodes);
-        }
-
-        // Other Services can have the same pods.
-        let mut behind = HashSet::new();
-        for service in &found {
-            behind.extend(self.endpoints_behind(service, port));
-        }
-        let mut seen = HashSet::new();
-        for (ip, port) in behind.into_iter().map(|(ip, port)| (ip.to_string(), port)).chain([(text, port)]) {
-            let slices = indices.slices.get(&ip);
-            for slice in slices.iter().filter(|slice| slice.ports.iter().any(|own| own.port == Some(port))) {
-                let service = slice.service().and_then(|name| self.services.get(&slice.metadata.namespace, name));
-                // A hand-made slice does not make an address the property of its namespace.
-                found.extend(
-                    service.filter(|service| !service.spec.selector.is_empty() && seen.insert(service.metadata.key())),
-                );
-            }
-        }
-        // An Event should name the same Service each time.
-        found.sort_stable_by_key(|service| service.metadata.key());
-        found
-    }
-
-    /// `port` is a port or a node port of the Service.
-    fn endpoints_behind(&self, service: &Service, port: u16) -> Vec<(IpAddr, u16)> {
-        let slices = self.slices_by_service.get(&service.metadata.key().to_string());
-        let mut found = Vec::new();
-        for own in service.spec.ports.iter().filter(|own| [own.port, own.node_port].contains(&port)) {
-            for slice in &slices {
-                let target = slice.ports.iter().find(|target| target.name == own.name).and_then(|target| target.port);
-                found.extend(slice.endpoints.iter().filter_map(|endpoint| endpoint.address().zip(target)));
-            }
-        }
-        found
-    }
-
     fn indices(&self) -> &DestinationIndices {
         self.indices.get_or_init(|| DestinationIndices {
             services: self.services.index("address", |service| keys_of(service).map(Into::into).collect()),
@@ -244,7 +209,7 @@ impl Destinations {
             nodes: self
                 .nodes
                 .store()
-                .index("address", |node| node.addresses().map(|ip| ip.to_string().into()).collect()),
+                .index("address", |node| addresses_of(node).map(|ip| ip.to_string().into()).collect()),
         })
     }
 }
@@ -263,11 +228,4 @@ fn keys_of(service: &Service) -> impl Iterator<Item = String> {
         spec.ports.iter().flat_map(|port| [port.node_port, if spec.kind == "LoadBalancer" { port.port } else { 0 }]);
     let ports = ports.filter(|port| ![0, HTTP_PORT, HTTPS_PORT].contains(port));
     addresses.chain(ports.map(|port| port.to_string()))
-}
-
-/// The kernel chooses an address of this machine as the source for itself. This sends nothing.
-fn is_local(ip: IpAddr) -> bool {
-    let any = if ip.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
-    let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, HTTP_PORT)).and(socket.local_addr()));
-    source.is_ok_and(|source| source.ip() == ip)
 }

@@ -1,6 +1,6 @@
 //! Tells whether a NetworkPolicy or a ClusterNetworkPolicy may keep a namespace from the pods of a Service.
 //!
-//! The gateway knows no pods, only the labels that a Service selects. In doubt, the pods count as isolated.
+//! Of most pods, the gateway knows only the labels that a Service selects. In doubt, the pods count as isolated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use client::{Cached as _, Handler, Informer, Informers, ListWatchSource, WatchSc
 use component_helpers::crds::CustomResourceDefinition;
 use component_helpers::meta::ObjectMeta;
 use component_helpers::namespaces::Namespace;
-use gateway_proxy::types::Service;
 use parking_lot::RwLock;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
@@ -85,34 +84,37 @@ impl PodIsolation {
         VERSIONS.into_iter().find(|version| definition.serves(version))
     }
 
-    pub fn may_keep_out(&self, namespace: &str, service: &Service) -> bool {
+    /// The pods are those of the namespace `owner` that have these labels.
+    pub fn may_keep_out(&self, namespace: &str, owner: &str, labels: &BTreeMap<String, String>) -> bool {
         if !self.policies.is_synced() || !self.definition.is_synced() {
             return true;
         }
-        let policies = self.policies.store().list_namespace(&service.metadata.namespace);
-        if policies.iter().any(|policy| policy.spec.may_isolate(&service.spec.selector)) {
+        let policies = self.policies.store().list_namespace(owner);
+        if policies.iter().any(|policy| policy.spec.may_isolate(labels)) {
             return true;
         }
 
         self.served_version().is_some()
-            && self.of_cluster.read().as_ref().is_none_or(|watches| watches.may_deny(namespace, service))
+            && self.of_cluster.read().as_ref().is_none_or(|watches| watches.may_deny(namespace, owner, labels))
     }
 }
 
 impl ClusterPolicyWatches {
-    fn may_deny(&self, namespace: &str, service: &Service) -> bool {
+    fn may_deny(&self, namespace: &str, owner: &str, labels: &BTreeMap<String, String>) -> bool {
         let namespaces = self.namespaces.store();
         let Some(client) = namespaces.get("", namespace) else { return true };
-        let Some(owner) = namespaces.get("", &service.metadata.namespace) else { return true };
+        let Some(owner) = namespaces.get("", owner) else { return true };
 
         let denies = |rule: &ClusterIngressRule| {
             rule.action == "Deny" && rule.from.iter().any(|peers| peers.may_include(&client, &BTreeMap::new()))
         };
         !self.policies.is_synced()
-            || self.policies.store().list().iter().any(|policy| {
-                policy.spec.subject.may_include(&owner, &service.spec.selector)
-                    && policy.spec.ingress.iter().any(denies)
-            })
+            || self
+                .policies
+                .store()
+                .list()
+                .iter()
+                .any(|policy| policy.spec.subject.may_include(&owner, labels) && policy.spec.ingress.iter().any(denies))
     }
 }
 

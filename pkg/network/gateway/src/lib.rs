@@ -16,11 +16,13 @@ mod budget;
 mod changes;
 mod class;
 mod compile;
+mod default_certificate;
 mod destinations;
 mod detour;
 mod gateway_api;
 mod host_aliases;
 mod host_owners;
+mod host_ports;
 mod host_settings;
 mod ingress_routes;
 mod ingress_rules;
@@ -39,6 +41,7 @@ mod traefik_values;
 mod writes;
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +86,8 @@ pub struct Config {
     pub trusted_proxies: TrustedProxies,
     /// Whether the port for HTTP sends all clients to HTTPS.
     pub redirects_to_https: bool,
+    /// The file that keeps the certificate for hosts without one across restarts.
+    pub default_certificate: Option<PathBuf>,
     /// Tells which nodes cannot be reached.
     pub peers: Peers,
     /// Whether rules of the kernel take care of new connections between a shutdown and the next start.

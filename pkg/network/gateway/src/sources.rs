@@ -9,21 +9,23 @@ use std::time::Duration;
 use client::{Handler, Index, Informers, ObjectKey, Store, WatchScope};
 use component_helpers::nodes::{CONTROL_PLANE, Node};
 use component_helpers::services::EndpointSlice;
+use gateway_proxy::annotation_reader::NGINX;
 use gateway_proxy::backend::{
-    BackendPort, Endpoints, alias_of, annotated_protocol, external_endpoints, find_endpoints,
+    BackendPort, Endpoints, alias_of, annotated_protocol, external_endpoints, find_endpoints, service_named,
 };
 use gateway_proxy::notices::{EventNotice, PendingNotices};
-use gateway_proxy::types::{PortReference, Secret, Service};
+use gateway_proxy::types::{Ingress, PortReference, Secret, Service};
 
 use crate::changes::{PendingChanges, on_change};
-use crate::destinations::{Destinations, ReferenceUse};
+use crate::destinations::{Destinations, HOST_PORTS_UNKNOWN, ReferenceUse};
 use crate::gateway_api::{PortUse, UsedPorts};
+use crate::host_ports::HostPorts;
 use crate::isolation::PodIsolation;
 use crate::service_settings::ServiceSettings;
 use crate::traefik_values::TraefikConfigSource;
 use crate::{Config, own_service};
 
-/// How long the start waits for the values of Traefik and for network policies. The routes that depend on them stay closed
+/// How long the start waits for the values of Traefik, network policies and host ports. The routes that depend on them stay closed
 /// until they are known.
 const PROTECTIONS_WAIT: Duration = Duration::from_secs(3);
 const SLICE_CONTROLLER: &str = "endpointslice-controller.k8s.io";
@@ -64,6 +66,8 @@ impl IngressSources {
             ingresses: informers.get(WatchScope::all()).store(),
             slices_by_service: by_service.clone(),
             isolation,
+            host_ports: HostPorts::default(),
+            node: config.node.clone(),
             is_traefik_restricted: true.into(),
             nodes,
             servers: servers.store(),
@@ -145,7 +149,8 @@ impl IngressSources {
         let check = endpoints.check.as_ref()?;
         let literal = endpoints.name.as_ref().and_then(|(host, port)| Some(SocketAddr::new(host.parse().ok()?, *port)));
         if let Some(address) = literal.or(endpoints.addresses.first().copied()) {
-            return check.0(address);
+            // The pods are read next, and a host port then leads to another look.
+            return check.0(address).filter(|why| why != HOST_PORTS_UNKNOWN);
         }
 
         let target = self.services.get_key(&self.alias_target(key)?)?;
@@ -176,6 +181,18 @@ impl IngressSources {
         self.destinations.is_traefik_restricted.store(self.traefik_config.may_restrict(), Ordering::Relaxed);
         let listed = self.destinations.isolation.follow_definition(informers, pending);
         let _ = tokio::time::timeout(PROTECTIONS_WAIT, listed).await;
+    }
+
+    pub async fn follow_host_ports(&self, informers: &Informers, pending: &Arc<PendingChanges>) {
+        let _ = tokio::time::timeout(PROTECTIONS_WAIT, self.destinations.host_ports.follow(informers, pending)).await;
+    }
+
+    /// Whether its `auth-url` may name something else than a Service.
+    pub fn has_outside_auth_url(&self, ingress: &Ingress) -> bool {
+        ingress.metadata.annotations.get(&format!("{NGINX}auth-url")).is_some_and(|url| {
+            let host = url.split(['/', ':']).nth(3).unwrap_or_default();
+            host.contains(['$', '@']) || service_named(host, &self.cluster_domain).is_none()
+        })
     }
 
     /// Says why a backend can have no endpoints.

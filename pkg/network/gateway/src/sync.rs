@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use client::{Handler, Informer, ObjectChange, ObjectKey, WatchScope};
 use component_helpers::ingress_classes::{AbsentController, IngressClass};
 use gateway_proxy::backend::{Backend, BackendPort};
-use gateway_proxy::certificates::{SecretCache, ServerNames, self_signed};
+use gateway_proxy::certificates::{SecretCache, ServerNames};
 use gateway_proxy::guard::SourceRanges;
 use gateway_proxy::notices::{EventNotice, NoticeRecorder, PendingNotices};
 use gateway_proxy::ports::ListeningPorts;
@@ -25,6 +25,7 @@ use crate::budget::{RouteBudget, ingress_size};
 use crate::changes::{PendingChanges, on_change};
 use crate::class::{OwnClasses, find_missing_class};
 use crate::compile::{find_tls_hosts, sort_by_age};
+use crate::default_certificate;
 use crate::destinations::ReferenceUse;
 use crate::gateway_api::{self, GatewayApi, GatewayApiSnapshot, GatewayPlan, GatewayPlanInputs, Patches, PortUse};
 use crate::host_aliases;
@@ -63,6 +64,8 @@ pub struct RouteController {
     self_signed: Arc<CertifiedKey>,
     gateway_api: GatewayApi,
     has_gateways: bool,
+    /// Whether the start has stopped waiting for the objects of the Gateway API, and they are still unknown.
+    is_partial: bool,
     /// Whether an Ingress or a value for Traefik depends on the addresses of clients.
     pub has_address_lists: bool,
     /// The ports on the nodes' addresses, for the gateway's Service. `None` until the routes are known.
@@ -94,6 +97,8 @@ impl RouteController {
             gateway_api: GatewayApi::new(config.clone(), &pending, patches),
             has_gateways: false,
             has_address_lists: false,
+            is_partial: false,
+            self_signed: default_certificate::load_or_issue(config.default_certificate.as_deref())?,
             config,
             shared_ports: watch::Sender::default(),
             ingress_ports,
@@ -106,7 +111,6 @@ impl RouteController {
             certificates: SecretCache::default(),
             prepared: CompiledAnnotationCache::default(),
             notices: NoticeRecorder::new(recorder),
-            self_signed: self_signed()?,
             proxy,
             ports,
         })
@@ -115,7 +119,10 @@ impl RouteController {
     /// Waits until all objects are known, and only then opens the ports.
     pub async fn load(&mut self) -> Result<(), pki::Error> {
         // After a restart, clients must not notice that some routes are known earlier than others.
-        let _ = tokio::time::timeout(LOADING_MAX, self.gateway_api.load()).await;
+        self.is_partial = tokio::time::timeout(LOADING_MAX, self.gateway_api.load()).await.is_err();
+        if self.is_partial {
+            tracing::warn!("cannot list the objects of the Gateway API yet; requests without a route get 503");
+        }
         self.update().await
     }
 
@@ -156,7 +163,11 @@ impl RouteController {
         let aliases: Vec<ObjectKey> = aliases.map(|alias| ObjectKey::of(&*alias)).collect();
         for service in changes.services.iter().chain(&aliases) {
             for (port, backend) in self.backends.of(service) {
-                backend.set(sources.endpoints(service, port));
+                let endpoints = sources.endpoints(service, port);
+                if sources.destinations.may_lead_to_node(&endpoints) {
+                    sources.follow_host_ports(&self.config.informers, &self.pending).await;
+                }
+                backend.set(endpoints);
             }
         }
         Ok(())
@@ -169,6 +180,7 @@ impl RouteController {
             self.ingresses.store().list().into_iter().partition(|ingress| own.include(ingress));
         sort_by_age(&mut ingresses);
         let snapshot = self.gateway_api.refresh().await;
+        self.is_partial &= !self.gateway_api.is_loaded();
         self.has_gateways = snapshot.as_ref().is_some_and(GatewayApiSnapshot::has_own_gateways);
         self.follow_sources(!ingresses.is_empty() || self.has_gateways).await;
         let mut routes = HashMap::new();
@@ -205,6 +217,7 @@ impl RouteController {
             plan.add_sites(&mut sites, &owners);
         }
         self.backends.end();
+        self.follow_host_ports(&ingresses).await;
         if let Some(sources) = &self.sources {
             self.backends.services().for_each(|service| sources.report_annotations(service, &mut findings));
         }
@@ -240,6 +253,18 @@ impl RouteController {
         }
     }
 
+    /// The checks of references need the host ports before the routes get requests.
+    async fn follow_host_ports(&self, ingresses: &[Arc<Ingress>]) {
+        let Some(sources) = &self.sources else { return };
+        let is_needed = ingresses.iter().any(|ingress| sources.has_outside_auth_url(ingress))
+            || self.backends.all().any(|backend| sources.destinations.may_lead_to_node(&backend.endpoints()));
+        if is_needed {
+            sources.follow_host_ports(&self.config.informers, &self.pending).await;
+        } else {
+            sources.destinations.host_ports.forget();
+        }
+    }
+
     fn traefik_values(&self, classes: &OwnClasses, findings: &mut PendingNotices) -> TraefikValues {
         let sources = self.sources.as_ref().filter(|_| classes.stands_in_for(AbsentController::Traefik));
         if sources.is_some_and(|sources| !sources.traefik_config.is_known()) {
@@ -266,7 +291,7 @@ impl RouteController {
         self.has_address_lists |= trusted_proxies.is_some();
         let redirecting_port =
             (self.config.redirects_to_https || values.redirects_to_https).then_some(self.ingress_ports.http);
-        self.proxy.set_routes(Routes { sites, redirecting_port, trusted_proxies });
+        self.proxy.set_routes(Routes { sites, redirecting_port, trusted_proxies, is_partial: self.is_partial });
     }
 
     fn add_ingresses(
@@ -290,6 +315,8 @@ impl RouteController {
         hosts.retain(|(_, secret)| self.certificates.get(secret, find(secret).as_deref()).is_ok());
         served.owners.keep_own_certificates(&mut hosts);
         let mut names = ServerNames::of_ingresses(&hosts, fallback, &mut self.certificates, find);
+        // A Gateway may have the right certificate.
+        names.fallback.take_if(|_| self.is_partial);
         hosts.retain(|(host, secret)| served.owners.namespace_of(host).is_some_and(|owner| owner != secret.namespace));
         names.hosts_of_guests.extend(hosts.into_iter().map(|(host, _)| host));
         sites.extend([(http, None), (https, Some(names))]);

@@ -50,7 +50,7 @@ pub const CLUSTER_ROLES: &[RoleRow] = &[
     role(
         "coracle:gateway",
         &[
-            ("list,watch", "", "namespaces,nodes,secrets,services", ""),
+            ("list,watch", "", "namespaces,nodes,pods,secrets,services", ""),
             ("list,watch", "discovery.k8s.io", "endpointslices", ""),
             ("create,list,watch", "networking.k8s.io", "ingressclasses", ""),
             ("list,watch", "networking.k8s.io", "ingresses", ""),

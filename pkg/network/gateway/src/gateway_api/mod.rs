@@ -101,6 +101,10 @@ impl GatewayApi {
         }
     }
 
+    pub fn is_loaded(&self) -> bool {
+        self.kinds.is_synced()
+    }
+
     /// Waits until more objects are known than at the last refresh.
     pub async fn grown(&self) {
         match self.kinds.is_synced() {

@@ -44,6 +44,7 @@ fn config(informers: client::Informers, has_pool: bool) -> crate::Config {
             ..Default::default()
         },
         redirects_to_https: false,
+        default_certificate: None,
         peers: Peers::default(),
         has_detour: false,
         has_routes: tokio::sync::watch::Sender::default(),

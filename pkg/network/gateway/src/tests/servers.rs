@@ -10,7 +10,7 @@ use bytes::Bytes;
 use client::ObjectKey;
 use component_base::Shutdown;
 use gateway_proxy::backend::{Backend, BackendProtocol, Endpoints};
-use gateway_proxy::certificates::{Certificates, SecretCache, ServerNames, self_signed};
+use gateway_proxy::certificates::{Certificates, SecretCache, ServerNames};
 use gateway_proxy::ingress_hosts::{IngressRoute, IngressTable, NamespaceRoutes, RouteSource};
 use gateway_proxy::listener::Listener;
 use gateway_proxy::owner::RouteOwner;
@@ -91,7 +91,12 @@ impl Gateway {
     /// Sets the Secrets of hosts; others get a self-signed certificate.
     pub fn set_certificates(&self, hosts: &[(String, ObjectKey)], find: impl Fn(&ObjectKey) -> Option<Arc<Secret>>) {
         let secrets = &mut SecretCache::default();
-        self.certificates.set(ServerNames::of_ingresses(hosts, self_signed().unwrap(), secrets, find));
+        self.certificates.set(ServerNames::of_ingresses(
+            hosts,
+            crate::default_certificate::load_or_issue(None).unwrap(),
+            secrets,
+            find,
+        ));
     }
 
     /// Sends all requests to these endpoints. Each is on a node that is named after its address.
@@ -135,7 +140,10 @@ pub async fn serve_echo(name: &'static str, protocol: BackendProtocol) -> Socket
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let certificates = Arc::new(Certificates::default());
-    certificates.set(ServerNames { fallback: Some(self_signed().unwrap()), ..ServerNames::default() });
+    certificates.set(ServerNames {
+        fallback: Some(crate::default_certificate::load_or_issue(None).unwrap()),
+        ..ServerNames::default()
+    });
     let tls = tokio_rustls::TlsAcceptor::from(certificates.server_config().unwrap());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {

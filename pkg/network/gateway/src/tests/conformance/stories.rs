@@ -74,6 +74,30 @@ async fn the_class_traefik_is_closed_until_its_values_are_read() {
 }
 
 #[tokio::test]
+async fn an_address_of_a_node_is_closed_until_the_pods_are_read() {
+    let world = World::new(false).await;
+    world.api.hold(&collection("Pod"));
+    world.apply("ingress a nginx Prefix:a/ one");
+    world.expect("GET a/ => 503").await.unwrap();
+
+    world.api.hold("");
+    world.expect("GET a/ => one").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_start_that_cannot_list_all_routes_answers_no_404() {
+    let world = World::new(false).await;
+    world.api.hold(&collection("HTTPRoute"));
+    world.apply("ingress a nginx Prefix:a/ one");
+    let connect = async || Ok(tokio::net::TcpStream::connect(("127.0.0.1", world.port(80))).await?);
+    testkit::Wait::polling().until(connect).await.unwrap();
+    world.expect("GET a/ => one\nGET b/ => 503").await.unwrap();
+
+    world.api.hold("");
+    world.expect("GET b/ => 404").await.unwrap();
+}
+
+#[tokio::test]
 async fn an_ingress_that_is_too_large_fails_alone() {
     let world = World::new(false).await;
     let aliases: Vec<_> = (0..2000).map(|number| format!("a{number}")).collect();
