@@ -30,6 +30,8 @@ pub struct ServerContext {
     pub controllers_pause: Arc<tokio::sync::Notify>,
     /// The files in the manifests directory whose last attempt failed.
     pub failed_manifests: watch::Sender<Vec<String>>,
+    /// The NetworkPolicies for which the pods of DNS wait.
+    pub awaited_policies: watch::Sender<std::collections::BTreeSet<client::ObjectKey>>,
     pub node_name: String,
     /// The addresses of the node at the start.
     pub first_ips: PerFamily<IpAddr>,
@@ -89,6 +91,7 @@ impl ServerContext {
             current_options: Arc::new(options.clone()).into(),
             controllers_pause: Arc::default(),
             failed_manifests: watch::Sender::default(),
+            awaited_policies: watch::Sender::default(),
             options: Arc::new(options),
         })
     }

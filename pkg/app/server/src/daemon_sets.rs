@@ -4,13 +4,14 @@ use built_in_pods::{BuiltInPart, objects};
 use client::{Client, Informers, Recorder};
 use component_base::Shutdown;
 use component_base::task::supervise;
-use config::ServerOptions;
 use tokio::sync::watch;
 
+use crate::context::ServerContext;
 use crate::elected_loops::is_disabled;
 
 /// The selector of a user's DNS Service would match our pods too, so they go while `is_dns_ours` is false.
-pub fn start(options: &ServerOptions, is_dns_ours: watch::Receiver<Option<bool>>, admin: &Client, shutdown: &Shutdown) {
+pub fn start(context: &ServerContext, is_dns_ours: watch::Receiver<Option<bool>>, admin: &Client, shutdown: &Shutdown) {
+    let options = &context.options;
     let has_pods = options.node.flannel_backend() == "none" && !is_disabled(options, "built-in-pods");
     let always = watch::channel(Some(true)).1;
     for (part, name, is_wanted) in [(BuiltInPart::Dns, "dns", is_dns_ours), (BuiltInPart::Gateway, "ingress", always)] {
@@ -22,6 +23,7 @@ pub fn start(options: &ServerOptions, is_dns_ours: watch::Receiver<Option<bool>>
                 part,
                 image: kubelet::pause::IMAGE,
                 node_dns_port: dns::PORT,
+                awaited_policies: context.awaited_policies.clone(),
                 is_wanted,
             };
             supervise("built-in pods", shutdown, move || objects::maintain(wanted.clone()));

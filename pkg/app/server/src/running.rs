@@ -188,7 +188,7 @@ impl RunningServer<'_> {
             crate::network_admission::report_stored_excess(&self.server.config().registry, &recorder);
             addons::start(self.context, &self.admin, shutdown)?;
             let is_dns_ours = dns_service::start(&self.context.options, self.admin.clone(), shutdown);
-            daemon_sets::start(&self.context.options, is_dns_ours, &self.admin, shutdown);
+            daemon_sets::start(self.context, is_dns_ours, &self.admin, shutdown);
             ingress::remove_unused_classes(self.context, self.admin.clone(), shutdown);
         }
         Ok(())

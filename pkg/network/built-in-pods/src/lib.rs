@@ -15,6 +15,7 @@ use std::time::Duration;
 use client::WatchScope;
 use tokio::sync::watch;
 
+pub use earlier_policies::WAIT_MINUTES_MAX;
 pub use namespace::PodNamespace;
 pub use pod::Pod;
 

@@ -2,10 +2,11 @@
 //!
 //! Every server creates those that are missing. Users may edit them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use apimachinery::tree::json;
-use client::{Client, Informers, Recorder, WatchScope, raw};
+use client::{Client, Informers, ObjectKey, Recorder, WatchScope, raw};
 use component_helpers::meta::ObjectMeta;
 use component_helpers::nodes::CONTROL_PLANE;
 use futures::future::BoxFuture;
@@ -13,7 +14,8 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
-use crate::{BuiltInPart, DNS_PORT, NAMESPACE, PART_LABEL, earlier_policies};
+use crate::earlier_policies::EarlierPolicies;
+use crate::{BuiltInPart, DNS_PORT, NAMESPACE, PART_LABEL};
 
 const DAEMON_SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies";
@@ -39,6 +41,8 @@ pub struct PartObjects {
     pub image: &'static str,
     /// The port at which nodes answer queries without these pods.
     pub node_dns_port: u16,
+    /// Receives the NetworkPolicies for which the pods of DNS wait.
+    pub awaited_policies: watch::Sender<BTreeSet<ObjectKey>>,
     /// `None` leaves the objects alone.
     pub is_wanted: watch::Receiver<Option<bool>>,
 }
@@ -46,7 +50,7 @@ pub struct PartObjects {
 /// Creates or removes the objects. Returns only with an error.
 pub fn maintain(objects: PartObjects) -> BoxFuture<'static, Result<(), kube::Error>> {
     Box::pin(async move {
-        let PartObjects { informers, recorder, part, image, node_dns_port, mut is_wanted } = objects;
+        let PartObjects { informers, recorder, part, image, node_dns_port, awaited_policies, mut is_wanted } = objects;
         let sets = informers.get::<DaemonSet>(WatchScope::object(NAMESPACE, part.name()));
         let policies = informers.get::<NetworkPolicy>(WatchScope::object(NAMESPACE, part.name()));
         let changed = Arc::new(Notify::new());
@@ -55,13 +59,22 @@ pub fn maintain(objects: PartObjects) -> BoxFuture<'static, Result<(), kube::Err
             (sets.handle(move |_| of_sets.notify_one()), policies.handle(move |_| of_policies.notify_one()));
         tokio::join!(sets.synced(), policies.synced());
 
-        if part == BuiltInPart::Dns && sets.store().is_empty() {
-            earlier_policies::wait_until_adapted(&informers, &recorder, node_dns_port).await;
-        }
+        let earlier = EarlierPolicies {
+            informers: &informers,
+            recorder: &recorder,
+            node_port: node_dns_port,
+            awaited: &awaited_policies,
+        };
+        let mut earlier = Some(earlier).filter(|_| part == BuiltInPart::Dns && sets.store().is_empty());
 
         let client = informers.client();
         loop {
             let wish = *is_wanted.borrow_and_update();
+            if let Some(earlier) = earlier.take_if(|_| wish == Some(true) && sets.store().is_empty()) {
+                earlier.wait_until_adapted().await;
+                continue;
+            }
+
             if wish == Some(false) {
                 remove(client, part).await?;
             }
@@ -142,6 +155,7 @@ fn daemon_set(part: BuiltInPart, image: &str) -> Value {
         },
     });
 
+    let mut affinity = Value::Null;
     match part {
         BuiltInPart::Dns => {
             labels["k8s-app"] = "kube-dns".into();
@@ -153,14 +167,16 @@ fn daemon_set(part: BuiltInPart, image: &str) -> Value {
         }
         BuiltInPart::Gateway => {
             labels["app.kubernetes.io/name"] = part.name().into();
-            // Policies admit this pod, and an agent can give itself the first label but not this one.
-            nodes[CONTROL_PLANE] = "true".into();
+            // Policies admit this pod, and an agent can give itself the first label but not this one. Its value varies.
+            let on_server = json!({"matchExpressions": [{"key": CONTROL_PLANE, "operator": "Exists"}]});
+            affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [on_server]}}});
         }
     }
 
     let pod = json!({
         "containers": [container],
         "nodeSelector": nodes,
+        "affinity": affinity,
         "tolerations": [{"operator": "Exists"}],
         "priorityClassName": "system-node-critical",
         "automountServiceAccountToken": false,

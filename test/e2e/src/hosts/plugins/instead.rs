@@ -100,6 +100,18 @@ pub fn upgraded() -> anyhow::Result<()> {
             if number == 0 {
                 k.until("get events --field-selector reason=OutdatedDNSPort -o name", |names| !names.is_empty())?;
                 k.lacks("-n kube-system daemonset coracle-dns")?;
+                eventually(|| {
+                    let status = hosts[0].coracle("status")?;
+                    ensure!(status.contains("NetworkPolicy default/old"), "the status lacks the cause: {status}");
+                    Ok(())
+                })?;
+                // A policy that selects no pod holds nothing back.
+                apply_policy(
+                    k,
+                    "default",
+                    "idle",
+                    "podSelector: {matchLabels: {a: b}}, egress: [{ports: [{port: 10053}]}]",
+                )?;
                 k.run("delete networkpolicy old")?;
             }
 
