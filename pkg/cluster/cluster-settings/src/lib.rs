@@ -14,7 +14,7 @@ pub use messages::{ServerSettingsReport, SettingRow, SettingsChange, SettingsRep
 pub use record::{ServerDeclaration, SettingsRecord};
 pub use rules::{RuleBook, SettingEffect, SettingRules};
 pub use saved::SavedSettings;
-pub use value::{SettingValue, SettingValues};
+pub use value::{SettingValue, SettingValues, remove_unused_copies};
 
 /// The record's key in the store. The store encrypts it like a Secret, but no resource of the API leads to it, so
 /// neither a pod nor a reader of all Secrets gets it.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -67,7 +68,7 @@ impl SettingValue {
         let mut document = self.document();
         for (number, name) in file_names(&mut document).into_iter().enumerate() {
             if let Some(text) = self.named_files.get(name) {
-                let copy = directory.join(format!("{key}.{number}"));
+                let copy = directory.join(name_of_copy(key, number));
                 write_if_changed(&copy, text)?;
                 *name = copy.display().to_string();
             }
@@ -78,10 +79,42 @@ impl SettingValue {
         Ok(path)
     }
 
+    /// The names of the files that [`Self::write_file`] writes.
+    fn copies(&self, key: &str) -> Vec<String> {
+        let mut document = self.document();
+        let named = file_names(&mut document).into_iter().enumerate();
+        let copied = named.filter(|(_, name)| self.named_files.contains_key(name.as_str()));
+        copied.map(|(number, _)| name_of_copy(key, number)).chain([key.to_owned()]).collect()
+    }
+
     /// Null unless the file is YAML.
     fn document(&self) -> Value {
         parse_settings(self.joined().as_bytes()).unwrap_or_default()
     }
+}
+
+fn name_of_copy(key: &str, number: usize) -> String {
+    format!("{key}.{number}")
+}
+
+/// Removes the files in `directory` that belong to none of the values in `used`. They may have tokens and keys.
+pub fn remove_unused_copies<'a>(
+    directory: &Path,
+    used: impl Iterator<Item = (&'a String, &'a SettingValue)>,
+) -> Result<(), SettingsError> {
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(SettingsError::file(directory))?,
+    };
+    let kept: Vec<String> = used.flat_map(|(key, value)| value.copies(key)).collect();
+
+    for entry in entries.flatten().filter(|entry| !kept.iter().any(|name| entry.file_name() == name.as_str())) {
+        let path = entry.path();
+        if !path.is_dir() {
+            std::fs::remove_file(&path).map_err(SettingsError::file(&path))?;
+        }
+    }
+    Ok(())
 }
 
 fn read_text(path: &Path) -> Result<String, SettingsError> {
@@ -133,5 +166,23 @@ mod tests {
             let inner = copy.pointer(pointer).and_then(Value::as_str).unwrap();
             assert_eq!(std::fs::read_to_string(inner).unwrap(), "contents");
         }
+    }
+
+    #[test]
+    fn copies_go_with_their_value() {
+        let naming = |field: &str| SettingValue {
+            texts: vec![format!("{field}: inner")],
+            named_files: [("inner".to_owned(), "token".to_owned())].into(),
+        };
+        let directory = tempfile::tempdir().unwrap();
+        for key in ["kept", "replaced", "unset"] {
+            naming("tokenFile").write_file(directory.path(), key).unwrap();
+        }
+
+        let used = [("kept", "tokenFile"), ("replaced", "other")].map(|(key, field)| (key.to_owned(), naming(field)));
+        remove_unused_copies(directory.path(), SettingValues::from(used).iter()).unwrap();
+        let exists = |name| directory.path().join(name).exists();
+        assert_eq!(["kept", "kept.0", "replaced"].map(exists), [true; 3]);
+        assert_eq!(["replaced.0", "unset", "unset.0"].map(exists), [false; 3]);
     }
 }

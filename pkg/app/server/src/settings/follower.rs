@@ -145,6 +145,8 @@ impl SettingsFollower {
             self.apply(&own, &record, values).await?
         };
 
+        self.remove_unused_copies(&own);
+
         let differences = self.differences(&own, &record).await;
         for difference in differences.iter().filter(|difference| !self.report.differences.contains(difference)) {
             tracing::warn!("this server {difference}");
@@ -217,6 +219,18 @@ impl SettingsFollower {
         context.set_current_options(options);
         self.applied = values;
         Ok(effect)
+    }
+
+    /// A value that waits for a restart keeps the files of the start until then.
+    fn remove_unused_copies(&self, own: &StartSettings) {
+        let copied = self.applied.iter().filter(|(key, value)| own.own.get(*key) != Some(value));
+        let of_start = own.values.iter().filter(|(key, _)| self.report.pending.contains(key));
+        let used = copied.chain(of_start).filter(|(key, _)| RULES.has(key, |rules| rules.is_file));
+
+        let directory = SavedSettings::files_directory(&self.peers.context.options.common.data_dir);
+        if let Err(error) = cluster_settings::remove_unused_copies(&directory, used) {
+            tracing::warn!(%error, "cannot remove the copy of a file that no setting names any more; delete it");
+        }
     }
 
     fn read_saved(&self) -> Result<Option<SavedSettings>, cluster_settings::SettingsError> {

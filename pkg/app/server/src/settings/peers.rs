@@ -24,6 +24,7 @@ use crate::peer_topic::{self, NoAnswer, PeerTopic};
 
 const TOPIC: PeerTopic = PeerTopic(b"settings:");
 const REPORT_LIMIT: Duration = Duration::from_secs(3);
+const SCRATCH_PREFIX: &str = ".tried-settings-";
 const ATTEMPTS_MAX: usize = 10;
 const CHECK_LIMIT: Duration = Duration::from_secs(25);
 
@@ -39,6 +40,17 @@ enum PeerQuestion {
 /// The user has never seen the paths of the copies in `files`.
 fn without_paths(message: String, files: &Path) -> String {
     RULES.rules.keys().fold(message, |message, key| message.replace(&format!(" {}:", files.join(key).display()), ":"))
+}
+
+/// A server that is killed while it tries values leaves their files behind.
+fn remove_scratch_directories(data_dir: &Path) {
+    for entry in std::fs::read_dir(data_dir).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(SCRATCH_PREFIX)
+            && let Err(error) = std::fs::remove_dir_all(entry.path())
+        {
+            tracing::warn!(directory = %entry.path().display(), %error, "cannot remove copies of settings; delete them");
+        }
+    }
 }
 
 pub struct SettingsPeers {
@@ -57,6 +69,7 @@ impl SettingsPeers {
         own: StartSettings,
         others: storage::Answerer,
     ) -> Arc<Self> {
+        remove_scratch_directories(&context.options.common.data_dir);
         let own = Mutex::new(Arc::new(own));
         let peers = Arc::new(Self { context, storage, own, report: Mutex::default(), ready_since: Mutex::default() });
         let this = peers.clone();
@@ -174,7 +187,7 @@ impl SettingsPeers {
     /// A place for the files of values that are only tried.
     pub(super) fn scratch_directory(&self) -> anyhow::Result<tempfile::TempDir> {
         let data_dir = &self.context.options.common.data_dir;
-        tempfile::tempdir_in(data_dir).with_context(|| data_dir.display().to_string())
+        tempfile::TempDir::with_prefix_in(SCRATCH_PREFIX, data_dir).with_context(|| data_dir.display().to_string())
     }
 
     /// Checks that this server would start with `values`.

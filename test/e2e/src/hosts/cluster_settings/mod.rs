@@ -74,6 +74,7 @@ pub fn change_everywhere() -> anyhow::Result<()> {
         })?;
         step("a bucket and an address need no restart", || change_live(hosts, &(bucket.settings("one") + &recipient)))?;
         step("servers restart in turn, for a command and for a file", || change_with_restarts(&mut hosts[..3]))?;
+        step("the copies of a file go with its setting", || remove_copies(&mut hosts[..3]))?;
 
         ensure!(hosts[0].kubectl()?.run(CONTAINERS)? == containers, "a container has restarted");
         eventually(|| hosts[2].coracle("status")).map(drop)
@@ -124,6 +125,35 @@ fn change_with_restarts(servers: &mut [Host]) -> anyhow::Result<()> {
     servers[1].kubectl()?.until_ok("get --raw /readyz")?;
     ensure!(servers[1].kubectl()?.run(PULL_POLICY)? == "Always", "the command's value has not returned");
     until_all_pull(servers, "Always")
+}
+
+fn remove_copies(servers: &mut [Host]) -> anyhow::Result<()> {
+    const COPIES: &str = "ls /var/lib/coracle/settings-files";
+    servers[0]
+        .write("etc/scheduler", "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration}")?;
+    servers[0].write("etc/admission", "{apiVersion: apiserver.config.k8s.io/v1, kind: AdmissionConfiguration}")?;
+    servers[0].coracle("settings set scheduler-config=/etc/coracle/scheduler")?;
+    servers[2].write("etc/config.yaml", "admission-control-config-file: /etc/coracle/admission\n")?;
+    servers[2].write("etc/admission", &servers[0].run("cat /etc/coracle/admission")?)?;
+    restart(&mut servers[2])?;
+    until_settled(&servers[2])?;
+    ensure!(servers[1].run(COPIES)?.lines().count() == 2, "the server lacks a copy");
+
+    // One needs no restart, and the other goes while a server is down.
+    servers[0].coracle("settings unset scheduler-config")?;
+    ensure!(!servers[1].run(COPIES)?.contains("scheduler"), "the copy of an unset file stays");
+    servers[1].terminate()?;
+    servers[2].write("etc/config.yaml", "")?;
+    restart(&mut servers[2])?;
+    servers[1].relaunch()?;
+    servers[1].kubectl()?.until_ok("get --raw /readyz")?;
+    until_settled(&servers[1])?;
+
+    for server in &*servers {
+        let left = server.run(COPIES)?;
+        ensure!(left.trim().is_empty(), "{} keeps {left}", server.name);
+    }
+    Ok(())
 }
 
 pub fn survive_an_upgrade() -> anyhow::Result<()> {
