@@ -119,7 +119,8 @@ impl Fake {
         self.emit(id, EventKind::Exited);
     }
 
-    fn emit(&self, id: &str, kind: EventKind) {
+    /// Sends an event without recording a change, as a busy runtime does.
+    pub fn emit(&self, id: &str, kind: EventKind) {
         // There may be no listener.
         let _ = self.events.send(ContainerEvent { container_id: id.to_owned(), kind });
     }

@@ -18,7 +18,7 @@ pub mod setup;
 
 pub use client::RemoteRuntime;
 pub use error::Error;
-pub use service::{ContainerEvent, EventKind, EventStream, ImageService, RuntimeService};
+pub use service::{ContainerEvent, EventKind, EventStream, ExecOutput, ImageService, RuntimeService};
 
 /// The messages of CRI v1, generated from `api/cri/runtime.proto`.
 #[allow(clippy::all, rust_2018_idioms, missing_docs)]

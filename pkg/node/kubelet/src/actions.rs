@@ -252,7 +252,7 @@ impl<H: Fn(&Container) -> String> PodActionPlanner<'_, H> {
             return passed;
         }
         let started = container.startup_probe.is_none() || self.probed(&status).startup == Some(true);
-        passed || started
+        passed || started && status.is_confirmed()
     }
 
     fn main_containers(&mut self) {

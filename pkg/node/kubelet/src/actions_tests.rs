@@ -48,6 +48,7 @@ fn container(name: &str, state: &str, sandbox: u32) -> ContainerStatus {
         log_path: String::new(),
         round: 0,
         user: None,
+        unconfirmed_until: None,
     }
 }
 

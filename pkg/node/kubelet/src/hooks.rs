@@ -23,6 +23,18 @@ pub enum HookError {
     NoAction,
 }
 
+impl HookError {
+    /// The cause for the node's log, which must not have the hook's command, output or URL: they may hold a password.
+    pub fn without_details(&self) -> String {
+        match self {
+            Self::Runtime(_) => "the runtime could not run its command".to_owned(),
+            Self::Exit { code, .. } => format!("its command exited with {code}"),
+            Self::Http(_) => "its request got no answer".to_owned(),
+            Self::Port(_) | Self::NoAction => self.to_string(),
+        }
+    }
+}
+
 /// Runs a hook and waits for its end.
 pub async fn run(
     runtime: &dyn cri::RuntimeService,
@@ -75,6 +87,12 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+
+    #[test]
+    fn the_log_gets_only_the_exit_code() {
+        let error = HookError::Exit { command: "login -psecret".into(), code: 3, stderr: "wrong: secret".into() };
+        assert_eq!(error.without_details(), "its command exited with 3");
+    }
 
     #[tokio::test]
     async fn any_answer_ends_a_hook_and_credentials_need_tls() {

@@ -1,7 +1,7 @@
 //! Pod lifecycle events: the pods that containers belong to, and their exits. Upstream's counterpart is
 //! `k8s.io/kubernetes/pkg/kubelet/pleg`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use cri::{RuntimeService, v1};
 use kubelet_base::names;
@@ -16,13 +16,15 @@ const EXITS: usize = 256;
 /// Maps containers and sandboxes to their pods.
 pub struct Pleg {
     owners: Mutex<HashMap<String, String>>,
+    /// The containers for whose exit there was an event. The runtime may still show them as running.
+    exited: Mutex<HashSet<String>>,
     /// The ids of exited containers; `None` if some exits may have been missed.
     exits: broadcast::Sender<Option<String>>,
 }
 
 impl Default for Pleg {
     fn default() -> Self {
-        Self { owners: Mutex::default(), exits: broadcast::channel(EXITS).0 }
+        Self { owners: Mutex::default(), exited: Mutex::default(), exits: broadcast::channel(EXITS).0 }
     }
 }
 
@@ -42,7 +44,17 @@ impl Pleg {
     }
 
     pub fn forget(&self, uid: &str) {
-        self.owners.lock().retain(|_, owner| owner != uid);
+        let mut owners = self.owners.lock();
+        owners.retain(|_, owner| owner != uid);
+        self.exited.lock().retain(|id| owners.contains_key(id));
+    }
+
+    pub fn note_exit(&self, id: &str) {
+        self.exited.lock().insert(id.to_owned());
+    }
+
+    pub fn has_exited(&self, id: &str) -> bool {
+        self.exited.lock().contains(id)
     }
 
     fn owner(&self, id: &str) -> Option<String> {

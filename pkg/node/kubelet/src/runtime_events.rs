@@ -79,6 +79,7 @@ async fn deliver(kubelet: &Kubelet, event: &cri::ContainerEvent) {
         }
     };
     if event.kind == EventKind::Exited {
+        kubelet.pleg.note_exit(&event.container_id);
         settle(&*kubelet.runtime, &event.container_id).await;
         kubelet.pleg.report_exit(Some(event.container_id.clone()));
     }

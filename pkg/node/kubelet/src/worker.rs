@@ -2,6 +2,8 @@
 //! status.
 
 mod admit;
+#[cfg(test)]
+mod confirmation_tests;
 mod error;
 #[cfg(test)]
 mod hung_runtime_tests;
@@ -23,7 +25,7 @@ pub(crate) mod tests;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use component_base::backoff::Backoff;
 use jiff::Timestamp;
@@ -35,12 +37,14 @@ use kubelet_base::warn_once;
 use kubelet_volumes::volumes::PodVolumes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::kubelet::{Kubelet, PodSource};
 use crate::resize::{ActuatedResources, ResizeProgress};
 use crate::runtime::PodRuntimeStatus;
+use crate::runtime::confirmation::Observation;
 use crate::worker_handle::{DesiredPod, WorkerHandle};
 use error::SyncError;
 
@@ -91,6 +95,7 @@ fn spawn(kubelet: Arc<Kubelet>, pod: Arc<Pod>, gone: impl FnOnce() + Send + 'sta
         ended: handle.ended.clone(),
         freed: handle.freed.clone(),
         runtime: PodRuntimeStatus::default(),
+        has_observed: false,
         waiting: HashMap::new(),
         status: pod.status.clone().unwrap_or_default(),
         failure: None,
@@ -126,6 +131,7 @@ struct PodWorker {
     /// Whether the runtime supports recursive read-only mounts; determined once a container requests one.
     recursive_read_only: bool,
     runtime: PodRuntimeStatus,
+    has_observed: bool,
     waiting: HashMap<String, WaitingReason>,
     status: PodStatus,
     failure: Option<PodFailure>,
@@ -210,13 +216,16 @@ impl PodWorker {
         match self.wake_at {
             None => changed.await,
             Some(at) => {
-                let _ = tokio::time::timeout_at(at.into(), changed).await;
+                let _ = tokio::time::timeout_at(at, changed).await;
             }
         }
     }
 
     fn wake_in(&mut self, wait: Duration) {
-        let at = Instant::now() + wait;
+        self.wake_by(Instant::now() + wait);
+    }
+
+    fn wake_by(&mut self, at: Instant) {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 
@@ -226,8 +235,16 @@ impl PodWorker {
 
     /// Reads the pod's state from the runtime.
     async fn observe(&mut self, pod: &Pod) -> Result<(), SyncError> {
+        let begun = Instant::now();
         let observed = crate::runtime::observe::observe(&*self.kubelet.runtime, pod.uid(), &self.runtime).await;
-        self.runtime = observed.map_err(SyncError::Observe)?;
+        let before = std::mem::replace(&mut self.runtime, observed.map_err(SyncError::Observe)?);
+        if std::mem::replace(&mut self.has_observed, true) {
+            let has_exited = &|id: &str| self.kubelet.pleg.has_exited(id);
+            if let Some(at) = (Observation { pod, before: &before, begun, has_exited }).mark(&mut self.runtime) {
+                self.wake_by(at);
+            }
+        }
+
         self.kubelet.pleg.remember_all(pod.uid(), &self.runtime);
         if let Some(node_ip) = self.kubelet.config.node_ips.first() {
             self.runtime.prefer_family_of(*node_ip);

@@ -44,6 +44,7 @@ pub fn all(cluster: &mut Cluster) -> anyhow::Result<()> {
         k.run("-n streams wait --for=condition=Ready pod/counter pod/web pod/echo --timeout=60s")?;
         logs(k)?;
         exec(k)?;
+        short_commands(k)?;
         copy(k)?;
         port_forward(k)
     })
@@ -85,6 +86,20 @@ fn exec(k: &Kubectl) -> anyhow::Result<()> {
     ensure!(text.contains("/dev/pts/"), "exec -it: {text}");
     let attached = k.feed("-n streams attach -i echo", "over and out\n")?;
     ensure!(attached.contains("over and out"), "attach: {attached:?}");
+    Ok(())
+}
+
+/// One command ends before kubectl attaches, and the other has written its output by then.
+fn short_commands(k: &Kubectl) -> anyhow::Result<()> {
+    let image = "--image=coracle.invalid/busybox:test";
+    for line in [
+        format!("-n streams run short -i --restart=Never {image} -- echo marker"),
+        format!("-n streams run slow -i --restart=Never {image} -- sh -c 'echo marker; sleep 2'"),
+        format!("-n streams debug counter -i --profile=general {image} -- echo marker"),
+    ] {
+        let output = k.feed(&line, "")?;
+        ensure!(output.lines().any(|line| line == "marker"), "{line}: {output:?}");
+    }
     Ok(())
 }
 

@@ -26,6 +26,12 @@ use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus};
 use crate::status::manager::StatusManager;
 use crate::status::readiness;
 
+/// Upstream's kubelet notices a new container up to a second late, and by then most programs listen. We probe at once, so
+/// a failure within this time does not count: it would cost a whole period, or get the container killed.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// The time between attempts during the head start.
+const EARLY_RETRY: Duration = Duration::from_millis(250);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum ProbeKind {
     Startup,
@@ -166,7 +172,7 @@ impl ProbeManager {
                     },
                     changed: changed.clone(),
                 };
-                AbortOnDropHandle::new(task::spawn(task.run(age(found))))
+                AbortOnDropHandle::new(task::spawn(task.run(found.age())))
             });
         }
     }
@@ -231,11 +237,6 @@ fn last_known(pod: &Pod, container: &Container, found: &ContainerStatus) -> Late
     }
 }
 
-fn age(found: &ContainerStatus) -> Duration {
-    let started = found.started_at.unwrap_or_default();
-    Duration::try_from(jiff::Timestamp::now().duration_since(started)).unwrap_or_default()
-}
-
 /// The result of one attempt.
 pub(crate) enum ProbeOutcome {
     Success,
@@ -266,13 +267,21 @@ impl ProbeWorker {
         let timeout = Duration::from_secs(seconds(self.probe.timeout_seconds, 1).max(1));
         let success = seconds(self.probe.success_threshold, 1).max(1);
         let failure = seconds(self.probe.failure_threshold, 3).max(1);
+        let counts_from = tokio::time::Instant::now() + HEAD_START.saturating_sub(age);
+        let delay = if self.kind == ProbeKind::Liveness { delay.max(HEAD_START) } else { delay };
         tokio::time::sleep(delay.saturating_sub(age)).await;
         let mut streak = (false, 0u64);
-        let mut ticks = tokio::time::interval_at(Instant::now().into(), period);
+        let mut ticks = tokio::time::interval(period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
+            let is_early = tokio::time::Instant::now() < counts_from;
             let Some(outcome) = self.attempt_unless_frozen(timeout).await else { continue };
+            if is_early && matches!(outcome, ProbeOutcome::Failure(_) | ProbeOutcome::Unknown(_)) {
+                ticks.reset_after(EARLY_RETRY);
+                continue;
+            }
+
             self.count(&outcome);
             let good = match outcome {
                 ProbeOutcome::Success => true,

@@ -1,6 +1,7 @@
 //! The pod's sandboxes and containers in the runtime, and operations on them.
 //! Follows `k8s.io/kubernetes/pkg/kubelet/kuberuntime`.
 
+pub mod confirmation;
 pub mod container_config;
 pub mod env;
 mod env_file;
@@ -11,6 +12,7 @@ pub mod sandbox;
 pub mod security;
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use sorting::Sort as _;
@@ -46,6 +48,19 @@ pub struct ContainerStatus {
     pub log_path: String,
     /// The user of its first process, if the runtime reports it.
     pub user: Option<cri::v1::LinuxContainerUser>,
+    /// Set while it runs but does not count as running yet: see [`confirmation`].
+    pub unconfirmed_until: Option<tokio::time::Instant>,
+}
+
+impl ContainerStatus {
+    pub fn is_confirmed(&self) -> bool {
+        self.unconfirmed_until.is_none()
+    }
+
+    /// The time since its start.
+    pub fn age(&self) -> Duration {
+        Duration::try_from(Timestamp::now().duration_since(self.started_at.unwrap_or_default())).unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -99,6 +99,7 @@ pub(crate) fn container_status(read: &v1::ContainerStatus, sandbox_id: &str) -> 
         image_id: read.image_ref.clone(),
         log_path: read.log_path.clone(),
         user: read.user.clone().and_then(|user| user.linux),
+        unconfirmed_until: None,
     }
 }
 

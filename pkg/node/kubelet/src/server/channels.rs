@@ -15,6 +15,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
+use super::missed_output::{self, HasOutput};
 use super::spdy::{self, SpdyFrame};
 use super::stream::RequestedStreams;
 use super::upgrade::{accept_websocket, bad_gateway, offered, open_spdy};
@@ -23,6 +24,7 @@ const PROTOCOL: &str = "v5.channel.k8s.io";
 /// The types of streams, by the number of their channel.
 const TYPES: [&str; 5] = ["stdin", "stdout", "stderr", "error", "resize"];
 const STDIN: u8 = 0;
+const STATUS: u8 = 3;
 const RESIZE: u8 = 4;
 /// A message on this channel closes the channel that it names.
 const CLOSE: u8 = 255;
@@ -46,7 +48,7 @@ pub async fn serve(url: &str, streams: RequestedStreams, request: Request) -> Re
     if let Err(error) = opened.map_err(io::Error::from).flatten() {
         return bad_gateway(&error);
     }
-    accept_websocket(request, PROTOCOL, move |client| copy(client, server, open))
+    accept_websocket(request, PROTOCOL, move |client| copy(client, server, open, streams.has_output))
 }
 
 /// Clients use odd ids, in ascending order.
@@ -66,7 +68,7 @@ async fn open_streams(server: &mut (impl AsyncRead + AsyncWrite + Unpin), channe
     Ok(())
 }
 
-async fn copy<C, S>(client: WebSocketStream<C>, server: S, open: Vec<u8>)
+async fn copy<C, S>(client: WebSocketStream<C>, server: S, open: Vec<u8>, has_output: Option<HasOutput>)
 where
     C: AsyncRead + AsyncWrite + Unpin,
     S: AsyncRead + AsyncWrite,
@@ -77,7 +79,7 @@ where
     tokio::select! {
         () = &mut input => {}
         // A connection that is closed with unread input is reset, and the client could lose the exit status.
-        () = pass_output(from_server, to_client, &open) => drop(timeout(PATIENCE, input).await),
+        () = pass_output(from_server, to_client, &open, has_output) => drop(timeout(PATIENCE, input).await),
     }
 }
 
@@ -103,13 +105,25 @@ async fn pass_input<E>(
     }
 }
 
-async fn pass_output(mut server: impl AsyncRead + Unpin, mut client: impl Sink<Message> + Unpin, open: &[u8]) {
+async fn pass_output(
+    mut server: impl AsyncRead + Unpin,
+    mut client: impl Sink<Message> + Unpin,
+    open: &[u8],
+    mut has_output: Option<HasOutput>,
+) {
     // An empty message on the first output tells the client that the streams are open.
     let mut message: Vec<u8> = open.iter().copied().filter(|channel| *channel != STDIN).take(1).collect();
     while message.is_empty() || client.send(Message::binary(std::mem::take(&mut message))).await.is_ok() {
         match spdy::read(&mut server).await {
             Ok(SpdyFrame::Data { stream, bytes }) if !bytes.is_empty() => {
-                message = [&[(stream / 2) as u8], &bytes[..]].concat();
+                let channel = (stream / 2) as u8;
+                // The status comes last, so the attach was silent if the status is its first data.
+                let has_missed_output = match has_output.take() {
+                    Some(has_output) if channel == STATUS => has_output.await,
+                    _ => false,
+                };
+                let bytes = if has_missed_output { missed_output::STATUS.as_bytes() } else { &bytes[..] };
+                message = [&[channel], bytes].concat();
             }
             Ok(SpdyFrame::End) | Err(_) => break,
             Ok(_) => {}

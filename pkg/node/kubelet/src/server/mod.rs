@@ -11,6 +11,7 @@ mod disk_io;
 mod images;
 mod local_volumes;
 mod logs;
+mod missed_output;
 mod node_logs;
 mod node_metrics;
 mod query;

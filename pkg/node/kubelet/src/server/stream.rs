@@ -11,19 +11,21 @@ use k8s_openapi::api::core::v1::Pod;
 use kubelet_base::pod::PodExt as _;
 
 use super::context::ServerContext;
+use super::missed_output::{self, HasOutput};
 use super::query::{ContainerPath, QueryParameters};
 use super::responses::text;
 use super::{channels, tunnel, upgrade};
-use crate::runtime::{self, PodRuntimeStatus, observe};
+use crate::runtime::{ContainerRunState, ContainerStatus, PodRuntimeStatus, observe};
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The pod, and the id of its running container with this name.
-async fn running(context: &ServerContext, path: &ContainerPath) -> Result<(Arc<Pod>, String), Box<Response>> {
+/// The pod, and its running container with this name.
+async fn running(context: &ServerContext, path: &ContainerPath) -> Result<(Arc<Pod>, ContainerStatus), Box<Response>> {
     let ContainerPath { namespace, pod, container } = path;
     let (found, runtime) = observed(context, namespace, pod).await?;
-    match runtime.find(container).filter(|c| c.state == runtime::ContainerRunState::Running) {
-        Some(running) => Ok((found, running.id.clone())),
+    let runs = |c: &&ContainerStatus| c.state == ContainerRunState::Running && !context.kubelet.pleg.has_exited(&c.id);
+    match runtime.find(container).filter(runs) {
+        Some(running) => Ok((found, running.clone())),
         None if found.find_container(container).is_none() => {
             Err(Box::new(text(StatusCode::NOT_FOUND, &format!("container {container} is not valid for pod {pod}"))))
         }
@@ -59,6 +61,8 @@ pub struct RequestedStreams {
     pub stdout: bool,
     pub stderr: bool,
     pub tty: bool,
+    /// For an attach to a new container.
+    pub has_output: Option<HasOutput>,
 }
 
 impl RequestedStreams {
@@ -71,6 +75,7 @@ impl RequestedStreams {
             // A terminal has a single output stream.
             stderr: query.flag(&["error", "stderr"]) && !tty,
             tty,
+            has_output: None,
         };
         if !streams.stdin && !streams.stdout && !streams.stderr {
             let message = "you must specify at least 1 of stdin, stdout, stderr";
@@ -88,9 +93,9 @@ pub async fn exec(
 ) -> Response {
     let opened = async {
         let streams = RequestedStreams::of(&query)?;
-        let (_, container_id) = running(&context, &path).await?;
+        let (_, container) = running(&context, &path).await?;
         let asked = v1::ExecRequest {
-            container_id,
+            container_id: container.id,
             cmd: query.all("command"),
             tty: streams.tty,
             stdin: streams.stdin,
@@ -110,12 +115,13 @@ pub async fn attach(
 ) -> Response {
     let opened = async {
         let streams = RequestedStreams::of(&query)?;
-        let (found, container_id) = running(&context, &path).await?;
+        let (found, container) = running(&context, &path).await?;
         // The container decides whether it has a terminal, not the client.
         let tty = found.find_container(&path.container).and_then(|c| c.tty).unwrap_or(false);
-        let streams = RequestedStreams { stderr: streams.stderr && !tty, tty, ..streams };
+        let has_output = missed_output::watch(&context.kubelet, &container).filter(|_| streams.stdout);
+        let streams = RequestedStreams { stderr: streams.stderr && !tty, tty, has_output, ..streams };
         let asked = v1::AttachRequest {
-            container_id,
+            container_id: container.id,
             stdin: streams.stdin,
             stdout: streams.stdout,
             stderr: streams.stderr,
@@ -168,11 +174,11 @@ pub async fn run(
     query: QueryParameters,
 ) -> Response {
     let command = query.get("cmd").unwrap_or_default().split(' ').map(str::to_owned).collect();
-    let (_, id) = match running(&context, &path).await {
+    let (_, container) = match running(&context, &path).await {
         Ok(found) => found,
         Err(answer) => return *answer,
     };
-    match context.kubelet.runtime.exec_sync(&id, command, RUN_TIMEOUT).await {
+    match context.kubelet.runtime.exec_sync(&container.id, command, RUN_TIMEOUT).await {
         Ok(output) => text(StatusCode::OK, &String::from_utf8_lossy(&[output.stdout, output.stderr].concat())),
         Err(error) => failed(&error),
     }

@@ -31,7 +31,7 @@ pub fn convert(
     let one = |container: &api::Container| {
         let old = phase::find(old.unwrap_or_default(), &container.name);
         let mut status = match inputs.runtime.find(&container.name) {
-            Some(found) => existing(container, found, old, inputs),
+            Some(found) => existing(container, found, old, inputs, not_started(pod, kind)),
             None => missing(pod, container, old, inputs, kind),
         };
         show_why_it_waits(pod, container, &mut status, inputs, kind, round);
@@ -67,8 +67,10 @@ fn existing(
     found: &ContainerStatus,
     old: Option<&api::ContainerStatus>,
     inputs: &PodStatusInputs<'_>,
+    not_started: &str,
 ) -> api::ContainerStatus {
     let state = match found.state {
+        ContainerRunState::Running if !found.is_confirmed() && !inputs.terminating => waiting(not_started, ""),
         ContainerRunState::Running => running(found),
         ContainerRunState::Created => waiting(reason::CONTAINER_CREATING, ""),
         ContainerRunState::Exited => terminated(found),
@@ -94,6 +96,19 @@ fn existing(
     }
 }
 
+/// The reason of a container that waits for nothing in particular.
+fn not_started(pod: &api::Pod, kind: ContainerKind) -> &'static str {
+    let initializing = kind != ContainerKind::Ephemeral && !pod.init_containers().is_empty();
+    if initializing { reason::POD_INITIALIZING } else { reason::CONTAINER_CREATING }
+}
+
+/// Whether a container with this status runs, also if its start is not confirmed yet.
+pub fn has_process(status: &api::ContainerStatus) -> bool {
+    let why = status.state.as_ref().and_then(|state| state.waiting.as_ref()?.reason.as_deref());
+    let is_new = matches!(why, Some(reason::POD_INITIALIZING | reason::CONTAINER_CREATING));
+    phase::is_running(status) || is_new && status.container_id.is_some()
+}
+
 /// The last end that a status shows, apart from that of `current`. The runtime may have removed that container.
 fn earlier_end(old: &api::ContainerStatus, current: &ContainerStatus) -> Option<api::ContainerState> {
     let own_id = Some(format!("containerd://{}", current.id));
@@ -112,12 +127,10 @@ fn missing(
     if let Some(old) = old.filter(|o| phase::terminated_code(o).is_some()) {
         return old.clone();
     }
-    let initializing = kind != ContainerKind::Ephemeral && !pod.init_containers().is_empty();
-    let why = if initializing { reason::POD_INITIALIZING } else { reason::CONTAINER_CREATING };
     let mut status = api::ContainerStatus {
         name: container.name.clone(),
         image: container.image.clone().unwrap_or_default(),
-        state: Some(waiting(why, "")),
+        state: Some(waiting(not_started(pod, kind), "")),
         last_state: Some(api::ContainerState::default()),
         ..api::ContainerStatus::default()
     };
@@ -134,7 +147,7 @@ fn missing(
     };
     status.restart_count = old.restart_count;
     status.last_state = old.last_state.clone().or(status.last_state);
-    if phase::is_running(old) {
+    if has_process(old) {
         // The container ran but has disappeared: report that, and count the restart that follows.
         let id = old.container_id.as_deref().unwrap_or_default().trim_start_matches("containerd://").to_owned();
         if inputs.terminating || pod.is_deleting() || !restarts::follows_exit(pod, container, LOST_EXIT_CODE) {
@@ -185,7 +198,7 @@ fn set_readiness(
 ) {
     let id = status.container_id.as_deref().unwrap_or_default().trim_start_matches("containerd://");
     let probed = inputs.probes.get(id).copied().unwrap_or_default();
-    let runs = phase::is_running(status);
+    let runs = phase::is_running(status) && inputs.runtime.by_id(id).is_none_or(ContainerStatus::is_confirmed);
     let started = runs && is_started(container, probed);
     status.started = Some(started);
     status.ready = match kind {

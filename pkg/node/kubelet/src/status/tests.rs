@@ -39,6 +39,7 @@ fn container(name: &str, state: &str) -> ContainerStatus {
         log_path: String::new(),
         round: 0,
         user: None,
+        unconfirmed_until: None,
     }
 }
 

@@ -83,7 +83,7 @@ impl BackupHook {
 fn running(kubelet: &Kubelet, pod: &Pod) -> impl Iterator<Item = ContainerStatus> + use<> {
     let status = kubelet.statuses.get(pod.uid()).or_else(|| pod.status.clone()).unwrap_or_default();
     let all = [status.container_statuses, status.init_container_statuses].into_iter().flatten().flatten();
-    all.filter(|container| container.state.as_ref().is_some_and(|state| state.running.is_some()))
+    all.filter(crate::status::containers::has_process)
 }
 
 pub fn is_running(kubelet: &Kubelet, pod: &Pod) -> bool {

@@ -6,8 +6,7 @@ use tokio::net::TcpListener;
 use super::tests::Bench;
 
 fn is_ready(bench: &Bench) -> bool {
-    let conditions = bench.kubelet.statuses.get("u").and_then(|status| status.conditions).unwrap_or_default();
-    conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    bench.is_ready("u")
 }
 
 #[tokio::test]

@@ -72,7 +72,8 @@ async fn pre_stop(
     match tokio::time::timeout(grace, run).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::warn!(pod = pod.describe(), container = request.name, %error, "preStop hook failed");
+            let cause = error.without_details();
+            tracing::warn!(pod = pod.describe(), container = request.name, cause, "preStop hook failed");
             kubelet.events.container(pod, request.name, Warning, "FailedPreStopHook", "PreStopHook failed");
         }
         Err(_) => {

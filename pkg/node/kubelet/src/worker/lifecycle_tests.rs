@@ -63,7 +63,7 @@ async fn a_pod_is_pending_while_it_initializes_a_new_sandbox() {
         assert_eq!(bench.phase("rebooted"), "Pending");
         bench.fake.exit(init, 0);
         until_started(&bench, "rebooted", &format!("{sandbox}-a")).await;
-        assert_eq!(bench.phase("rebooted"), "Running");
+        bench.until("running", |bench| bench.phase("rebooted") == "Running").await;
         bench.fake.kill_sandbox(sandbox);
     }
 }

@@ -105,6 +105,7 @@ impl ContainerStarter<'_> {
         let config = self.configure(container, &image).await?;
         let restart_count = config.metadata.as_ref().map_or(0, |m| m.attempt);
         let id = self.create(container, config).await?;
+        self.kubelet.pleg.remember(&id, self.pod.uid());
         // A failing or slow disk does not keep a pod from starting.
         let _ = tokio::time::timeout(FLUSH_WAIT_MAX, self.flush(&image)).await;
         // Only now: an attempt that fails earlier, as on a full disk, is no crash.
@@ -116,7 +117,6 @@ impl ContainerStarter<'_> {
             return Err(waiting(reason::RUN, message));
         }
         self.event(container, Normal, "Started", &format!("Started container {}", container.name));
-        self.kubelet.pleg.remember(&id, self.pod.uid());
         self.kubelet.cpu_manager.wake();
         crate::logs::link_legacy(self.pod, &container.name, &id, restart_count);
         self.post_start(container, &id).await?;
@@ -406,7 +406,8 @@ impl ContainerStarter<'_> {
         let Err(error) = outcome else {
             return Ok(());
         };
-        tracing::warn!(pod = self.pod.describe(), container = container.name, %error, "postStart hook failed");
+        let cause = error.without_details();
+        tracing::warn!(pod = self.pod.describe(), container = container.name, cause, "postStart hook failed");
         self.event(container, Warning, "FailedPostStartHook", "PostStartHook failed");
         let request = kill::KillRequest { id, name: &container.name, message: "FailedPostStartHook", grace: None };
         kill::kill_container(self.kubelet, self.pod, self.pod_ips, &request, std::future::ready(())).await;

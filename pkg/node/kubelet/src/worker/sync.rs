@@ -319,7 +319,6 @@ impl PodWorker {
             pod = pod.describe(),
             container = container.name,
             reason = why.reason,
-            message = why.message,
             key = backoff_key(pod, container),
             "container did not start"
         );

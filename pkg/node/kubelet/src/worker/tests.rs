@@ -80,6 +80,11 @@ impl Bench {
         self.kubelet.statuses.get(uid).and_then(|s| s.phase).unwrap_or_default()
     }
 
+    pub fn is_ready(&self, uid: &str) -> bool {
+        let conditions = self.kubelet.statuses.get(uid).and_then(|status| status.conditions).unwrap_or_default();
+        conditions.iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
+    }
+
     pub fn called(&self, call: &str) -> usize {
         self.fake.calls().iter().filter(|c| c.starts_with(call)).count()
     }
@@ -161,7 +166,7 @@ async fn a_pod_that_never_restarts_ends() {
     assert_eq!(bench.called("create_container"), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_follows_a_sidecar_starts_as_soon_as_the_sidecar_runs() {
     let sidecar = |name: &str| json!({"name": name, "image": "busybox:1", "restartPolicy": "Always"});
     for (uid, init) in [
@@ -297,8 +302,8 @@ async fn a_running_pod_is_left_alone_after_our_restart() {
     config.root_dir = root.path().to_owned();
     let again = crate::build(config, bench.fake.clone(), bench.fake.clone(), &bench.shutdown).expect("a kubelet");
     again.upsert(pod, PodSource::Static);
-    let running = |_: &Bench| again.statuses.get("u5").and_then(|s| s.phase).as_deref() == Some("Running");
-    bench.until("seen", running).await;
+    bench.until("seen", |_| again.statuses.get("u5").is_some()).await;
+    assert_eq!(again.statuses.get("u5").and_then(|s| s.phase).as_deref(), Some("Running"));
     again.notify("u5");
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(bench.fake.calls(), before);
