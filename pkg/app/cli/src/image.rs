@@ -9,9 +9,10 @@ use anyhow::{Context as _, ensure};
 use apimachinery::tree::json;
 use config::images::{ImageArguments, ImageCommand};
 use config::store::StoreOutputFormat;
-use cri::{ImageService as _, RemoteRuntime, RuntimeService as _};
+use cri::{ImageService as _, RemoteRuntime, RuntimeService as _, v1};
 use futures::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
+use kubelet_images::containerd::ContainerdOptions;
 use kubelet_images::import::command::NodeImageStore;
 use serde_json::Value;
 use sorting::Sort as _;
@@ -46,8 +47,36 @@ pub fn run(arguments: ImageArguments) -> LocalBoxFuture<'static, anyhow::Result<
                 }
                 Ok(())
             }
+            ImageCommand::Prune => prune(&store()?, &ContainerdOptions::below(&arguments.data_dir)).await,
         }
     })
+}
+
+async fn prune(store: &NodeImageStore, containerd: &ContainerdOptions) -> anyhow::Result<()> {
+    let unused = store.unused(containerd).await?;
+    if unused.is_empty() {
+        println!("Nothing to remove: every image is in use or was imported");
+    }
+
+    let mut failures = 0;
+    for image in &unused {
+        let name = names_of(image).join(", ");
+        match store.runtime.remove_image(&image.id).await {
+            Ok(()) => println!("Removed {name} ({})", format_size(image.size)),
+            Err(error) => {
+                eprintln!("cannot remove {name}: {error}");
+                failures += 1;
+            }
+        }
+    }
+    ensure!(failures == 0, "{failures} of {} unused images are left", unused.len());
+    Ok(())
+}
+
+/// The tags, or else the digests.
+fn names_of(image: &v1::Image) -> Vec<String> {
+    let names = [&image.repo_tags, &image.repo_digests].into_iter().find(|names| !names.is_empty());
+    names.cloned().unwrap_or_else(|| vec!["<none>".to_owned()])
 }
 
 fn bar(template: &str) -> ProgressBar {
@@ -93,9 +122,7 @@ async fn list(remote: &RemoteRuntime) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     for image in remote.list_images().await? {
         let id: String = image.id.trim_start_matches("sha256:").chars().take(12).collect();
-        let mut names = if image.repo_tags.is_empty() { image.repo_digests } else { image.repo_tags };
-        names.extend(names.is_empty().then(|| "<none>".to_owned()));
-        rows.extend(names.into_iter().map(|name| (name, id.clone(), format_size(image.size))));
+        rows.extend(names_of(&image).into_iter().map(|name| (name, id.clone(), format_size(image.size))));
     }
     rows.sort_stable();
     rows.insert(0, ("NAME".to_owned(), "ID".to_owned(), "SIZE".to_owned()));

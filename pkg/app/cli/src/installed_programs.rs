@@ -51,7 +51,11 @@ pub fn crictl(options: &PassthroughArgs) -> anyhow::Result<()> {
     if std::env::var_os("CONTAINER_RUNTIME_ENDPOINT").is_none() {
         command.env("CONTAINER_RUNTIME_ENDPOINT", format!("unix://{}", socket()));
     }
-    become_program(command, options, "the cri-tools package of your distribution")
+    become_program(
+        command,
+        options,
+        "the cri-tools package of your distribution. For images, try `coracle image ls` and `coracle image prune`",
+    )
 }
 
 pub fn ctr(options: &PassthroughArgs) -> anyhow::Result<()> {

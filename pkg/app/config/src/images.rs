@@ -43,6 +43,9 @@ pub struct ImageOptions {
     /// Time for which a new image is never removed
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_duration, add = MACHINE)]
     minimum_image_ttl_duration: Duration,
+    /// Remove an image when no pod has used it for so long, such as 168h; 0s keeps it until the disk fills
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration, add = MACHINE)]
+    image_maximum_gc_age: Duration,
 }
 
 impl ImageOptions {
@@ -51,6 +54,7 @@ impl ImageOptions {
             high_threshold: self.image_gc_high_threshold,
             low_threshold: self.image_gc_low_threshold,
             min_age: self.minimum_image_ttl_duration,
+            max_age: Some(self.image_maximum_gc_age).filter(|age| !age.is_zero()),
             ..ImageGc::default()
         }
     }
@@ -169,4 +173,6 @@ pub enum ImageCommand {
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
+    /// Remove the images that no pod of this node uses; imported images stay
+    Prune,
 }

@@ -30,6 +30,9 @@ use unsynced::UnsyncedPaths;
 /// How long a pod with stored copies of its objects waits for the server after its start.
 pub const PATIENCE_WITH_KEPT: Duration = Duration::from_secs(3);
 
+/// The place of the checkpoints in the kubelet's directory.
+pub const DIRECTORY: &str = "checkpoints";
+
 /// The directory of all pods.
 pub struct Checkpoint {
     directory: PathBuf,
@@ -115,7 +118,12 @@ impl Checkpoint {
     }
 
     pub fn load(&self) -> Vec<Pod> {
-        let files = fs::read_dir(&self.directory).into_iter().flatten().flatten().map(|e| e.path());
+        Self::pods_in(&self.directory)
+    }
+
+    /// The saved pods, for another process than the kubelet's.
+    pub fn pods_in(directory: &Path) -> Vec<Pod> {
+        let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|e| e.path());
         files.filter(|p| p.extension().is_some_and(|e| e == "json")).filter_map(|path| read(&path)).collect()
     }
 

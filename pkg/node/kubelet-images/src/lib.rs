@@ -6,6 +6,7 @@ pub mod containerd;
 pub mod images;
 pub mod import;
 pub mod names;
+pub mod needed;
 pub mod pause;
 pub mod peers;
 pub mod registries;

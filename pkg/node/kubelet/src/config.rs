@@ -165,6 +165,8 @@ pub struct ImageGc {
     pub high_threshold: u8,
     pub low_threshold: u8,
     pub min_age: Duration,
+    /// An image that was unused for so long goes, however much space is free.
+    pub max_age: Option<Duration>,
     pub interval: Duration,
 }
 
@@ -174,6 +176,7 @@ impl Default for ImageGc {
             high_threshold: 85,
             low_threshold: 80,
             min_age: Duration::from_secs(120),
+            max_age: None,
             interval: Duration::from_secs(300),
         }
     }

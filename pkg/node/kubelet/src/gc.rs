@@ -1,20 +1,20 @@
 //! Garbage collection: leftovers of deleted pods, dead containers, unused images.
 
+mod images;
+
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::EventType::Warning;
 use cri::v1;
 use kubelet_base::machine::{FileSystem, file_system};
 use kubelet_base::names;
-use kubelet_base::pod::PodExt as _;
 use kubelet_base::warn_once;
 use kubelet_volumes::volumes::{PodVolumes, TearDownScope};
 use sorting::Sort as _;
-use tokio::time::Instant;
 
+pub use self::images::SharedImageGc;
 use crate::kubelet::Kubelet;
 use crate::logs::{labelled_log_directory, remove_container_logs, remove_logs};
 
@@ -73,23 +73,27 @@ async fn remove_orphan_sandboxes(kubelet: &Arc<Kubelet>) -> Result<(), cri::Erro
         remove_container_logs(container);
         runtime.remove_container(&container.id).await
     });
-    futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>()?;
+    let mut outcome = futures::future::join_all(removals).await.into_iter().collect::<Result<(), _>>();
     for sandbox in runtime.list_pod_sandboxes(None).await? {
         if ours(&sandbox.labels).is_some_and(|uid| !kubelet.has_worker(&uid)) {
-            tracing::info!(sandbox = sandbox.id, "removing an orphaned sandbox");
-            runtime.stop_pod_sandbox(&sandbox.id).await?;
-            runtime.remove_pod_sandbox(&sandbox.id).await?;
-            let logs = labelled_log_directory(&sandbox.labels);
-            if let Some(Err(error)) = logs.as_deref().map(remove_logs) {
-                tracing::warn!(sandbox = sandbox.id, %error, "cannot remove the logs of a deleted pod");
-            }
+            outcome = outcome.and(remove_orphan_sandbox(&**runtime, &sandbox).await);
         }
+    }
+    outcome
+}
+
+async fn remove_orphan_sandbox(runtime: &dyn cri::RuntimeService, sandbox: &v1::PodSandbox) -> Result<(), cri::Error> {
+    tracing::info!(sandbox = sandbox.id, "removing an orphaned sandbox");
+    runtime.stop_pod_sandbox(&sandbox.id).await?;
+    runtime.remove_pod_sandbox(&sandbox.id).await?;
+    if let Some(Err(error)) = labelled_log_directory(&sandbox.labels).as_deref().map(remove_logs) {
+        tracing::warn!(sandbox = sandbox.id, %error, "cannot remove the logs of a deleted pod");
     }
     Ok(())
 }
 
 /// Removes the dead containers of existing pods, except the newest and `kept` before it, with their logs; also removes
-/// dead sandboxes.
+/// dead sandboxes. One that cannot be removed does not keep the others.
 pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>, kept: usize) -> Result<(), cri::Error> {
     let runtime = &kubelet.runtime;
     let mut groups: HashMap<(String, String), Vec<v1::Container>> = HashMap::new();
@@ -99,14 +103,15 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>, kept: usize) -> Resu
         groups.entry((uid, name)).or_default().push(container);
     }
     let mut used_sandboxes = HashSet::new();
+    let mut outcome = Ok(());
     for ((uid, _), mut group) in groups {
         group.sort_stable_by_key(|c| std::cmp::Reverse((c.metadata.as_ref().map(|m| m.attempt), c.created_at)));
         for (at, container) in group.iter().enumerate() {
             let ended =
                 matches!(container.state(), v1::ContainerState::ContainerExited | v1::ContainerState::ContainerCreated);
             if at > kept && ended && !uid.is_empty() {
-                runtime.remove_container(&container.id).await?;
-                remove_container_logs(container);
+                let removed = runtime.remove_container(&container.id).await;
+                outcome = outcome.and(removed.map(|()| remove_container_logs(container)));
             } else {
                 used_sandboxes.insert(container.pod_sandbox_id.clone());
             }
@@ -120,111 +125,10 @@ pub async fn remove_dead_containers(kubelet: &Arc<Kubelet>, kept: usize) -> Resu
         let is_newest = newest.insert(uid.clone());
         let ready = sandbox.state() == v1::PodSandboxState::SandboxReady;
         if !is_newest && !ready && !used_sandboxes.contains(&sandbox.id) {
-            runtime.remove_pod_sandbox(&sandbox.id).await?;
+            outcome = outcome.and(runtime.remove_pod_sandbox(&sandbox.id).await);
         }
     }
-    Ok(())
-}
-
-/// The periodic collection and the evictions share the ages of images.
-pub type SharedImageGc = Arc<tokio::sync::Mutex<ImageGc>>;
-
-/// Frees space on the image file system by removing unused images, the longest unused first.
-#[derive(Default)]
-pub struct ImageGc {
-    /// When each image arrived, and when it was last in use. Those of the first listing have no arrival, and count as old.
-    seen: HashMap<String, (Option<Instant>, Instant)>,
-    has_listed: bool,
-}
-
-impl ImageGc {
-    /// Updates the times of all images, and returns the unused ones.
-    async fn list_unused(&mut self, kubelet: &Arc<Kubelet>) -> Result<Vec<v1::Image>, cri::Error> {
-        let mut images = kubelet.images.service().list_images().await?;
-        let used: HashSet<String> = used_images(kubelet).await?;
-        let now = Instant::now();
-        for image in &images {
-            let entry = self.seen.entry(image.id.clone()).or_insert((self.has_listed.then_some(now), now));
-            if is_used(image, &used) {
-                entry.1 = now;
-            }
-        }
-        self.has_listed = true;
-        self.seen.retain(|id, _| images.iter().any(|image| image.id == *id));
-        images.retain(|image| !image.pinned && !is_used(image, &used));
-        Ok(images)
-    }
-
-    /// Removes all unused images that are old enough, whatever the thresholds of the collection say.
-    pub async fn remove_unused(&mut self, kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
-        let unused = self.list_unused(kubelet).await?;
-        self.free(kubelet, unused, u64::MAX).await;
-        Ok(())
-    }
-
-    /// Runs one collection.
-    async fn collect(&mut self, kubelet: &Arc<Kubelet>) -> Result<(), cri::Error> {
-        let unused = self.list_unused(kubelet).await?;
-        let Some(FileSystem { capacity, available, .. }) = image_fs(kubelet).await? else {
-            return Ok(());
-        };
-        let percent = capacity.saturating_sub(available).saturating_mul(100) / capacity.max(1);
-        let policy = kubelet.config.image_gc;
-        if percent < u64::from(policy.high_threshold) {
-            return Ok(());
-        }
-        let wanted = capacity / 100 * percent.saturating_sub(u64::from(policy.low_threshold));
-        let freed = self.free(kubelet, unused, wanted).await;
-        if freed < wanted {
-            let message = format!(
-                "Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, but only found {freed} bytes eligible to free."
-            );
-            kubelet.events.node(Warning, "FreeDiskSpaceFailed", &message);
-        }
-        Ok(())
-    }
-
-    async fn free(&self, kubelet: &Arc<Kubelet>, mut unused: Vec<v1::Image>, wanted: u64) -> u64 {
-        let mut kept = kubelet_images::import::imported(&kubelet.config.root_dir);
-        if let crate::config::RuntimeChoice::Private(options) = &kubelet.config.runtime {
-            kept.extend(options.pause_image.as_deref().and_then(apimachinery::image::stored_name));
-        }
-        unused.retain(|i| {
-            !i.repo_tags.iter().chain(&i.repo_digests).any(|t| t == kubelet_images::pause::IMAGE || kept.contains(t))
-        });
-        unused.sort_stable_by_key(|image| self.seen.get(&image.id).map(|(first, last)| (*last, *first)));
-        let mut freed = 0;
-        for image in unused {
-            let arrival = self.seen.get(&image.id).and_then(|(arrival, _)| *arrival);
-            if freed >= wanted {
-                break;
-            }
-            if arrival.is_some_and(|at| at.elapsed() < kubelet.config.image_gc.min_age) {
-                continue;
-            }
-            if let Err(error) = kubelet.images.remove(&image.id).await {
-                warn_once!(&image.id, error, image = image.id, "cannot remove an unused image");
-                continue;
-            }
-            tracing::info!(image = image.id, tags = ?image.repo_tags, size = image.size, "removed unused image");
-            freed += image.size;
-        }
-        freed
-    }
-}
-
-fn is_used(image: &v1::Image, used: &HashSet<String>) -> bool {
-    used.contains(&image.id) || image.repo_tags.iter().chain(&image.repo_digests).any(|name| used.contains(name))
-}
-
-async fn used_images(kubelet: &Arc<Kubelet>) -> Result<HashSet<String>, cri::Error> {
-    let containers = kubelet.runtime.list_containers(None).await?;
-    let of_containers = containers.into_iter().flat_map(|c| [c.image_ref, c.image.unwrap_or_default().image]);
-    let pods = kubelet.pods();
-    let of_pods = pods.iter().flat_map(|p| p.all_containers()).filter_map(|c| c.image.clone());
-    let volumes = pods.iter().flat_map(|p| p.pod_spec().volumes.iter().flatten());
-    let of_volumes = volumes.filter_map(|volume| volume.image.as_ref()?.reference.clone());
-    Ok(of_containers.chain(of_pods).chain(of_volumes).collect())
+    outcome
 }
 
 /// The file system with the images, if the runtime reports it.

@@ -31,6 +31,8 @@ pub enum PreflightError {
     NoGracePeriod(&'static str),
     #[error("--image-gc-low-threshold must be below --image-gc-high-threshold")]
     ImageThresholds,
+    #[error("--image-maximum-gc-age must be longer than --minimum-image-ttl-duration")]
+    ImageAges,
     #[error("--swap-behavior LimitedSwap needs cgroup v2")]
     SwapWithoutV2,
     #[error("--fail-swap-on: this machine has swap; turn it off with swapoff -a")]
@@ -78,6 +80,7 @@ pub fn unmet(config: &Config, demands: PreflightOptions) -> Vec<PreflightError> 
     let rules = [
         (config.containers.static_cpus && reserved.cpu_milli == 0, PreflightError::NoReservedCpus),
         (config.image_gc.low_threshold >= config.image_gc.high_threshold, PreflightError::ImageThresholds),
+        (config.image_gc.max_age.is_some_and(|age| age <= config.image_gc.min_age), PreflightError::ImageAges),
         (config.containers.limited_swap && cgroups.version() == CgroupVersion::V1, PreflightError::SwapWithoutV2),
         (demands.no_swap && machine.swap > 0, PreflightError::SwapIsOn),
     ];

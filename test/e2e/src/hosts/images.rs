@@ -146,7 +146,25 @@ fn imports(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     })?;
     run_on(k, "piped", "agent-1", "registry.example/piped:1")?;
     k.run("wait --for=condition=Ready pod/piped --timeout=60s")?;
+    prunes(&hosts[0])?;
     removals(&hosts[0])
+}
+
+/// An image that Coracle has not imported counts as pulled.
+fn prunes(host: &Host) -> anyhow::Result<()> {
+    let archive = Image::build("registry.example/stale:1", 2048)?.archive()?;
+    shell(&format!("gunzip {}", archive.display()))?;
+    host.coracle(&format!("ctr images import {}", archive.with_extension("").display()))?;
+    eventually(|| {
+        let pruned = host.coracle("image prune")?;
+        ensure!(pruned.contains("Removed registry.example/stale:1"), "{pruned}");
+        Ok(())
+    })?;
+
+    let listed = host.coracle("image ls")?;
+    let kept = ["example/dropped:1", "example/piped:1", "pause"];
+    ensure!(kept.iter().all(|name| listed.contains(name)) && !listed.contains("stale"), "{listed}");
+    Ok(())
 }
 
 fn removals(host: &Host) -> anyhow::Result<()> {

@@ -1,13 +1,15 @@
 //! Imports and removals that a person asks for, from another process than the kubelet's.
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use apimachinery::image::{full_name, repository, stored_name};
-use cri::{ImageService as _, RemoteRuntime, RuntimeService as _, v1};
+use cri::{ImageService as _, RemoteRuntime, v1};
+use kubelet_base::checkpoint::{self, Checkpoint};
 
 use super::directory::{edit_record, file_with};
 use super::{Error, Progress, add_archive, read_archive};
+use crate::containerd::ContainerdOptions;
+use crate::needed::NeededImages;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
@@ -66,7 +68,7 @@ impl NodeImageStore {
         }
         match &tags[..] {
             [tag] if image.repo_tags.len() > 1 => self.runtime.containerd().delete_image_name(tag).await?,
-            _ if is_among(&image, &self.used().await?) => return Err(RemoveError::InUse(name.to_owned())),
+            _ if self.used().await?.contains(&image) => return Err(RemoveError::InUse(name.to_owned())),
             _ => self.runtime.remove_image(&image.id).await?,
         }
         Ok(edit_record(&self.root_dir, |all| all.retain(|known| !tags.contains(known)))?)
@@ -89,21 +91,27 @@ impl NodeImageStore {
         let is_named = |digest: &String| names.iter().any(|name| repository(name) == repository(digest));
         let used = self.used().await?;
         for image in self.runtime.list_images().await? {
-            if image.repo_tags.is_empty() && image.repo_digests.iter().any(is_named) && !is_among(&image, &used) {
+            if image.repo_tags.is_empty() && image.repo_digests.iter().any(is_named) && !used.contains(&image) {
                 self.runtime.remove_image(&image.id).await?;
             }
         }
         Ok(())
     }
 
-    /// The IDs or digests of the images of all containers.
-    async fn used(&self) -> Result<HashSet<String>, cri::Error> {
-        Ok(self.runtime.list_containers(None).await?.into_iter().map(|container| container.image_ref).collect())
+    /// The images that no pod of the node needs, and that a registry can bring back.
+    pub async fn unused(&self, containerd: &ContainerdOptions) -> Result<Vec<v1::Image>, cri::Error> {
+        // First, so that an image which arrives for a new pod is not listed without that pod.
+        let mut images = self.runtime.list_images().await?;
+        let pods = Checkpoint::pods_in(&self.root_dir.join(checkpoint::DIRECTORY));
+        let used = NeededImages::in_use(&self.runtime, &pods).await?;
+        let kept = NeededImages::irreplaceable(&self.root_dir, Some(containerd));
+        images.retain(|image| !used.contains(image) && !kept.contains(image));
+        Ok(images)
     }
-}
 
-fn is_among(image: &v1::Image, references: &HashSet<String>) -> bool {
-    references.contains(&image.id) || image.repo_digests.iter().any(|digest| references.contains(digest))
+    async fn used(&self) -> Result<NeededImages, cri::Error> {
+        NeededImages::in_use(&self.runtime, []).await
+    }
 }
 
 fn short_name(name: &str) -> Option<String> {

@@ -67,6 +67,7 @@ pub fn render(config: &Config) -> Value {
         "imageGCHighThresholdPercent": config.image_gc.high_threshold,
         "imageGCLowThresholdPercent": config.image_gc.low_threshold,
         "imageMinimumGCAge": duration(config.image_gc.min_age),
+        "imageMaximumGCAge": duration(config.image_gc.max_age.unwrap_or_default()),
         "containerLogMaxSize": containers.logs.file_bytes.to_string(),
         "containerLogMaxFiles": containers.logs.files,
         "allowedUnsafeSysctls": containers.allowed_unsafe_sysctls.iter().map(|pattern| &pattern.0).collect::<Vec<_>>(),
