@@ -38,7 +38,7 @@ pub async fn run(kubelet: Arc<Kubelet>, pods: Informer<Pod>) {
         tokio::select! {
             Some(change) = changes.next() => all_saved &= apply(&kubelet, checkpoint, change),
             () = tokio::time::sleep(until_beat(SAVE_RETRY)), if !all_saved => {
-                all_saved = pods.store().list().iter().all(|pod| checkpoint.save(pod));
+                all_saved = pods.store().list().iter().filter(|pod| !checkpoint.save(pod)).count() == 0;
             }
         }
     }

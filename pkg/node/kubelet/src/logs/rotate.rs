@@ -13,6 +13,7 @@ use component_base::durable;
 use component_base::task::spawn_blocking;
 use cri::{RuntimeService, v1};
 use k8s_openapi::api::core::v1::Pod;
+use kubelet_base::warn_once;
 use sorting::Sort as _;
 
 /// How much of its log a container keeps.
@@ -82,23 +83,35 @@ async fn rotate_all(runtime: &dyn RuntimeService, limits: LogLimits, pods: &[Arc
     let filter = v1::ContainerFilter { state: Some(running), ..Default::default() };
     let containers = runtime.list_containers(Some(filter)).await?;
     for container in containers {
-        let status = runtime.container_status(&container.id).await?;
-        let path = PathBuf::from(&status.log_path);
-        if due.contains(&path) {
-            let failed = |source| RotateError::File { path: path.clone(), source };
-            let moved = move_away(&path).map_err(failed)?;
-            if let Err(error) = runtime.reopen_container_log(&container.id).await {
-                // The runtime still writes to the renamed file, so rename it back.
-                fs::rename(&moved, &path).map_err(failed)?;
-                return Err(error.into());
-            }
-            let log = path.clone();
-            let files = limits.files;
-            let pruned = spawn_blocking(move || prune(&log, files)).await;
-            pruned.map_err(io::Error::from).flatten().map_err(failed)?;
+        if let Err(error) = rotate_if_due(runtime, &container.id, &due, limits.files).await {
+            warn_once!(&container.id, error, container = container.id, "cannot rotate the log of a container");
         }
     }
     Ok(largest)
+}
+
+async fn rotate_if_due(
+    runtime: &dyn RuntimeService,
+    id: &str,
+    due: &[PathBuf],
+    files: usize,
+) -> Result<(), RotateError> {
+    let path = PathBuf::from(runtime.container_status(id).await?.log_path);
+    if !due.contains(&path) {
+        return Ok(());
+    }
+
+    let failed = |source| RotateError::File { path: path.clone(), source };
+    let moved = move_away(&path).map_err(failed)?;
+    if let Err(error) = runtime.reopen_container_log(id).await {
+        // The runtime still writes to the renamed file, so rename it back.
+        fs::rename(&moved, &path).map_err(failed)?;
+        return Err(error.into());
+    }
+
+    let log = path.clone();
+    let pruned = spawn_blocking(move || prune(&log, files)).await;
+    pruned.map_err(io::Error::from).flatten().map_err(failed)
 }
 
 fn move_away(path: &Path) -> io::Result<PathBuf> {
