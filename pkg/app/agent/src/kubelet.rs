@@ -124,6 +124,7 @@ pub fn start(
     if node.options.images.embedded_registry {
         config.image_peers = Some(image_peers(node, to.nodes, to.tls)?);
     }
+    host::overcommit::allow();
     let stop = shutdown.clone();
     supervise_to_end("kubelet", shutdown, move || kubelet::run(config.clone(), stop.clone()));
     Ok(())

@@ -14,6 +14,7 @@ pub mod memory;
 pub mod moves;
 pub mod network_trial;
 pub mod open_files;
+pub mod overcommit;
 pub mod requirements;
 pub mod restart;
 pub mod service;

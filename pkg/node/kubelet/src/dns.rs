@@ -21,7 +21,8 @@ pub fn pod_dns(pod: &Pod, config: &Config) -> v1::DnsConfig {
     let mut dns = match policy {
         "None" => ResolvConf::default(),
         _ if cluster => cluster_dns(pod, config),
-        _ => config.resolv_conf.read(),
+        _ if pod.host_network() => config.resolv_conf.read(),
+        _ => config.resolv_conf.read_for_pod_network(&config.cluster_dns),
     };
     if let Some(extra) = &spec.dns_config {
         append_new(&mut dns.servers, extra.nameservers.iter().flatten().cloned());

@@ -7,7 +7,7 @@ use kubelet_base::pod::PodExt as _;
 use kubelet_base::reasons::PodFailure;
 
 /// Kernel parameters that affect only the pod itself.
-const SAFE_SYSCTLS: [&str; 12] = [
+const SAFE_SYSCTLS: [&str; 14] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
     "net.ipv4.tcp_syncookies",
@@ -20,7 +20,12 @@ const SAFE_SYSCTLS: [&str; 12] = [
     "net.ipv4.tcp_keepalive_probes",
     "net.ipv4.tcp_rmem",
     "net.ipv4.tcp_wmem",
+    "net.ipv4.tcp_slow_start_after_idle",
+    "net.ipv4.tcp_notsent_lowat",
 ];
+
+/// k3s allows these too, and manifests of VPN servers rely on that. They concern only the pod's own network.
+const FORWARDING: [&str; 2] = ["net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"];
 
 /// The beginnings of the parameters of the IPC namespace.
 const OF_IPC: [&str; 4] = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
@@ -57,7 +62,8 @@ pub fn check(pod: &Pod, allowed: &[SysctlPattern]) -> Result<(), PodFailure> {
         let matches = |SysctlPattern(pattern): &SysctlPattern| {
             pattern.strip_suffix('*').map_or(*pattern == name, |start| name.starts_with(start))
         };
-        let refusal = if !SAFE_SYSCTLS.contains(&name.as_str()) && !allowed.iter().any(matches) {
+        let is_built_in = SAFE_SYSCTLS.iter().chain(&FORWARDING).any(|known| *known == name);
+        let refusal = if !is_built_in && !allowed.iter().any(matches) {
             "not allowlisted"
         } else if pod.host_network() && name.starts_with("net.") {
             "not allowed with host net enabled"
@@ -84,6 +90,9 @@ mod tests {
         for (name, shared, refusal) in [
             ("net/core/somaxconn", "hostPID", ""),
             ("kernel.msgmax", "hostPID", ""),
+            ("net.ipv4.ip_forward", "hostPID", ""),
+            ("net.ipv6.conf.all.forwarding", "hostPID", ""),
+            ("net.ipv4.ip_forward", "hostNetwork", "host net"),
             ("net.core.rmem_max", "hostPID", "not allowlisted"),
             ("net.core.somaxconn", "hostNetwork", "host net"),
             ("kernel.msgmax", "hostIPC", "host ipc"),
