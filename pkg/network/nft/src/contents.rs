@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use crate::TableObjects;
+
 /// Chains, sets and elements of a table. `S` names the sets and maps that have elements: a `String`, or an enum where all
 /// of them are known.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -43,6 +45,33 @@ impl<S: AsRef<str> + Clone + Ord> TableContents<S> {
         let mut script = format!("add table {table}\ndelete table {table}\n{base}");
         Self::default().difference(self, table, &mut script);
         script
+    }
+
+    /// The same, but those sets that the kernel has already keep the elements that packets have added. `None` if `present`
+    /// has none of them.
+    pub fn to_script_keeping_sets(&self, present: &TableObjects, table: &str, base: &str) -> Option<String> {
+        let mut kept = Self::default();
+        let shared = self.sets.iter().filter(|(name, _)| present.sets.contains(*name));
+        kept.sets.extend(shared.map(|(name, declaration)| (name.clone(), declaration.clone())));
+        if kept.sets.is_empty() {
+            return None;
+        }
+
+        let mut script = format!("flush table {table}\n");
+        for name in &present.maps {
+            // On older kernels, the elements of a deleted map still hold their chains.
+            line(&mut script, format_args!("flush map {table} {name}\ndelete map {table} {name}"));
+        }
+        for name in present.sets.iter().filter(|name| !kept.sets.contains_key(*name)) {
+            line(&mut script, format_args!("delete set {table} {name}"));
+        }
+        for name in &present.chains {
+            line(&mut script, format_args!("delete chain {table} {name}"));
+        }
+
+        script.push_str(base);
+        kept.difference(self, table, &mut script);
+        Some(script)
     }
 
     /// The script that changes these contents of `table` to `wanted`; `None` if they are equal.

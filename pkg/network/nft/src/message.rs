@@ -10,12 +10,23 @@ pub const NFTABLES: u16 = 10;
 pub const NLMSG_ERROR: u16 = 2;
 pub const NLMSG_DONE: u16 = 3;
 pub const NFPROTO_IPV4: u8 = 2;
+const NFPROTO_BRIDGE: u8 = 7;
 pub const NFPROTO_IPV6: u8 = 10;
 pub const NESTED: u16 = 0x8000;
 const NLM_F_REQUEST: u16 = 1;
+const NLM_F_DUMP_INTR: u16 = 0x10;
 const NLM_F_DUMP: u16 = 0x300;
 /// The kernel sends no larger datagram.
 pub const DATAGRAM_MAX: usize = 32 << 10;
+
+/// The number of a table's family: `ip`, `ip6` or `bridge`.
+pub fn family_number(name: &str) -> u8 {
+    match name {
+        "ip6" => NFPROTO_IPV6,
+        "bridge" => NFPROTO_BRIDGE,
+        _ => NFPROTO_IPV4,
+    }
+}
 
 /// A socket that never blocks: the kernel answers before `send` returns, and continues a list during `recv`.
 pub fn socket(groups: u32) -> std::io::Result<OwnedFd> {
@@ -59,6 +70,8 @@ pub struct ReceivedMessage<'a> {
     pub kind: u16,
     /// The error number, if the kind is [`NLMSG_ERROR`].
     pub error: i32,
+    /// Whether the list has changed while the kernel was sending it.
+    pub is_interrupted: bool,
     pub attributes: &'a [u8],
 }
 
@@ -69,7 +82,8 @@ pub fn received(mut rest: &[u8]) -> impl Iterator<Item = ReceivedMessage<'_>> {
         let (head, attributes) = rest.get(..length)?.split_first_chunk::<20>()?;
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
         let error = i32::from_ne_bytes(*head.last_chunk()?).saturating_neg();
-        Some(ReceivedMessage { kind: u16::from_ne_bytes([head[4], head[5]]), error, attributes })
+        let is_interrupted = u16::from_ne_bytes([head[6], head[7]]) & NLM_F_DUMP_INTR != 0;
+        Some(ReceivedMessage { kind: u16::from_ne_bytes([head[4], head[5]]), error, is_interrupted, attributes })
     })
 }
 

@@ -9,7 +9,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use crate::apply::Error;
-use crate::message::{self, DATAGRAM_MAX, NFPROTO_IPV4, NFPROTO_IPV6, NFTABLES, NLMSG_DONE, socket};
+use crate::message::{self, DATAGRAM_MAX, NFTABLES, NLMSG_DONE, socket};
 
 /// The names of all our tables start like this.
 pub const TABLE_PREFIX: &str = "coracle_";
@@ -92,10 +92,10 @@ impl RulesetWatch {
     }
 }
 
-/// Whether a table (`ip NAME`, `ip6 NAME`) or a chain (`ip NAME CHAIN`) has a rule; `None` if the kernel does not say.
+/// Whether a table (`ip NAME`, `ip6 NAME`, `bridge NAME`) or a chain (`ip NAME CHAIN`) has a rule; `None` if the kernel does not say.
 pub fn has_rules(place: &str) -> Option<bool> {
     let mut words = place.split(' ');
-    let family = if words.next()? == "ip6" { NFPROTO_IPV6 } else { NFPROTO_IPV4 };
+    let family = message::family_number(words.next()?);
     let names: Vec<u8> =
         words.zip([TABLE, CHAIN]).flat_map(|(name, number)| message::text_attribute(number, name)).collect();
     // A new socket, because the rest of the list stays unread.

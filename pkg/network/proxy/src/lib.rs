@@ -2,7 +2,8 @@
 //! endpoints by our tables, one for each address family. Follows `k8s.io/kubernetes/pkg/proxy/nftables`.
 //!
 //! Rules are values: the proxy computes the rules of each Service, compares them with those in the kernel, and applies
-//! only the difference, in one atomic transaction. After a failure, or if somebody removes them, it recreates the tables.
+//! only the difference, in one atomic transaction. At its start, after a failure, or if somebody removes them, it recreates
+//! the tables around the sets of session affinity.
 //!
 //! It must not know where endpoints come from, nor the container runtime. Start reading at [`sync`], then [`rules`]
 //! (pure: Services and endpoints → rules) and [`ruleset`], the nftables tables.

@@ -3,6 +3,7 @@
 
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
+use nft::TableObjects;
 
 /// Family and name of our table.
 pub fn table(family: Family) -> String {
@@ -81,6 +82,12 @@ pub type Ruleset = nft::TableContents<NftMap>;
 /// The script that recreates the table with these contents.
 pub fn to_script(ruleset: &Ruleset, cluster_cidr: IpNet) -> String {
     ruleset.to_script(&table(cluster_cidr.family()), &base(cluster_cidr))
+}
+
+/// The same for a table that has the objects `present`. Clients with session affinity keep their endpoints.
+pub fn to_script_keeping_sessions(ruleset: &Ruleset, cluster_cidr: IpNet, present: &TableObjects) -> String {
+    let keeping = ruleset.to_script_keeping_sets(present, &table(cluster_cidr.family()), &base(cluster_cidr));
+    keeping.unwrap_or_else(|| to_script(ruleset, cluster_cidr))
 }
 
 /// The part of the table that does not depend on Services.

@@ -11,7 +11,7 @@ use component_base::clock::until_beat;
 use component_base::task::spawn_blocking;
 use component_helpers::services::{EndpointSlice, Service};
 use families::Family;
-use nft::Error;
+use nft::{Error, TableObjects};
 use reachability::UnreachablePeers;
 use tokio::time::Instant;
 
@@ -37,6 +37,7 @@ const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 /// The interval between two looks at the sysctls and the listening sockets.
 const HOST_INTERVAL: Duration = Duration::from_secs(5);
+const SESSIONS_END: &str = "clients with session affinity may get another endpoint";
 
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let services = config.informers.get::<Service>(WatchScope::all());
@@ -240,9 +241,14 @@ impl Proxy {
         let dirty = self.take_dirty().await;
         let changed = dirty.len();
         dirty.iter().for_each(|key| self.compute(key));
-        let script: String = self.tables.iter_mut().filter_map(NftTable::take_script).collect();
+        let keeps_sessions = self.tables.iter().any(NftTable::has_sessions_to_keep);
+        let script = self.take_script().await;
         if !script.is_empty() {
-            if let Err(error) = nft::apply(&script).await {
+            let outcome = match nft::apply(&script).await {
+                Err(Error::Refused(cause)) if keeps_sessions => self.start_anew(&cause).await,
+                outcome => outcome,
+            };
+            if let Err(error) = outcome {
                 let text = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
                 if self.report(Err(error.to_string())) {
                     tracing::error!(%error, cause = text, "cannot update the rules of Services on this node; retrying");
@@ -266,6 +272,33 @@ impl Proxy {
         self.health.update(&self.health_ports, shutdown);
         // On a busy cluster, rules take at most a third of the time.
         (started.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX)
+    }
+
+    async fn take_script(&mut self) -> String {
+        let mut script = String::new();
+        for table in &mut self.tables {
+            let mut present = TableObjects::default();
+            if table.has_sessions_to_keep() {
+                let name = ruleset::table(table.family());
+                match spawn_blocking(move || TableObjects::read(&name)).await.map_err(Into::into).flatten() {
+                    Ok(objects) => present = objects,
+                    Err(error) => tracing::warn!(%error, "cannot list the rules of Services; {SESSIONS_END}"),
+                }
+            }
+            script.extend(table.take_script(&present));
+        }
+        script
+    }
+
+    /// Recreates the tables with nothing of what they have, which another program may have changed.
+    async fn start_anew(&mut self, cause: &str) -> Result<(), Error> {
+        self.tables.iter_mut().for_each(NftTable::forget_applied);
+        let nothing = TableObjects::default();
+        let script: String = self.tables.iter_mut().filter_map(|table| table.take_script(&nothing)).collect();
+
+        nft::apply(&script).await?;
+        tracing::warn!(cause, "replaced the tables of Services as a whole; {SESSIONS_END}");
+        Ok(())
     }
 
     fn compute(&mut self, key: &ObjectKey) {

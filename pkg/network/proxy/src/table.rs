@@ -8,6 +8,7 @@ use std::sync::Arc;
 use client::ObjectKey;
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
+use nft::TableObjects;
 use sorting::CollectTree as _;
 
 use crate::conntrack::StaleFrontends;
@@ -84,8 +85,14 @@ impl NftTable {
         std::mem::take(&mut self.suspects).clear(self.cluster_cidr).await;
     }
 
-    /// Returns the script with all changes since the last one, or `None` if there are none.
-    pub fn take_script(&mut self) -> Option<String> {
+    /// Whether the next script recreates the table, and so could lose clients with session affinity.
+    pub fn has_sessions_to_keep(&self) -> bool {
+        !self.is_applied && self.computed.values().any(|computed| !computed.rules.sets.is_empty())
+    }
+
+    /// Returns the script with all changes since the last one, or `None` if there are none. If it recreates the table, the
+    /// sets of session affinity among `present` stay.
+    pub fn take_script(&mut self, present: &TableObjects) -> Option<String> {
         let changed = std::mem::take(&mut self.changed);
         let touched = self.touched(&changed);
         let mut old = self.effective(&changed, &touched);
@@ -93,7 +100,7 @@ impl NftTable {
         if !std::mem::replace(&mut self.is_applied, true) {
             // Flows may have begun while there were no rules.
             self.computed.values().for_each(|computed| self.suspects.add(&[], &computed.ports));
-            return Some(ruleset::to_script(&self.all(), self.cluster_cidr));
+            return Some(ruleset::to_script_keeping_sessions(&self.all(), self.cluster_cidr, present));
         }
         let mut new = self.effective(&Before::new(), &touched);
         for (service, rules) in changed {
@@ -213,7 +220,7 @@ mod tests {
             batches in prop::collection::vec(prop::collection::vec((0..4_u8, ports()), 0..4), 1..6),
         ) {
             let mut table = NftTable::new("10.42.0.0/16".parse().expect("valid"));
-            table.take_script();
+            table.take_script(&TableObjects::default());
             for batch in batches {
                 let before = table.all();
                 for (service, mut ports) in batch {
@@ -222,7 +229,7 @@ mod tests {
                     table.set(&ObjectKey::new("default", &name), ports);
                 }
                 let expected = before.script_to(&table.all(), &ruleset::table(Family::V4));
-                prop_assert_eq!(table.take_script(), expected);
+                prop_assert_eq!(table.take_script(&TableObjects::default()), expected);
             }
         }
     }

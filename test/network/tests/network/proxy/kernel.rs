@@ -12,7 +12,7 @@ use ipnet::{IpNet, Ipv4Net};
 use netns::{ip, privileged_with_nftables, run};
 use proxy::model::{EndpointTarget, PortRules, Protocol};
 use proxy::rules::compute_ruleset;
-use proxy::ruleset::{Ruleset, table, to_script};
+use proxy::ruleset::{Ruleset, table, to_script, to_script_keeping_sessions};
 use rustix::net::{AddressFamily, SocketType, ipproto};
 
 /// Runs a test in the address family. All tests are written with IPv4 addresses; an IPv6 address with the same numbers takes
@@ -254,6 +254,29 @@ fn services(net: Net) {
         change(&[]);
     }
     assert_eq!(outside.ask("172.21.0.1:30080"), "refused", "nothing listens there any more");
+}
+
+#[test]
+fn a_recreated_table_keeps_only_its_sessions() {
+    in_both_families(sessions);
+}
+
+fn sessions(net: Net) {
+    let node = Space::new(net, "node");
+    let sticky = |targets: &[&str]| PortRules { affinity: Some(600), ..net.port(targets) };
+    let mut other = PortRules { service: "gone".into(), node_port: None, port: 81, ..net.port(&["10.98.0.9"; 10]) };
+    other.load_balancer_ips.push(net.address("192.0.2.7"));
+    node.nft(&net.script(&[sticky(&["10.98.0.2", "10.98.0.3"]), other]));
+
+    let wanted = compute_ruleset(&[sticky(&["10.98.0.2", "10.98.0.4"])], net.cidr());
+    let set = format!("{} {}", table(net.0), wanted.sets.keys().next().unwrap());
+    let client = net.address("172.21.0.2").to_string();
+    node.nft(&format!("add element {set} {{ {client} timeout 600s }}"));
+
+    let present = node.within(|| nft::TableObjects::read(&table(net.0))).unwrap();
+    assert!(node.nft(&to_script_keeping_sessions(&wanted, net.cidr(), &present)).contains(&client));
+    let kept = node.nft(&format!("flush set {set}"));
+    assert_eq!(sorted(&kept), sorted(&node.nft(&to_script(&wanted, net.cidr()))));
 }
 
 /// A Service with the node's own address, as the controller for load balancers gives it.
