@@ -38,21 +38,25 @@ impl HostPort {
 
 /// After the rules of `ports` were added: removes their flows that lead somewhere else.
 pub fn forget_bypassing(ports: &[HostPort]) {
-    forget_at(ports, false);
+    forget_at(ports, |port, flow| flow.translated_destination != port.pod);
+}
+
+/// After the rules of `ports` were restored: removes the flows that began without them. Those that a Service has taken stay.
+pub fn forget_untranslated(ports: &[HostPort]) {
+    forget_at(ports, |_, flow| flow.translated_destination == flow.destination);
 }
 
 /// After the rules of `ports` were removed: removes their flows to the pod.
 pub fn forget_mapped(ports: &[HostPort]) {
-    forget_at(ports, true);
+    forget_at(ports, |port, flow| flow.translated_destination == port.pod);
 }
 
-fn forget_at(ports: &[HostPort], leads_to_pod: bool) {
+fn forget_at(ports: &[HostPort], is_stale: fn(&HostPort, &ConntrackFlow) -> bool) {
     if ports.is_empty() {
         return;
     }
-    forget(ConntrackScope::All, |flow, is_to_node| {
-        is_to_node
-            && ports.iter().any(|port| port.matches(flow) && (flow.translated_destination == port.pod) == leads_to_pod)
+    forget(ConntrackScope::All, |flow, is_local| {
+        is_local(flow.destination.ip()) && ports.iter().any(|port| port.matches(flow) && is_stale(port, flow))
     });
 }
 
@@ -61,16 +65,17 @@ pub fn forget_unmasqueraded(pods: &PerFamily<IpNet>, cluster: &PerFamily<IpNet>)
     let has = |ranges: &PerFamily<IpNet>, end: SocketAddr| {
         ranges.get(end.ip().family()).is_some_and(|it| it.contains(&end.ip()))
     };
-    forget(ConntrackScope::Unanswered, |flow, is_to_node| {
-        !is_to_node && has(pods, flow.translated_source) && !has(cluster, flow.translated_destination)
+    forget(ConntrackScope::Unanswered, |flow, is_local| {
+        // A Service may lead to a pod with this node's own address.
+        let to = flow.translated_destination;
+        !is_local(to.ip()) && has(pods, flow.translated_source) && !has(cluster, to)
     });
 }
 
-/// `is_stale` also learns whether the flow was sent to this node. New clients work anyway, so a failure stops no pod.
-fn forget(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow, bool) -> bool) {
+/// `is_stale` also gets a test for the addresses of this node. New clients work anyway, so a failure stops no pod.
+fn forget(among: ConntrackScope, is_stale: impl Fn(&ConntrackFlow, &dyn Fn(IpAddr) -> bool) -> bool) {
     let is_local = netlink::address::local_test().map_err(std::io::Error::other);
-    let removed =
-        is_local.and_then(|is_local| conntrack::remove(among, |flow| is_stale(flow, is_local(flow.destination.ip()))));
+    let removed = is_local.and_then(|is_local| conntrack::remove(among, |flow| is_stale(flow, &is_local)));
     if let Err(error) = removed {
         tracing::warn!(%error, "cannot remove conntrack entries, so UDP clients that keep their port may miss a host port");
     }

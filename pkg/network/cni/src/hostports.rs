@@ -1,6 +1,6 @@
 //! Host ports: connections to the node's own addresses are forwarded to a pod, with one map element per port.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use ::nft::prefix;
 use apimachinery::json;
 use families::{Family, HasFamily as _, PerFamily};
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use crate::config::PortMapping;
@@ -38,6 +39,15 @@ fn record_path(data_dir: &Path, container_id: &str, interface: &str) -> PathBuf 
     data_dir.join("hostports").join(format!("{container_id}@{interface}"))
 }
 
+/// Keeps the records and the maps alike. Without it, a node that starts would lose the ports of a pod that starts at the
+/// same time, or bring back those of one that ends. The lock is on the directory, so it needs no room on the disk.
+fn lock(data_dir: &Path) -> Result<File, Error> {
+    let failed = || Error::io(format!("locking {}", data_dir.display()));
+    let directory = File::open(data_dir).map_err(failed())?;
+    flock(&directory, FlockOperation::LockExclusive).map_err(|error| failed()(error.into()))?;
+    Ok(directory)
+}
+
 /// Maps the ports of a pod. Fails if another pod uses one of them.
 pub fn add(
     data_dir: &Path,
@@ -56,6 +66,7 @@ pub fn add(
     let path = record_path(data_dir, id, interface);
     let text = serde_json::to_vec(&record).map_err(Error::Decode)?;
     let failed = || Error::io(format!("writing {}", path.display()));
+    let _lock = lock(data_dir)?;
     fs::create_dir_all(data_dir.join("hostports")).map_err(failed())?;
     fs::write(&path, text).map_err(failed())?;
     nft::apply(&script).map_err(|error| {
@@ -78,6 +89,7 @@ pub fn remove(data_dir: &Path, id: &str, interface: &str) -> Result<(), Error> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(Error::io(format!("reading {}", path.display()))(error)),
     };
+    let _lock = lock(data_dir)?;
     if let Ok(record) = json::from_slice::<HostPortRecord>(&text) {
         // One transaction per line: an element may be missing (after a flush), and the others must still be removed.
         for line in remove_lines(&record)? {
@@ -109,6 +121,7 @@ pub fn recorded(data_dir: &Path) -> Result<Vec<(String, String)>, Error> {
 /// Recreates the tables with the script `tables`, and maps all recorded ports in the same transaction: a restart refuses no
 /// connection to them.
 pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
+    let _lock = lock(data_dir)?;
     let mut whole = tables.to_owned();
     let mut of_pods = Vec::new();
     let mut tracked = Vec::new();
@@ -131,7 +144,7 @@ pub fn restore(data_dir: &Path, tables: &str) -> Result<(), Error> {
             }
         }
     }
-    flows::forget_bypassing(&tracked);
+    flows::forget_untranslated(&tracked);
     Ok(())
 }
 
