@@ -143,13 +143,13 @@ impl PodNetwork {
         cidrs: PerFamily<IpNet>,
         changes: &mut Subscription<Node>,
     ) -> anyhow::Result<PerFamily<IpNet>> {
-        let rules = nft::RulesetWatch::open(cidrs.families().map(cni::watched_rules))?;
+        let mut rules = nft::RulesetWatch::open([])?;
         let mut links =
             netlink::Watch::open(|event| !matches!(event, Event::Link { name, .. } if name.starts_with("veth")))?;
         let mut forwarding = netlink::ForwardingWatch::open()?;
         let mut transports = self.transport.clone();
         let mut options = self.options(cidrs).await;
-        run_blocking(cni::configure, &options).await?;
+        configure(&options, &mut rules).await?;
         tracing::info!(pod_cidr = %cidrs, "configured the bridge and the CNI plugin for pods");
         self.save_cidrs(cidrs).await?;
         let mut due = Instant::now() + until_beat(HOST_INTERVAL);
@@ -157,7 +157,7 @@ impl PodNetwork {
         loop {
             tokio::select! {
                 other = other_cidrs(changes, Some(cidrs)) => return other,
-                () = rules.removed() => run_blocking(cni::configure, &options).await?,
+                () = rules.removed() => configure(&options, &mut rules).await?,
                 Some(_) = links.next() => {
                     have_links_changed = true;
                     due = due.min(Instant::now() + SETTLE);
@@ -216,11 +216,13 @@ impl PodNetwork {
 
     async fn options(&self, pod_cidrs: PerFamily<IpNet>) -> cni::NodeNetworkOptions {
         // Pods must run even without an uplink.
-        let mtu =
-            overlay::pod_mtu(&self.uplink, self.transport(), pod_cidrs.families()).await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "cannot find the link to other nodes; pods get the usual MTU");
-                overlay::usual_pod_mtu(self.transport(), pod_cidrs.families())
-            });
+        let mtu = match overlay::pod_mtu(&self.uplink, self.transport(), pod_cidrs.families()).await {
+            Ok(mtu) => mtu,
+            Err(error) => {
+                tracing::warn!(%error, "cannot find the link to other nodes; pods keep their MTU, or get the usual one");
+                present_mtu().await.or(overlay::usual_pod_mtu(self.transport(), pod_cidrs.families()))
+            }
+        };
         cni::NodeNetworkOptions {
             bin_dir: self.bin_dir.clone(),
             conf_dir: self.conf_dir.clone(),
@@ -241,6 +243,17 @@ impl PodNetwork {
     fn saved_cidrs(&self) -> Option<PerFamily<IpNet>> {
         std::fs::read_to_string(self.saved_cidrs_file()).ok()?.parse().ok()
     }
+}
+
+async fn configure(options: &cni::NodeNetworkOptions, rules: &mut nft::RulesetWatch) -> anyhow::Result<()> {
+    run_blocking(cni::configure, options).await?;
+    rules.set_places(cni::watched_rules(options.pod_cidrs.families()));
+    Ok(())
+}
+
+/// The MTU of the pods that an earlier run has left.
+async fn present_mtu() -> Option<u32> {
+    Some(netlink::Netlink::open().ok()?.find(BRIDGE).await.ok()??.mtu)
 }
 
 async fn run_blocking(

@@ -31,6 +31,9 @@ pub struct NetworkConfig {
     /// The node's own pod range, or two with a comma.
     #[serde(default, deserialize_with = "ranges")]
     pub subnet: Option<PerFamily<IpNet>>,
+    /// The pod ranges of the whole cluster.
+    #[serde(default, deserialize_with = "ranges")]
+    pub cluster_cidr: Option<PerFamily<IpNet>>,
     /// The directory of the address reservations.
     #[serde(default)]
     pub data_dir: Option<PathBuf>,

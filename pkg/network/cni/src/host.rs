@@ -9,13 +9,14 @@ use apimachinery::json;
 use component_base::durable;
 use families::{Family, HasFamily as _, PerFamily};
 use ipnet::IpNet;
+use netlink::{Link, Netlink};
 use serde_json::json;
 
 use crate::install::{PLUGIN, install_plugins};
 use crate::ipam::Ipam;
 use crate::mtu::{PodPort, resize_pods};
 use crate::pool::AddressPool;
-use crate::{Error, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
+use crate::{Error, between_pods, bridge, firewall, flows, hostports, plugin, ruleset, sysctl};
 
 /// The name of our configuration file in the runtime's directory.
 pub const CONFLIST: &str = "10-coracle.conflist";
@@ -60,7 +61,8 @@ pub fn configure(options: &NodeNetworkOptions) -> Result<(), Error> {
     note_installed(options, plugins)
 }
 
-/// Restores the bridge with its addresses, routes and ports, and gives all pods the present MTU. Leaves the rules alone.
+/// Restores the bridge with its addresses, routes and ports, and gives all pods the present MTU. Of the rules, it
+/// writes only those that name the bridge's hardware address.
 pub fn repair_bridge(options: &NodeNetworkOptions) -> Result<(), Error> {
     set_up_bridge(options, AddressPool::new(&options.pod_cidrs)?)?;
     write_conflist(options)
@@ -73,7 +75,7 @@ pub fn set_sysctls(options: &NodeNetworkOptions) -> Result<(), Error> {
         return Ok(());
     }
     let name = &options.bridge;
-    // Pods deliberately reach each other through the bridge's address; redirects would teach them the direct path.
+    // The node deliberately routes between its pods; redirects would tell them not to use it.
     sysctl::set(&format!("net/ipv4/conf/{name}/send_redirects"), "0")?;
     // Host ports forward connections on 127.0.0.1 to pods; the guard keeps pods from using that path.
     let is_guarded = nft::has_rules(ruleset::GUARD) == Some(true);
@@ -93,6 +95,7 @@ fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
     let gateways = pool.gateways();
     let bridge = bridge::ensure(&options.bridge, &gateways, options.mtu)?;
     set_sysctls(options)?;
+    between_pods::apply(&bridge, pool.ranges());
     let mut ports = links_of_pods(options, pool)?;
     if let Some(mtu) = options.mtu {
         if mtu < bridge.mtu {
@@ -106,10 +109,10 @@ fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
     let mtu =
         options.mtu.map(|mtu| ports.iter().map(|port| port.mtu).filter(|mtu| *mtu >= IPV6_MTU).fold(mtu, u32::min));
     Ok(netlink::block_on(async |netlink| {
-        for port in ports.iter().filter(|port| port.controller.is_none()) {
-            match netlink.attach(port.index, bridge.index).await {
+        for port in &ports {
+            match restore_port(netlink, port, &bridge).await {
                 Err(error) if error.code() == netlink::Error::NO_DEVICE => {}
-                attached => attached?,
+                restored => restored?,
             }
         }
         if let Some(mtu) = mtu.filter(|mtu| *mtu != bridge.mtu) {
@@ -125,6 +128,17 @@ fn set_up_bridge(options: &NodeNetworkOptions, pool: AddressPool) -> Result<(), 
         }
         Ok(())
     })?)
+}
+
+/// The pods of earlier versions have no group.
+async fn restore_port(netlink: &Netlink, port: &Link, bridge: &Link) -> Result<(), netlink::Error> {
+    if port.group != between_pods::PORT_GROUP {
+        netlink.set_group(port.index, between_pods::PORT_GROUP).await?;
+    }
+    if port.controller.is_none() {
+        netlink.attach(port.index, bridge.index).await?;
+    }
+    Ok(())
 }
 
 /// The node's ends of the pods' interfaces.
@@ -217,6 +231,7 @@ fn conflist_plugin(options: &NodeNetworkOptions) -> serde_json::Value {
         "bridge": options.bridge,
         "mtu": options.mtu,
         "subnet": options.pod_cidrs.map(IpNet::trunc).to_string(),
+        "clusterCidr": options.cluster_cidr.map(IpNet::trunc).to_string(),
         "dataDir": options.data_dir,
         "confFile": options.conf_dir.join(CONFLIST),
         "capabilities": { "portMappings": true, "bandwidth": true },

@@ -2,15 +2,15 @@
 //! host ports and masquerading with nftables. The `coracle` binary is its own plugin: the runtime starts it under the
 //! name `coracle-cni` (and `loopback`, for runtimes that need it), which runs [`main`].
 //!
-//! Pods have a /32 address (with IPv6, a /128) and send everything to the bridge's address, so traffic between two pods of a node is
-//! routed, not bridged: connection tracking, Service translation and policies see all of it, at the cost of one more
-//! hop. With the usual /24 on the bridge they would need `br_netfilter`, which many kernels lack or have disabled;
-//! without it, replies between pods of a node bypass the translation of Services.
+//! Pods have the addresses and routes that flannel gives them, but traffic between two pods of a node is routed, not
+//! bridged: connection tracking, Service translation and policies see all of it, at the cost of one more hop. They would
+//! otherwise need `br_netfilter`, which many kernels lack or have disabled. See `between_pods`.
 //!
 //! It must not know the Kubernetes API: [`configure`] gets its settings from the caller, and the runtime describes the
 //! pod. Start reading at [`plugin`].
 
 mod bandwidth;
+mod between_pods;
 mod bridge;
 pub mod bridge_filter;
 pub mod config;
@@ -25,6 +25,7 @@ mod mtu;
 mod netns;
 mod nft;
 pub mod plugin;
+mod pod_link;
 pub mod pool;
 mod program;
 mod result;

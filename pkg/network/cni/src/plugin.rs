@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::config::{Command, NetworkConfig, Request, VERSIONS, version_of};
 use crate::ipam::Ipam;
 use crate::result::{AttachedAddresses, Interface, loopback};
-use crate::{Error, bandwidth, bridge, hostports, netns, sysctl};
+use crate::{Error, bandwidth, between_pods, bridge, hostports, netns, pod_link};
 
 /// Runs the requested command; the returned value goes to standard output.
 pub fn run(variable: impl Fn(&str) -> Option<String>, config: &[u8]) -> Result<Option<Value>, Error> {
@@ -65,12 +65,13 @@ fn attach(
         // An interrupted attempt may have left its interface.
         netlink.delete(&host).await?;
         let port = netlink.add_veth(&host, &request.interface, mac, namespace.as_raw_fd(), config.mtu).await?;
+        netlink.set_group(port.index, between_pods::PORT_GROUP).await?;
         netlink.attach(port.index, bridge.index).await?;
         Ok(port)
     })?;
     bandwidth::limit(config, &port)?;
-    let gateways = gateways.map(IpNet::addr);
-    netns::enter(path, || set_up_inside(&request.interface, &addresses, &gateways))?;
+    let inside = pod_link::plan(&addresses, gateways, config.cluster_cidr.as_ref(), between_pods::is_in_force());
+    netns::enter(path, || pod_link::set_up(&request.interface, &inside))?;
     hostports::add(
         config.data_dir()?,
         &request.container_id,
@@ -83,25 +84,7 @@ fn attach(
         Interface { name: host, mac: show(port.mac), sandbox: String::new() },
         Interface { name: request.interface.clone(), mac: mac.to_string(), sandbox: request.netns.clone() },
     ];
-    Ok(AttachedAddresses { interfaces, interface: 2, addresses, gateways })
-}
-
-/// Sets up the pod's side: the addresses first and the link last, so that coming up announces them (`arp_notify`,
-/// `ndisc_notify`).
-fn set_up_inside(interface: &str, addresses: &PerFamily<IpAddr>, gateways: &PerFamily<IpAddr>) -> Result<(), Error> {
-    addresses.families().try_for_each(|family| sysctl::prepare_pod(interface, family))?;
-    Ok(netlink::block_on(async |netlink| {
-        netlink.set_up(1).await?; // lo is always the first
-        let link = netlink.require(interface).await?;
-        for address in addresses.iter() {
-            netlink.add_address(link.index, IpNet::from(*address)).await?;
-        }
-        netlink.set_up(link.index).await?;
-        for gateway in gateways.iter() {
-            netlink.route_through(link.index, *gateway).await?;
-        }
-        Ok(())
-    })?)
+    Ok(AttachedAddresses { interfaces, interface: 2, addresses: inside })
 }
 
 fn show(mac: Option<Mac>) -> String {

@@ -1,10 +1,8 @@
 //! The result of ADD, in the format of the requested version.
 
-use std::net::IpAddr;
-
-use families::PerFamily;
-use ipnet::IpNet;
 use serde_json::{Value, json};
+
+use crate::pod_link::PodAddress;
 
 /// An interface created by the plugin; `sandbox` is empty for the host's end.
 pub struct Interface {
@@ -17,9 +15,7 @@ pub struct Interface {
 pub struct AttachedAddresses {
     pub interfaces: Vec<Interface>,
     pub interface: usize,
-    pub addresses: PerFamily<IpAddr>,
-    /// The gateways, in the order of the addresses.
-    pub gateways: PerFamily<IpAddr>,
+    pub addresses: Vec<PodAddress>,
 }
 
 impl AttachedAddresses {
@@ -31,17 +27,17 @@ impl AttachedAddresses {
             }
             value
         });
-        let ips = self.addresses.iter().zip(self.gateways.iter()).map(|(address, gateway)| {
-            let mut ip = json!({ "address": IpNet::from(*address), "gateway": gateway, "interface": self.interface });
+        let ips = self.addresses.iter().map(|PodAddress { address, gateway, .. }| {
+            let mut ip = json!({ "address": address, "gateway": gateway, "interface": self.interface });
             if version != "1.0.0" {
-                ip["version"] = if address.is_ipv4() { "4" } else { "6" }.into();
+                ip["version"] = if gateway.is_ipv4() { "4" } else { "6" }.into();
             }
             ip
         });
         let routes = self
-            .gateways
+            .addresses
             .iter()
-            .map(|gateway| json!({ "dst": if gateway.is_ipv4() { "0.0.0.0/0" } else { "::/0" }, "gw": gateway }));
+            .flat_map(|one| one.routes.iter().map(|range| json!({ "dst": range, "gw": one.gateway })));
         json!({
             "cniVersion": version,
             "interfaces": interfaces.collect::<Vec<_>>(),
@@ -75,14 +71,23 @@ mod tests {
         let attached = AttachedAddresses {
             interfaces: vec![Interface { name: "eth0".into(), mac: "m".into(), sandbox: "/n".into() }],
             interface: 0,
-            addresses: "10.1.0.2,fd00:1::2".parse().unwrap(),
-            gateways: "10.1.0.1,fd00:1::1".parse().unwrap(),
+            addresses: crate::pod_link::plan(
+                &"10.1.0.2,fd00:1::2".parse().unwrap(),
+                &"10.1.0.1/24,fd00:1::1/64".parse().unwrap(),
+                Some(&"10.1.0.0/16,fd00:1::/48".parse().unwrap()),
+                true,
+            ),
         };
         let ips = json!([
-            { "address": "10.1.0.2/32", "gateway": "10.1.0.1", "interface": 0 },
-            { "address": "fd00:1::2/128", "gateway": "fd00:1::1", "interface": 0 },
+            { "address": "10.1.0.2/24", "gateway": "10.1.0.1", "interface": 0 },
+            { "address": "fd00:1::2/64", "gateway": "fd00:1::1", "interface": 0 },
         ]);
-        let routes = json!([{ "dst": "0.0.0.0/0", "gw": "10.1.0.1" }, { "dst": "::/0", "gw": "fd00:1::1" }]);
+        let routes = json!([
+            { "dst": "10.1.0.0/16", "gw": "10.1.0.1" },
+            { "dst": "0.0.0.0/0", "gw": "10.1.0.1" },
+            { "dst": "fd00:1::/48", "gw": "fd00:1::1" },
+            { "dst": "::/0", "gw": "fd00:1::1" },
+        ]);
         let result = attached.to_json("1.0.0");
         assert_eq!((&result["ips"], &result["routes"]), (&ips, &routes));
         let result = attached.to_json("0.4.0");

@@ -3,21 +3,28 @@
 use families::{Family, HasFamily as _};
 use ipnet::IpNet;
 
+use crate::between_pods;
+
 /// The table's name in both families.
 pub const TABLE: &str = "coracle_cni";
 /// The chain that `route_localnet` of the bridge depends on.
 pub const GUARD: &str = "ip coracle_cni guard-loopback";
 
-/// The place whose rules go when somebody removes or empties the table, for [`nft::RulesetWatch`].
-pub fn watched_rules(family: Family) -> String {
-    match family {
+/// The places whose rules go when somebody removes or empties a table, for [`nft::RulesetWatch`]. Ask after
+/// [`crate::configure`]: some kernels have no table for bridges.
+pub fn watched_rules(families: impl Iterator<Item = Family>) -> Vec<String> {
+    let of_family = |family| match family {
         Family::V4 => GUARD.to_owned(),
         Family::V6 => format!("ip6 {TABLE}"),
-    }
+    };
+    families.map(of_family).chain(between_pods::is_in_force().then(|| between_pods::TABLE.to_owned())).collect()
 }
 
 /// The script for the table of one family, which is recreated so that no old rules remain. `pods` is the node's own
 /// range, `cluster` that of all nodes.
+///
+/// As with flannel, the clients of a VPN server on this node reach the pods of other nodes with its address: no other node
+/// knows the way back. Machines on an Ethernet link keep their own, by which policies judge them.
 pub fn script(bridge: &str, pods: IpNet, cluster: IpNet) -> String {
     let ip = nft::prefix(pods.family());
     let address = nft::address_type(pods.family());
@@ -53,6 +60,7 @@ table {ip} {TABLE} {{
         type nat hook postrouting priority srcnat; policy accept;
         oifname "{bridge}" ct status dnat {ip} saddr . {ip} daddr @hairpin masquerade
 {from_loopback}        oifname != "lo" {ip} saddr {pods} {ip} daddr != {{ {cluster}, {multicast} }} masquerade fully-random
+        meta iifkind {{ "tun", "wireguard" }} {ip} saddr != {cluster} {ip} daddr {cluster} {ip} daddr != {pods} masquerade fully-random
     }}
 }}
 "#
@@ -104,6 +112,7 @@ table ip coracle_cni {
         oifname "cni0" ct status dnat ip saddr . ip daddr @hairpin masquerade
         oifname "cni0" ip saddr 127.0.0.0/8 masquerade
         oifname != "lo" ip saddr 10.42.1.0/24 ip daddr != { 10.42.0.0/16, 224.0.0.0/4 } masquerade fully-random
+        meta iifkind { "tun", "wireguard" } ip saddr != 10.42.0.0/16 ip daddr 10.42.0.0/16 ip daddr != 10.42.1.0/24 masquerade fully-random
     }
 }
 "#;

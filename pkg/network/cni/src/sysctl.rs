@@ -97,6 +97,8 @@ pub fn prepare_pod(interface: &str, family: Family) -> Result<(), Error> {
         Family::V6 => {
             // New namespaces may inherit from the machine that IPv6 is off.
             set("net/ipv6/conf/lo/disable_ipv6", "0")?;
+            // A namespace inherits forwarding only for IPv4. k3s makes it inherit both, and VPN servers rely on that.
+            set(FORWARD_IPV6, "1")?;
             let settings = [
                 ("disable_ipv6", "0"),
                 ("accept_dad", "0"),

@@ -30,6 +30,8 @@ pub struct Link {
     pub controller: Option<u32>,
     /// For a veth, the index of its other end, in the namespace of that end.
     pub other_end: Option<u32>,
+    /// The number by which rules can match several links.
+    pub group: u32,
     pub is_wireguard: bool,
 }
 
@@ -192,6 +194,11 @@ impl Netlink {
         self.handle.link().set(set).execute().await.map_err(Error::refused("bringing an interface up"))
     }
 
+    pub async fn set_group(&self, index: u32, group: u32) -> Result<(), Error> {
+        let set = LinkUnspec::new_with_index(index).link_group(group).build();
+        self.handle.link().set(set).execute().await.map_err(Error::refused("setting the group of an interface"))
+    }
+
     pub async fn set_mtu(&self, index: u32, mtu: u32) -> Result<(), Error> {
         let set = LinkUnspec::new_with_index(index).mtu(mtu).build();
         self.handle.link().set(set).execute().await.map_err(Error::refused(format!("setting an MTU of {mtu}")))
@@ -305,6 +312,7 @@ pub(crate) fn describe(message: &LinkMessage) -> Link {
             LinkAttribute::Address(mac) => link.mac = Mac::from_bytes(mac),
             LinkAttribute::Controller(index) => link.controller = Some(*index),
             LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
+            LinkAttribute::Group(group) => link.group = *group,
             LinkAttribute::Link(index) => link.other_end = Some(*index),
             LinkAttribute::LinkInfo(infos) => link.is_wireguard = infos.contains(&LinkInfo::Kind(InfoKind::Wireguard)),
             _ => {}

@@ -31,11 +31,14 @@ impl Netlink {
             IpAddr::V4(_) => IpNet::V4(Ipv4Net::default()),
             IpAddr::V6(_) => IpNet::V6(Ipv6Net::default()),
         };
-        for route in [direct(gateway.into(), index), through(gateway, everything, index)] {
-            let added = self.handle.route().add(route).execute().await;
-            allow(added, &[Error::EXISTS]).map_err(Error::refused(format!("adding a route through {gateway}")))?;
-        }
-        Ok(())
+        self.route_to(index, gateway.into()).await?;
+        self.route_via(index, everything, gateway).await
+    }
+
+    /// Routes a range through a gateway that the link reaches.
+    pub async fn route_via(&self, index: u32, range: IpNet, gateway: IpAddr) -> Result<(), Error> {
+        let added = self.handle.route().add(through(gateway, range, index)).execute().await;
+        allow(added, &[Error::EXISTS]).map_err(Error::refused(format!("adding a route to {range} through {gateway}")))
     }
 
     /// Routes a range straight to a link.

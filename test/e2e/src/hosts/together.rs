@@ -7,8 +7,10 @@ use std::time::Instant;
 use anyhow::{Context as _, ensure};
 
 use super::Host;
+use super::application::pod_processes;
 use super::scenarios::{explained, wait_nodes};
 use crate::families::{Families, at};
+use crate::host::shell;
 use crate::kubectl::{Kubectl, eventually};
 
 const WEB: &str = "
@@ -99,6 +101,7 @@ pub(super) fn together(hosts: Vec<Host>, servers: usize, extra: &str) -> anyhow:
             step("both families are reached", || both_families_are_reached(k, hosts))?;
         }
         step("local traffic stays", || local_traffic_stays(k, hosts))?;
+        step("a pod with a VPN is reached", || vpn_leaves_the_cluster_open(hosts, &pods))?;
         step("traffic prefers its node", || traffic_prefers_its_node(k, hosts, &pods))?;
         step("names resolve", || names_resolve(k, &pods))?;
         for (k, server) in kubectls.iter().zip(&*hosts) {
@@ -243,6 +246,26 @@ fn local_traffic_stays(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A VPN client takes all addresses with two routes, as OpenVPN does. The pods of all nodes still reach its pod.
+fn vpn_leaves_the_cluster_open(hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
+    let vpn = &pods[0];
+    let process = hosts.iter().flat_map(pod_processes).find(|process| process.pod == vpn.name);
+    let ip = format!("nsenter --net={}/ns/net ip", process.context("the pod does not run")?.proc_dir.display());
+    let halves = if vpn.address.contains(':') { ["::/1", "8000::/1"] } else { ["0.0.0.0/1", "128.0.0.0/1"] };
+    shell(&format!("{ip} tuntap add tun0 mode tun"))?;
+    shell(&format!("{ip} link set tun0 up"))?;
+    for half in halves {
+        shell(&format!("{ip} route add {half} dev tun0"))?;
+    }
+
+    for from in &pods[1..] {
+        let ask = format!("http://{}/get?http://{}/client", at(&from.address, 8080), at(&vpn.address, 8080));
+        let seen = asker(&hosts[0], &ask)?;
+        ensure!(seen == from.address, "{} on {} gets {seen:?}", from.name, from.node);
+    }
+    shell(&format!("{ip} link delete tun0")).map(drop)
+}
+
 /// With `trafficDistribution: PreferSameNode`, every node reaches only its own pods.
 fn traffic_prefers_its_node(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
     let url = format!("http://{}/hostname", at(&k.run("get service web -o 'jsonpath={.spec.clusterIP}'")?, 80));
@@ -292,7 +315,7 @@ fn streams_work(k: &Kubectl, pods: &[Pod]) -> anyhow::Result<()> {
     }
     let mut forward = k.command(&format!("port-forward pod/{} 18080:8080", pods[0].name));
     let mut forward = forward.stdout(Stdio::null()).spawn()?;
-    let answer = eventually(|| crate::host::shell("curl -sS -m 3 http://127.0.0.1:18080/hostname"));
+    let answer = eventually(|| shell("curl -sS -m 3 http://127.0.0.1:18080/hostname"));
     forward.kill()?;
     forward.wait()?;
     ensure!(answer?.trim() == pods[0].name, "port-forward leads elsewhere");

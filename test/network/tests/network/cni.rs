@@ -33,6 +33,10 @@ impl Namespaces {
         netns::within(&format!("{}{name}", self.prefix), work)
     }
 
+    fn shell(&self, name: &str, commands: &str) {
+        self.within(name, || netns::run("sh", &["-e"], commands));
+    }
+
     /// The client address that a server at `listen` in `server` sees when `client` connects to `to`; `None` if the
     /// connection fails.
     fn seen_by(&self, server: &str, listen: &str, client: &str, to: &str) -> Option<IpAddr> {
@@ -139,7 +143,7 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
 
     let ports = json!([{ "hostPort": 8081, "containerPort": 80, "protocol": "tcp" }]);
     let result = node.call("ADD", "a", ports.clone()).unwrap().unwrap();
-    assert_eq!(result["ips"][0]["address"], "10.99.1.2/32");
+    assert_eq!(result["ips"][0]["address"], "10.99.1.2/24");
     assert_eq!(result["interfaces"][2]["name"], "eth0");
     assert_eq!(result["interfaces"][2]["mac"], "0a:58:0a:63:01:02");
     node.call("ADD", "b", json!([])).unwrap();
@@ -151,7 +155,7 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
     let address = |text: &str| Some(text.parse::<IpAddr>().unwrap());
     // Pod b gets a new address: the failed attempt before freed the first one.
     let b = node.call("ADD", "b", json!([])).unwrap().unwrap()["ips"][0]["address"].as_str().unwrap().to_owned();
-    let b = b.trim_end_matches("/32");
+    let b = b.trim_end_matches("/24");
     assert_eq!(spaces.seen_by("a", "0.0.0.0:80", "b", "10.99.1.2:80"), address(b), "pod to pod keeps the source");
     assert_eq!(spaces.seen_by("a", "0.0.0.0:80", "node", "10.99.1.2:80"), address("10.99.1.1"), "node to pod");
     assert_eq!(spaces.seen_by("world", "0.0.0.0:80", "a", "172.20.0.2:80"), address("172.20.0.1"), "masqueraded");
@@ -194,6 +198,132 @@ fn pods_reach_each_other_the_world_and_are_reached_by_host_ports() {
     assert!(shown.contains("10.99.2.0/24 dev cni0") && !shown.contains("10.99.1.0/24"), "{shown}");
     assert!(shown.contains("10.43.0.0/16 dev cni0"), "{shown}");
     assert!(ip(&format!("-n {node_ns} link show cni0")).contains("mtu 1350"));
+}
+
+/// A dual-stack node with the pods `a` and `b`. `prepare` runs on the node before they start.
+fn with_two_pods(prepare: &str, test: impl FnOnce(&Namespaces, &Node<'_>)) {
+    let spaces = spaces(&["a", "b"]);
+    let dir = tempfile::tempdir().unwrap();
+    let options = options(dir.path(), "10.99.1.0/24,fd00:99:0:1::/64", "10.99.0.0/16,fd00:99::/56", "10.43.0.0/16");
+    spaces.within("node", || cni::configure(&options)).unwrap();
+    spaces.shell("node", prepare);
+
+    let node = Node { namespaces: &spaces, options };
+    for pod in ["a", "b"] {
+        node.call("ADD", pod, json!([])).unwrap();
+    }
+    test(&spaces, &node);
+}
+
+#[test]
+fn pods_have_the_addresses_and_routes_of_flannel() {
+    if !privileged() {
+        return;
+    }
+    with_two_pods("", |spaces, _| {
+        let routes = |family: &str| {
+            let shown = ip(&format!("{family} -n {}a route show", spaces.prefix));
+            let heads = shown.lines().map(|line| line.split(" dev eth0").next().unwrap().to_owned());
+            heads.collect::<Vec<_>>()
+        };
+        assert_eq!(routes("-4"), ["default via 10.99.1.1", "10.99.0.0/16 via 10.99.1.1", "10.99.1.0/24"]);
+        let via = "via fd00:99:0:1::1";
+        assert_eq!(
+            routes("-6"),
+            ["fd00:99:0:1::/64", &format!("fd00:99::/56 {via}"), "fe80::/64", &format!("default {via}")]
+        );
+        spaces.shell("a", "grep -qx 1 /proc/sys/net/ipv6/conf/eth0/forwarding");
+
+        let receiver = spaces.within("a", || UdpSocket::bind("0.0.0.0:5353").unwrap());
+        receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        receiver.join_multicast_v4(&[239, 1, 1, 1].into(), &[10, 99, 1, 2].into()).unwrap();
+        let sender = spaces.within("b", || UdpSocket::bind("0.0.0.0:0").unwrap());
+        sender.set_broadcast(true).unwrap();
+        for to in ["10.99.1.255:5353", "255.255.255.255:5353", "239.1.1.1:5353"] {
+            sender.send_to(b"hi", to).unwrap();
+            assert!(receiver.recv(&mut [0; 2]).is_ok(), "{to}");
+        }
+    });
+}
+
+/// Policies and Services depend on that. Host ports stand in for Services here.
+#[test]
+fn the_node_routes_between_its_pods_on_every_kernel() {
+    if !privileged() {
+        return;
+    }
+    let bridge_filter = |value| {
+        format!("for file in /proc/sys/net/bridge/bridge-nf-call-ip*; do [ ! -e $file ] || echo {value} >$file; done")
+    };
+    let without_table = format!("{}; nft delete table bridge coracle_cni", bridge_filter(0));
+    for kernel in [bridge_filter(0), bridge_filter(1), without_table] {
+        with_two_pods(&kernel, |spaces, node| {
+            node.call("ADD", "a", json!([{ "hostPort": 8081, "containerPort": 80 }])).unwrap();
+            let seen = |to| spaces.seen_by("a", "[::]:80", "b", to).map(|ip| ip.to_canonical().to_string());
+            for (to, source) in [
+                ("10.99.1.2:80", "10.99.1.3"),
+                ("172.20.0.1:8081", "10.99.1.3"),
+                ("[fd00:99:0:1::2]:80", "fd00:99:0:1::3"),
+                ("[2001:db8:20::1]:8081", "fd00:99:0:1::3"),
+            ] {
+                assert_eq!(seen(to).as_deref(), Some(source), "{to} after {kernel}");
+            }
+
+            spaces.shell(
+                "node",
+                "nft 'table inet t { chain c { type filter hook forward priority 0; tcp dport 80 reject; }; }'",
+            );
+            for to in ["10.99.1.2:80", "[fd00:99:0:1::2]:80"] {
+                assert_eq!(seen(to), None, "{to} after {kernel}");
+            }
+        });
+    }
+}
+
+#[test]
+fn only_clients_of_a_vpn_are_masqueraded_towards_other_nodes() {
+    if !privileged() {
+        return;
+    }
+    with_two_pods("ip route add 10.99.2.0/24 via 172.20.0.2", |spaces, _| {
+        spaces.shell("world", "ip address add 10.99.2.2/32 dev lo; ip route add default via 172.20.0.1");
+        spaces.shell("b", "ip address add 192.0.2.9/32 dev eth0; ip route add 10.99.2.2 via 10.99.1.1 src 192.0.2.9");
+        spaces.shell("node", "ip route add 192.0.2.9 dev cni0");
+        let seen = spaces.seen_by("world", "0.0.0.0:80", "b", "10.99.2.2:80");
+        assert_eq!(seen, "192.0.2.9".parse().ok(), "from an Ethernet link");
+
+        // A UDP datagram from 10.8.0.2 to port 53 of 10.99.2.2, as a VPN server hands it to the kernel.
+        let client = "import fcntl, os, struct
+tun = os.open('/dev/net/tun', os.O_RDWR)
+fcntl.ioctl(tun, 0x400454ca, struct.pack('16sH22x', b'tun0', 0x1001))
+os.system('ip address add 10.8.0.1/24 dev tun0; ip link set tun0 up')
+os.write(tun, bytes.fromhex('4500001c0000000040116463 0a080002 0a630202 1000003500080000'))";
+        let receiver = spaces.within("world", || UdpSocket::bind("10.99.2.2:53").unwrap());
+        receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        spaces.within("node", || netns::run("python3", &[], client));
+        assert_eq!(receiver.recv_from(&mut [0; 1]).unwrap().1.ip().to_string(), "172.20.0.1");
+    });
+}
+
+#[test]
+fn a_restart_leaves_unanswered_flows_to_the_node_alone() {
+    if !privileged() {
+        return;
+    }
+    let service =
+        "nft 'table ip t { chain c { type nat hook prerouting priority -100; udp dport 8125 dnat to 172.20.0.1; }; }'";
+    with_two_pods(service, |spaces, node| {
+        let receiver = spaces.within("node", || UdpSocket::bind("172.20.0.1:8125").unwrap());
+        receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        let sender = spaces.within("a", || UdpSocket::bind("0.0.0.0:0").unwrap());
+        for when in ["before", "after"] {
+            sender.send_to(b"hi", "10.43.0.9:8125").unwrap();
+            assert!(receiver.recv(&mut [0; 2]).is_ok(), "{when} the restart");
+            // From now on, only the flow's entry leads there.
+            spaces.shell("node", "nft flush table ip t");
+            spaces.within("node", || cni::configure(&node.options)).unwrap();
+        }
+    });
 }
 
 #[test]
@@ -273,7 +403,7 @@ fn ipv6_pods_are_connected_like_ipv4_pods() {
         assert_eq!(seen("a", "b", "[fd00:99:0:1::2]:80"), address("fd00:99:0:1::3"), "pods are let through");
         assert_eq!(seen("node", "a", "[fd00:99:0:1::1]:80"), address("fd00:99:0:1::2"), "also to the node");
         node.call("CHECK", "a", json!([])).unwrap();
-        ip(&format!("-n {}a addr del fd00:99:0:1::2/128 dev eth0", spaces.prefix));
+        ip(&format!("-n {}a addr del fd00:99:0:1::2/64 dev eth0", spaces.prefix));
         let lost = node.call("CHECK", "a", json!([])).expect_err("an address is gone");
         assert!(lost.to_string().contains("fd00:99:0:1::2"), "{lost}");
         node.call("DEL", "a", json!([])).unwrap();
@@ -324,7 +454,7 @@ fn a_sender_that_keeps_its_port_follows_a_host_port_through_changes_of_the_node(
             assert!(receiver.recv(&mut [0; 2]).is_ok(), "{to} does not reach {space} {when}");
         }
     };
-    let on_node = |commands: &str| spaces.within("node", || netns::run("sh", &["-e"], commands));
+    let on_node = |commands: &str| spaces.shell("node", commands);
     let ports = json!([{ "hostPort": 5514, "containerPort": 5514, "protocol": "udp" }]);
     reaches("node", "before the first pod");
     node.call("ADD", "a", ports.clone()).unwrap();
