@@ -47,8 +47,9 @@ impl LocalPodAddresses {
     pub async fn enter(&self, pod: Value, addresses: &[IpAddr]) -> Result<(), GateError> {
         let mut pod: Pod = json::from_value(&pod)?;
         pod.status.pod_ips = addresses.iter().map(|ip| PodIp { ip: *ip }).collect();
-        let version = self.change(|pods| pods.insert(pod.metadata.uid.clone(), Arc::new(pod)));
+        // First, so that the loop finds this pod waiting.
         let mut in_force = self.0.in_force.subscribe();
+        let version = self.change(|pods| pods.insert(pod.metadata.uid.clone(), Arc::new(pod)));
         // The sender lives as long as the gate.
         let waited = tokio::time::timeout(LIMIT, in_force.wait_for(|reached| *reached >= version)).await;
         waited.map(drop).map_err(|_| GateError::Slow)
@@ -76,6 +77,11 @@ impl LocalPodAddresses {
     pub(crate) fn pods(&self) -> (BTreeMap<String, Arc<Pod>>, u64) {
         let pods = self.0.pods.lock();
         (pods.by_uid.clone(), pods.version)
+    }
+
+    /// Whether a pod waits for its rules.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.0.in_force.receiver_count() > 0
     }
 
     pub(crate) fn set_in_force(&self, version: u64) {

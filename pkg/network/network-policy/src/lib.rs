@@ -4,7 +4,8 @@
 //! until their rules are in force. Start reading at [`sync`], then [`state`] (pure: objects → scripts) and [`table`].
 //!
 //! Sets hold the addresses of the pods that a policy names, so a new pod changes elements and no rules. Chains exist only
-//! for this node's pods. The rules stay in the kernel when the process ends, and are replaced in one transaction.
+//! for this node's pods. The rules stay in the kernel when the process ends, and are replaced in one transaction
+//! when [`takeover`] says so.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -20,6 +21,7 @@ mod stand_ins;
 mod state;
 mod sync;
 mod table;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod types;

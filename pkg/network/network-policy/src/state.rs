@@ -171,6 +171,21 @@ impl EnforcerState {
         in_sets.chain(&self.objects.local).map(String::as_str).collect_tree()
     }
 
+    /// Whether each pod of this node that may need an address has one.
+    pub fn has_local_addresses(&self) -> bool {
+        let needs_none = |pod: &Arc<Pod>| pod.spec.host_network || pod.has_ended();
+        let mut local = self.objects.local.iter().filter_map(|uid| self.objects.pods.get(uid));
+        local.all(|known| known.pod().is_none_or(needs_none) || !known.addresses().is_empty())
+    }
+
+    /// Whether this version of a pod can change which policies select an address of this node.
+    pub fn is_local_news(&self, pod: &Pod) -> bool {
+        let listed = self.objects.pods.get(&pod.metadata.uid).and_then(|known| known.listed.as_ref());
+        let is_alike =
+            |old: &Arc<Pod>| old.metadata.labels == pod.metadata.labels && old.addresses().eq(pod.addresses());
+        pod.spec.node_name == self.node && pod.addresses().next().is_some() && !listed.is_some_and(is_alike)
+    }
+
     pub fn has_policies(&self) -> bool {
         !self.objects.policies.is_empty() || !self.objects.cluster_policies.is_empty()
     }

@@ -17,15 +17,16 @@ use crate::follow::{ClusterPolicies, FollowedInformer, PeerWatches, WatchEvent};
 use crate::policy::Policy;
 use crate::saved::{self, SavedPolicies};
 use crate::state::EnforcerState;
+use crate::takeover::Knowledge;
 use crate::types::{NetworkPolicy, Pod};
 use crate::{Config, LocalPodAddresses, table};
 
 /// Time to collect further changes after the first. A pod that waits at the gate is not delayed.
 const COALESCE: Duration = Duration::from_millis(20);
-/// Time for the first complete lists. After that, the known policies apply to the known pods.
+/// Time for the first complete lists.
 const PATIENCE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
-/// Minimum interval between two writes of the file: after a change of policies, and of their peers.
+/// Minimum interval between two writes of the file: after a change of policies or of this node's pods, and of other peers.
 const SAVE_POLICY_INTERVAL: Duration = Duration::from_secs(1);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -39,27 +40,37 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
     let mut peers: Option<PeerWatches> = None;
     let mut enforcer = Enforcer::new(&config);
     let tables = nft::RulesetWatch::open(config.families.iter().copied().map(table::name))?;
+    enforcer.has_earlier_rules = !tables.is_missing();
     let mut patience = Instant::now() + PATIENCE;
     let mut due = Some(patience);
     loop {
         let mut delay = COALESCE;
         tokio::select! {
-            () = shutdown.triggered() => return Ok(()),
+            () = shutdown.triggered() => break,
             () = policies.informer.synced(), if !enforcer.has_policies => enforcer.learn_policies(&policies.informer.store()),
             Some(change) = policies.changes.next() => enforcer.change_policy(&change, &policies.informer.store()),
             all = cluster_policies.next() => enforcer.learn_cluster_policies(all),
             event = PeerWatches::next(&mut peers) => if let Some(peers) = &peers { enforcer.change_peers(&event, peers) },
-            () = tables.removed() => enforcer.state.forget_applied(),
+            () = tables.removed() => {
+                enforcer.has_earlier_rules = false;
+                enforcer.state.forget_applied();
+            }
             () = config.gate.changed() => {
                 enforcer.announce();
                 delay = Duration::ZERO;
             }
             () = tokio::time::sleep_until(due.unwrap_or(patience)), if due.is_some() => {
-                let has_policies = enforcer.has_policies && cluster_policies.is_known();
-                let is_complete = has_policies && peers.as_ref().is_none_or(|peers| peers.is_known);
-                let next_attempt = match is_complete || Instant::now() >= patience {
+                let knowledge = Knowledge {
+                    has_lists: enforcer.has_policies && peers.as_ref().is_none_or(|peers| peers.is_known),
+                    has_cluster_policies: cluster_policies.is_known(),
+                    has_addresses: enforcer.state.has_local_addresses(),
+                    has_earlier_rules: enforcer.has_earlier_rules,
+                    is_awaited: config.gate.is_awaited(),
+                    is_late: Instant::now() >= patience,
+                };
+                let next_attempt = match knowledge.suffices() {
                     true => enforcer.apply().await,
-                    false => Some(patience),
+                    false => (!knowledge.is_late).then_some(patience),
                 };
                 let next_save = enforcer.save(&policies, peers.as_ref()).await;
                 due = next_attempt.into_iter().chain(next_save).min();
@@ -74,6 +85,11 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<(), Error> {
         let soon = Instant::now() + delay;
         due = Some(due.map_or(soon, |due| due.min(soon)));
     }
+
+    // The next start may find no server.
+    enforcer.saved_at = None;
+    enforcer.save(&policies, peers.as_ref()).await;
+    Ok(())
 }
 
 struct Enforcer {
@@ -86,6 +102,8 @@ struct Enforcer {
     cluster_policies: Vec<ClusterNetworkPolicy>,
     /// Whether the state has the complete list of NetworkPolicies, instead of the saved ones.
     has_policies: bool,
+    /// Whether the kernel still has the rules of an earlier run.
+    has_earlier_rules: bool,
     /// Pods from the file. Those that the API server does not list are gone.
     restored: BTreeSet<String>,
     file: PathBuf,
@@ -117,6 +135,7 @@ impl Enforcer {
             announced: BTreeSet::new(),
             cluster_policies: Vec::new(),
             has_policies: false,
+            has_earlier_rules: false,
             restored,
             file,
             must_save: false,
@@ -184,6 +203,9 @@ impl Enforcer {
                     self.state.set_listed(&old.metadata.uid, None);
                 }
                 if let Some(pod) = current {
+                    if self.state.is_local_news(&pod) {
+                        self.save_interval = SAVE_POLICY_INTERVAL;
+                    }
                     self.state.set_listed(&pod.metadata.uid.clone(), Some(pod));
                 }
             }
@@ -236,6 +258,7 @@ impl Enforcer {
             return Some(Instant::now() + RETRY);
         }
         self.fault.send_if_modified(|cause| cause.take().is_some());
+        self.has_earlier_rules = false;
         self.gate.set_in_force(self.version);
         None
     }
