@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use built_in_pods::{LocalPod, PodNamespace};
-use client::{Informer, Informers, WatchScope};
+use client::{Handler, Informer, Informers, WatchScope};
 use component_base::Shutdown;
 use component_base::clock::until_beat;
 use component_helpers::nodes::Node;
@@ -96,11 +97,8 @@ async fn serve(
     let mut unreachable = config.peers.subscribe();
     let mut dns = DnsController::new(config, cluster.clone(), nodes.clone(), forwarder, shutdown)?;
     let mut loopback = address::watch()?;
-    let server = dns.server.clone();
-    let _customized =
-        config.informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME)).handle(move |change| {
-            server.customize(change.new.as_ref().map(|map| last_good::rules(map).0).unwrap_or_default());
-        });
+    let custom = config.informers.get::<ConfigMap>(WatchScope::object(custom::NAMESPACE, custom::NAME));
+    let (_handler, customized) = follow_custom(&custom, dns.server.clone());
     let endpoints = Arc::new(Notify::new());
     let _followed = cluster.follow_service_at(&config.addresses, &endpoints);
     let mut pod = dns.pod.clone();
@@ -108,7 +106,11 @@ async fn serve(
         return Ok(());
     }
 
-    let mut due = Some(Instant::now() + PATIENCE);
+    let patience = Instant::now() + PATIENCE;
+    // Without the names of nodes and the user's own, the server would deny that they exist.
+    let other_names = tokio::time::timeout_at(patience, async { tokio::join!(nodes.synced(), customized) });
+    let mut names = pin!(async { tokio::join!(cluster.synced(), other_names) });
+    let mut due = Some(patience);
     let mut next_beat = Instant::now();
     let mut has_names = false;
     let mut has_nodes = false;
@@ -116,7 +118,7 @@ async fn serve(
         let mut has_news = true;
         tokio::select! {
             () = shutdown.triggered() => break,
-            () = cluster.synced(), if !has_names => (has_names, due) = (true, Some(Instant::now())),
+            _ = &mut names, if !has_names => (has_names, due) = (true, Some(Instant::now())),
             () = nodes.synced(), if !has_nodes => has_nodes = true,
             Some(change) = changes.next() => has_news = Node::differs(&change),
             Ok(()) = unreachable.changed() => {}
@@ -131,7 +133,7 @@ async fn serve(
                 next_beat = Instant::now() + if dns.has_stand_ins() { HEARTBEAT } else { until_beat(LONE_HEARTBEAT) };
             }
             () = tokio::time::sleep_until(due.unwrap_or(next_beat)), if due.is_some() => {
-                let outcome = dns.sync(has_nodes).await;
+                let outcome = dns.sync(has_nodes && has_names).await;
                 (due, has_news) = (outcome.is_err().then(|| Instant::now() + RETRY), false);
                 // The table may have got its first stand-ins.
                 next_beat = Instant::now();
@@ -143,6 +145,26 @@ async fn serve(
         }
     }
     dns.hand_over().await
+}
+
+/// Gives the server the user's rules until the handler is dropped. The future ends when it has the present ones.
+fn follow_custom(
+    custom: &Informer<ConfigMap>,
+    server: Arc<Server<WatchedCluster>>,
+) -> (Handler<ConfigMap>, impl Future<Output = ()>) {
+    let applied = Arc::new(Notify::new());
+    let notifier = applied.clone();
+    let handler = custom.handle(move |change| {
+        server.customize(change.new.as_ref().map(|map| last_good::rules(map).0).unwrap_or_default());
+        notifier.notify_one();
+    });
+
+    (handler, async move {
+        custom.synced().await;
+        if !custom.store().list().is_empty() {
+            applied.notified().await;
+        }
+    })
 }
 
 struct DnsController<'a> {
@@ -191,10 +213,10 @@ impl<'a> DnsController<'a> {
     }
 
     /// Applies the rules even if the server cannot listen: then the stand-ins answer.
-    async fn sync(&mut self, has_nodes: bool) -> Result<(), Error> {
+    async fn sync(&mut self, has_lists: bool) -> Result<(), Error> {
         let listening = self.listen().await.and(self.listen_in_pod().await);
-        // The stand-ins of an earlier run are better than none.
-        if has_nodes || self.watch.is_missing() {
+        // The rules of an earlier run are better than those from a part of the lists.
+        if has_lists || self.watch.is_missing() {
             self.apply().await?;
         }
         listening?;
