@@ -36,15 +36,7 @@ pub fn restarts() -> anyhow::Result<()> {
         for killed in [false, true] {
             let what = if killed { "kill -9 leaves pods alone" } else { "a restart leaves pods alone" };
             step(what, || {
-                for host in hosts.iter_mut() {
-                    let launched = host.launched().to_owned();
-                    if killed {
-                        host.kill()?
-                    } else {
-                        host.terminate()?
-                    }
-                    host.launch(&launched)?;
-                }
+                hosts.iter_mut().try_for_each(|host| restart(host, killed))?;
                 for host in hosts.iter() {
                     heartbeat(&k, &host.name)?;
                 }
@@ -61,8 +53,13 @@ pub fn restarts() -> anyhow::Result<()> {
     })
 }
 
+pub(super) fn restart(host: &mut Host, is_killed: bool) -> anyhow::Result<()> {
+    if is_killed { host.kill() } else { host.terminate() }?;
+    host.relaunch()
+}
+
 /// Waits until the node has sent a new heartbeat.
-fn heartbeat(k: &Kubectl, node: &str) -> anyhow::Result<()> {
+pub(super) fn heartbeat(k: &Kubectl, node: &str) -> anyhow::Result<()> {
     let line = format!("-n kube-node-lease get lease {node} -o 'jsonpath={{.spec.renewTime}}'");
     let before = k.until_ok(&line)?;
     k.until(&line, |now| now != before).map(drop)

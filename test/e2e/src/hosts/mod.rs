@@ -68,6 +68,7 @@ pub mod traffic;
 pub mod trio;
 mod tunnels;
 mod tutorial;
+mod unnoticed;
 mod volumes;
 mod wireguard;
 mod work;

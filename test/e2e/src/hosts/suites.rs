@@ -101,6 +101,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("changes_of_a_machine_need_no_restart", super::machine_changes::need_no_restart),
     ("a_thawed_server_blames_nobody", healing::a_server_thaws),
     ("hosts_do_not_disturb_each_other", apart),
+    ("restarts_go_unnoticed", super::unnoticed::restarts_go_unnoticed),
     ("nodes_keep_serving", super::serving::goes_on),
     ("nodes_are_load_balancers", balancers::serve),
     ("a_chosen_address_follows_its_pod", balancers::follow_a_pod),

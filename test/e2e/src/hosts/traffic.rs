@@ -13,7 +13,7 @@ use hickory_proto::rr::{Name, RecordType};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// Shorter than TCP's first retransmission, so that a lost SYN counts as a failure.
-const LIMIT: Duration = Duration::from_millis(900);
+pub const LIMIT: Duration = Duration::from_millis(900);
 const CLUSTER_DNS: &str = "10.43.0.10:53";
 
 /// Runs `work` in the network of the process with this directory in `/proc`.
@@ -45,6 +45,13 @@ pub fn resolves(name: &str, ip: &str) -> anyhow::Result<()> {
 
 /// The same for a full name.
 pub fn resolves_within(name: &str, ip: &str, limit: Duration) -> anyhow::Result<()> {
+    let found = look_up(name, limit)?;
+    ensure!(found == [ip], "DNS has {found:?} for {name} instead of {ip}");
+    Ok(())
+}
+
+/// Returns the IPv4 addresses of a full name. Fails only without an answer.
+pub fn look_up(name: &str, limit: Duration) -> anyhow::Result<Vec<String>> {
     let mut query = Message::query();
     query.add_query(Query::query(Name::from_ascii(name)?, RecordType::A));
     let socket = UdpSocket::bind("0.0.0.0:0")?;
@@ -54,7 +61,5 @@ pub fn resolves_within(name: &str, ip: &str, limit: Duration) -> anyhow::Result<
     socket.send(&query.to_vec()?)?;
     let length = socket.recv(&mut buffer).context("DNS does not answer")?;
     let response = Message::from_vec(&buffer[..length])?;
-    let found: Vec<String> = response.answers.iter().map(|record| record.data.to_string()).collect();
-    ensure!(found == [ip], "DNS has {found:?} for {name} instead of {ip}");
-    Ok(())
+    Ok(response.answers.iter().map(|record| record.data.to_string()).collect())
 }
