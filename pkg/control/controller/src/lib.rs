@@ -18,9 +18,11 @@ mod disruption;
 mod dynamic_resources;
 mod endpoint;
 mod expectations;
+mod failed_pods;
 #[cfg(test)]
 mod fake;
 mod garbage;
+mod grace;
 mod history;
 mod job;
 mod legacy_token;

@@ -49,6 +49,8 @@ pub struct SlimPod {
     pub phase: CompactString,
     /// The kubelet ended the pod for lack of resources.
     pub is_evicted: bool,
+    /// Its node has rejected the pod, so it has failed without ever having a container.
+    pub is_refused: bool,
     pub conditions: Arc<[SlimPodCondition]>,
     /// When the `Ready` condition last changed.
     pub ready_changed: Option<Timestamp>,
@@ -315,6 +317,19 @@ mod tests {
         assert_eq!(pod(json!([labelled, { "matchFields": [field("metadata.name")] }])), "n");
         assert_eq!(pod(json!([labelled, { "matchFields": [field("other")] }])), "");
         assert_eq!(pod(Value::Null), "");
+    }
+
+    #[test]
+    fn only_a_pod_that_never_had_a_container_was_refused() {
+        let is_refused = |reason: &str, mut status: Value| {
+            status["phase"] = "Failed".into();
+            status["reason"] = reason.into();
+            serde_json::from_value::<SlimPod>(json!({ "status": status })).unwrap().is_refused
+        };
+        assert!(is_refused("OutOfcpu", json!({})) && is_refused("Evicted", json!({})));
+        assert!(!is_refused("Evicted", json!({ "containerStatuses": [{ "name": "c" }] })));
+        assert!(!is_refused("Terminated", json!({ "conditions": [{ "type": "DisruptionTarget", "status": "True" }] })));
+        assert!(!is_refused("", json!({})));
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! DaemonSets run one pod on every suitable node. Follows `k8s.io/kubernetes/pkg/controller/daemon`.
 
-mod backoff;
 mod place;
 mod plan;
 
@@ -14,8 +13,8 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use kube::api::PostParams;
 use tokio::time::Instant;
 
-use self::backoff::FailedPodBackoffs;
 use crate::expectations::Expectations;
+use crate::failed_pods::{FailedPodBackoffs, PodPlace};
 use crate::history::{self, RevisionHistory};
 use crate::owner;
 use crate::pod::SlimPod;
@@ -160,7 +159,7 @@ impl DaemonSetController {
         let mut again: Option<Duration> = None;
         for (pod, failed) in &plan.ended {
             let node = plan::node_of(pod);
-            let wait = if *failed { self.wait(set, node) } else { Duration::ZERO };
+            let wait = if *failed { self.wait(set, pod) } else { Duration::ZERO };
             if !wait.is_zero() {
                 again = Some(again.map_or(wait, |again| again.min(wait)));
                 plan.delete.retain(|other| other.uid != pod.uid);
@@ -190,10 +189,8 @@ impl DaemonSetController {
     }
 
     /// How long the node's failed pod has to stay.
-    fn wait(&self, set: &DaemonSet, node: &str) -> Duration {
-        let uid = set.metadata.uid.clone().unwrap_or_default();
-        let generation = set.metadata.generation.unwrap_or(0);
-        self.backoffs.left((uid, generation, node.to_owned()), Instant::now())
+    fn wait(&self, set: &DaemonSet, pod: &SlimPod) -> Duration {
+        self.backoffs.left(PodPlace::new(&set.metadata, plan::node_of(pod)), pod, &[], Instant::now())
     }
 
     async fn create(

@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use sorting::{CollectTree as _, Sort as _};
 
 use super::index::CompletionIndexes;
+use super::policy::PodFailureAction;
 use super::state::{JobBackoff, JobPlan, NewPod, condition, index_of, is_tracked, is_true};
 use super::track::{CountedPods, JobView, track};
 use crate::pod::SlimPod;
@@ -72,6 +73,7 @@ pub(super) fn plan(job: &Job, pods: &[Arc<SlimPod>], backoff: JobBackoff, now: T
         None => {
             suspend(&view, &mut plan);
             manage(&view, &counted, &mut plan);
+            plan.retire.extend(superfluous_refusals(&view));
         }
     }
     finish(&view, &counted, end, &mut plan);
@@ -224,6 +226,16 @@ fn manage(view: &JobView<'_>, counted: &CountedPods, plan: &mut JobPlan) {
     let lacking = usize::try_from(lacking).unwrap_or(0).min(super::BURST);
     plan.create =
         if view.is_indexed() { pending_indexes(view, counted, lacking, plan) } else { vec![NewPod::Plain; lacking] };
+}
+
+/// No limit of the job bounds the refused pods that its policy ignores. The newest one stays, to show the reason.
+fn superfluous_refusals(view: &JobView<'_>) -> Vec<Arc<SlimPod>> {
+    let is_done = |pod: &&Arc<SlimPod>| pod.is_refused && !is_tracked(pod) && !pod.is_deleting();
+    let ignored = view.pods.iter().filter(is_done).filter(|pod| view.action(pod) == PodFailureAction::Ignore);
+    let mut pods: Vec<_> = ignored.cloned().collect();
+    pods.sort_stable_by_key(|pod| (pod.created, pod.name.clone()));
+    pods.pop();
+    pods
 }
 
 /// The pods without an index of their own, and then those with the least progress beyond the `wanted` number.

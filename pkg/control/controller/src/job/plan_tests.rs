@@ -304,3 +304,20 @@ fn the_pods_that_a_failing_job_stops_fail_no_index() {
     let failing = job(json!({ "completionMode": "Indexed", "backoffLimitPerIndex": 0 }), status);
     assert_eq!(run(&failing, &[pod("stopped", "Failed", true, Some(0))]).status.failed_indexes.as_deref(), Some(""));
 }
+
+#[test]
+fn refused_pods_that_the_policy_ignores_back_off_and_do_not_pile_up() {
+    let refused = |name: &str, second: i64, tracked: bool| {
+        let conditions =
+            [crate::pod::SlimPodCondition { kind: "PodScheduled".into(), status: "True".into(), reason: "".into() }];
+        let failed = SlimPod::clone(&pod(name, "Failed", tracked, None));
+        Arc::new(SlimPod { is_refused: true, created: Some(at(second)), conditions: conditions.into(), ..failed })
+    };
+    let pods = [refused("b", -20, false), refused("a", -30, false), refused("c", -1, true)];
+    let policy = json!({ "rules": [{ "action": "Ignore", "onPodConditions": [{ "type": "PodScheduled" }] }] });
+
+    let plan = run(&job(json!({ "podFailurePolicy": policy }), Value::Null), &pods);
+    assert_eq!(plan.retire.iter().map(|pod| &*pod.name).collect::<Vec<_>>(), ["a"]);
+    assert_eq!((plan.create.len(), plan.again), (0, Some(Duration::from_secs(9))));
+    assert!(run(&job(json!({}), Value::Null), &pods).retire.is_empty(), "counted failures stay");
+}

@@ -63,7 +63,7 @@ impl JobView<'_> {
         index_of(pod).filter(|index| (0..self.spec.completions.unwrap_or(i32::MAX)).contains(index))
     }
 
-    fn action(&self, pod: &SlimPod) -> PodFailureAction {
+    pub(super) fn action(&self, pod: &SlimPod) -> PodFailureAction {
         policy::action(self.spec.pod_failure_policy.as_ref(), pod)
     }
 

@@ -223,6 +223,10 @@ impl From<WirePod> for SlimPod {
             ips.push(status.pod_ip);
         }
         let conditions = status.conditions.unwrap_or_default();
+        let is_refused = status.phase == "Failed"
+            && !status.reason.is_empty()
+            && status.container_statuses.as_ref().is_none_or(Vec::is_empty)
+            && !conditions.iter().any(|one| one.kind == "DisruptionTarget" && one.status == "True");
         let changed = |kind: &str| conditions.iter().find(|one| one.kind == kind)?.last_transition_time;
         let ready_changed = changed("Ready");
         let disruption_changed = changed("DisruptionTarget");
@@ -256,6 +260,7 @@ impl From<WirePod> for SlimPod {
             ports: named_ports(spec.containers, spec.init_containers),
             phase: status.phase,
             is_evicted: status.reason == "Evicted",
+            is_refused,
             conditions: CONDITIONS.get(conditions, Hash::hash),
             ready_changed,
             disruption_changed,

@@ -4,6 +4,7 @@
 mod kind;
 mod plan;
 mod rank;
+mod refused;
 mod slow_start;
 mod spare;
 
@@ -16,14 +17,17 @@ use compact_str::CompactString;
 use failover::spare::SPARE_FOR;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::PostParams;
+use tokio::time::Instant;
 
 pub use kind::{ReplicaKind, ReplicaStatus};
 pub(crate) use slow_start::slow_start;
 pub use spare::SparePods;
 
+use self::refused::RefusedPodPlan;
 use self::spare::SparePodPolicy;
 use self::spare::plan::{SparePodPlan, StrandedPods};
 use crate::expectations::Expectations;
+use crate::failed_pods::{self, FailedPodBackoffs, PodPlace};
 use crate::owner;
 use crate::permit;
 use crate::pod::SlimPod;
@@ -58,6 +62,7 @@ pub async fn run<K: ReplicaKind>(context: ControllerContext, spare_pods: Option<
         sets: sets.store(),
         nodes: nodes.store(),
         spares,
+        backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });
     tasks.feed_with(&sets, &controller, |c, change| c.on_set(change));
@@ -75,6 +80,7 @@ struct ReplicaSetController<K: ReplicaKind> {
     sets: Store<K>,
     nodes: Store<Node>,
     spares: Option<Arc<SparePodPolicy>>,
+    backoffs: FailedPodBackoffs,
     context: ControllerContext,
 }
 
@@ -104,16 +110,16 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         };
         // Checked before the pods are read, which can then only be newer.
         let settled = self.expectations.satisfied(&key);
-        let pods = self.claim(&set).await?;
+        let (pods, refused) = self.claim(&set).await?;
         let now = self.context.now();
         let stranded = self.spares.as_ref().map(|spares| spares.stranded(&*set, &pods)).unwrap_or_default();
         let plan = SparePodPlan::of(&pods, &stranded, |pod| pod.is_available(set.min_ready_seconds(), now));
         let lacks = plan::lacks(&*set, &plan.replicas);
         let may_act = settled && set.metadata().deletion_timestamp.is_none();
-        let ending = pods.iter().filter(|pod| permit::is_ending(pod, &self.nodes)).count();
-        let failure = if may_act { self.manage(&key, &set, &plan, &stranded, ending).await.err() } else { None };
+        let due = if may_act { self.back_off(&set, &pods, refused, &plan) } else { RefusedPodPlan::default() };
+        let failure = if may_act { self.manage(&key, &set, &plan, &stranded, &due).await.err() } else { None };
         // No replica is missing if a spare is refused, so that is no condition.
-        let spared = if may_act && lacks == 0 { self.create_spares(&key, &set, &plan.uncovered).await } else { Ok(()) };
+        let spared = if may_act && lacks == 0 { self.create_spares(&key, &set, &due.uncovered).await } else { Ok(()) };
         let refused = match &failure {
             None => None,
             Some(Error::Client(error)) => Some(skeleton::message(error)),
@@ -121,7 +127,7 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         };
         let status = plan::status(&*set, &pods, &stranded, refused.as_deref().map(|m| (m, lacks)), now);
         self.write_status(&set, &status).await?;
-        let next = plan::next_available(&*set, &pods, now);
+        let next = plan::next_available(&*set, &pods, now).into_iter().chain(due.again).min();
         match (failure, spared) {
             (None, Ok(())) => Ok(next),
             (None, Err(error)) if !error.is_outage() => Ok(Some(next.map_or(SPARE_RETRY, |at| at.min(SPARE_RETRY)))),
@@ -129,31 +135,57 @@ impl<K: ReplicaKind> ReplicaSetController<K> {
         }
     }
 
-    async fn claim(&self, set: &Arc<K>) -> Result<Vec<Arc<SlimPod>>, Error> {
+    /// The set's pods that have not ended, and those that a node has refused.
+    async fn claim(&self, set: &Arc<K>) -> Result<(Vec<Arc<SlimPod>>, Vec<Arc<SlimPod>>), Error> {
         let uid = set.metadata().uid.as_deref().unwrap_or("");
         let namespace = set.namespace();
         let selector = set.pod_selector()?;
-        let candidates = self.pods_by_owner.get(uid).into_iter().chain(self.orphans.get(namespace));
+        let mut owned = self.pods_by_owner.get(uid);
+        owned.retain(|pod| pod.namespace == namespace);
+        let refused = owned.iter().filter(|pod| pod.is_refused && !pod.is_deleting()).cloned().collect();
         // A pod that has ended is no replica, so it is neither adopted nor released.
-        let candidates = candidates.filter(|pod| !pod.is_finished());
+        let candidates = owned.into_iter().chain(self.orphans.get(namespace)).filter(|pod| !pod.is_finished());
         let matches = |pod: &SlimPod| !set.pod_selector_is_empty() && pod.matches(&selector);
-        owner::claim_pods(&self.context.client, &**set, candidates, matches, None).await
+        Ok((owner::claim_pods(&self.context.client, &**set, candidates, matches, None).await?, refused))
     }
 
-    /// Creates missing pods or deletes excess ones. The successors of `ending` pods wait.
+    /// Decides which of the missing pods are due. The successors of refused pods wait, as do those of pods whose permits
+    /// are still running.
+    fn back_off(
+        &self,
+        set: &K,
+        pods: &[Arc<SlimPod>],
+        refused: Vec<Arc<SlimPod>>,
+        plan: &SparePodPlan,
+    ) -> RefusedPodPlan {
+        let ending = pods.iter().filter(|pod| permit::is_ending(pod, &self.nodes)).count();
+        let missing = usize::try_from(plan::lacks(set, &plan.replicas)).unwrap_or(0).saturating_sub(ending);
+        if refused.is_empty() && plan.uncovered.is_empty() && pods.len() == plan.replicas.len() {
+            self.backoffs.forget_if_started(set.metadata(), set.replicas(), pods);
+        }
+
+        let peers = if refused.is_empty() { Vec::new() } else { [pods, &refused].concat() };
+        let left = |pod: &SlimPod| self.backoffs.left(PodPlace::new(set.metadata(), ""), pod, &peers, Instant::now());
+        let due = RefusedPodPlan::of(refused, missing, &plan.uncovered, left);
+        if let Some(pod) = due.kept.first() {
+            failed_pods::report_refusal(&self.context.recorder, &client::recorder::reference(set), pod);
+        }
+        due
+    }
+
+    /// Creates missing pods or deletes excess ones.
     async fn manage(
         &self,
         key: &ObjectKey,
         set: &Arc<K>,
         plan: &SparePodPlan,
         stranded: &StrandedPods,
-        ending: usize,
+        due: &RefusedPodPlan,
     ) -> Result<(), Error> {
         let lacks = plan::lacks(&**set, &plan.replicas);
-        let missing = usize::try_from(lacks).unwrap_or(0).saturating_sub(ending).min(BURST);
-        let created = slow_start(missing, || self.create(key, set, None)).await;
+        let created = slow_start(due.missing.min(BURST), || self.create(key, set, None)).await;
         let surplus = usize::try_from(-lacks).unwrap_or(0).min(BURST);
-        let mut doomed: Vec<_> = plan.obsolete.iter().take(BURST - surplus).cloned().collect();
+        let mut doomed: Vec<_> = plan.obsolete.iter().chain(&due.doomed).take(BURST - surplus).cloned().collect();
         if surplus > 0 {
             let related = self.related_on_nodes(set);
             doomed.extend(rank::to_delete(plan.replicas.clone(), stranded, &related, surplus, self.context.now()));

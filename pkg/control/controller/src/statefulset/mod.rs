@@ -7,6 +7,7 @@ mod pod;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Api, Cached as _, EventType, Index, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
@@ -14,11 +15,13 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodTemplateSpec};
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use sorting::CollectTree as _;
+use tokio::time::Instant;
 use volume_binding::Claim;
 
 use self::claims::ClaimOrdinal;
 use self::plan::{StatefulSetRevisions, StatefulSetStep};
 use crate::expectations::Expectations;
+use crate::failed_pods::{self, FailedPodBackoffs, PodPlace};
 use crate::history::{self, HASH_LABEL, RevisionHistory};
 use crate::owner;
 use crate::pod::SlimPod;
@@ -43,6 +46,7 @@ struct StatefulSetController {
     claims: Store<Claim>,
     claims_by_owner: Index<Claim>,
     revisions: Store<ControllerRevision>,
+    backoffs: FailedPodBackoffs,
     context: ControllerContext,
 }
 
@@ -68,6 +72,7 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
             .index("controller", |claim| claim.controller().map(Into::into).into_iter().collect()),
         claims: claims.store(),
         revisions: revisions.store(),
+        backoffs: FailedPodBackoffs::default(),
         context: context.clone(),
     });
     let mut tasks = ControllerTasks::new();
@@ -136,7 +141,8 @@ impl StatefulSetController {
             outcome => outcome?,
         };
         let (revisions, old) = self.revisions(&set, &found);
-        let steps = if settled { plan::steps(&set, &pods, &revisions, now) } else { Vec::new() };
+        let mut steps = if settled { plan::steps(&set, &pods, &revisions, now) } else { Vec::new() };
+        let delay = self.back_off(&set, &pods, &mut steps);
         let outcome = self.apply(&key, &set, old.as_ref(), &pods, steps).await;
         write_status(&self.context.client, &*set, plan::status(&set, &pods, &revisions, collisions, now)).await?;
         if settled {
@@ -144,7 +150,25 @@ impl StatefulSetController {
             history.truncate(&found.old, set.spec.revision_history_limit.unwrap_or(10)).await?;
         }
         outcome?;
-        Ok(plan::next_available(&set, &pods, now))
+        Ok(plan::next_available(&set, &pods, now).into_iter().chain(delay).min())
+    }
+
+    /// Takes out the replacements of refused pods that are not due, and returns when the first one is.
+    fn back_off(&self, set: &StatefulSet, pods: &[Arc<SlimPod>], steps: &mut Vec<StatefulSetStep>) -> Option<Duration> {
+        self.backoffs.forget_if_started(&set.metadata, plan::replicas(set), pods);
+
+        let mut delays = Vec::new();
+        for pod in pods.iter().filter(|pod| pod.is_refused) {
+            let replacement = StatefulSetStep::Replace(pod.name.to_string());
+            let Some(index) = steps.iter().position(|step| *step == replacement) else { continue };
+            let left = self.backoffs.left(PodPlace::new(&set.metadata, &pod.name), pod, &[], Instant::now());
+            if !left.is_zero() {
+                failed_pods::report_refusal(&self.context.recorder, &client::recorder::reference(set), pod);
+                steps.remove(index);
+                delays.push(left);
+            }
+        }
+        delays.into_iter().min()
     }
 
     /// Keeps the status true while the set is being deleted.
