@@ -19,10 +19,9 @@ use sorting::Sort as _;
 
 use self::conditions::RemainingContent;
 use crate::discovery::{self, DiscoveredResource};
+use crate::grace;
 use crate::pod::SlimPod;
-use crate::skeleton::{
-    ControllerContext, ControllerTasks, Error, SyncResult, enqueue, is_conflict, is_not_found, message,
-};
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, is_conflict, is_not_found, message};
 
 const NAME: &str = "namespace";
 const WORKERS: usize = 10;
@@ -45,18 +44,25 @@ pub async fn run(context: ControllerContext) -> Result<(), Error> {
     pods.synced().await;
     let queue: WorkQueue<ObjectKey> = WorkQueue::new(NAME);
     let mut tasks = ControllerTasks::new();
-    tasks.feed(&namespaces, enqueue(&queue));
-    // When the last pod is gone, everything else can go.
-    tasks.feed(&pods, {
+    // `kubectl delete -f` fails on each object of its file that has gone with the namespace.
+    let enqueue = {
         let queue = queue.clone();
+        let context = context.clone();
         let namespaces = namespaces.store();
-        move |change| {
-            let namespace = &change.key.namespace;
-            let terminating =
-                || namespaces.get("", namespace).is_some_and(|ns| ns.metadata.deletion_timestamp.is_some());
-            if change.new.is_none() && terminating() {
-                queue.add(ObjectKey::new("", namespace));
+        move |name: &str| {
+            if let Some(deleted) = namespaces.get("", name).and_then(|it| it.metadata.deletion_timestamp.clone()) {
+                queue.add_after(ObjectKey::new("", name), grace::left(Some(&deleted), context.now()));
             }
+        }
+    };
+    tasks.feed(&namespaces, {
+        let enqueue = enqueue.clone();
+        move |change| enqueue(&change.key.name)
+    });
+    // When the last pod is gone, everything else can go.
+    tasks.feed(&pods, move |change| {
+        if change.new.is_none() {
+            enqueue(&change.key.namespace);
         }
     });
     let controller = Arc::new(NamespaceController { client: context.client.clone(), namespaces: namespaces.store() });

@@ -9,6 +9,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
 use kube::api::PostParams;
 
+use crate::grace;
 use crate::skeleton::{
     ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found, is_conflict,
 };
@@ -96,6 +97,12 @@ impl TokenController {
         let Some(secret) = self.secrets.get_key(&key) else { return self.forget(&key).await };
         let api: Api<Secret> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let Some(account) = self.account(&secret).await? else {
+            // The account may be further down in the same manifest.
+            let left = grace::left(secret.metadata.creation_timestamp.as_ref(), self.context.now());
+            if annotation(&secret, ACCOUNT_UID).is_empty() && !left.is_zero() {
+                return Ok(Some(left));
+            }
+
             let uid = secret.metadata.uid.as_deref().unwrap_or("");
             return match api.delete(&key.name, &delete_uid(uid)).await {
                 // Another Secret with that name was created; it gets its own sync.

@@ -9,6 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::PropagationPolicy;
 
+use crate::grace;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, enqueue, ignore_not_found};
 
 const NAME: &str = "ttl_jobs_to_delete";
@@ -37,9 +38,11 @@ fn expiry(job: &Job) -> Option<Timestamp> {
 async fn sync(context: &ControllerContext, jobs: &Store<Job>, key: ObjectKey) -> SyncResult {
     let Some(job) = jobs.get_key(&key).filter(|job| job.metadata.deletion_timestamp.is_none()) else { return Ok(None) };
     let Some(expiry) = expiry(&job) else { return Ok(None) };
-    let left = expiry.duration_since(context.now());
-    if left > SignedDuration::ZERO {
-        return Ok(Some(Duration::try_from(left).unwrap_or_default()));
+    // A short job would be gone before its creator has begun to wait for it.
+    let grace = grace::left(job.metadata.creation_timestamp.as_ref(), context.now());
+    let left = Duration::try_from(expiry.duration_since(context.now())).unwrap_or_default().max(grace);
+    if !left.is_zero() {
+        return Ok(Some(left));
     }
     let api: Api<Job> = Api::namespaced(context.client.clone(), &key.namespace);
     // The cache may not show a changed time limit yet.

@@ -53,7 +53,8 @@ pub(super) fn shrink_old(deployment: &Deployment, new: &ReplicaSet, old: &[Repli
         sizes[i] -= cut;
         unhealthy_left -= cut;
     }
-    let available_now = available(new) + old.iter().map(available).sum::<i32>();
+    // The status of a set that has just shrunk still counts the pods that are about to go.
+    let available_now: i32 = old.iter().chain([new]).map(|set| available(set).min(size(set))).sum();
     let mut healthy_left = available_now - min_available;
     for &i in &order {
         let cut = sizes[i].clamp(0, healthy_left.max(0));
@@ -216,6 +217,8 @@ mod tests {
         assert_eq!(shrink_old(&d, &set(9, 5, 0, 10, 13), &[set(1, 8, 8, 10, 13)]), []);
         // The new pods became ready.
         assert_eq!(shrink_old(&d, &set(9, 5, 5, 10, 13), &[set(1, 8, 8, 10, 13)]), [(0, 3)]);
+        // The old set's status does not show yet that it has shrunk.
+        assert_eq!(shrink_old(&d, &set(9, 5, 1, 10, 13), &[set(1, 8, 10, 10, 13)]), [(0, 7)]);
         // Unhealthy pods go first, which costs no availability.
         assert_eq!(shrink_old(&d, &set(9, 3, 0, 10, 13), &[set(1, 5, 5, 10, 13), set(2, 5, 0, 10, 13)]), [(1, 3)]);
         // The oldest goes first.
