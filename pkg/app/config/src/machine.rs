@@ -44,6 +44,12 @@ pub enum MachineCommand {
         /// Directory for all state
         directory: PathBuf,
     },
+    /// Unmount everything in directories of a stopped node; `coracle-killall` runs it
+    #[command(hide = true)]
+    Unmount {
+        /// Directories in which all mounts are the node's own
+        directories: Vec<PathBuf>,
+    },
 }
 
 #[derive(Clone, Debug, Args)]

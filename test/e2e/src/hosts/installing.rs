@@ -28,6 +28,8 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
         let k = host.kubectl()?;
         wait_nodes(&k, hosts, 1)?;
         let host = &mut hosts[0];
+        host.run("mkdir /run/media")?;
+        host.run("mount -t tmpfs --make-shared media /run/media")?;
         k.apply(EVERYTHING)?;
         k.run("wait --for=condition=Ready pod/everything --timeout=60s")?;
         let uid = k.run("get pod everything -o 'jsonpath={.metadata.uid}'")?;
@@ -35,7 +37,15 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
         ensure!(!traces(host)?.is_empty(), "nothing is seen of a cluster that runs");
 
         step("killall ends everything of ours", || {
+            let disks = ["/run/media/films/usb", "/var/lib/coracle/agent/images"];
+            for disk in disks {
+                host.run(&format!("mkdir -p {disk}"))?;
+                host.run(&format!("mount -t tmpfs disk {disk}"))?;
+            }
             host.run(&programs.join("coracle-killall").display().to_string())?;
+            for disk in disks {
+                host.run(&format!("umount {disk}")).context("the machine has lost a disk")?;
+            }
             let left = traces(host)?;
             ensure!(left.is_empty(), "left: {left:#?}");
             others.check(host)
@@ -62,7 +72,13 @@ pub fn installed_and_removed() -> anyhow::Result<()> {
             host.run(&format!("rm {file}")).map(drop)
         })?;
         step("uninstall leaves nothing of ours", || {
+            let inside = "/var/lib/coracle/storage/volume/films";
+            host.run(&format!("mkdir -p {inside} /run/films/kept"))?;
+            host.run(&format!("mount --bind /run/films {inside}"))?;
             host.run(&uninstall.display().to_string())?;
+            host.run(&format!("rmdir {inside}/kept")).context("the machine has lost files")?;
+            host.run(&format!("umount {inside}"))?;
+            host.run(&format!("rmdir {inside} /var/lib/coracle/storage/volume /var/lib/coracle/storage"))?;
             let left = traces(host)?;
             ensure!(left.is_empty(), "left: {left:#?}");
             for directory in ["/var/lib/coracle", "/etc/coracle"] {
@@ -84,12 +100,13 @@ kind: Pod
 metadata: {name: everything, labels: {app: everything}}
 spec:
   terminationGracePeriodSeconds: 0
-  volumes: [{name: memory, emptyDir: {medium: Memory}}, {name: disk, emptyDir: {}}]
+  volumes: [{name: memory, emptyDir: {medium: Memory}}, {name: disk, emptyDir: {}},
+    {name: media, hostPath: {path: /run/media}}]
   containers:
   - name: main
     image: coracle.invalid/web:v1
     ports: [{containerPort: 8080, hostPort: 8081}]
-    volumeMounts: [{name: memory, mountPath: /memory}, {name: disk, mountPath: /disk}]
+    volumeMounts: [{name: memory, mountPath: /memory}, {name: disk, mountPath: /disk}, {name: media, mountPath: /films, subPath: films}]
 ---
 apiVersion: v1
 kind: Service
