@@ -15,6 +15,14 @@ use sorting::CollectTree as _;
 use crate::next_start;
 
 pub fn run(SettingsOptions { get, show_secrets, command, output, .. }: SettingsOptions) -> anyhow::Result<()> {
+    match &command[..] {
+        [word, key, ..] if word == "get" => bail!("use `coracle settings --get {key}`"),
+        [word, ..] if word != "server" && word != "agent" => {
+            bail!("unknown word {word}; give list, set, unset or --get KEY, or else server or agent with its flags")
+        }
+        _ => {}
+    }
+
     let invocations = match command.is_empty() {
         true => unit::invocations(&files::local, ServiceInvocation::running)?,
         false => vec![ServiceInvocation::here(command)?],

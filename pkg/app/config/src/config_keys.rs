@@ -25,7 +25,7 @@ pub fn unknown(cli: &Command, key: &str) -> Option<String> {
     }
     Some(match names.iter().min_by_key(|name| levenshtein(name, key)).filter(|name| levenshtein(name, key) <= 4) {
         Some(name) => format!("unknown key {key:?}; did you mean {name:?}?"),
-        None => format!("unknown key {key:?}; `coracle server --help` and `coracle agent --help` list all keys"),
+        None => format!("unknown key {key:?}; `coracle help server` and `coracle help agent` list all keys"),
     })
 }
 

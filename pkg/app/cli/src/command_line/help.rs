@@ -1,11 +1,11 @@
-//! Adds examples to the help, and shortens `-h` of the commands with many flags.
+//! Adds examples to the help, and shortens it for the commands with many flags.
 
-use clap::Command;
+use clap::{Arg, ArgAction, Command};
 
 /// The help of a command shows the lines that start with it.
 const EXAMPLES: &str = include_str!("examples.txt");
 
-/// The flags that `server -h` and `agent -h` show. `--help` has all.
+/// The flags that `server --help` and `agent --help` show. `coracle help server` has all.
 const COMMON_FLAGS: [&str; 13] = [
     "config",
     "data-dir",
@@ -31,10 +31,14 @@ pub(super) fn improve(cli: Command) -> Command {
 
 fn shortened(command: Command) -> Command {
     let whole = command.get_after_help().cloned().unwrap_or_default();
-    command.after_long_help(whole).after_help("These are the common flags; --help lists all.").mut_args(|flag| {
+    let rest = format!("These are the common flags; `coracle help {}` lists all.", command.get_name());
+    let command = command.after_long_help(whole).after_help(rest).mut_args(|flag| {
         let is_common = flag.get_long().is_some_and(|name| COMMON_FLAGS.contains(&name));
         flag.hide_short_help(!is_common)
-    })
+    });
+
+    let help = Arg::new("help").short('h').long("help").help("Print help").action(ArgAction::HelpShort);
+    command.disable_help_flag(true).arg(help.global(true).help_heading(None))
 }
 
 fn with_examples(mut command: Command, parent: &str) -> Command {
@@ -65,6 +69,18 @@ mod tests {
     fn every_example_parses() {
         let wrong: Vec<_> = EXAMPLES.lines().filter(|line| Cli::try_parse_from(line.split(' ')).is_err()).collect();
         assert_eq!(wrong, [""; 0]);
+    }
+
+    #[test]
+    fn the_long_lists_of_flags_come_only_on_request() {
+        let help = |line: &str| improve(Cli::command()).try_get_matches_from(line.split(' ')).unwrap_err().to_string();
+        for role in ["server", "agent"] {
+            let short = help(&format!("coracle {role} --help"));
+            assert!(short.lines().count() < 80 && short.contains(&format!("`coracle help {role}`")), "{short}");
+            assert_eq!(short, help(&format!("coracle {role} -h")));
+            assert!(help(&format!("coracle help {role}")).contains("--max-pods") && !short.contains("--max-pods"));
+        }
+        assert!(help("coracle server remove --help").contains("Usage: coracle server remove"));
     }
 
     #[test]
