@@ -79,7 +79,7 @@ nodes:
   agent-1: {name: shop-worker, labels: {tier: 1}, mounts: ['/usr/bin:/tools:ro']}
   server-1:
     name: shop-control-plane
-    labels: {ingress-ready: true}
+    labels: {ingress-ready: true, node-role.kubernetes.io/control-plane: ''}
     taints: ['node-role.kubernetes.io/control-plane:NoSchedule']
     ports: ['8080:80', '53:53/udp']
     settings: {audit-policy-file: /on/node/policy.yaml, max-pods: 200}";

@@ -1,4 +1,4 @@
-//! The file of kind. The nodes get kind's names, ranges and taint, because the manifests of projects rely on them.
+//! The file of kind. The nodes get kind's names, ranges, label and taint, because the manifests of projects rely on them.
 //! See <https://kind.sigs.k8s.io/docs/user/configuration/>.
 
 mod containerd;
@@ -15,6 +15,8 @@ use crate::foreign;
 use crate::request::{ClusterRequest, FileContext, Manifest};
 use crate::settings::NodeEditor;
 
+/// kubeadm gives this label an empty value, and k3s the value `true`.
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 /// Claims that were written for kind name its class.
 const STORAGE_CLASS: &str = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: standard}, \
     provisioner: rancher.io/local-path, volumeBindingMode: WaitForFirstConsumer}";
@@ -78,8 +80,11 @@ fn create_nodes<'a>(nodes: &'a FileField<'a>, request: &mut ClusterRequest) -> O
         let role = if node.role == NodeRole::Server { "control-plane" } else { "worker" };
         let number = if node.number == 1 { String::new() } else { node.number.to_string() };
         node.name = format!("{}-{role}{number}", request.name.as_deref().unwrap_or("kind"));
+        if node.is_server() {
+            node.labels.insert(CONTROL_PLANE.to_owned(), String::new());
+        }
         if node.is_server() && worker_count > 0 {
-            NodeEditor::foreign(node, nodes).taint("node-role.kubernetes.io/control-plane:NoSchedule");
+            NodeEditor::foreign(node, nodes).taint(&format!("{CONTROL_PLANE}:NoSchedule"));
         }
     }
     Some([servers, workers].concat())

@@ -110,7 +110,11 @@ impl HelmRun<'_> {
         let neutral = HelmJobSettings { image: String::new(), api_port: 0, proxy_variables: Vec::new() };
         let policy = if keeps_claims { RETRY } else { self.failure_policy() };
         // A claim that comes or goes starts no upgrade.
-        let hashed_pod = self.pod(&neutral, self.failure_policy());
+        let mut hashed_pod = self.pod(&neutral, self.failure_policy());
+        // The hashes of installed charts have the choice of servers in this form.
+        if hashed_pod.as_object_mut().and_then(|pod| pod.remove("affinity")).is_some() {
+            hashed_pod["nodeSelector"][CONTROL_PLANE] = "true".into();
+        }
         let inputs = json!([hashed_pod, spec.back_off_limit, self.inputs(), secret_values]);
         let hash: String = Sha256::digest(inputs.to_string()).iter().map(|byte| format!("{byte:02X}")).collect();
         let mut metadata = self.metadata(&self.chart.job_name(self.chart.is_deleting()));
@@ -167,8 +171,11 @@ impl HelmRun<'_> {
                 CONTROL_PLANE,
             ];
             pod["hostNetwork"] = true.into();
-            pod["nodeSelector"][CONTROL_PLANE] = "true".into();
             pod["tolerations"] = taints.iter().map(|key| json!({"key": key, "operator": "Exists"})).collect();
+            // The label's value is empty in a cluster from a file of kind.
+            let on_server = json!({"matchExpressions": [{"key": CONTROL_PLANE, "operator": "Exists"}]});
+            pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
+                json!({"nodeSelectorTerms": [on_server]});
         }
         pod
     }
