@@ -53,22 +53,21 @@ fn send(socket: &[u8], state: &str) -> std::io::Result<()> {
 pub fn stop_pods_if_machine_stops(node: Option<kubelet::shutdown::ShutdownSettings>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let Some(node) = node else { return };
-        if !node.switch.is_going_down() && !machine_is_stopping().await {
+        if std::path::Path::new(STOPPING_MARKER).exists() {
+            node.switch.announce_pause();
+        } else if node.switch.is_going_down() || machine_is_stopping().await {
+            node.switch.announce(true);
+        } else {
             return;
         }
-        node.switch.announce(true);
         if tokio::time::timeout(node.grace.total + STATUS_TIME, node.switch.drained()).await.is_err() {
             tracing::warn!("some pods did not stop in time");
         }
     })
 }
 
-/// Whether systemd, or the first process of a development node, is shutting down the machine.
+/// Whether systemd is shutting down the machine.
 async fn machine_is_stopping() -> bool {
-    if std::path::Path::new(STOPPING_MARKER).exists() {
-        return true;
-    }
-
     let asked = tokio::process::Command::new("systemctl")
         .arg("is-system-running")
         .stdin(Stdio::null())

@@ -334,7 +334,7 @@ impl Kubelet {
     /// after a power failure.
     pub fn stop_with_machine(&self, uid: &str, failure: kubelet_base::reasons::PodFailure, grace: Duration) {
         if let Some(handle) = self.workers.lock().get(uid) {
-            handle.evict(failure, grace, crate::shutdown::plan::returns(&handle.pod()));
+            handle.evict(failure, grace, crate::shutdown::plan::returns(&handle.pod(), self.is_pausing()));
         }
     }
 
@@ -351,6 +351,11 @@ impl Kubelet {
     /// Whether the machine is shutting down.
     pub fn is_going_down(&self) -> bool {
         self.config.node_shutdown.as_ref().is_some_and(|settings| settings.switch.is_going_down())
+    }
+
+    /// Whether the machine is shutting down, and keeps its pods for the next start.
+    pub fn is_pausing(&self) -> bool {
+        self.config.node_shutdown.as_ref().is_some_and(|settings| settings.switch.is_pause())
     }
 
     /// Handles a pod that was removed from its source.

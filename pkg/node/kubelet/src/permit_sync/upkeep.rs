@@ -114,7 +114,8 @@ async fn tidy(kubelet: &Kubelet, permits: &PermitManager, pods: &Informer<Pod>) 
         permits.ask(Request::Leave(uid)).await?;
     }
     // A pod that starts again with the machine never becomes terminal. It keeps its entry until the guard lets it go.
-    let is_ending = |pod: &Pod| pod.is_terminal() || kubelet.is_going_down() && shutdown::plan::returns(pod);
+    let is_ending =
+        |pod: &Pod| pod.is_terminal() || kubelet.is_going_down() && shutdown::plan::returns(pod, kubelet.is_pausing());
     let asking: HashSet<&str> =
         bound.iter().filter(|pod| permit::is_asked(pod) && !is_ending(pod)).map(|pod| pod.uid()).collect();
     if asking.is_empty() {

@@ -7,6 +7,7 @@ pub(crate) mod logind;
 pub mod plan;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
@@ -26,18 +27,21 @@ enum ShutdownPhase {
 
 /// Whether the machine is shutting down. Clones share the state.
 #[derive(Clone, Debug)]
-pub struct NodeShutdownState(Arc<watch::Sender<ShutdownPhase>>);
+pub struct NodeShutdownState {
+    phase: Arc<watch::Sender<ShutdownPhase>>,
+    is_pause: Arc<AtomicBool>,
+}
 
 impl Default for NodeShutdownState {
     fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(ShutdownPhase::Up)))
+        Self { phase: Arc::new(watch::Sender::new(ShutdownPhase::Up)), is_pause: Arc::default() }
     }
 }
 
 impl NodeShutdownState {
     /// Announces a shutdown, or cancels it.
     pub fn announce(&self, going_down: bool) {
-        self.0.send_if_modified(|state| {
+        self.phase.send_if_modified(|state| {
             let next = match (going_down, *state) {
                 (false, _) => ShutdownPhase::Up,
                 (true, ShutdownPhase::Up) => ShutdownPhase::GoingDown,
@@ -47,8 +51,18 @@ impl NodeShutdownState {
         });
     }
 
+    /// Announces a shutdown after which the node goes on with the same pods, because no other node takes them meanwhile.
+    pub fn announce_pause(&self) {
+        self.is_pause.store(true, Ordering::SeqCst);
+        self.announce(true);
+    }
+
+    pub fn is_pause(&self) -> bool {
+        self.is_pause.load(Ordering::SeqCst)
+    }
+
     pub fn is_going_down(&self) -> bool {
-        *self.0.borrow() != ShutdownPhase::Up
+        *self.phase.borrow() != ShutdownPhase::Up
     }
 
     /// Waits until all pods have stopped or used up their time.
@@ -72,7 +86,7 @@ impl NodeShutdownState {
 
     /// Reports that the pods have stopped, unless the shutdown was cancelled meanwhile.
     pub(crate) fn mark_drained(&self) {
-        self.0.send_if_modified(|state| {
+        self.phase.send_if_modified(|state| {
             let was = *state == ShutdownPhase::GoingDown;
             if was {
                 *state = ShutdownPhase::Drained;
@@ -83,7 +97,7 @@ impl NodeShutdownState {
 
     async fn until(&self, holds: impl Fn(ShutdownPhase) -> bool) {
         // Cannot fail: the sender lives as long as this.
-        let _ = self.0.subscribe().wait_for(|state| holds(*state)).await;
+        let _ = self.phase.subscribe().wait_for(|state| holds(*state)).await;
     }
 }
 

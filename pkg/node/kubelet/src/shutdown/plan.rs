@@ -37,11 +37,15 @@ pub fn groups(pods: &[Arc<Pod>], grace: ShutdownGrace) -> Vec<ShutdownGroup> {
     groups.into_iter().filter(|group| !group.pods.is_empty()).collect()
 }
 
-/// Whether a pod that was stopped with the machine starts again with it. Pods of a controller do not, because their
-/// replacements may already run elsewhere.
-pub fn returns(pod: &Pod) -> bool {
+/// Whether a pod that was stopped with the machine starts again with it. Except after a pause, pods of a controller do
+/// not, because their replacements may already run elsewhere.
+pub fn returns(pod: &Pod, is_pause: bool) -> bool {
     let is_controlled = pod.metadata.owner_references.iter().flatten().any(|owner| owner.controller == Some(true));
-    !is_controlled && pod.pod_spec().restart_policy.as_deref().unwrap_or("Always") == "Always"
+    match pod.pod_spec().restart_policy.as_deref().unwrap_or("Always") {
+        "Always" => is_pause || !is_controlled,
+        "OnFailure" => is_pause,
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -68,10 +72,20 @@ mod tests {
                 "spec": {"restartPolicy": policy, "containers": []}});
             serde_json::from_value(pod).expect("a pod")
         };
-        assert!(returns(&pod(None, "Always")));
-        assert!(returns(&pod(Some(false), "Always")), "an owner that does not control it");
-        assert!(!returns(&pod(Some(true), "Always")));
-        assert!(!returns(&pod(None, "OnFailure")) && !returns(&pod(None, "Never")), "they have ended");
+        // The owner, the policy, and whether the pod returns after a shutdown and after a pause.
+        for (owner, policy, wanted) in [
+            (None, "Always", [true, true]),
+            (Some(false), "Always", [true, true]),
+            (Some(true), "Always", [false, true]),
+            (None, "OnFailure", [false, true]),
+            (None, "Never", [false, false]),
+        ] {
+            assert_eq!(
+                [false, true].map(|is_pause| returns(&pod(owner, policy), is_pause)),
+                wanted,
+                "{owner:?} {policy}"
+            );
+        }
     }
 
     #[test]

@@ -45,6 +45,8 @@ impl PodWorker {
                 self.preempt(&victims).await;
                 Ok(None)
             }
+            // The next start decides.
+            Err(_) if kubelet.is_pausing() => std::future::pending().await,
             Err(failure) => {
                 kubelet.events.pod(pod, Warning, &failure.reason, &failure.message);
                 Ok(Some(PodFailure { message: format!("Pod was rejected: {}", failure.message), ..failure }))
