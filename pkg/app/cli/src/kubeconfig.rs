@@ -22,10 +22,13 @@ pub fn run(
 ) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         let mut config = admin::current_context(&admin)?;
+        let is_dev_cluster = config.clusters.first().is_some_and(|named| crate::dev::is_own(&named.name));
         let server = config.clusters.first_mut().and_then(|named| named.cluster.as_mut()?.server.as_mut());
         let server = server.context("the kubeconfig names no server")?;
         let address = match address {
             Some(address) => address,
+            // Its servers know only their addresses behind the forwarded port.
+            None if is_dev_cluster => server.clone(),
             None => outside_host(&admin).await?,
         };
         let (host, port) = admin::split_url(&address);

@@ -22,10 +22,10 @@ pub enum DevCommand {
         after_help = "Examples:\n  coracle dev up --agents 2 --port 8080:80\n  coracle dev up --config kind.yaml"
     )]
     Up(Box<UpOptions>),
-    /// Remove a cluster with all its data
+    /// Remove a cluster with all its data; without a name, it asks before it removes any other than dev
     #[command(after_help = "Example:\n  coracle dev down shop")]
     Down {
-        /// Name of the cluster [default: dev]
+        /// Name of the cluster [default: the one that kubectl uses, the only one, or dev]
         #[arg(value_name = "CLUSTER", env = "CORACLE_DEV_CLUSTER", value_parser = parse_name)]
         name: Option<String>,
         /// Remove all your clusters
@@ -128,14 +128,14 @@ impl DevClusterCommand {
 
 #[derive(Clone, Debug, Args)]
 pub struct ClusterName {
-    /// Name of the cluster [default: the only one, or dev]
+    /// Name of the cluster [default: the one that kubectl uses, the only one, or dev]
     #[arg(value_name = "CLUSTER", env = "CORACLE_DEV_CLUSTER", value_parser = parse_name)]
     pub name: Option<String>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct ClusterFlag {
-    /// Name of the cluster [default: the only one, or dev]
+    /// Name of the cluster [default: the one that kubectl uses, the only one, or dev]
     #[arg(long, value_name = "CLUSTER", env = "CORACLE_DEV_CLUSTER", value_parser = parse_name)]
     pub cluster: Option<String>,
 }
@@ -160,7 +160,7 @@ pub struct NodeChoice {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct UpOptions {
-    /// Name of the cluster [default: the one in the file, or dev]
+    /// Name of the cluster [default: the one in the file, the one that kubectl uses, the only one, or dev]
     #[arg(value_name = "CLUSTER", env = "CORACLE_DEV_CLUSTER", value_parser = parse_name)]
     pub name: Option<String>,
     /// File of Coracle, kind or k3d; - for standard input

@@ -5,11 +5,11 @@ use std::path::Path;
 use anyhow::ensure;
 
 use crate::kubeconfig;
-use crate::record::DevCluster;
+use crate::record::{CONTEXT_PREFIX, DevCluster};
 
 /// Fails if the context cannot be written, or would replace entries of another cluster.
 pub(crate) fn check(file: &Path, name: &str, cluster: Option<&DevCluster>) -> anyhow::Result<()> {
-    let context = format!("coracle-{name}");
+    let context = format!("{CONTEXT_PREFIX}{name}");
     let config = kubeconfig::read(file)?;
     let is_own = |cluster: &DevCluster| {
         let is_copy = |own| kubeconfig::authority(&own, &context) == kubeconfig::authority(&config, &context);

@@ -99,6 +99,11 @@ pub(crate) fn current_context(config: &Kubeconfig) -> Option<&str> {
     config.get(CURRENT)?.as_str().filter(|name| !name.is_empty())
 }
 
+pub(crate) fn cluster_of(config: &Kubeconfig, context: &str) -> Option<String> {
+    let entry = entries(config, "contexts").find(|entry| entry["name"] == context)?;
+    entry["context"]["cluster"].as_str().map(str::to_owned)
+}
+
 /// Whether a cluster, a context or a user has this name.
 pub(crate) fn uses_name(config: &Kubeconfig, name: &str) -> bool {
     LISTS.iter().any(|list| has(config, list, name))

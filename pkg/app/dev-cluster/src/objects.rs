@@ -7,6 +7,7 @@ use anyhow::{Context as _, ensure};
 use apimachinery::tree::json;
 use client::{Api, Client, raw};
 use component_base::backoff::Backoff;
+use component_helpers::nodes::CONTROL_PLANE;
 use dev_description::{Manifest, NodeDescription};
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Taint};
 use kube::api::{Patch, PatchParams};
@@ -30,6 +31,11 @@ struct NodeMarks {
 
 /// Gives a Node its labels and taints. A kubelet could not remove any, nor set a role.
 pub(crate) async fn mark_node(client: &Client, node: &Node, description: &NodeDescription) -> anyhow::Result<()> {
+    // The server sets this label if it finds none, and that write would replace the description's value.
+    let has_role = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(CONTROL_PLANE));
+    let awaits_role = description.is_server() && description.labels.contains_key(CONTROL_PLANE) && !has_role;
+    ensure!(!awaits_role, "{} does not have its role yet", description.name);
+
     let wanted = NodeMarks { labels: description.labels.clone(), taints: description.taints.clone() };
     if let Some(patch) = patch_for_marks(node, &wanted)? {
         raw::send(client, "PATCH", &format!("/api/v1/nodes/{}", description.name), &patch).await?;
@@ -73,18 +79,28 @@ fn parse_taint(text: &str) -> Option<Taint> {
 
 /// Takes a server out of the store's members.
 pub(crate) async fn delete_member(client: &Client, node: &DevNode) -> anyhow::Result<()> {
-    delete(client, &admin_api::paths::server_path(&node.name)).await
+    delete(client, &admin_api::paths::server_path(&node.name), &json!({})).await
 }
 
+/// The node has kept its pods for a next start. They go too, so that their controllers replace them at once.
 pub(crate) async fn delete_node(client: &Client, node: &DevNode) -> anyhow::Result<()> {
-    delete(client, &format!("/api/v1/nodes/{}", node.name)).await
+    delete(client, &format!("/api/v1/nodes/{}", node.name), &json!({})).await?;
+
+    let pods: Option<Value> =
+        raw::get_object(client, &format!("/api/v1/pods?fieldSelector=spec.nodeName={}", node.name)).await?;
+    for pod in pods.iter().filter_map(|list| list["items"].as_array()).flatten() {
+        let [namespace, name] = ["namespace", "name"].map(|key| pod["metadata"][key].as_str().unwrap_or_default());
+        delete(client, &format!("/api/v1/namespaces/{namespace}/pods/{name}"), &json!({"gracePeriodSeconds": 0}))
+            .await?;
+    }
+    Ok(())
 }
 
-async fn delete(client: &Client, path: &str) -> anyhow::Result<()> {
+async fn delete(client: &Client, path: &str, options: &Value) -> anyhow::Result<()> {
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     let deadline = Instant::now() + RETRY_LIMIT;
     loop {
-        match raw::send(client, "DELETE", path, &json!({})).await {
+        match raw::send(client, "DELETE", path, options).await {
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             // The server that has left may have led, or have answered.
             Err(_) if Instant::now() < deadline => backoff.wait().await,

@@ -24,6 +24,8 @@ const FILE: &str = "cluster.json";
 /// <https://www.rfc-editor.org/rfc/rfc2544#appendix-C.2.2>.
 const NETWORKS: [u8; 2] = [198, 19];
 /// On the servers.
+/// With its name, this gives a cluster's name in kubeconfigs.
+pub const CONTEXT_PREFIX: &str = "coracle-";
 pub(crate) const API_PORT: u16 = 6443;
 /// The last part of a node's address is its number plus one of these.
 const SERVERS_FROM: u8 = 10;
@@ -205,7 +207,7 @@ impl DevCluster {
 
     /// The name of the context, the cluster and the user in kubeconfigs.
     pub fn context(&self) -> String {
-        format!("coracle-{}", self.name)
+        format!("{CONTEXT_PREFIX}{}", self.name)
     }
 
     /// The host's address in the nodes' network.

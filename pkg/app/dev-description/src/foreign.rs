@@ -18,7 +18,7 @@ pub(crate) fn cluster_name(field: &FileField<'_>, context: &FileContext) -> Opti
         return context.name.clone();
     }
 
-    let text = field.text()?;
+    let Some(text) = field.text() else { return context.default_name.clone() };
     let plain: String = text.to_lowercase().replace(['.', '_'], "-").chars().take(NAME_MAX).collect();
     let name = field.accept(parse_name(plain.trim_matches('-')))?;
     if name != text {

@@ -34,6 +34,8 @@ pub struct Manifest {
 pub struct FileContext {
     /// The cluster's name on the command line.
     pub name: Option<String>,
+    /// The cluster's name if the file has none either.
+    pub default_name: Option<String>,
     pub file_directory: PathBuf,
     pub working_directory: PathBuf,
     /// Has a directory for each named volume.

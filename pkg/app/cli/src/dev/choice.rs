@@ -3,15 +3,23 @@
 use std::os::unix::process::CommandExt as _;
 
 use anyhow::{Context as _, anyhow, ensure};
-use dev_cluster::other_account;
 use dev_cluster::record::{DevCluster, DevNode};
+use dev_cluster::{lifecycle, other_account};
 
 pub const DEFAULT_NAME: &str = "dev";
 
-pub fn name_or_default(given: Option<&str>) -> String {
-    match (given, &dev_cluster::cluster_names()[..]) {
+/// The one rule of all commands: the given name, the cluster that kubectl uses, the only cluster, or the default.
+pub fn name(given: Option<&str>) -> String {
+    // A kubeconfig that cannot be read points at no cluster.
+    let current = || lifecycle::current_cluster().ok().flatten();
+    given.map_or_else(|| choose(current(), &dev_cluster::cluster_names()), str::to_owned)
+}
+
+fn choose(current: Option<String>, all: &[String]) -> String {
+    match (current.filter(|name| all.contains(name)), all) {
+        (Some(current), _) => current,
         (None, [only]) => only.clone(),
-        _ => given.unwrap_or(DEFAULT_NAME).to_owned(),
+        (None, _) => DEFAULT_NAME.to_owned(),
     }
 }
 
@@ -48,4 +56,23 @@ pub async fn running_nodes(cluster: &DevCluster) -> anyhow::Result<Vec<DevNode>>
     let (on, _) = cluster.nodes_by_power().await;
     ensure!(!on.is_empty(), not_running(cluster));
     Ok(on)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_of_kubectl_comes_first_and_then_the_only_one() {
+        for (current, all, wanted) in [
+            (Some("shop"), &["dev", "shop"][..], "shop"),
+            (Some("gone"), &["shop"], "shop"),
+            (None, &["shop"], "shop"),
+            (None, &["shop", "blog"], "dev"),
+            (Some("gone"), &[], "dev"),
+        ] {
+            let all: Vec<String> = all.iter().map(ToString::to_string).collect();
+            assert_eq!(choose(current.map(str::to_owned), &all), wanted, "{current:?} {all:?}");
+        }
+    }
 }

@@ -11,9 +11,13 @@ pub async fn load(cluster: &DevCluster, wanted: &[String], restarts: bool) -> an
     let on = choice::running_nodes(cluster).await?;
     let mut names = Vec::new();
     for image in wanted {
-        let loaded = with_progress(async |progress| images::load(cluster, &on, image, progress).await).await?;
+        let loaded = with_progress(async |progress| images::load(cluster, &on, image, progress).await).await;
+        let loaded = match image.as_str() {
+            "docker-image" | "image-archive" => loaded.with_context(|| format!("leave out kind's word {image}"))?,
+            _ => loaded?,
+        };
         for name in &loaded {
-            println!("Loaded {name}");
+            println!("Loaded {name} into the cluster {}", cluster.name);
         }
         names.extend(loaded);
     }

@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt as _;
 
 use anyhow::{Context as _, ensure};
 use config::dev::{DevClusterCommand, DevCommand};
-use dev_cluster::record::DevCluster;
+use dev_cluster::record::{CONTEXT_PREFIX, DevCluster};
 use dev_cluster::{lifecycle, other_account};
 use futures::future::LocalBoxFuture;
 
@@ -19,7 +19,7 @@ pub fn run(command: DevCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
         match command {
             DevCommand::Up(options) => up::run(&options).await,
-            DevCommand::Down { name, all: false } => down(name.as_deref().unwrap_or(choice::DEFAULT_NAME)).await,
+            DevCommand::Down { name, all: false } => down(name.as_deref()).await,
             DevCommand::Down { name, all: true } => {
                 ensure!(name == std::env::var("CORACLE_DEV_CLUSTER").ok(), "give a name or --all, not both");
                 down_all().await
@@ -30,8 +30,14 @@ pub fn run(command: DevCommand) -> LocalBoxFuture<'static, anyhow::Result<()>> {
     })
 }
 
+/// Whether this is the name that kubeconfigs have for one of the caller's development clusters.
+pub(crate) fn is_own(name_in_kubeconfig: &str) -> bool {
+    let name = name_in_kubeconfig.strip_prefix(CONTEXT_PREFIX);
+    dev_cluster::cluster_names().iter().any(|own| Some(own.as_str()) == name)
+}
+
 async fn run_on_cluster(command: DevClusterCommand) -> anyhow::Result<()> {
-    let name = choice::name_or_default(command.cluster_name());
+    let name = choice::name(command.cluster_name());
     let Some(cluster) = choice::find(&name)? else {
         let failed = dev_cluster::caller::failed_directory(&name)?;
         return match command {
@@ -53,7 +59,10 @@ async fn run_on_cluster(command: DevClusterCommand) -> anyhow::Result<()> {
         DevClusterCommand::Load { images, restart, .. } => images::load(&cluster, &images, restart).await?,
         DevClusterCommand::Prune(_) => {
             choice::running_nodes(&cluster).await?;
-            println!("Freed {}.", indicatif::HumanBytes(dev_cluster::images::prune(&cluster).await?));
+            println!(
+                "Freed {} in the cluster {name}.",
+                indicatif::HumanBytes(dev_cluster::images::prune(&cluster).await?)
+            );
         }
         DevClusterCommand::Logs { target, follow } => {
             logs::print(&cluster.log_path(&cluster.node(&target.node)?.name), follow).await?
@@ -69,7 +78,7 @@ async fn run_on_cluster(command: DevClusterCommand) -> anyhow::Result<()> {
                 "off" => lifecycle::power_off(&cluster, &node).await?,
                 _ => lifecycle::power_on(&cluster, &node).await?,
             }
-            println!("{} is {state}.", node.name);
+            println!("{} is {state} in the cluster {name}.", node.name);
         }
         DevClusterCommand::Config(_) => print!("{}", dev_description::to_yaml(&name, &cluster.description)?),
         DevClusterCommand::Kubeconfig(_) => {
@@ -83,9 +92,17 @@ async fn run_on_cluster(command: DevClusterCommand) -> anyhow::Result<()> {
 }
 
 /// Scripts remove a cluster whether or not it came up. So a missing one is no error, and no other takes its place.
-async fn down(name: &str) -> anyhow::Result<()> {
+async fn down(given: Option<&str>) -> anyhow::Result<()> {
+    let name = &choice::name(given);
     match choice::find(name)? {
         Some(cluster) => {
+            // After a failed `up` or an earlier `down`, kubectl uses a cluster that has nothing to do with a script.
+            ensure!(
+                given.is_some()
+                    || name == choice::DEFAULT_NAME
+                    || crate::ask(&format!("Remove the cluster {name} with all its data?")),
+                "nothing was removed: confirm it, or name the cluster: `coracle dev down {name}`"
+            );
             remove(&cluster).await?;
             print_context();
         }

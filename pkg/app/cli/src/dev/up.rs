@@ -25,8 +25,7 @@ pub async fn run(options: &UpOptions) -> anyhow::Result<()> {
     let begun = Instant::now();
     let read = |file: &Path| read_file(file, options).with_context(|| file.display().to_string());
     let of_file = options.config.as_deref().map(read).transpose()?;
-    let name =
-        options.name.clone().or_else(|| of_file.as_ref()?.name.clone()).unwrap_or_else(|| DEFAULT_NAME.to_owned());
+    let name = choice::name(options.name.as_deref().or_else(|| of_file.as_ref()?.name.as_deref()));
     let present = choice::find(&name)?;
     let mut request = of_file.or_else(|| present.as_ref().map(unchanged)).unwrap_or_default();
     dev_description::apply_flags(&mut request, options)?;
@@ -68,6 +67,7 @@ fn read_file(file: &Path, options: &UpOptions) -> anyhow::Result<ClusterRequest>
     let context = FileContext {
         // The nodes have the same names whether or not the default is spelt out.
         name: options.name.clone().filter(|name| name != DEFAULT_NAME),
+        default_name: Some(choice::name(options.name.as_deref())).filter(|name| name != DEFAULT_NAME),
         file_directory: working_directory.join(file.parent().unwrap_or(file)),
         working_directory,
         volumes_directory: caller::volumes_directory()?,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use apimachinery::tree::json;
+use component_base::cleanup::remove_tree;
 use config::dev::{HostMount, NodeAction};
 use futures::future::join_all;
 use rustix::process::Pid;
@@ -44,9 +45,8 @@ pub(crate) async fn act(cluster: &DevCluster, action: NodeAction, names: &[Strin
     if matches!(action, NodeAction::Stop | NodeAction::Remove) {
         host_network::remove(cluster).await?;
     }
-    if action == NodeAction::Remove && files(cluster).exists() {
-        // The nodes' mounts have ended with their namespaces, so this cannot reach the user's directories.
-        fs::remove_dir_all(files(cluster)).with_context(|| files(cluster).display().to_string())?;
+    if action == NodeAction::Remove {
+        remove_tree(&files(cluster)).with_context(|| files(cluster).display().to_string())?;
         // This goes only with the last cluster.
         let _ = fs::remove_dir(SYSTEM_DIRECTORY);
     }
@@ -119,10 +119,7 @@ impl NodeSandbox<'_> {
     async fn erase(&self) -> anyhow::Result<()> {
         self.kill().await?;
         let bundle = files(self.cluster).join(&self.node.name);
-        if bundle.exists() {
-            fs::remove_dir_all(&bundle).with_context(|| bundle.display().to_string())?;
-        }
-        Ok(())
+        remove_tree(&bundle).with_context(|| bundle.display().to_string())
     }
 
     fn is_created(&self) -> bool {

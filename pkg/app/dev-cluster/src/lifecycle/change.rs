@@ -9,7 +9,7 @@ use dev_description::ClusterRequest;
 use dev_description::plan::{self, ClusterChange};
 use futures::future::LocalBoxFuture;
 
-use super::start;
+use super::{jobs, start};
 use crate::host_settings::HostSettings;
 use crate::readiness::ClusterReadiness;
 use crate::record::{DevCluster, DevNode};
@@ -48,6 +48,7 @@ pub fn update<'a>(
         remove_nodes(&mut present, &changes, progress).await?;
         if !rebooted.is_empty() {
             progress("shutting nodes down");
+            jobs::suspend(&present).await;
             driver::end(&present, NodeAction::ShutDown, &rebooted).await?;
         }
         wanted.save()?;
@@ -110,7 +111,7 @@ async fn remove_nodes(
     Ok(())
 }
 
-async fn answers(cluster: &DevCluster) -> bool {
+pub(super) async fn answers(cluster: &DevCluster) -> bool {
     let Ok(client) = client::from_kubeconfig(&cluster.own_kubeconfig()).await else { return false };
     matches!(tokio::time::timeout(crate::control::ANSWER_LIMIT, client::raw::get(&client, "/readyz")).await, Ok(Ok(_)))
 }

@@ -1,18 +1,21 @@
 //! Creates, changes, starts, stops and removes clusters.
 
 mod change;
+mod jobs;
 mod start;
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, ensure};
+use component_base::cleanup::remove_tree;
 use config::dev::NodeAction;
 use dev_description::ClusterRequest;
 use futures::future::LocalBoxFuture;
 
 pub use self::change::update;
 pub use crate::readiness::ClusterReadiness;
-use crate::record::{DevCluster, DevNode};
+use crate::record::{CONTEXT_PREFIX, DevCluster, DevNode};
 use crate::{Progress, caller, contexts, driver, forwarder, host_ports, kubeconfig, other_account, readiness};
 
 /// Only the logs remain of a cluster that cannot be created, unless the request retains it.
@@ -79,6 +82,7 @@ pub fn stop(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<()>> {
     Box::pin(async move {
         let _turn = cluster.lock()?;
         driver::authorize(cluster.driver).await?;
+        jobs::suspend(cluster).await;
         driver::end(cluster, NodeAction::Stop, &cluster.nodes()).await?;
         forwarder::quit(cluster).await
     })
@@ -94,13 +98,28 @@ pub fn down(cluster: &DevCluster) -> LocalBoxFuture<'_, anyhow::Result<()>> {
 
 /// The context that kubectl uses: that of the first file that names one.
 pub fn current_context() -> anyhow::Result<Option<String>> {
-    let listed = caller::kubeconfig_variable().unwrap_or_default();
-    for file in std::iter::once(caller::kubeconfig()?).chain(std::env::split_paths(&listed)) {
+    for file in kubeconfig_files()? {
         if let Some(context) = kubeconfig::current_context(&kubeconfig::read(&file)?) {
             return Ok(Some(context.to_owned()));
         }
     }
     Ok(None)
+}
+
+/// The name of the development cluster to which that context leads, if it seems to be one.
+pub fn current_cluster() -> anyhow::Result<Option<String>> {
+    let Some(context) = current_context()? else { return Ok(None) };
+    for file in kubeconfig_files()? {
+        if let Some(cluster) = kubeconfig::cluster_of(&kubeconfig::read(&file)?, &context) {
+            return Ok(cluster.strip_prefix(CONTEXT_PREFIX).map(str::to_owned));
+        }
+    }
+    Ok(None)
+}
+
+fn kubeconfig_files() -> anyhow::Result<Vec<PathBuf>> {
+    let listed = caller::kubeconfig_variable().unwrap_or_default();
+    Ok(std::iter::once(caller::kubeconfig()?).chain(std::env::split_paths(&listed)).collect())
 }
 
 /// The record goes last, so that a failed removal can be repeated.
@@ -112,8 +131,8 @@ async fn remove(cluster: &DevCluster) -> anyhow::Result<()> {
     remove_directory(&cluster.directory)
 }
 
-fn remove_directory(directory: &std::path::Path) -> anyhow::Result<()> {
-    fs::remove_dir_all(directory).with_context(|| directory.display().to_string())?;
+fn remove_directory(directory: &Path) -> anyhow::Result<()> {
+    remove_tree(directory).with_context(|| directory.display().to_string())?;
     // These go only with the last cluster.
     let _ = fs::remove_dir(caller::clusters_directory()?);
     let _ = fs::remove_dir(caller::SYSTEM_DIRECTORY);

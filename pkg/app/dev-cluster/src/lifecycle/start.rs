@@ -61,6 +61,7 @@ pub(super) async fn bring_up(
         let readiness = readiness::wait(cluster, &started, limit, progress).await?;
         if !is_new {
             image_ledger::sync(cluster, &cluster.nodes()).await;
+            super::jobs::resume(cluster).await;
         }
         Ok(readiness)
     };

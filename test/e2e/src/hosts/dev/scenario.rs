@@ -37,14 +37,21 @@ fn run(laptop: &Laptop) -> anyhow::Result<()> {
     let processes = laptop.host.processes();
     let used = || {
         laptop.up("big --servers 3")?;
-        laptop.up("--agents 1 --mount /etc/coracle/project:/project:ro")?;
+        laptop.up("dev --agents 1 --mount /etc/coracle/project:/project:ro")?;
         [inner_loop, registry, roaming, restart, failover].iter().try_for_each(|step| step(laptop))
     };
     used().inspect_err(|_| laptop.explain())?;
     let refusal = laptop.up("wrong -- --no-such-flag").err().map(|error| error.to_string()).unwrap_or_default();
     ensure!(refusal.contains("--no-such-flag"), "{refusal}");
     laptop.sh("coracle dev logs wrong | grep -e --no-such-flag")?;
-    laptop.sh("coracle dev down && coracle dev down --all")?;
+    // kubectl still uses `big`, which the script of the failed `up` does not mean.
+    let refusal = laptop.sh("coracle dev down").err().map(|error| error.to_string()).unwrap_or_default();
+    ensure!(refusal.contains("`coracle dev down big`"), "{refusal}");
+    let said = laptop.sh("kubectl config use-context coracle-dev && coracle dev down && coracle dev down --all")?;
+    ensure!(
+        said.split_once("Removed the cluster dev.").is_some_and(|(_, rest)| rest.contains("cluster big.")),
+        "{said}"
+    );
     let after = laptop.sh(STATE)?;
     let only_in = |text: &str, other: &str| {
         text.lines().filter(|line| !other.lines().any(|same| same == *line)).collect::<Vec<_>>().join("\n")
@@ -131,18 +138,38 @@ fn roaming(laptop: &Laptop) -> anyhow::Result<()> {
 fn restart(laptop: &Laptop) -> anyhow::Result<()> {
     // The files of a user without root stay theirs.
     let log = "/var/lib/coracle-dev/clusters/dev/server-1.log";
+    let pods = "kubectl get pods -l app=web --field-selector=status.phase=Running -o name";
+    laptop.until("kubectl get pods -l app=web --no-headers | wc -l", "2")?;
+    let before = laptop.sh(pods)?;
+    laptop.sh(
+        "kubectl create job work --image=web && kubectl wait job work --for=jsonpath={.status.ready}=1 --timeout=90s",
+    )?;
+
     laptop.sh(&format!("coracle dev stop && chown 1000 {log}"))?;
     let listed = laptop.sh("coracle dev list | awk '{print $1, $NF}'")?;
     ensure!(listed == "NAME STATE\nbig running\ndev stopped", "{listed}");
     laptop.sh("coracle dev start")?;
     ensure!(laptop.sh(&format!("stat -c %u {log}"))? == "1000", "root has taken the log");
-    works(laptop)
+    works(laptop)?;
+
+    laptop.sh("kubectl wait pod -l app=web --for=condition=Ready --timeout=90s")?;
+    ensure!(laptop.sh(pods)? == before, "the pods are not the same");
+    laptop.until(
+        "kubectl get job work -o 'jsonpath=ready={.status.ready} ended={.status.failed}{.status.succeeded}.'",
+        "ready=1 ended=.",
+    )?;
+    laptop.sh("kubectl delete job work").map(drop)
 }
 
 /// The other cluster wants the same port. Its pod leaves a server that loses its power.
 fn failover(laptop: &Laptop) -> anyhow::Result<()> {
     laptop.sh("kubectl config use-context coracle-big")?;
-    laptop.sh("coracle dev load --cluster big /var/lib/coracle/web-v1.tar")?;
+    for line in ["load /var/lib/coracle/web-v1.tar", "up"] {
+        let said = laptop.sh(&format!("coracle dev {line}"))?;
+        ensure!(said.contains("cluster big"), "{line}: {said}");
+    }
+    let server = |command: &str| laptop.sh(&format!("coracle {command} | grep -o 'https://[0-9.:]*'"));
+    ensure!(server("kubeconfig --kubeconfig $KUBECONFIG")? == server("dev kubeconfig big")?, "the kubeconfigs differ");
     laptop.sh("kubectl cordon server-2 server-3 && kubectl create deployment web --image=web")?;
     laptop.sh("kubectl create service nodeport web --tcp=8080 --node-port=30080")?;
     laptop.until("coracle dev ports big", "localhost:40080")?;
