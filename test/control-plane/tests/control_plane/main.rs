@@ -18,6 +18,7 @@ mod permits;
 mod policy_types;
 mod quotas;
 mod races;
+mod refused_pods;
 mod running;
 mod scheduling;
 mod service_cidrs;

@@ -154,3 +154,34 @@ async fn only_listed_pods_are_deleted_and_lose_their_volumes() {
     until_event(&api, "Fenced").await;
     shutdown.trigger();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_that_cannot_be_deleted_keeps_no_other_in_the_record() {
+    const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
+    let (api, shutdown) = start().await;
+    let mut record = node_with(&api, &["vol-1", "vol-2"]).await;
+    let stuck = record.pods.clone();
+    let other = api.get(&format!("{PODS}/vol-2")).await.expect(200);
+    record.pods.insert(other["metadata"]["uid"].as_str().unwrap().to_owned(), FencingMethod::Watchdog);
+
+    // The first pod stays, and the second takes no status.
+    let rule = |operation: &str, resource: &str, name: &str| json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": [operation], "resources": [resource], "resourceNames": [name] });
+    let rules = [rule("DELETE", "pods", "vol-1"), rule("UPDATE", "pods/status", "vol-2")];
+    let policy = json!({ "matchConstraints": { "resourceRules": rules }, "validations": [{ "expression": "false" }] });
+    let binding = json!({ "policyName": "hold", "validationActions": ["Deny"] });
+    for (plural, spec) in [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)] {
+        api.post(&format!("{ADMISSION}/{plural}"), &json!({ "metadata": { "name": "hold" }, "spec": spec }))
+            .await
+            .expect(201);
+    }
+    until(&api, "/apis/storage.k8s.io/v1/volumeattachments", |_, list| list["items"].get(1).map(drop)).await;
+
+    set_record(&api, &PermitRecord { state: PermitState::Fenced, ..record }).await;
+    until(&api, NODE, |_, node| {
+        let record = PermitRecord::of(&serde_json::from_value(node["metadata"].clone()).unwrap())?;
+        (record.state == PermitState::Fenced && record.pods == stuck).then_some(())
+    })
+    .await;
+    assert_eq!(api.get(&format!("{PODS}/vol-2")).await.code, 404);
+    shutdown.trigger();
+}

@@ -88,8 +88,10 @@ async fn a_secret_holds_a_token_of_its_account() {
     };
     let accounts = format!("{CORE}/serviceaccounts");
     let secrets = format!("{CORE}/secrets");
-    api.post(&accounts, &json!({ "metadata": { "name": "deployer" } })).await.expect(201);
+    // In the order of `kubectl apply` for the files `secret.yaml` and `serviceaccount.yaml`.
+    api.post(&secrets, &secret("nobody", "nobody")).await.expect(201);
     api.post(&secrets, &secret("deployer", "deployer")).await.expect(201);
+    api.post(&accounts, &json!({ "metadata": { "name": "deployer" } })).await.expect(201);
     let data = until(&api, &format!("{secrets}/deployer"), |_, secret| {
         let data = secret["data"].as_object()?;
         let text = |key: &str| String::from_utf8(STANDARD.decode(data.get(key)?.as_str()?).ok()?).ok();
@@ -102,7 +104,6 @@ async fn a_secret_holds_a_token_of_its_account() {
     assert_eq!(claims["sub"], "system:serviceaccount:default:deployer");
     assert_eq!(claims["kubernetes.io/serviceaccount/secret.name"], "deployer");
 
-    api.post(&secrets, &secret("nobody", "nobody")).await.expect(201);
     until(&api, &format!("{secrets}/nobody"), |code, _| (code == 404).then_some(())).await;
     api.delete(&format!("{accounts}/deployer")).await.expect(200);
     until(&api, &format!("{secrets}/deployer"), |code, _| (code == 404).then_some(())).await;
