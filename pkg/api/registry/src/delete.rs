@@ -252,7 +252,10 @@ fn decide(call: &WriteCall<'_>, options: &DeleteOptions, object: &mut Value) -> 
     if grace.is_none() && !held {
         return DeleteAction::Remove;
     }
-    let due = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds);
+    // A pod may ask for any grace period, but times end in the year 9999.
+    let now = jiff::Timestamp::now();
+    let seconds = seconds.min(jiff::Timestamp::MAX.as_second() - now.as_second() - 1);
+    let due = now + jiff::SignedDuration::from_secs(seconds);
     stamp(object, due, seconds);
     let generation = object.generation();
     if generation > 0 {

@@ -79,6 +79,20 @@ async fn a_pod_is_bound_once_and_deleted_gracefully() {
 }
 
 #[tokio::test]
+async fn a_pod_with_an_endless_grace_period_can_be_deleted() {
+    let api = Api::start().await;
+    let mut endless = pod("p");
+    endless["spec"]["nodeName"] = "n1".into();
+    endless["spec"]["terminationGracePeriodSeconds"] = i64::MAX.into();
+    api.post(PODS, &endless).await.expect(201);
+
+    let marked = api.delete(&format!("{PODS}/p")).await.expect(200);
+    assert!(marked.meta_str("deletionTimestamp").starts_with("9999-"), "{marked}");
+    api.delete(&format!("{PODS}/p?gracePeriodSeconds=0")).await.expect(200);
+    assert_eq!(api.get(&format!("{PODS}/p")).await.code, 404);
+}
+
+#[tokio::test]
 async fn a_bound_pod_gets_labels_from_its_binding_and_node() {
     let api = Api::start().await;
     let zone = "topology.kubernetes.io/zone";
