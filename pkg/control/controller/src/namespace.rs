@@ -227,3 +227,25 @@ struct ItemMeta {
 
 /// Counts by name, in the order used in conditions.
 type Counts = BTreeMap<String, usize>;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::fake::Fake;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_has_time_to_delete_the_contents_itself() {
+        let fake = Fake::new();
+        fake.serve("", "v1", "pods", "Pod");
+        fake.serve("", "v1", "namespaces", "Namespace");
+        fake.put("/api/v1/namespaces", json!({ "metadata": { "name": "ns", "deletionTimestamp": Timestamp::now() } }));
+
+        let mut running = std::pin::pin!(run(fake.context()));
+        for (seconds, has_begun) in [(1, false), (5, true)] {
+            assert!(tokio::time::timeout(Duration::from_secs(seconds), &mut running).await.is_err());
+            assert_eq!(fake.requests().contains(&"GET /api/v1/namespaces/ns".to_owned()), has_begun);
+        }
+    }
+}
