@@ -29,7 +29,7 @@ const KUBECTL_VERBS: &str = "annotate api-resources api-versions apply attach au
 
 /// Commands that people expect from k3s, kubeadm and other programs, with advice.
 #[rustfmt::skip]
-const OTHER_HABITS: [(&[&str], &str); 12] = [
+const OTHER_HABITS: [(&[&str], &str); 11] = [
     (&["install", "upgrade", "update", "self-update", "cluster install", "cluster upgrade", "cluster update"],
         "run install.sh of the release on this machine, or `coracle cluster apply` for the machines of a cluster.yaml"),
     (&["uninstall"], "the program coracle-uninstall removes Coracle from this machine"),
@@ -40,7 +40,6 @@ const OTHER_HABITS: [(&[&str], &str); 12] = [
     (&["backup"], "`coracle snapshot save` saves the cluster's objects, and `coracle volume backup` the data of a volume"),
     (&["restore"], "use `coracle recover`"),
     (&["nodes", "pods"], "use `coracle kubectl get`, or `coracle status` for the cluster's health"),
-    (&["token generate"], "use `coracle token create`"),
     (&["dev restart"], "use `coracle dev stop`, and then `coracle dev start`"),
     (&["dev use", "dev switch"], "the commands follow kubectl: `kubectl config use-context coracle-NAME`"),
 ];
