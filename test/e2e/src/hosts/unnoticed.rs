@@ -39,6 +39,8 @@ pub fn restarts_go_unnoticed() -> anyhow::Result<()> {
         let program = hosts[0].program.clone();
         let first = std::env::var_os("CORACLE_PREVIOUS_BINARY").map_or(program.clone(), PathBuf::from);
         hosts.iter_mut().for_each(|host| host.program.clone_from(&first));
+        // Most kernels do not filter bridged packets. Those without the module lack the setting.
+        hosts[1].run("sysctl --ignore net.bridge.bridge-nf-call-iptables=0")?;
         step("nodes are Ready", || start(hosts, 1, ""))?;
         hosts.iter_mut().for_each(|host| host.program.clone_from(&program));
 
