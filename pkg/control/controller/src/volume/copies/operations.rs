@@ -8,7 +8,7 @@ use kube::api::PostParams;
 use tokio::sync::watch;
 use volume_api::files::RepositoryName;
 use volume_api::job::{DAMAGED, JobError, JobOutcome, LOST_DATA, Progress};
-use volume_api::volume_operation::{OperationStatus, VolumeOperation};
+use volume_api::volume_operation::{OperationAction, OperationStatus, VolumeOperation};
 use volume_plan::{Effect, JobFiles, PlannedJob, operation};
 
 use super::VolumeCopyController;
@@ -118,7 +118,9 @@ impl VolumeCopyController {
         operations.replace_status(then.name(), &PostParams::default(), &object).unread().await?;
         if object.status.step.has_ended() {
             let OperationStatus { step, message, .. } = &object.status;
-            tracing::info!(operation = %then.object_key(), result = ?message, "{} of volumes: {}", then.spec.action.noun(), step.describe());
+            // The message of a backup may quote the output of a pod's hook.
+            let result = (then.spec.action != OperationAction::Backup).then(|| format!("{message:.500}"));
+            tracing::info!(operation = %then.object_key(), result, "{} of volumes: {}", then.spec.action.noun(), step.describe());
         }
         Ok(())
     }
