@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use http::{HeaderMap, HeaderName};
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 
 use crate::annotation_reader::{AnnotationReader, flag, number};
 use crate::backend::Backend;
 use crate::headers::cookie;
+use crate::patterns;
 use crate::shares::part_of;
 
 const WEIGHT_TOTAL: u32 = 100;
@@ -33,7 +34,7 @@ pub struct CanaryPolicy {
 impl CanaryPolicy {
     pub fn read(reader: &mut AnnotationReader<'_>) -> Option<Self> {
         reader.nginx("canary", flag).filter(|is_canary| *is_canary)?;
-        let pattern = |text: &str| RegexBuilder::new(text).unicode(false).size_limit(PATTERN_SIZE_MAX).build().ok();
+        let pattern = |text: &str| patterns::builder(text, PATTERN_SIZE_MAX)?.build().ok();
         Some(Self {
             header: reader.nginx("canary-by-header", |text| text.parse().ok()),
             value: reader.text("canary-by-header-value"),

@@ -31,6 +31,7 @@ mod origin;
 pub mod owner;
 mod passthrough;
 pub mod passwords;
+pub mod patterns;
 pub mod ports;
 pub mod protections;
 pub mod proxy;

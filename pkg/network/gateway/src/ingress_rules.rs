@@ -14,11 +14,12 @@ use gateway_proxy::locations::{Location, PathType, literal_start};
 use gateway_proxy::notices::EventNotice;
 use gateway_proxy::owner::RouteOwner;
 use gateway_proxy::passwords::BasicAuthPasswords;
+use gateway_proxy::patterns;
 use gateway_proxy::rule::Rule;
 use gateway_proxy::snippets::{RouteSnippets, Snippet};
 use gateway_proxy::types::{Ingress, PortReference, Secret};
 use gateway_proxy::variables::RouteVariables;
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 
 use crate::annotations::{HttpsUse, IngressSettings, PasswordSource};
 use crate::class::IngressDialect;
@@ -68,9 +69,7 @@ impl CompiledAnnotationCache {
     /// It ignores case, unless it begins with `(?-i)`.
     pub fn pattern(&mut self, text: &str) -> Option<Regex> {
         reuse(&mut self.patterns, text.to_owned(), || {
-            let mut builder = RegexBuilder::new(text);
-            builder.unicode(false).case_insensitive(true).dot_matches_new_line(true);
-            builder.size_limit(PATTERN_SIZE_MAX).dfa_size_limit(PATTERN_SIZE_MAX).build().ok()
+            patterns::builder(text, PATTERN_SIZE_MAX)?.case_insensitive(true).dot_matches_new_line(true).build().ok()
         })
     }
 

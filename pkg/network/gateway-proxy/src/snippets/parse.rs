@@ -2,13 +2,14 @@
 
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderName, StatusCode};
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::Regex;
 
 use super::directives::{
     AccessRule, DirectiveBlock, HeaderTemplate, LocationMatch, RewriteAction, RewriteFlag, Snippet,
 };
 use super::words::{SnippetError, Statement, statements};
 use crate::headers::is_framing;
+use crate::patterns;
 use crate::ranges::parse_range;
 use crate::rewrites::RewriteTarget;
 use crate::variables::VariableTemplate;
@@ -176,10 +177,9 @@ fn location(arguments: &[&str]) -> Result<LocationMatch, SnippetError> {
 }
 
 fn pattern(text: &str, ignores_case: bool) -> Result<Regex, SnippetError> {
-    let mut builder = RegexBuilder::new(text);
-    builder.unicode(false).case_insensitive(ignores_case).dot_matches_new_line(true);
-    builder.size_limit(PATTERN_SIZE_MAX).dfa_size_limit(PATTERN_SIZE_MAX);
-    builder.build().map_err(|_| SnippetError::Pattern(text.to_owned()))
+    let built = patterns::builder(text, PATTERN_SIZE_MAX)
+        .and_then(|mut builder| builder.case_insensitive(ignores_case).dot_matches_new_line(true).build().ok());
+    built.ok_or_else(|| SnippetError::Pattern(text.to_owned()))
 }
 
 #[cfg(test)]
