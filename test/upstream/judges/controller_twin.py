@@ -1,4 +1,4 @@
-"""Plays seeded stories of a user against two clusters, and compares the settled results after each step.
+"""Plays seeded stories of a user against two clusters, and compares the settled results and the states on the way after each step.
 
 test/upstream/controller-twin starts the clusters and describes the options.
 """
@@ -8,6 +8,7 @@ import difflib
 import sys
 import threading
 import time
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
 from server import Server
@@ -15,6 +16,7 @@ from stories import listed
 from stories.apps import DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet
 from stories.batch import CronJob, Job
 from stories.garbage import Garbage
+from stories.passing import State, replay, surprises
 from stories.results import COMPARED, results
 from stories.scheduling import PRIORITY_CLASSES, Scheduling
 from stories.stage import Refused, WatchedCluster
@@ -30,6 +32,8 @@ PATIENCE = 16
 STEP_LIMIT = 180
 # The peer's controllers miss some changes until their next periodic pass, which the twin brings forward. Coracle gets no such help.
 RESYNCED = ["Deployment", "StatefulSet", "DaemonSet", "CronJob", "Job", "PodDisruptionBudget"]
+# For each surprise on the way and each step that had it: whether Coracle did, and whether Kubernetes did.
+SURPRISES: dict[str, list[tuple[bool, bool]]] = defaultdict(list)
 
 
 def subject_of(seed: int) -> type[User]:
@@ -73,6 +77,19 @@ def settle(ours: User, theirs: User, changed: threading.Event, known: set[str]) 
     return ["the clusters do not come to rest", *differences(ours, theirs)]
 
 
+def on_the_way(users: tuple[User, User], states: list[State]) -> list[str]:
+    """Replays the step from the `states` before it, which it advances. Returns the surprises that only Coracle had."""
+    seen = []
+    for side, user in enumerate(users):
+        passed = replay(states[side], user.stage.take_history())
+        states[side] = passed[-1]
+        seen.append(surprises(passed))
+
+    for line in seen[0] | seen[1]:
+        SURPRISES[line].append((line in seen[0], line in seen[1]))
+    return [f"Coracle, on the way: {line}" for line in sorted(seen[0] - seen[1])]
+
+
 def play(seed: int, clusters: list[WatchedCluster]) -> tuple[int, bool]:
     """Returns the number of steps, and whether the clusters agreed after each."""
     changed = threading.Event()
@@ -80,11 +97,13 @@ def play(seed: int, clusters: list[WatchedCluster]) -> tuple[int, bool]:
     ours, theirs = (subject_of(seed)(cluster.open(namespace, changed), seed) for cluster in clusters)
     told: list[str] = []
     known: set[str] = set()
+    states = [State(), State()]
     try:
         for step, _ in zip(ours.story(), theirs.story()):
             found = settle(ours, theirs, changed, known)
-            told += [f"{ours.stage.step}. {step}", *[f"    {line}" for line in found if line not in known][:20]]
-            known.update(found)
+            passed = on_the_way((ours, theirs), states)
+            told += [f"{ours.stage.step}. {step}", *[f"    {line}" for line in passed + found if line not in known][:20]]
+            known.update(passed + found)
             # Different fields must not hide what follows, so the story goes on while both clusters have the same objects.
             if any(" = " not in line for line in found):
                 break
@@ -122,6 +141,8 @@ def main() -> int:
 
     for difference, stories in sorted(listed.needed.items()):
         print(f"Listed, in {len(stories)} stories: {difference}")
+    for line, steps in sorted(SURPRISES.items()):
+        print(f"On the way, in {sum(ours for ours, _ in steps)} steps of Coracle and {sum(theirs for _, theirs in steps)} of Kubernetes: {line}")
     failed = [seed for seed, (_, agreed) in zip(seeds, outcomes) if not agreed]
     print(f"{len(seeds)} stories with {sum(steps for steps, _ in outcomes)} steps; {len(failed)} differ", *failed)
     return 1 if failed else 0

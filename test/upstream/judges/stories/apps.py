@@ -11,7 +11,7 @@ class ServingUser(WorkloadUser):
         return [self.roll, self.recreate, self.recreate, self.remove_pod, self.end_pod, self.flip_readiness, self.relabel_pod, self.disown]
 
     def base_spec(self, **more: Json) -> Json:
-        return {"selector": {"matchLabels": APP}, "template": self.template(), "minReadySeconds": self.one_of(0, 60), **more}
+        return {"selector": {"matchLabels": APP}, "template": self.template(), "minReadySeconds": self.one_of(0, 540), **more}
 
     def roll(self, quality: str = "v") -> Steps:
         image = f"{quality}{self.stage.step}"
@@ -22,6 +22,21 @@ class ServingUser(WorkloadUser):
 
     def roll_broken(self) -> Steps:
         return self.roll("broken")
+
+    def roll_crashing(self) -> Steps:
+        """An update whose pod turns Ready and crashes. Only minReadySeconds saves the old pods."""
+        yield from self.roll("crashing")
+        if not (pod := self.pick([pod for pod in self.stage.all("Pod") if pod["spec"]["containers"][0]["image"].startswith("crashing")])):
+            return
+
+        if self.workload["spec"].get("minReadySeconds"):
+            self.nodes.report(pod, True, just_now=True)
+            self.nodes.report(pod, False, just_now=True)
+            yield f"let {self.title(pod)} be ready for an instant"
+        self.nodes.report(pod, True, just_now=True)
+        yield f"let {self.title(pod)} turn ready"
+        self.nodes.report(pod, False, just_now=True)
+        yield "let it crash"
 
     def undo(self) -> Steps:
         """Restores a revision of the history, as `kubectl rollout undo --to-revision` does."""
@@ -81,6 +96,9 @@ class Deployment(ServingUser):
         return [*super().verbs(), self.roll, self.roll_broken, self.undo, self.undo, self.scale, self.scale, self.pause, self.stall, self.expose,
                 self.set_budget, self.delete_replica_set]
 
+    def end(self) -> Steps:
+        return self.roll_crashing()
+
     def pause(self) -> Steps:
         yield from self.change(paused=True)
         for verb in self.random.sample([self.roll, self.scale, self.undo, self.recreate], 2):
@@ -111,6 +129,9 @@ class StatefulSet(ServingUser):
 
     def retention(self) -> Json:
         return {when: self.one_of("Retain", "Delete") for when in ("whenDeleted", "whenScaled")}
+
+    def end(self) -> Steps:
+        return self.roll_crashing()
 
     def next_spec(self) -> Json:
         spec = self.workload["spec"]

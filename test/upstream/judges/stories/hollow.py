@@ -60,7 +60,7 @@ class HollowNodes:
     def start(self, pod: Json) -> None:
         self.served.add(uid_of(pod))
         address = f"10.42.0.{len(self.served)}"
-        is_sound = not pod["spec"]["containers"][0]["image"].startswith("broken")
+        is_sound = not pod["spec"]["containers"][0]["image"].startswith(("broken", "crashing"))
         self.report(pod, is_sound, podIP=address, podIPs=[{"ip": address}])
 
     def stop(self, pod: Json) -> None:
@@ -69,7 +69,7 @@ class HollowNodes:
             self.report(pod, False, exit_code=143)
         self.stage.delete(pod, gracePeriodSeconds=0)
 
-    def report(self, pod: Json, ready: bool, exit_code: int | None = None, **more: Json) -> None:
+    def report(self, pod: Json, ready: bool, exit_code: int | None = None, just_now: bool = False, **more: Json) -> None:
         born = self.stage.born[uid_of(pod)]
         if exit_code is None:
             phase, state = "Running", {"running": {"startedAt": long_ago(born)}}
@@ -81,7 +81,7 @@ class HollowNodes:
         containers = [{"name": container["name"], "image": container["image"], "imageID": "", "ready": ready, "restartCount": born, "state": state,
                        "resources": container["resources"], "allocatedResources": container["resources"].get("requests", {})}
                       for container in pod["spec"]["containers"]]
-        conditions = [{"type": "Ready", "status": str(ready), "lastTransitionTime": long_ago(born)}]
+        conditions = [{"type": "Ready", "status": str(ready), "lastTransitionTime": timestamp(time.time()) if just_now else long_ago(born)}]
         status = {"phase": phase, "startTime": long_ago(born), "conditions": conditions, "containerStatuses": containers, **more}
         # The pod may be gone, or another may have its name.
         self.stage.patch(pod, {"metadata": {"uid": uid_of(pod)}, "status": status}, "/status", "strategic-merge", allow=(404, 409, 422))

@@ -3,6 +3,7 @@
 import json
 import threading
 import time
+from collections import deque
 
 from server import Json, Server
 
@@ -62,6 +63,8 @@ class Stage:
         self.step = 0
         self.events = 0
         self.objects: dict[str, Json] = {}
+        # The events that the twin has not replayed yet, in the order of their arrival.
+        self.history: deque[tuple[str, Json]] = deque()
         # The step in which each UID appeared. It tells a kept object from a replaced one.
         self.born: dict[str, int] = {}
         # Replacements for the hashes and random names that each cluster chooses for itself.
@@ -82,8 +85,12 @@ class Stage:
             self.objects.pop(uid_of(item), None)
         else:
             self.objects[uid_of(item)] = item
+        self.history.append((event, item))
         self.events += 1
         self.changed.set()
+
+    def take_history(self) -> list[tuple[str, Json]]:
+        return [self.history.popleft() for _ in range(len(self.history))]
 
     def all(self, *kinds: str) -> list[Json]:
         return [item for item in self.objects.copy().values() if item["kind"] in kinds]

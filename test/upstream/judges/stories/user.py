@@ -39,6 +39,9 @@ class User:
     def verbs(self) -> list[Verb]:
         raise NotImplementedError
 
+    def end(self) -> Steps:
+        yield from ()
+
     def story(self) -> Steps:
         for labels in self.node_labels:
             self.nodes.add(**labels)
@@ -46,6 +49,7 @@ class User:
         yield from self.begin()
         while self.stage.step < STEPS:
             yield from self.random.choice(self.verbs())()
+        yield from self.end()
 
     def one_of(self, *choices: Json) -> Json:
         return self.random.choice(choices)
