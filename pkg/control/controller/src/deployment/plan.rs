@@ -18,7 +18,7 @@ pub(super) fn available(set: &ReplicaSet) -> i32 {
 }
 
 fn total<'a>(sets: impl IntoIterator<Item = &'a ReplicaSet>) -> i32 {
-    sets.into_iter().map(size).sum()
+    sets.into_iter().map(size).fold(0, i32::saturating_add)
 }
 
 /// The next size of the new ReplicaSet, given all sets (including the new one).
@@ -27,7 +27,7 @@ pub(super) fn new_set_size(deployment: &Deployment, current: i32, all: &[Replica
     if !is_rolling(deployment) {
         return wanted;
     }
-    let max_total = wanted + fenceposts(deployment).0;
+    let max_total = wanted.saturating_add(fenceposts(deployment).0);
     let room = max_total - total(all);
     if room <= 0 {
         return current;
@@ -40,7 +40,7 @@ pub(super) fn new_set_size(deployment: &Deployment, current: i32, all: &[Replica
 pub(super) fn shrink_old(deployment: &Deployment, new: &ReplicaSet, old: &[ReplicaSet]) -> Sizes {
     let min_available = replicas(deployment) - max_unavailable(deployment);
     let new_unavailable = size(new) - available(new);
-    let spare = total(old) + size(new) - min_available - new_unavailable;
+    let spare = (total(old) - min_available).saturating_add(size(new) - new_unavailable);
     if total(old) == 0 || spare <= 0 {
         return Vec::new();
     }
@@ -103,9 +103,9 @@ fn is_saturated(deployment: &Deployment, set: &ReplicaSet) -> bool {
 
 fn proportional(deployment: &Deployment, sets: &[ReplicaSet], mut active: Vec<usize>) -> Sizes {
     let wanted = replicas(deployment);
-    let max_replicas = wanted + fenceposts(deployment).0;
+    let max_replicas = wanted.saturating_add(fenceposts(deployment).0);
     let allowed = if wanted > 0 { max_replicas } else { 0 };
-    let to_add = allowed - active.iter().map(|i| size(&sets[*i])).sum::<i32>();
+    let to_add = allowed - total(active.iter().map(|i| &sets[*i]));
     // The largest first; among equals the newest when growing and the oldest when shrinking.
     let created = |i: usize| sets[i].metadata.creation_timestamp.clone();
     active.sort_stable_by(|a, b| {
@@ -227,6 +227,11 @@ mod tests {
             [(0, 0), (1, 0)]
         );
         assert_eq!(shrink_old(&d, &set(9, 4, 4, 10, 13), &[set(2, 4, 4, 10, 13), set(1, 4, 4, 10, 13)]), [(1, 0)]);
+    }
+
+    #[test]
+    fn the_largest_number_of_replicas_does_not_overflow() {
+        assert_eq!(new_set_size(&deployment(i32::MAX, "25%", "25%"), 0, &[]), i32::MAX);
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub(super) fn revision(metadata: &ObjectMeta) -> i64 {
 
 /// The revision of the newest template, higher than all `old` ones.
 pub(super) fn next_revision(old: &[ReplicaSet]) -> i64 {
-    old.iter().map(|set| revision(&set.metadata)).max().unwrap_or(0) + 1
+    old.iter().map(|set| revision(&set.metadata)).max().unwrap_or(0).saturating_add(1)
 }
 
 /// Updates the annotations of the new ReplicaSet; returns true if any changed.
@@ -82,7 +82,7 @@ fn remember(annotations: &mut BTreeMap<String, String>, old: &str) {
 
 fn replica_annotations(deployment: &Deployment) -> (String, String) {
     let desired = strategy::replicas(deployment);
-    (desired.to_string(), (desired + strategy::fenceposts(deployment).0).to_string())
+    (desired.to_string(), desired.saturating_add(strategy::fenceposts(deployment).0).to_string())
 }
 
 /// Records the deployment size that the set was sized for; returns true if that changed.

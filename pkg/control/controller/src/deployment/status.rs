@@ -80,7 +80,7 @@ pub(super) fn note_paused(deployment: &Deployment, status: &mut DeploymentStatus
 }
 
 fn sum<'a>(sets: impl Iterator<Item = &'a ReplicaSet>, count: impl Fn(&ReplicaSet) -> i32) -> i32 {
-    sets.map(count).sum()
+    sets.map(count).fold(0, i32::saturating_add)
 }
 
 /// Replica counts and availability, from the status of the ReplicaSets. `before` is the status as of this point of the
