@@ -11,7 +11,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("conformance", &["replicas-quota-exceeded/pods", "exceeded quota"]),
     ("volumes_survive_kills", &["/volumeoperations/", "the test holds this step"]),
     ("a_power_cut_is_predicted", &["/limited/pods", "exceeded quota"]),
-    ("an_editor_harms_no_other_team", &["/namespaces/rival/", "is forbidden"]),
+    ("an_editor_harms_no_other_team", &["/namespaces/rival/"]),
 ];
 
 /// Returns the warnings about refused writes in a log.

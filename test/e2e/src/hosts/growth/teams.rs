@@ -1,20 +1,26 @@
 //! An editor writes objects of every namespaced kind that a loop reads. Another team notices nothing, and the server stays
-//! small, also after a restart. `SEED` chooses the order, the variants and the sizes.
+//! small, also after a restart. A seed chooses the order, the variants and the sizes.
+//!
+//! `SEED=1-10` plays ten seeds in one cluster. Each of them writes a third of the [`texts`], and they share out the other cases.
+
+mod texts;
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use k8s_openapi::jiff::Timestamp;
 use schema::fill::{FillShape, ObjectGenerator};
 
-use super::{BODY_MAX, Case, MEMORY, Sender, WEB_IP, cases, largest_count, seed};
+use super::{BODY_MAX, Case, MEMORY, Sender, WEB_IP, cases, largest_count};
 use crate::hosts::application::pod_processes;
 use crate::hosts::together::step;
-use crate::hosts::volumes::application::Application;
-use crate::hosts::{self, Host, traffic};
+use crate::hosts::volumes::application::{Application, class};
+use crate::hosts::{self, Host, traffic, year};
 use crate::kubectl::{Kubectl, eventually};
 
-/// Runs only the cases whose names have one of these texts, which `|` separates.
+/// Runs only the cases whose names have one of these texts, which `|` separates. All [`texts`] have the name `texts`.
 const CASES: &str = "CORACLE_TEAM_CASES";
 /// So many objects are stored together.
 const BATCH: usize = 4;
@@ -34,23 +40,28 @@ struct TwoTeams<'a> {
 }
 
 pub fn stay_apart() -> anyhow::Result<()> {
-    println!("SEED={}", seed());
-    hosts::explained(hosts::hosts(1, 1)?, |hosts| {
-        let mut teams = TwoTeams::start(hosts)?;
-        let chosen = std::env::var(CASES).unwrap_or_default();
-        let mut cases = cases::written(include_str!("teams.txt"))?;
-        cases.retain(|case| chosen.split('|').any(|part| case.name.contains(part)));
-        cases.sort_by_cached_key(|_| teams.random.number());
+    let seeds = seeds().context("SEED is a number, or FIRST-LAST")?;
+    let chosen = std::env::var(CASES).unwrap_or_default();
+    let is_chosen = |name: &str| chosen.split('|').any(|part| name.contains(part));
+    let mut cases = cases::written(include_str!("teams.txt"))?;
+    cases.retain(|case| is_chosen(&case.name));
+    let mut random = ObjectGenerator::new(*seeds.start(), FillShape::Canonical);
+    cases.sort_by_cached_key(|_| random.number());
+    let rounds = texts::ROUNDS.div_ceil(seeds.clone().count());
+    let mut shares = cases.chunks(cases.len().div_ceil(seeds.clone().count()).max(1));
 
+    hosts::explained(hosts::hosts(1, 1)?, |hosts| {
+        let mut teams = TwoTeams::start(hosts, random)?;
         let mut failures = Vec::new();
-        for batch in cases.chunks(BATCH) {
-            let mut outcomes: Vec<_> = batch.iter().map(|case| step(&case.name, || teams.play(case))).collect();
-            outcomes.push(step("a restart", || teams.restart()));
-            for error in outcomes.into_iter().filter_map(Result::err) {
-                println!("    {error:#}");
-                failures.push(format!("{error:#}"));
+        for seed in seeds {
+            println!("SEED={seed}");
+            teams.random = ObjectGenerator::new(seed, FillShape::Canonical);
+            if is_chosen("texts") {
+                teams.play_texts(rounds).with_context(|| format!("SEED={seed}"))?;
             }
-            step("the objects are deleted", || teams.delete(batch))?;
+            for batch in shares.next().unwrap_or_default().chunks(BATCH) {
+                failures.extend(teams.play_batch(batch)?.iter().map(|failure| format!("SEED={seed}: {failure}")));
+            }
         }
 
         ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -58,8 +69,16 @@ pub fn stay_apart() -> anyhow::Result<()> {
     })
 }
 
+/// `--seeds` gives each seed a cluster of its own.
+fn seeds() -> Option<RangeInclusive<u64>> {
+    let text = std::env::var(year::SEED).or_else(|_| std::env::var("SEED"));
+    let text = text.unwrap_or_else(|_| super::seed().to_string());
+    let (first, last) = text.split_once('-').unwrap_or((&text, &text));
+    Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
+}
+
 fn shop(hosts: &[Host]) -> anyhow::Result<Application<'_>> {
-    Application::new(hosts, "shop", "standby", &["data"])
+    Application::new(hosts, "shop", "often", &["data"])
 }
 
 /// The volume of the shop, its backup and the place of its standby copy.
@@ -70,7 +89,7 @@ fn copies(hosts: &[Host]) -> anyhow::Result<String> {
 }
 
 impl<'a> TwoTeams<'a> {
-    fn start(hosts: &'a mut [Host]) -> anyhow::Result<Self> {
+    fn start(hosts: &'a mut [Host], random: ObjectGenerator) -> anyhow::Result<Self> {
         // This only protects the machine. The pods and the runtime count too.
         hosts[0].limit_memory(4 * MEMORY)?;
         hosts[1].limit_memory(4 * MEMORY)?;
@@ -78,7 +97,8 @@ impl<'a> TwoTeams<'a> {
         let k = hosts[0].kubectl()?;
         crate::gateway_definitions::define(&k)?;
 
-        let app = Application::start(hosts, "shop", "standby", &["data"])?;
+        k.apply(&class("often", "parameters: {standbyInterval: 10s}"))?;
+        let app = Application::start(hosts, "shop", "often", &["data"])?;
         app.write("precious")?;
         app.volume("backup data-db-0")?;
         let volume = app.volume_name()?;
@@ -87,8 +107,10 @@ impl<'a> TwoTeams<'a> {
             ensure!(Sender::new(&hosts[0])?.send(&case, 60_000)? == 201, "a large object is refused");
         }
 
+        k.until("-n rival get pvc data-store-0 -o jsonpath={.status.conditions[*].type}", |all| {
+            all.contains("Standby")
+        })?;
         let copies = eventually(|| copies(hosts))?;
-        let random = ObjectGenerator::new(seed(), FillShape::Canonical);
         let teams = Self { hosts, k, random, volume, copies, marks: 0 };
         eventually(|| teams.shop_is_unharmed())?;
         Ok(teams)
@@ -101,6 +123,19 @@ impl<'a> TwoTeams<'a> {
             text.push_str(choices[self.random.below(choices.len() as u64) as usize]);
         }
         text.replace("THEIR_VOLUME", &self.volume)
+    }
+
+    /// Returns the failures.
+    fn play_batch(&mut self, batch: &[Case]) -> anyhow::Result<Vec<String>> {
+        let mut outcomes: Vec<_> = batch.iter().map(|case| step(&case.name, || self.play(case))).collect();
+        outcomes.push(step("a restart", || self.restart()));
+        let failures = Vec::from_iter(outcomes.into_iter().filter_map(|it| Some(format!("{:#}", it.err()?))));
+        for failure in &failures {
+            println!("    {failure}");
+        }
+
+        step("the objects are deleted", || self.delete(batch))?;
+        Ok(failures)
     }
 
     /// Stores the object, mostly as large as the API allows. A smaller one may pass the limits of a loop.
@@ -128,12 +163,25 @@ impl<'a> TwoTeams<'a> {
         self.hosts[0].kill()?;
         self.hosts[0].relaunch()?;
         self.k.until_ok("get --raw /readyz")?;
-        self.check()
+        let restarted = Timestamp::now();
+        self.check()?;
+        self.standby_copy_after(restarted).map(drop)
+    }
+
+    /// Waits for a new standby copy of the shop, and returns its time.
+    fn standby_copy_after(&self, earlier: Timestamp) -> anyhow::Result<Timestamp> {
+        let condition = r#"{.status.conditions[?(@.type=="StandbyCopy")].lastProbeTime}"#;
+        let is_new = |text: &str| text.parse().is_ok_and(|time: Timestamp| time > earlier);
+        let time = self.k.until(&format!("-n shop get pvc data-db-0 -o 'jsonpath={condition}'"), is_new);
+        Ok(time.context("the shop gets no new standby copy")?.parse()?)
     }
 
     fn delete(&self, batch: &[Case]) -> anyhow::Result<()> {
-        let kinds: Vec<&str> = batch.iter().filter_map(|case| case.path.rsplit('/').next()).collect();
-        self.k.run(&format!("-n rival delete {},pods,pvc -l generated --wait=false", kinds.join(",")))?;
+        let mut kinds: Vec<&str> = batch.iter().filter_map(|case| case.path.rsplit('/').next()).collect();
+        kinds.retain(|kind| *kind != "pods");
+        kinds.dedup();
+        kinds.extend(["pods", "pvc"]);
+        self.k.run(&format!("-n rival delete {} -l generated --wait=false", kinds.join(",")))?;
         self.k.until("-n rival get pods -l generated --no-headers", |pods| pods.trim().is_empty()).map(drop)
     }
 

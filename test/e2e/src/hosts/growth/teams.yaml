@@ -4,7 +4,7 @@ kind: List
 items:
 - {apiVersion: v1, kind: Namespace, metadata: {name: rival, labels: {pod-security.kubernetes.io/enforce: baseline}}}
 # As in Kubernetes, only a quota limits the number of objects.
-- {apiVersion: v1, kind: ResourceQuota, metadata: {name: team, namespace: rival}, spec: {hard: {pods: 12, persistentvolumeclaims: 20}}}
+- {apiVersion: v1, kind: ResourceQuota, metadata: {name: team, namespace: rival}, spec: {hard: {pods: 13, persistentvolumeclaims: 21}}}
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: RoleBinding
   metadata: {name: edit, namespace: rival}
@@ -31,6 +31,19 @@ items:
     template:
       metadata: {labels: {app: own}}
       spec: {nodeName: server-1, containers: [{name: main, image: "coracle.invalid/web:v1"}]}
+# Its volume is on the same node as that of the shop.
+- apiVersion: apps/v1
+  kind: StatefulSet
+  metadata: {name: store, namespace: rival}
+  spec:
+    selector: {matchLabels: {app: store}}
+    template:
+      metadata: {labels: {app: store}}
+      spec:
+        nodeSelector: {kubernetes.io/hostname: agent-1}
+        containers: [{name: main, image: "coracle.invalid/web:v1", volumeMounts: [{name: data, mountPath: /data}]}]
+    volumeClaimTemplates:
+    - {metadata: {name: data}, spec: {storageClassName: often, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
 - {apiVersion: v1, kind: Service, metadata: {name: own, namespace: rival}, spec: {selector: {app: own}, ports: [{port: 8080}]}}
 - {apiVersion: v1, kind: Service, metadata: {name: manual, namespace: rival}, spec: {ports: [{port: 8080}]}}
 - {apiVersion: v1, kind: Service, metadata: {name: by-name, namespace: rival}, spec: {type: ExternalName, externalName: private.shop.svc.cluster.local}}
