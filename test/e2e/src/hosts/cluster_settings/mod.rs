@@ -128,7 +128,6 @@ fn change_with_restarts(servers: &mut [Host]) -> anyhow::Result<()> {
 }
 
 fn remove_copies(servers: &mut [Host]) -> anyhow::Result<()> {
-    const COPIES: &str = "ls /var/lib/coracle/settings-files";
     servers[0]
         .write("etc/scheduler", "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration}")?;
     servers[0].write("etc/admission", "{apiVersion: apiserver.config.k8s.io/v1, kind: AdmissionConfiguration}")?;
@@ -136,24 +135,27 @@ fn remove_copies(servers: &mut [Host]) -> anyhow::Result<()> {
     servers[2].write("etc/config.yaml", "admission-control-config-file: /etc/coracle/admission\n")?;
     servers[2].write("etc/admission", &servers[0].run("cat /etc/coracle/admission")?)?;
     restart(&mut servers[2])?;
-    until_settled(&servers[2])?;
-    ensure!(servers[1].run(COPIES)?.lines().count() == 2, "the server lacks a copy");
+    until_copies(&servers[0], 2)?;
+    until_copies(&servers[1], 2)?;
 
     // One needs no restart, and the other goes while a server is down.
     servers[0].coracle("settings unset scheduler-config")?;
-    ensure!(!servers[1].run(COPIES)?.contains("scheduler"), "the copy of an unset file stays");
+    until_copies(&servers[1], 1)?;
     servers[1].terminate()?;
     servers[2].write("etc/config.yaml", "")?;
     restart(&mut servers[2])?;
     servers[1].relaunch()?;
-    servers[1].kubectl()?.until_ok("get --raw /readyz")?;
-    until_settled(&servers[1])?;
+    servers.iter().try_for_each(|server| until_copies(server, 0))
+}
 
-    for server in &*servers {
-        let left = server.run(COPIES)?;
-        ensure!(left.trim().is_empty(), "{} keeps {left}", server.name);
-    }
-    Ok(())
+/// Also waits for the end of the restart that has changed them.
+fn until_copies(server: &Host, count: usize) -> anyhow::Result<()> {
+    eventually(|| {
+        let copies = server.run("ls /var/lib/coracle/settings-files")?;
+        ensure!(copies.lines().count() == count, "{} has the copies {copies:?}", server.name);
+        Ok(())
+    })?;
+    server.kubectl()?.until_ok("get --raw /readyz").map(drop)
 }
 
 pub fn survive_an_upgrade() -> anyhow::Result<()> {
