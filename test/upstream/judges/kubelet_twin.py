@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 from images import LAB
+from kubelet_states import compare_stories
 from pods import DATA, HOST_FOLDER, SERVER, SOURCE, Generator, containers_of, from_corpus
 from server import Json, Server
 from spellings import spellings
@@ -195,6 +196,9 @@ def main() -> int:
     pods += from_corpus(options.corpus) if options.corpus else []
     pods = [(origin, spec) for origin, spec in pods if re.search(options.only, origin)]
     tally: collections.Counter[str] = collections.Counter()
+    for origin, found in compare_stories(NODES, options.only):
+        tally[verdict := verdict_of(found)] += 1
+        print(f"{origin}: {verdict}", *found, sep="\n    ", flush=True)
     with concurrent.futures.ThreadPoolExecutor(LANES) as lanes, (LAB / "differences.jsonl").open("w") as details:
         for (origin, spec), found in zip(pods, lanes.map(compare, range(len(pods)), [spec for _, spec in pods])):
             tally[verdict := verdict_of(found)] += 1
