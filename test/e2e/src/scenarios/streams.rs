@@ -89,11 +89,12 @@ fn exec(k: &Kubectl) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One command ends before kubectl attaches, and the other has written its output by then.
+/// These commands have ended, or have written their output, before kubectl attaches.
 fn short_commands(k: &Kubectl) -> anyhow::Result<()> {
     let image = "--image=coracle.invalid/busybox:test";
     for line in [
         format!("-n streams run short -i --restart=Never {image} -- echo marker"),
+        format!("-n streams run restarted -i {image} -- echo marker"),
         format!("-n streams run slow -i --restart=Never {image} -- sh -c 'echo marker; sleep 2'"),
         format!("-n streams debug counter -i --profile=general {image} -- echo marker"),
     ] {

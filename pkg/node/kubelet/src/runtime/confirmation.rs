@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use kubelet_base::pod::PodExt as _;
 use tokio::time::Instant;
 
-use super::{ContainerRunState, ContainerStatus, PodRuntimeStatus};
+use super::{ContainerRunState, ContainerStatus, PodRuntimeStatus, restarts};
 
 /// With the look at the runtime that follows it, a start takes less than a second longer.
 pub const CONFIRMATION_TIME: Duration = Duration::from_millis(900);
@@ -46,8 +46,17 @@ impl Observation<'_> {
         }
 
         let spec = self.pod.find_container(&container.name)?;
-        (spec.startup_probe.is_none() && spec.readiness_probe.is_none()).then(|| self.begun + CONFIRMATION_TIME)
+        let has_probe = spec.startup_probe.is_some() || spec.readiness_probe.is_some();
+        (!has_probe && !is_restarted_command(self.pod, &spec)).then(|| self.begun + CONFIRMATION_TIME)
     }
+}
+
+/// `kubectl run -i` without `--restart` makes such a pod, and waits until it is Ready or has ended. It never ends, so a
+/// short command has to count as running. No rollout depends on a pod without an owner.
+fn is_restarted_command(pod: &Pod, container: &Container) -> bool {
+    container.stdin_once == Some(true)
+        && restarts::policy(pod, container) == "Always"
+        && pod.metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
 }
 
 #[cfg(test)]
@@ -80,6 +89,22 @@ mod tests {
         assert_eq!(after(&[Duration::ZERO, CONFIRMATION_TIME / 2], &plain, false), (false, true));
         assert_eq!(after(&[Duration::ZERO, CONFIRMATION_TIME], &plain, false), (true, false));
         assert_eq!(after(&[Duration::ZERO, CONFIRMATION_TIME * 9], &plain, true), (false, false));
+    }
+
+    #[test]
+    fn only_the_pod_of_kubectl_run_that_never_ends_needs_no_confirmation() {
+        let owner = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "s", "uid": "s"}]);
+        for (policy, owners, stdin_once, expected) in [
+            ("Always", json!(null), true, true),
+            ("Always", json!(null), false, false),
+            ("Never", json!(null), true, false),
+            ("Always", owner, true, false),
+        ] {
+            let spec = json!({"restartPolicy": policy, "containers": [{"name": "a", "stdinOnce": stdin_once}]});
+            let pod = json!({"metadata": {"ownerReferences": owners}, "spec": spec});
+            let pod: Pod = serde_json::from_value(pod).expect("a pod");
+            assert_eq!(is_restarted_command(&pod, &pod.containers()[0]), expected, "{pod:?}");
+        }
     }
 
     #[test]

@@ -113,7 +113,9 @@ fn choose<'a>(
             runtime.find(name).filter(|c| c.state == ContainerRunState::Exited && is_waiting(status, name));
         return waiting_to_restart.or(runtime.previous(name)).ok_or(LogError::NoPrevious { container, pod });
     }
-    runtime.find(name).filter(|c| c.state != ContainerRunState::Created).ok_or_else(|| {
+    // While a restart is under way, the last run has the log.
+    let started = runtime.find(name).filter(|c| c.state != ContainerRunState::Created);
+    started.or(runtime.previous(name)).ok_or_else(|| {
         let reason = waiting_reason(status, name).unwrap_or_else(|| reason::CONTAINER_CREATING.to_owned());
         let why = match reason.as_str() {
             reason::IMAGE_PULL => "image can't be pulled".to_owned(),
