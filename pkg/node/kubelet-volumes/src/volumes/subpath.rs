@@ -21,7 +21,13 @@ pub fn bind(source: &Path, path: &str, target: &Path) -> Result<PathBuf, VolumeE
     let root = root.map_err(io_error("opening the volume"))?;
     let part = open_or_make(&root, &without_links(source, path))
         .map_err(io_error(format!("failed to prepare subPath {path:?}")))?;
-    // If the container is restarting, the old mount may show a file that has been replaced, or be stale.
+    // If the container is restarting, the old mount has the disks that were mounted below it meanwhile.
+    let identity = |file: rustix::fs::Stat| (file.st_dev, file.st_ino);
+    if rustix::fs::lstat(target).is_ok_and(|old| rustix::fs::fstat(&part).map(identity) == Ok(identity(old))) {
+        return Ok(target.to_owned());
+    }
+
+    // Otherwise it shows a file that has been replaced, or is stale.
     unmount_below(target, Unmount::Lazily).map_err(io_error("unmounting the old subPath"))?;
     make_target(&part, target).map_err(io_error("making the mount point"))?;
     let opened = format!("/proc/self/fd/{}", part.as_raw_fd());
