@@ -25,8 +25,13 @@ pub async fn run(options: &UpOptions) -> anyhow::Result<()> {
     let begun = Instant::now();
     let read = |file: &Path| read_file(file, options).with_context(|| file.display().to_string());
     let of_file = options.config.as_deref().map(read).transpose()?;
-    let name = choice::name(options.name.as_deref().or_else(|| of_file.as_ref()?.name.as_deref()));
+    let given = options.name.as_deref().or_else(|| of_file.as_ref()?.name.as_deref());
+    let name = choice::name(given);
     let present = choice::find(&name)?;
+    if of_file.is_some() && given.is_none() && !options.dry_run {
+        confirm_nameless_file(&name)?;
+    }
+
     let mut request = of_file.or_else(|| present.as_ref().map(unchanged)).unwrap_or_default();
     dev_description::apply_flags(&mut request, options)?;
     for note in &request.notes {
@@ -49,6 +54,16 @@ pub async fn run(options: &UpOptions) -> anyhow::Result<()> {
         None => lifecycle::create(&name, &request, progress).await,
     });
     greet(outcome.await?, begun).await
+}
+
+/// A file replaces the whole description, and kubectl may still use the cluster of another project.
+fn confirm_nameless_file(chosen: &str) -> anyhow::Result<()> {
+    ensure!(
+        chosen == DEFAULT_NAME || crate::ask(&format!("The file names no cluster. Apply it to the cluster {chosen}?")),
+        "nothing was changed: the file names no cluster. Run `coracle dev up {chosen} --config FILE` to change \
+         {chosen}, or give another name for a new cluster"
+    );
+    Ok(())
 }
 
 pub async fn start(cluster: &DevCluster) -> anyhow::Result<()> {
