@@ -173,6 +173,6 @@ pub enum ImageCommand {
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
-    /// Remove the images that no pod of this node uses; imported images stay
+    /// Remove the images that no pod of this node uses, except those from `coracle image import` or the images directory
     Prune,
 }

@@ -31,7 +31,9 @@ pub enum PreflightError {
     NoGracePeriod(&'static str),
     #[error("--image-gc-low-threshold must be below --image-gc-high-threshold")]
     ImageThresholds,
-    #[error("--image-maximum-gc-age must be longer than --minimum-image-ttl-duration")]
+    #[error(
+        "--image-maximum-gc-age (imageMaximumGCAge) must be longer than --minimum-image-ttl-duration, 2m by default"
+    )]
     ImageAges,
     #[error("--swap-behavior LimitedSwap needs cgroup v2")]
     SwapWithoutV2,
