@@ -33,6 +33,7 @@ mod node;
 mod owner;
 mod permit;
 mod pod;
+mod pod_deletion;
 mod pod_gc;
 mod policy_types;
 mod protection;

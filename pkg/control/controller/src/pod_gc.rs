@@ -6,16 +6,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Api, Cached as _, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::{DeleteParams, Patch, PatchParams};
+use client::{Api, ObjectChange, ObjectKey, Store, WatchScope, WorkQueue};
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::json;
 use sorting::Sort as _;
 use tokio::time::Instant;
 
 use crate::pod::{SlimPod, disruption_target};
-use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult, delete_uid, ignore_not_found};
+use crate::pod_deletion::mark_and_delete;
+use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 const NAME: &str = "pod_gc";
 const WORKERS: usize = 2;
@@ -156,27 +156,6 @@ pub async fn remove(context: &ControllerContext, pod: &SlimPod, disruption: Opti
         }
     }
     mark_and_delete(context, pod, status, Some(0)).await
-}
-
-/// Patches the status of a pod, and deletes it. One that cannot take the patch, for example for its size, goes all the same.
-pub async fn mark_and_delete(
-    context: &ControllerContext,
-    pod: &SlimPod,
-    status: Option<Value>,
-    grace_period_seconds: Option<u32>,
-) -> Result<(), Error> {
-    let api: Api<Pod> = Api::namespaced(context.client.clone(), &pod.namespace);
-    if let Some(status) = status {
-        let patch = json!({ "metadata": { "uid": pod.uid }, "status": status });
-        let written = api.patch_status(pod.name(), &PatchParams::default(), &Patch::Strategic(&patch)).unread().await;
-        match ignore_not_found(written).map_err(Error::from) {
-            Err(error) if error.is_refusal() => tracing::debug!(%error, "deleting a pod without its last status"),
-            marked => marked?,
-        }
-    }
-
-    let parameters = DeleteParams { grace_period_seconds, ..delete_uid(&pod.uid) };
-    Ok(ignore_not_found(api.delete(pod.name(), &parameters).await)?)
 }
 
 #[cfg(test)]

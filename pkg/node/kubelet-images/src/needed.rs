@@ -1,7 +1,6 @@
 //! The images that neither the garbage collection nor `coracle image prune` removes.
 
 use std::collections::HashSet;
-use std::path::Path;
 
 use apimachinery::image::stored_name;
 use cri::{RuntimeService, v1};
@@ -27,8 +26,8 @@ impl NeededImages {
     }
 
     /// The imported images, which no registry may have, and the image of the sandboxes.
-    pub fn irreplaceable(root_dir: &Path, private: Option<&ContainerdOptions>) -> Self {
-        let mut all = crate::import::imported(root_dir);
+    pub fn irreplaceable(imported: HashSet<String>, private: Option<&ContainerdOptions>) -> Self {
+        let mut all = imported;
         all.insert(crate::pause::IMAGE.to_owned());
         all.extend(private.and_then(ContainerdOptions::sandbox_image).as_deref().and_then(stored_name));
         Self(all)

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::lifecycle::pods_by_node;
 use super::plan::{self, TolerationTime};
 use crate::pod::SlimPod;
+use crate::pod_deletion::mark_and_delete;
 use crate::skeleton::{ControllerContext, ControllerTasks, Error, SyncResult};
 
 const NAME: &str = "noexec_taint_pod";
@@ -136,7 +137,7 @@ impl TaintEvictionController {
 /// Deletes a pod, whose condition says why.
 pub async fn evict(context: &ControllerContext, pod: &SlimPod, reason: &str, message: &str) -> Result<(), Error> {
     let status = || json!({ "conditions": [crate::pod::disruption_target(reason, message)] });
-    crate::pod_gc::mark_and_delete(context, pod, (!pod.is_condition_true("DisruptionTarget")).then(status), None).await
+    mark_and_delete(context, pod, (!pod.is_condition_true("DisruptionTarget")).then(status), None).await
 }
 
 #[cfg(test)]

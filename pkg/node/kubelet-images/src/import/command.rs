@@ -6,7 +6,7 @@ use apimachinery::image::{full_name, repository, stored_name};
 use cri::{ImageService as _, RemoteRuntime, v1};
 use kubelet_base::checkpoint::{self, Checkpoint};
 
-use super::directory::{edit_record, file_with};
+use super::directory::{edit_record, file_with, imported};
 use super::{Error, Progress, add_archive, read_archive};
 use crate::containerd::ContainerdOptions;
 use crate::needed::NeededImages;
@@ -104,7 +104,7 @@ impl NodeImageStore {
         let mut images = self.runtime.list_images().await?;
         let pods = Checkpoint::pods_in(&self.root_dir.join(checkpoint::DIRECTORY));
         let used = NeededImages::in_use(&self.runtime, &pods).await?;
-        let kept = NeededImages::irreplaceable(&self.root_dir, Some(containerd));
+        let kept = NeededImages::irreplaceable(imported(&self.root_dir), Some(containerd));
         images.retain(|image| !used.contains(image) && !kept.contains(image));
         Ok(images)
     }

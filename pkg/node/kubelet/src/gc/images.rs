@@ -7,6 +7,7 @@ use client::EventType::Warning;
 use cri::v1;
 use kubelet_base::machine::FileSystem;
 use kubelet_base::warn_once;
+use kubelet_images::import::imported;
 use kubelet_images::needed::NeededImages;
 use sorting::Sort as _;
 use tokio::time::Instant;
@@ -47,7 +48,7 @@ impl ImageGc {
             RuntimeChoice::Private(options) => Some(&**options),
             RuntimeChoice::Endpoint(_) => None,
         };
-        let kept = NeededImages::irreplaceable(&kubelet.config.root_dir, private);
+        let kept = NeededImages::irreplaceable(imported(&kubelet.config.root_dir), private);
         images.retain(|image| !used.contains(image) && !kept.contains(image));
         Ok(images)
     }

@@ -42,7 +42,7 @@ pub enum Refusal {
     NoFit(ObjectKey),
     #[error("no other node can take the copy; add one that its class allows, or bring a lost one back")]
     NoStandbyNode,
-    #[error("the annotation {annotation} names no node: {0:?}", annotation = crate::upkeep::CHOSEN_NODE)]
+    #[error("the annotation coracle.io/standby-node names no node: {0:?}")]
     NoChosenNode(String),
 
     #[error("the controller is still comparing {0} with the disks")]
