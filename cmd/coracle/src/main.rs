@@ -129,8 +129,7 @@ fn on_runtime(log_level: &str, main: Main<'_>) -> anyhow::Result<()> {
     component_base::logging::init(&config::log_filter::expand(log_level))?;
     host::open_files::raise_limit();
     host::host_names::use_no_modules();
-    // All TLS libraries in the process use one provider. This is the first call, so it succeeds.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::tls::install_provider();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("coracle").build()?;
     let outcome = runtime.block_on(main);
     // Nobody waits for the remaining tasks.

@@ -61,7 +61,7 @@ fn listen(socket: &Path) -> anyhow::Result<UnixListener> {
 }
 
 async fn connect(kubeconfig: &str) -> anyhow::Result<kube::Client> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::tls::install_provider();
     let config = Kubeconfig::read_from(kubeconfig)?;
     let config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
     kube::Client::try_from(config).context("the cluster's client")

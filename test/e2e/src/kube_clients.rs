@@ -21,8 +21,7 @@ pub async fn kube_client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
 
 /// Returns the configuration for such a client.
 pub async fn kube_config(kubeconfig: &Path) -> anyhow::Result<kube::Config> {
-    // Fails if an earlier call has installed the provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::tls::install_provider();
     let config = Kubeconfig::read_from(kubeconfig)?;
     Ok(kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?)
 }

@@ -193,7 +193,7 @@ where
 }
 
 fn tls_config(config: &Config) -> Result<rustls::ClientConfig, Error> {
-    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pki::tls::provider();
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let mut roots = rustls::RootCertStore::empty();
     let authorities = config.root_cert.iter().flatten().map(|der| CertificateDer::from(der.clone()));

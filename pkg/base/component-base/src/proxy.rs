@@ -56,7 +56,8 @@ impl ProxySettings {
     async fn tunnel(&self, host: &str, port: u16) -> Option<io::Result<TcpStream>> {
         let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() };
         let target: Uri = format!("https://{host}:{port}").parse().ok()?;
-        let proxy = Matcher::builder().https(self.https.clone()).no(self.direct.clone()).build().intercept(&target)?;
+        let proxy =
+            Matcher::builder().https(self.https.clone()).no(self.direct.clone()).build_lossy().intercept(&target)?;
         // The address has no password any more.
         let failed = |why: &dyn std::fmt::Display| io::Error::other(format!("proxyconnect {}: {why}", proxy.uri()));
         if proxy.uri().scheme_str() != Some("http") {

@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -16,7 +16,7 @@ use crate::file::certificates_pem;
 use crate::machine_roots::MachineRoots;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| crate::tls::provider().signature_verification_algorithms);
 
 /// A set of CAs. Clones share it.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl TrustedCas {
         let mut store = RootCertStore::empty();
         certs.iter().try_for_each(|cert| store.add(cert.clone()))?;
         let store = Arc::new(store);
-        let provider = Arc::new(ring::default_provider());
+        let provider = crate::tls::provider();
         let failed = |error: rustls::client::VerifierBuilderError| Error::Certificate(error.to_string());
         let clients =
             WebPkiClientVerifier::builder_with_provider(store.clone(), provider.clone()).build().map_err(failed)?;

@@ -16,7 +16,7 @@ use crate::{AgentEnd, Error, ServerConnector, TunnelHub, TunnelOwner};
 const LONG: Duration = Duration::from_secs(120);
 
 fn hub() -> Arc<TunnelHub> {
-    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let tls = rustls::ClientConfig::builder_with_provider(pki::tls::provider());
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(rustls::RootCertStore::empty());
     Arc::new(TunnelHub::new(ServerConnector::new(tls.with_no_client_auth())))
 }

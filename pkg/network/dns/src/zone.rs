@@ -169,7 +169,8 @@ impl ZoneLookup<'_> {
         if self.kind != RecordType::TXT {
             return Answer::nothing();
         }
-        Answer::records(vec![record(self.name, RData::TXT(TXT::new(vec![text.to_owned()])))])
+        let Ok(text) = TXT::try_from(text.to_owned()) else { return Answer::nothing() };
+        Answer::records(vec![record(self.name, RData::TXT(text))])
     }
 
     /// The addresses of the requested family.

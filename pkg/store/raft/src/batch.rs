@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use mvcc::TransactionOutcome;
 use openraft::Raft;
 use openraft::errors::RaftError;
+use openraft::raft::WriteOption;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -89,7 +90,7 @@ impl ProposalBatches {
         };
         if begins {
             let rounds = BatchRunner { batches: self.clone(), ended: false };
-            // In a task of its own, because a call into openraft must not be dropped half way (see `complete`). Not
+            // In a task of its own, because the other proposals need it when this caller gives up. Not
             // under the lock: a runtime that is shutting down drops the task at once, and dropping it takes the lock.
             #[expect(clippy::disallowed_methods, reason = "a box would cost each batch of writes an allocation")]
             tokio::spawn(rounds.run(limits.head_start, write));
@@ -169,7 +170,7 @@ impl Drop for BatchRunner {
 /// Writes proposals as the leader.
 pub(crate) async fn write(raft: Raft<TypeConfig, StateMachine>, batch: Vec<Proposal>) {
     let (commands, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|p| (Command(p.transaction), p.done)).unzip();
-    let mut written = match raft.client_write_many(commands).await {
+    let mut written = match raft.client_write_many(commands, WriteOption::default()).await {
         Ok(written) => written,
         Err(error) => {
             let error = write_error(RaftError::Fatal(error));

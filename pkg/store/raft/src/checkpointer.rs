@@ -6,7 +6,6 @@ use std::time::Duration;
 use component_base::backoff::Backoff;
 use component_base::task::spawn_blocking;
 
-use crate::complete::complete;
 use crate::core::MemberCore;
 
 /// Delays after a failure, doubled each time.
@@ -37,9 +36,7 @@ pub(crate) enum CheckpointTaskError {
 pub(crate) async fn checkpoint(core: &MemberCore) -> Result<(), CheckpointTaskError> {
     let machine = core.machine.clone();
     if spawn_blocking(move || machine.write_checkpoint()).await?? {
-        let raft = core.raft.clone();
-        let telling = complete(async move { raft.trigger().snapshot().await });
-        telling.await?;
+        core.raft.trigger().snapshot().await?;
     }
     Ok(())
 }

@@ -22,7 +22,6 @@ use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 
-use crate::complete::complete;
 use crate::core::MemberCore;
 use crate::errors::{ProposeError, not_sent};
 use crate::peer::{PeerLink, wire};
@@ -56,7 +55,7 @@ impl MemberCore {
     pub(crate) async fn read_index_for(self: &Arc<Self>, member: u64, term: u64) -> Result<u64, ProposeError> {
         let pair = BTreeSet::from([self.identity.id(), member]);
         if self.form_quorum(&pair) && !self.pauses_heartbeats() {
-            let read = complete(self.clone().unconfirmed_index()).await?;
+            let read = self.unconfirmed_index().await?;
             // The members may have changed meanwhile.
             if term <= read.term && self.form_quorum(&pair) {
                 return Ok(read.index);
@@ -70,8 +69,7 @@ impl MemberCore {
         is_quorum(members, metrics.borrow_watched().membership_config.membership().get_joint_config())
     }
 
-    /// Must not be dropped half way.
-    async fn unconfirmed_index(self: Arc<Self>) -> Result<UnconfirmedIndex, ProposeError> {
+    async fn unconfirmed_index(&self) -> Result<UnconfirmedIndex, ProposeError> {
         let within_lease = LinearizerOption::new(None, true).with_wait_timeout(self.timeouts.election());
         match self.raft.get_read_log_id(within_lease).await {
             Ok((read, _)) => Ok(UnconfirmedIndex { term: read.committed_leader_id().term, index: read.index() }),
@@ -80,9 +78,8 @@ impl MemberCore {
         }
     }
 
-    /// Runs in the task of its round, so nobody drops the call into openraft half way.
     async fn confirmed_index(self: Arc<Self>) -> Result<u64, ProposeError> {
-        let read = self.clone().unconfirmed_index().await?;
+        let read = self.unconfirmed_index().await?;
         let is_confirmed = timeout(self.timeouts.election(), self.quorum_follows(read.term)).await;
         if is_confirmed == Ok(true) { Ok(read.index) } else { Err(unconfirmed()) }
     }

@@ -42,6 +42,7 @@ const LOOK_MAX: Duration = Duration::from_millis(80);
 /// State that the parts of a member share.
 pub(crate) struct MemberCore {
     pub(crate) raft: Raft<TypeConfig, StateMachine>,
+    pub(crate) role_changes: watch::Receiver<()>,
     pub(crate) store: Arc<Store>,
     pub(crate) machine: StateMachine,
     pub(crate) log: LogStore,
@@ -110,6 +111,7 @@ impl MemberCore {
             store: machine.store().clone(),
             address: watch::Sender::new(config.peers.as_ref().map(|peers| peers.advertise.clone()).unwrap_or_default()),
             hints: AddressHints::default(),
+            role_changes: crate::role_changes::follow(&raft),
             raft,
             machine,
             log,
@@ -243,7 +245,7 @@ impl MemberCore {
                     other => other,
                 });
             }
-            let changes = changes.get_or_insert_with(|| self.raft.server_metrics());
+            let changes = changes.get_or_insert_with(|| self.role_changes.clone());
             // Tries again whether the leader changed or not.
             let _ = timeout(pause, changes.changed()).await;
         }

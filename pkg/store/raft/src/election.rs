@@ -14,7 +14,6 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::complete::complete;
 use crate::core::MemberCore;
 use crate::directory::unlikely_twice;
 use crate::silence::LeaderProbe;
@@ -99,7 +98,7 @@ impl ElectionTimers {
             self.told = false;
             if !core.pauses_heartbeats() {
                 // Fails only if the member has stopped.
-                let _ = complete(async move { core.raft.trigger().heartbeat().await }).await;
+                let _ = core.raft.trigger().heartbeat().await;
             }
         } else if core.log.stuck().is_none() {
             // While this member writes, the leader waits for its answer and sends no further heartbeat.
@@ -172,14 +171,10 @@ impl ElectionTimers {
     }
 
     async fn ask_for_pre_votes(&mut self) {
-        let core = self.core.clone();
         self.spread = spread();
-        // Fails only if the member has stopped.
-        let _ = complete(async move {
-            core.end_lease().await?;
-            Ok::<_, RaftError<TypeConfig>>(core.raft.trigger().elect(true).await?)
-        })
-        .await;
+        // These fail only if the member has stopped.
+        let _ = self.core.end_lease().await;
+        let _ = self.core.raft.trigger().elect(true).await;
     }
 }
 
@@ -199,11 +194,11 @@ impl MemberCore {
     /// Answers a request for a vote or a pre-vote. A member that hears its leader refuses, unless that leader asked for
     /// the election or is shunned.
     pub(crate) async fn answer_vote(
-        self: Arc<Self>,
+        &self,
         request: VoteRequest<TypeConfig>,
         pre: bool,
     ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
-        if !request.leadership_transfer && self.silence.hears_leader() && !self.shuns_leader() {
+        if request.leadership_transfer_from.is_none() && self.silence.hears_leader() && !self.shuns_leader() {
             return Ok(VoteResponse::new(self.vote(), self.log.last_log_id(), false));
         }
         self.end_lease().await?;

@@ -10,7 +10,6 @@ use mvcc::Transaction;
 use tokio::time::{Instant, sleep};
 
 use crate::checkpoint;
-use crate::complete::complete;
 use crate::disk::Disk;
 use crate::errors::ProposeError;
 use crate::node::Node;
@@ -67,12 +66,8 @@ impl Node {
                 // A purge that a leader has put off is forgotten when it steps down, so the next attempt has a new index.
                 return Err(EraseFailure::Passing(failed("another server has not caught up and still needs the log")));
             }
-            let raft = core.raft.clone();
-            let purging = async move {
-                raft.trigger().snapshot().await?;
-                raft.trigger().purge_log(index).await
-            };
-            complete(purging).await.map_err(failed)?;
+            core.raft.trigger().snapshot().await.map_err(failed)?;
+            core.raft.trigger().purge_log(index).await.map_err(failed)?;
             sleep(PURGE_PAUSE).await;
         }
         Ok(core.log.remove_before(segment).await.map_err(failed)?)

@@ -17,7 +17,7 @@ const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Keeps the value of `leads` right until the member stops.
 pub(crate) async fn follow(core: Arc<MemberCore>, leads: watch::Sender<bool>) {
-    let mut office = core.raft.server_metrics();
+    let mut office = core.role_changes.clone();
     // These metrics change with every write, so only an unconfirmed leader follows them.
     let mut answers = core.raft.metrics();
     loop {
@@ -46,7 +46,7 @@ pub struct MemberRoster {
 
 /// Keeps the value of `roster` right until the member stops.
 pub(crate) async fn follow_roster(core: Arc<MemberCore>, roster: watch::Sender<MemberRoster>) {
-    let mut changes = core.raft.server_metrics();
+    let mut changes = core.role_changes.clone();
     loop {
         let is_other = |id: &u64| *id != core.identity.id();
         let others = core.nodes().into_iter().filter(|(id, _)| is_other(id)).map(|(id, node)| (id, node.address));

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use component_base::task::spawn_returning;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, RaftState, ServerState};
 use sorting::CollectTree as _;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::complete::complete;
 use crate::core::{Leader, MemberCore};
 use crate::errors::{ProposeError, not_sent, refused_before, write_error};
 use crate::peer::{Member, PeerLink, proto, wire};
@@ -239,21 +239,22 @@ impl MemberCore {
         }
     }
 
-    /// Commits a change, after those in progress.
+    /// Commits a change, after those in progress and after a new leader's first entry.
     pub(crate) async fn commit(&self, change: ChangeMembers<u64, PeerNode>) -> Result<(), ProposeError> {
         let deadline = Instant::now() + self.timeout;
         loop {
             self.is_one_of_them().await?;
             let raft = self.raft.clone();
             let change = change.clone();
-            let changing = complete(async move { raft.change_membership(change, false).await });
-            match timeout_at(deadline, changing).await {
-                Ok(Ok(_)) => return Ok(()),
-                Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_),
-                )))) if Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
-                Ok(Err(error)) => return Err(write_error(error)),
-                Err(_) => return Err(ProposeError::Timeout),
+            // A change can take two entries, and the second must follow even if the caller gives up.
+            let changing = spawn_returning(async move { raft.change_membership(change, false).await });
+            let changed = timeout_at(deadline, changing).await.map_err(|_| ProposeError::Timeout)?;
+            match changed.map_err(|error| ProposeError::Stopped(error.to_string()))? {
+                Ok(_) => return Ok(()),
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+                ))) if Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
+                Err(error) => return Err(write_error(error)),
             }
         }
     }
@@ -285,9 +286,7 @@ impl MemberCore {
         &self,
         look: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
     ) -> Result<T, ProposeError> {
-        let raft = self.raft.clone();
-        let looked = complete(async move { raft.with_raft_state(look).await }).await;
-        looked.map_err(|error| ProposeError::Stopped(error.to_string()))
+        self.raft.with_raft_state(look).await.map_err(|error| ProposeError::Stopped(error.to_string()))
     }
 }
 

@@ -48,7 +48,7 @@ impl Default for LearnerTimeouts {
 
 /// Does the background duties for as long as it is polled. `own` is this member's name and address, if it has peers.
 pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, patience: LearnerTimeouts) {
-    let mut metrics = core.raft.server_metrics();
+    let mut changes = core.role_changes.clone();
     let mut moves = core.address.subscribe();
     let mut state = MembershipReconciler {
         core,
@@ -79,11 +79,11 @@ pub(crate) async fn take_care(core: Arc<MemberCore>, own: Option<PeerNode>, pati
         let others = state.core.nodes().len() > 1;
         if (leads && others) || waits {
             // There is something to check either way.
-            let _ = timeout(LOOK, metrics.changed()).await;
+            let _ = timeout(LOOK, changes.changed()).await;
             continue;
         }
         tokio::select! {
-            changed = metrics.changed() => if changed.is_err() { return },
+            changed = changes.changed() => if changed.is_err() { return },
             _ = moves.changed() => {}
         }
     }

@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 use component_base::task::{spawn, spawn_blocking};
 use futures::future::BoxFuture;
 use mvcc::{Store, Transaction, TransactionOutcome};
-use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::checkpointer::keep_checkpointing;
-use crate::complete::complete;
 use crate::config::{Config, Statistics};
 use crate::core::MemberCore;
 use crate::directory::{DataDirectory, OpenError, unlikely_twice};
@@ -120,7 +118,7 @@ impl Node {
         node.look_after(&config, patience);
         let core = &node.core;
         let ready = tokio::select! {
-            ready = timeout(READY_TIMEOUT, complete(begin(core.clone(), config.clone()))) => {
+            ready = timeout(READY_TIMEOUT, begin(core.clone(), config.clone())) => {
                 let late = Err("no leader was elected in time".to_owned());
                 ready.unwrap_or(late).map_err(|detail| OpenError::NotReady { path: config.data_dir.clone(), detail })
             }
@@ -400,9 +398,10 @@ impl Node {
         if let Some(server) = &self.server {
             server.close().await;
         }
-        let raft = self.core.raft.clone();
         tokio::select! {
-            stopped = complete(async move { raft.shutdown().await }) => if let Err(error) = stopped {
+            // The core must hear of the shutdown, also if the log has failed already.
+            biased;
+            stopped = self.core.raft.try_shutdown() => if let Err(error) = stopped {
                 tracing::warn!(%error, "the raft core did not stop cleanly");
             },
             // The core may be waiting for a vote to be written by a log that cannot write; then the log has to be
@@ -452,7 +451,7 @@ impl Node {
     /// Keeps what depends on the membership up to date.
     fn follow_membership(&self) {
         let core = self.core.clone();
-        let mut metrics = core.raft.server_metrics();
+        let mut changes = core.role_changes.clone();
         let adapt = move |core: &MemberCore| {
             let nodes = core.nodes();
             core.identity.note_listed(core.listed());
@@ -464,7 +463,7 @@ impl Node {
         };
         adapt(&core);
         self.tasks.lock().push(spawn(async move {
-            while metrics.changed().await.is_ok() {
+            while changes.changed().await.is_ok() {
                 adapt(&core);
             }
         }));

@@ -119,9 +119,9 @@ pub(crate) async fn start_raft(
         max_in_snapshot_log_to_keep: config.entries_kept,
         // The module `election` has the timers.
         enable_tick: false,
-        backoff: BACKOFF.to_owned(),
-        // A restarted leader has to be elected again, because its log does not say which entries were committed: until
-        // a new term has its first entry, reads could be outdated. A single member elects itself at once.
+        enable_elect: false,
+        backoff: Some(BACKOFF.to_owned()),
+        // A restarted leader would ask for votes without a pre-vote, and could depose its successor.
         enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };

@@ -39,7 +39,7 @@ struct Sidecar {
 }
 
 pub async fn run(name: &str, endpoint: &Path, kubeconfig: &Path) -> anyhow::Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    pki::tls::install_provider();
     let config = Kubeconfig::read_from(kubeconfig)?;
     let config = kube::Config::from_custom_kubeconfig(config, &KubeConfigOptions::default()).await?;
     let client = Client::try_from(config).context("the cluster's client")?;

@@ -57,7 +57,7 @@ impl<'a> Question<'a> {
         for certificate in certificates(self.authority)? {
             authorities.add(certificate).map_err(why)?;
         }
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(pki::tls::provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(why)?.with_root_certificates(authorities);
         let Some(file) = self.credentials else { return Ok(builder.with_no_client_auth()) };
         let key = PrivateKeyDer::from_pem_file(file).map_err(|error| format!("{file}: {error}"))?;

@@ -50,7 +50,7 @@ pub fn tls(directory: &str, front_proxy: Option<&FrontProxy>) -> Result<TlsAccep
         CertificateDer::pem_file_iter(file("tls.crt")).map_err(|e| failed("tls.crt", &e))?.collect();
     let chain = chain.map_err(|e| failed("tls.crt", &e))?;
     let key = PrivateKeyDer::from_pem_file(file("tls.key")).map_err(|e| failed("tls.key", &e))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = pki::tls::provider();
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
     let builder = match front_proxy {

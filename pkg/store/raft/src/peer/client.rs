@@ -13,8 +13,8 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tokio::time::timeout;
 
@@ -43,16 +43,18 @@ pub(crate) struct Peer {
     confirmed: Arc<AtomicU64>,
 }
 
-type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 fn unreachable(error: &io::Error) -> Unreachable<TypeConfig> {
     Unreachable::new(error)
 }
 
-fn warn_of_lost_entries(link: &PeerLink, confirmed: &AtomicU64, result: &StreamAppendResult<TypeConfig>) {
+fn warn_of_lost_entries(link: &PeerLink, confirmed: &AtomicU64, result: &AppendResult<TypeConfig>) {
     match result {
         Ok(last) => confirmed.store(last.map_or(0, |last| last.index() + 1), Ordering::Relaxed),
-        Err(StreamAppendError::Conflict(missing)) if missing.index() < confirmed.swap(0, Ordering::Relaxed) => {
+        Err(AppendError::Conflict { log_id: missing, .. })
+            if missing.index() < confirmed.swap(0, Ordering::Relaxed) =>
+        {
             tracing::warn!(
                 address = link.address,
                 "a server has lost entries that it had confirmed; sending them again. Was its disk rolled back?"
@@ -108,8 +110,9 @@ impl Peer {
         let link = self.link()?;
         let mut client = link.client().await?;
         let begun = Instant::now();
-        // openraft limits the time of this call, and of a transfer.
-        let reply = client.vote(link.request(wire::vote_request(&request, pre))).await;
+        // openraft never drops this call, or a transfer. They would pile up for a member whose disk hangs.
+        let asking = client.vote(link.request(wire::vote_request(&request, pre)));
+        let reply = timeout(self.timeouts.limits.election_timeout_max, asking).await?;
         let reply = reply.map_err(|status| link.failed(&status))?;
         self.timeouts.observe(begun.elapsed());
         wire::read_vote_reply(reply.into_inner()).map_err(io::Error::other)
@@ -138,14 +141,10 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = mvcc::Snapshot;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<TypeConfig>, _: RPCOption) -> Appended {
         let mut replies = self.stream(stream::iter([request])).await.map_err(|error| unreachable(&error))?;
         let none = || Unreachable::new(&io::Error::from(io::ErrorKind::UnexpectedEof));
-        replies.next().await.ok_or_else(none)?.map(AppendEntriesResponse::from)
+        replies.next().await.ok_or_else(none)?
     }
 
     fn stream_append<'s, S>(
@@ -208,7 +207,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let link = self.link().map_err(|error| unreachable(&error))?;
         let asking = async {
             let message = link.request(wire::transfer_request(&request));
-            link.client().await?.transfer_leadership(message).await.map_err(|status| link.failed(&status))
+            let mut client = link.client().await?;
+            let reply = timeout(self.timeouts.limits.election_timeout_max, client.transfer_leadership(message)).await?;
+            reply.map_err(|status| link.failed(&status))
         };
         let reply = asking.await.map_err(|error| unreachable(&error))?;
         if reply.get_ref().refused.is_empty() {

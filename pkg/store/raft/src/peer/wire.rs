@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mvcc::{StateDigest, TransactionOutcome};
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest};
 
 use super::{Member, proto};
 use crate::ProposeError;
@@ -84,24 +84,22 @@ pub(crate) fn read_append_request(
     })
 }
 
-pub(crate) fn append_reply(result: &StreamAppendResult<TypeConfig>) -> proto::AppendReply {
+pub(crate) fn append_reply(result: &AppendResult<TypeConfig>) -> proto::AppendReply {
     use proto::append_reply::Result as Reply;
     let result = match result {
         Ok(last) => Reply::Matched(proto::Matched { last: last.as_ref().map(log_id) }),
-        Err(StreamAppendError::Conflict(id)) => Reply::Conflict(log_id(id)),
-        Err(StreamAppendError::HigherVote(higher)) => Reply::Higher(vote(higher)),
+        Err(AppendError::Conflict { log_id: id, .. }) => Reply::Conflict(log_id(id)),
+        Err(AppendError::HigherVote(higher)) => Reply::Higher(vote(higher)),
     };
     proto::AppendReply { result: Some(result) }
 }
 
-pub(crate) fn read_append_reply(
-    reply: proto::AppendReply,
-) -> Result<StreamAppendResult<TypeConfig>, IncompleteMessage> {
+pub(crate) fn read_append_reply(reply: proto::AppendReply) -> Result<AppendResult<TypeConfig>, IncompleteMessage> {
     use proto::append_reply::Result as Reply;
     Ok(match reply.result.ok_or(IncompleteMessage("a result"))? {
         Reply::Matched(matched) => Ok(matched.last.map(read_log_id)),
-        Reply::Conflict(id) => Err(StreamAppendError::Conflict(read_log_id(id))),
-        Reply::Higher(vote) => Err(StreamAppendError::HigherVote(read_vote(Some(vote))?)),
+        Reply::Conflict(id) => Err(AppendError::Conflict { log_id: read_log_id(id), hint: None }),
+        Reply::Higher(vote) => Err(AppendError::HigherVote(read_vote(Some(vote))?)),
     })
 }
 
@@ -109,15 +107,21 @@ pub(crate) fn vote_request(request: &VoteRequest, pre: bool) -> proto::VoteReque
     proto::VoteRequest {
         vote: Some(vote(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
         pre,
     }
 }
 
-/// The request, and whether it is only a pre-vote.
-pub(crate) fn read_vote_request(request: proto::VoteRequest) -> Result<(VoteRequest, bool), IncompleteMessage> {
+/// The request, and whether it is only a pre-vote. `own` is the receiver's vote.
+///
+/// The message does not name the leader that asked for a transfer. It is the one of the term before, since a term has only one.
+pub(crate) fn read_vote_request(
+    request: proto::VoteRequest,
+    own: Vote,
+) -> Result<(VoteRequest, bool), IncompleteMessage> {
     let mut read = VoteRequest::new(read_vote(request.vote)?, request.last.map(read_log_id));
-    read.leadership_transfer = request.transfer;
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(read.vote.leader_id.term);
+    read.leadership_transfer_from = (request.transfer && is_next_term).then_some(own);
     Ok((read, request.pre))
 }
 
@@ -264,5 +268,20 @@ pub(crate) fn read_propose_reply(reply: proto::ProposeReply) -> Answer {
     match reply.refusal {
         Some(refusal) => Err(read_refusal(refusal)),
         None => Ok((reply.index, TransactionOutcome::decode(reply.outcome).map_err(|_| ProposeError::Timeout)?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_receivers_leader_can_ask_for_a_transfer() {
+        let own = Vote::new_committed(7, 1);
+        for (term, transfer, expected) in [(8, true, Some(own)), (8, false, None), (7, true, None), (9, true, None)] {
+            let request =
+                proto::VoteRequest { vote: Some(vote(&Vote::new(term, 2))), last: None, transfer, pre: false };
+            assert_eq!(read_vote_request(request, own).unwrap().0.leadership_transfer_from, expected, "term {term}");
+        }
     }
 }

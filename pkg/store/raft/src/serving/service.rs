@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::complete::complete;
 use crate::core::MemberCore;
 use crate::errors::ProposeError;
 use crate::members::MembershipChange;
@@ -133,8 +132,7 @@ impl PeerService {
             };
             let taken = receiving.take(&message).map_err(|error| Status::data_loss(error.to_string()))?;
             if let Some((vote, snapshot)) = taken {
-                let raft = self.core.raft.clone();
-                let installing = complete(async move { raft.install_full_snapshot(vote, snapshot).await });
+                let installing = self.core.raft.install_full_snapshot(vote, snapshot);
                 let installed = installing.await.map_err(|error| Status::unavailable(error.to_string()))?;
                 return Ok(wire::vote(&installed.vote));
             }
@@ -243,8 +241,8 @@ impl Peer for PeerService {
 
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteReply>, Status> {
         self.admit(&request, PeerRequestKind::Member)?;
-        let (request, pre) = wire::read_vote_request(request.into_inner())?;
-        let asking = complete(self.core.clone().answer_vote(request, pre));
+        let (request, pre) = wire::read_vote_request(request.into_inner(), self.core.vote())?;
+        let asking = self.core.answer_vote(request, pre);
         Ok(Response::new(wire::vote_reply(&asking.await.map_err(wire::stopped)?)))
     }
 
@@ -259,8 +257,7 @@ impl Peer for PeerService {
             tracing::info!(to, "the leader asks for an election to transfer its leadership");
             self.core.silence.give_up();
         }
-        let raft = self.core.raft.clone();
-        let asking = complete(async move { raft.handle_transfer_leader(request).await });
+        let asking = self.core.raft.handle_transfer_leader(request);
         let answer = asking.await.map_err(|error| Status::unavailable(error.to_string()))?;
         let refused = answer.err().map(|error| error.to_string()).unwrap_or_default();
         Ok(Response::new(proto::TransferReply { refused }))

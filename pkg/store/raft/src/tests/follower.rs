@@ -54,7 +54,7 @@ fn members(count: u64) -> Membership {
     Membership::from((1..=count).map(|id| (id, PeerNode::default())).collect::<BTreeMap<_, _>>())
 }
 
-fn payload(index: u64) -> EntryPayload<Command, u64, PeerNode> {
+fn payload(index: u64) -> EntryPayload<Command, Membership> {
     let key = |number: u64| format!("/k/{number:03}");
     match index {
         0 => EntryPayload::Membership(members(3)),
