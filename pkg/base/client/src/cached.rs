@@ -37,6 +37,9 @@ impl fmt::Display for ObjectKey {
     }
 }
 
+/// Turns an object's JSON into one line with fewer fields, from which the cache reads the same.
+pub type SavedForm = fn(&str) -> serde_json::Result<String>;
+
 /// An object that an informer can hold.
 ///
 /// All k8s-openapi types are. For kinds with 100,000 objects, write a slim struct with only the fields that the loop
@@ -51,6 +54,8 @@ pub trait Cached: DeserializeOwned + Send + Sync + 'static {
     /// The media type to request. `application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1` lists metadata only
     /// (see [`METADATA_ONLY`](ListWatchSource::METADATA_ONLY)).
     const ACCEPT: &'static str = "application/json";
+    /// Shortens an object's JSON for the copy on disk, which otherwise has all of it.
+    const SAVED_FORM: Option<SavedForm> = None;
 
     /// Empty for cluster-scoped objects.
     fn namespace(&self) -> &str;
@@ -94,11 +99,12 @@ pub fn null_as_empty<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(v
 /// (after `at`) in a field: `cached!(Service, "", "v1", "services", at metadata)`.
 #[macro_export]
 macro_rules! cached {
-    ($type:ty, $group:literal, $version:literal, $plural:literal $(, at $metadata:ident)?) => {
+    ($type:ty, $group:literal, $version:literal, $plural:literal $(, at $metadata:ident)? $(; saved as $form:expr)?) => {
         impl $crate::Cached for $type {
             const GROUP: &'static str = $group;
             const VERSION: &'static str = $version;
             const PLURAL: &'static str = $plural;
+            $(const SAVED_FORM: Option<$crate::SavedForm> = Some($form);)?
 
             fn namespace(&self) -> &str {
                 &self$(.$metadata)?.namespace

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use kube::Client;
 use parking_lot::Mutex;
 
-use crate::cached::{Cached, ListWatchSource, WatchScope};
+use crate::cached::{Cached, ListWatchSource, SavedForm, WatchScope};
 use crate::reflector;
 use crate::repeats::should_log;
 use crate::saved::SavedCopy;
@@ -82,7 +82,7 @@ impl Informers {
     pub fn get_at<T: Cached>(&self, source: ListWatchSource) -> Informer<T> {
         let feeder = |core| reflector::receiver::<T, _>(StoreFeeder(core));
         let make = |path| StoreCore::new(path, |change| Box::new(change.clone().typed::<T>()));
-        Informer { shared: self.shared((TypeId::of::<T>(), source), make, feeder), kind: PhantomData }
+        Informer { shared: self.shared((TypeId::of::<T>(), source), make, feeder, T::SAVED_FORM), kind: PhantomData }
     }
 
     fn shared(
@@ -90,6 +90,7 @@ impl Informers {
         id: Id,
         make: fn(String) -> StoreCore,
         feeder: fn(Arc<StoreCore>) -> reflector::Receiver,
+        saved_form: Option<SavedForm>,
     ) -> Arc<SharedInformer> {
         let mut running = self.running.lock();
         if let Some(shared) = running.get(&id).and_then(Weak::upgrade) {
@@ -104,7 +105,7 @@ impl Informers {
         let copy = self.directory.as_ref().map(|directory| SavedCopy::new(directory, &source, keys()));
         let mut receiver = feeder(core.clone());
         if let Some(copy) = &copy {
-            receiver = copy.record(receiver);
+            receiver = copy.record(receiver, saved_form);
             self.shutdown.spawn(copy.clone().keep_written(stop.clone()));
         }
         self.shutdown.spawn(async move {

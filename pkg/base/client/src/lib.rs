@@ -40,7 +40,7 @@ pub use api::{Api, ObjectList};
 #[doc(hidden)]
 pub use apimachinery::json;
 pub use balanced::ServerBalancer;
-pub use cached::{Cached, ListWatchSource, ObjectKey, WatchScope, null_as_empty, percent_encode};
+pub use cached::{Cached, ListWatchSource, ObjectKey, SavedForm, WatchScope, null_as_empty, percent_encode};
 pub use connect::{
     Error, authority, from_kubeconfig, from_kubeconfig_for_upgrades, from_kubeconfig_with_agent, in_process,
     read_kubeconfig, webhook_from_kubeconfig,

@@ -22,7 +22,7 @@ use serde::Deserialize;
 use tokio::sync::Notify;
 
 use self::journal::{CacheJournal, Objects};
-use crate::cached::{ListWatchSource, percent_encode};
+use crate::cached::{ListWatchSource, SavedForm, percent_encode};
 use crate::reflector::{Receiver, UntypedSink};
 use crate::repeats::should_log;
 
@@ -75,8 +75,8 @@ impl SavedCopy {
     }
 
     /// Returns a receiver that notes everything for the file, and passes it on to `next`.
-    pub fn record(self: &Arc<Self>, next: Receiver) -> Receiver {
-        Box::new(RecordingSink { copy: self.clone(), next, listed: Objects::new(), is_served: true })
+    pub fn record(self: &Arc<Self>, next: Receiver, form: Option<SavedForm>) -> Receiver {
+        Box::new(RecordingSink { copy: self.clone(), next, form, listed: Objects::new(), is_served: true })
     }
 
     /// Adds the saved objects to a new list of `receiver`. Returns whether that list is complete.
@@ -178,8 +178,15 @@ impl SavedCopy {
 struct RecordingSink {
     copy: Arc<SavedCopy>,
     next: Receiver,
+    form: Option<SavedForm>,
     listed: Objects,
     is_served: bool,
+}
+
+impl RecordingSink {
+    fn line(&self, object: &str) -> serde_json::Result<String> {
+        self.form.map_or_else(|| Ok(object.replace('\n', " ")), |form| form(object))
+    }
 }
 
 impl UntypedSink for RecordingSink {
@@ -189,7 +196,7 @@ impl UntypedSink for RecordingSink {
     }
 
     fn add(&mut self, object: &str) -> serde_json::Result<()> {
-        self.listed.insert(key(object)?, Some(object.replace('\n', " ")));
+        self.listed.insert(key(object)?, Some(self.line(object)?));
         self.next.add(object)
     }
 
@@ -200,7 +207,7 @@ impl UntypedSink for RecordingSink {
     }
 
     fn upsert(&mut self, object: &str, revision: &mut String) -> serde_json::Result<()> {
-        self.copy.note(false, [(key(object)?, Some(object.to_owned()))].into());
+        self.copy.note(false, [(key(object)?, Some(self.line(object)?))].into());
         self.next.upsert(object, revision)
     }
 

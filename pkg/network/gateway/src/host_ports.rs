@@ -7,7 +7,8 @@ use std::sync::Arc;
 use client::{Handler, Index, Informer, Informers, WatchScope};
 use component_helpers::meta::{ObjectMeta, StringMap};
 use parking_lot::RwLock;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::changes::{PendingChanges, on_change};
 
@@ -80,7 +81,21 @@ struct Pod {
     published: Option<Arc<PublishedPod>>,
 }
 
-client::cached!(Pod, "", "v1", "pods", at metadata);
+client::cached!(Pod, "", "v1", "pods", at metadata; saved as saved_form);
+
+/// Keeps the pods' variables and commands off the disk.
+fn saved_form(object: &str) -> serde_json::Result<String> {
+    let Pod { metadata, published } = apimachinery::json::from_str(object)?;
+    let ObjectMeta { name, namespace, resource_version, .. } = metadata;
+    let mut saved = json!({"metadata": {"name": name, "namespace": namespace, "resourceVersion": resource_version}});
+
+    if let Some(pod) = published {
+        saved["metadata"]["labels"] = json!(pod.labels);
+        saved["spec"] =
+            json!({"nodeName": pod.node, "hostNetwork": pod.host_network, "containers": [{"ports": pod.ports}]});
+    }
+    Ok(saved.to_string())
+}
 
 /// A pod on a node, with host ports for TCP.
 #[derive(PartialEq)]
@@ -132,7 +147,7 @@ struct Container {
     ports: Vec<ContainerPort>,
 }
 
-#[derive(Default, Deserialize, PartialEq)]
+#[derive(Default, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ContainerPort {
     container_port: u16,
@@ -140,4 +155,29 @@ struct ContainerPort {
     #[serde(rename = "hostIP")]
     host_ip: String,
     protocol: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_pod_has_its_host_ports_and_no_variables() {
+        for host_port in [0, 8080] {
+            let ports = json!([{"containerPort": 80, "hostPort": host_port, "hostIP": "192.0.2.1"}]);
+            let container = json!({"env": [{"name": "PASSWORD", "value": "hunter2"}], "ports": ports});
+            let metadata =
+                json!({"name": "web", "namespace": "shop", "resourceVersion": "7", "labels": {"app": "web"}});
+            let whole =
+                json!({"metadata": metadata, "spec": {"nodeName": "one", "initContainers": [container]}}).to_string();
+
+            let saved = saved_form(&whole).unwrap();
+            assert!(!saved.contains("hunter2"), "{saved}");
+
+            let [before, after] = [&whole, &saved].map(|text| apimachinery::json::from_str::<Pod>(text).unwrap());
+            assert_eq!(after.metadata, before.metadata);
+            assert_eq!(after.published.is_some(), host_port != 0);
+            assert!(after.published == before.published, "{saved}");
+        }
+    }
 }
