@@ -84,6 +84,9 @@ pub enum VolumeCommand {
         /// Read all stored data back, not only a share, and repair it
         #[arg(long)]
         verify: bool,
+        /// Let the retention delete these backups like scheduled ones, as a timer needs; otherwise they stay
+        #[arg(long)]
+        expire: bool,
     },
     /// List the backups, also those of deleted claims
     Backups {
@@ -207,7 +210,10 @@ pub struct RestoreOptions {
     /// Take only backups of this volume, if the claim has had several
     #[arg(long, value_name = "VOLUME", conflicts_with_all = ["all", "all_namespaces"])]
     pub from_volume: Option<String>,
-    /// Leave out the other claims of the same pods, which then show another instant
+    /// Also restore the other claims of the same pods, from the same instant
+    #[arg(long, conflicts_with_all = ["alone", "new_name"])]
+    pub together: bool,
+    /// Accept without a warning that the claims of a pod show different instants
     #[arg(long)]
     pub alone: bool,
     /// Restore the intact files of a damaged backup, and list the others

@@ -245,7 +245,7 @@ impl FailoverObstacle {
                     copy.claim, copy.time
                 ),
                 format!(
-                    "bring the node back, or run {}; for the future, use the class standby",
+                    "bring the node back, or run {}, with --together for all claims of its pod; for the future, use the class standby",
                     copy.command("restore")
                 ),
             ),

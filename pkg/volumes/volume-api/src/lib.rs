@@ -13,6 +13,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod backup_request;
 pub mod catalogue;
 pub mod copy_rules;
 mod copy_state;

@@ -22,4 +22,4 @@ pub mod upkeep;
 
 pub use effect::{Effect, JobFiles, PlannedJob};
 pub use facts::{ClaimUser, ClusterFacts, NodeFacts, NodeReport, PodFacts};
-pub use resolve::{Refusal, existing_volume, groups, resolve, with_partners};
+pub use resolve::{Refusal, existing_volume, groups, left_out, resolve, with_partners};

@@ -19,6 +19,7 @@ mod row;
 use config::joining::AdminOptions;
 use config::volumes::{VolumeArguments, VolumeCommand};
 use futures::future::LocalBoxFuture;
+use volume_api::backup_request::BackupLifetime;
 
 use self::backups::BackupCatalogue;
 use self::cluster::VolumeCluster;
@@ -31,7 +32,10 @@ pub fn run(arguments: VolumeArguments) -> LocalBoxFuture<'static, anyhow::Result
         let cluster = VolumeCluster::read(client, namespace).await?;
         match command {
             VolumeCommand::Ls { output } => list::print(&cluster, output).await,
-            VolumeCommand::Backup { selection, verify } => records::back_up(&cluster, &selection, verify).await,
+            VolumeCommand::Backup { selection, verify, expire } => {
+                let lifetime = if expire { BackupLifetime::ByRetention } else { BackupLifetime::UntilDeleted };
+                records::back_up(&cluster, &selection, verify, lifetime).await
+            }
             VolumeCommand::Backups { claim, output, place } => {
                 BackupCatalogue::open(&cluster, &place).await?.print(&cluster, claim.as_deref(), output).await
             }

@@ -9,6 +9,7 @@ use failover::storage::STANDBY;
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use sorting::Sort as _;
+use volume_api::backup_request::BackupLifetime;
 use volume_api::job::CopyMethod;
 use volume_api::operation::Operation;
 use volume_api::record::Beginning;
@@ -31,7 +32,12 @@ fn named(cluster: &VolumeCluster, claims: &[String]) -> anyhow::Result<Vec<Strin
     claims.iter().map(|claim| Ok(cluster.volume_of(&cluster.key(claim))?.name.clone())).collect()
 }
 
-pub async fn back_up(cluster: &VolumeCluster, selection: &ClaimSelection, verifies: bool) -> anyhow::Result<()> {
+pub async fn back_up(
+    cluster: &VolumeCluster,
+    selection: &ClaimSelection,
+    verifies: bool,
+    lifetime: BackupLifetime,
+) -> anyhow::Result<()> {
     let is_chosen =
         |it: &&LocalVolume| selection.all_namespaces || selection.all && it.claim.namespace == cluster.namespace();
     let mut names = named(cluster, &selection.claims)?;
@@ -50,7 +56,7 @@ pub async fn back_up(cluster: &VolumeCluster, selection: &ClaimSelection, verifi
     }
     let id = Operation::new_id(Timestamp::now());
     for name in &names {
-        volume::update(&cluster.client, name, |volume| volume.record.backup_request = Some(id.clone())).await?;
+        volume::update(&cluster.client, name, |volume| volume.record.request_backup(&id, lifetime)).await?;
     }
 
     let mut tally = Tally::default();

@@ -58,7 +58,10 @@ pub async fn run(cluster: &VolumeCluster, options: &RestoreOptions) -> anyhow::R
 
     let mut tally = Tally::default();
     tally.accepts_data = selection.claims.is_empty();
-    let operations = settle(&facts, requests::split(&facts, &claims, &spec), &place, &mut tally);
+    let mut operations = settle(&facts, requests::split(&facts, &claims, &spec), &place, &mut tally);
+    if spec.alone && !options.alone {
+        operations = warn_of_others(&facts, operations, &spec.claims, &mut tally);
+    }
     requests::submit(cluster, operations, facts.backups, tally).await
 }
 
@@ -70,6 +73,8 @@ fn spec_of(options: &RestoreOptions) -> anyhow::Result<OperationSpec> {
         ensure!(is_dns1123_subdomain(name).is_empty(), "--as: {name:?} is not the name of a claim");
     }
 
+    // A VolumeOperation takes the other claims of the pods by default, and the command only on request.
+    let alone = options.alone || !options.together && !claims.is_empty();
     Ok(OperationSpec {
         action: OperationAction::Restore,
         claims,
@@ -78,7 +83,7 @@ fn spec_of(options: &RestoreOptions) -> anyhow::Result<OperationSpec> {
         from_volume: options.from_volume.clone(),
         new_claim: options.new_name.clone(),
         replace: options.replace,
-        alone: options.alone,
+        alone,
         salvage: options.salvage,
         machine_is_off: options.machine_is_off,
         ..OperationSpec::default()
@@ -174,6 +179,32 @@ fn settle(
     }
     settled.reverse();
     settled
+}
+
+/// Warns of the pods' claims that are not `named`. It drops the operations that would set only some named ones back.
+fn warn_of_others(
+    facts: &ClusterFacts,
+    operations: Vec<VolumeOperation>,
+    named: &[String],
+    tally: &mut Tally,
+) -> Vec<VolumeOperation> {
+    let mut accepted = Vec::new();
+    for operation in operations {
+        let namespace = operation.namespace();
+        match volume_plan::left_out(facts, namespace, &operation.spec) {
+            Ok(others) => {
+                for other in others.iter().filter(|other| !named.contains(other)) {
+                    eprintln!(
+                        "warning: {namespace}/{other} shares a pod with {}, and stays as it is; --together restores it from the same instant",
+                        operation.spec.claims.join(", ")
+                    );
+                }
+                accepted.push(operation);
+            }
+            Err(refusal) => tally.add_refusal(&operation, &refusal.to_string()),
+        }
+    }
+    accepted
 }
 
 /// `None` without a terminal, or without a valid answer.

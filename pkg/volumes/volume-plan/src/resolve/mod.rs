@@ -42,6 +42,23 @@ pub fn resolve(facts: &ClusterFacts, namespace: &str, spec: &OperationSpec) -> R
     Ok(plans)
 }
 
+/// The other claims of the pods whose data a restore with `alone` changes. The spec's claims are one of the [`groups`].
+/// Unlike the restore itself, this fails if those would show different instants.
+pub fn left_out(facts: &ClusterFacts, namespace: &str, spec: &OperationSpec) -> Result<Vec<String>, Refusal> {
+    // The controller may accept the restore a moment later, so a refusal hides no claim.
+    if let Ok(plans) = resolve(facts, namespace, spec) {
+        let claims: Vec<_> = plans.iter().map(|plan| ObjectKey::new(namespace, &plan.claim)).collect();
+        recovery::require_one_instant(facts, &claims, &plans)?;
+        if !plans.iter().any(ClaimPlan::has_work) {
+            return Ok(Vec::new());
+        }
+    }
+
+    let mut others = with_partners(facts, namespace, &OperationSpec { alone: false, ..spec.clone() }).concat();
+    others.retain(|name| !spec.claims.contains(name));
+    Ok(others)
+}
+
 pub(crate) fn may_touch(namespace: &str, volume: &LocalVolume) -> bool {
     volume.claim.namespace == namespace || namespace == SYSTEM_NAMESPACE && !volume.is_bound()
 }

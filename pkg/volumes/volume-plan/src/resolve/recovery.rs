@@ -48,7 +48,7 @@ pub fn plan_group(facts: &ClusterFacts, claims: &[ObjectKey], spec: &OperationSp
 }
 
 /// Fails if one claim would go back to an instant, and another of that instant would keep its later data.
-fn require_one_instant(facts: &ClusterFacts, claims: &[ObjectKey], plans: &[ClaimPlan]) -> Result<(), Refusal> {
+pub fn require_one_instant(facts: &ClusterFacts, claims: &[ObjectKey], plans: &[ClaimPlan]) -> Result<(), Refusal> {
     let has_copy = |claim: &ObjectKey, time| {
         let standby = facts.volume_of(claim).and_then(|volume| common_standby(facts, volume));
         standby.is_some_and(|copy| copy.1 == time)

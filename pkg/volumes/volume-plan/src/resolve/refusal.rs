@@ -2,7 +2,8 @@
 
 use client::ObjectKey;
 
-/// The texts name the flags of `coracle volume`. The fields of a VolumeOperation have the same names.
+/// The texts name the flags of `coracle volume`. The fields of a VolumeOperation have the same names, and it needs none
+/// for `--together`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("there is no claim {0}; -n names its namespace")]
@@ -101,7 +102,7 @@ pub enum Refusal {
     )]
     Retained(ObjectKey, String),
     #[error(
-        "{0} has data of a later instant than the backup of {1}, and they share a pod; `coracle volume restore` takes both back with --replace, or one with --alone"
+        "{0} has data of a later instant than the backup of {1}, and they share a pod; `coracle volume restore` takes both back with --replace --together, or one with --alone"
     )]
     Split(ObjectKey, ObjectKey),
     #[error(

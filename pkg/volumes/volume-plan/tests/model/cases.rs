@@ -6,7 +6,7 @@ use volume_api::placement::Misfit;
 use volume_api::record::DataFault;
 use volume_api::volume::{LocalVolume, affinity_to_no_node};
 use volume_api::volume_operation::{ClaimPlan, DataSource, OperationAction, OperationSpec, OperationStep};
-use volume_plan::{ClusterFacts, Refusal, resolve, upkeep};
+use volume_plan::{ClusterFacts, Refusal, left_out, resolve, upkeep};
 
 use crate::machine::{Machine, Writes};
 use crate::world::{Class, NAMESPACE, World};
@@ -165,6 +165,30 @@ fn the_claims_of_a_workload_stay_together() {
     let replace = OperationSpec { replace: true, ..spec(OperationAction::Restore) };
     let specs = [spec(OperationAction::Move), replace.clone(), OperationSpec { alone: true, ..replace }];
     assert_eq!(specs.map(|spec| world.plan(&spec).unwrap().len()), [2, 2, 1]);
+}
+
+#[test]
+fn a_restore_of_named_claims_tells_of_the_others_and_mixes_no_instants_among_its_own() {
+    let others = |world: &World, spec: &OperationSpec| {
+        left_out(&ClusterFacts { backups: world.listing(), ..world.facts() }, NAMESPACE, spec)
+    };
+    let one = OperationSpec { alone: true, ..spec(OperationAction::Restore) };
+    let both = OperationSpec { claims: vec!["data".into(), "log".into()], ..one.clone() };
+
+    let mut world = running(PLAIN);
+    assert_eq!(others(&world, &OperationSpec { replace: true, ..one.clone() }).unwrap(), ["log"]);
+    for quiet in [
+        one.clone(),
+        OperationSpec { replace: true, ..both.clone() },
+        OperationSpec { new_claim: Some("copy".into()), ..one.clone() },
+    ] {
+        assert_eq!(others(&world, &quiet), Ok(Vec::new()), "{quiet:?}");
+    }
+
+    let name = world.first().name;
+    world.machine("a").remove(&name, None);
+    assert_eq!(others(&world, &one).unwrap(), ["log"]);
+    assert_eq!(others(&world, &both), Err(Refusal::Split(ObjectKey::new(NAMESPACE, "log"), data())));
 }
 
 #[test]

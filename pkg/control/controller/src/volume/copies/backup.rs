@@ -100,7 +100,7 @@ fn created(volume: &LocalVolume) -> Timestamp {
 }
 
 fn open_request(volume: &LocalVolume) -> Option<&String> {
-    volume.record.backup_request.as_ref().filter(|request| Some(*request) != volume.record.backup.served.as_ref())
+    volume.record.open_backup_request()
 }
 
 impl VolumeCopyController {
@@ -254,11 +254,12 @@ impl VolumeCopyController {
         let is_retry = volumes.iter().any(|volume| volume.record.backup.failure.is_some());
         let policy = BackupPolicy {
             retention: if is_retry { Retention::All } else { retention },
-            is_requested: volumes.iter().any(|volume| open_request(volume).is_some()),
+            is_requested: volumes.iter().any(|volume| volume.record.wants_lasting_backup()),
             reads_all: volumes.iter().any(|volume| volume.record.backup.reads_all),
             ..BackupPolicy::default()
         };
-        let reports = if policy.is_requested { REPORT_OFTEN } else { REPORT_RARELY };
+        let is_watched = volumes.iter().any(|volume| open_request(volume).is_some());
+        let reports = if is_watched { REPORT_OFTEN } else { REPORT_RARELY };
 
         let secret = keys::get_or_create(&self.context.client).await.map_err(Error::from)?;
         let to_save = |(volume, claim): (&LocalVolume, PersistentVolumeClaim)| {
