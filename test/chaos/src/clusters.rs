@@ -16,6 +16,7 @@ use crate::machines::Machines;
 use crate::seeds::Seeds;
 
 const HEALING_LIMIT: Duration = Duration::from_secs(30);
+/// A cluster that is not whole by then is wrong, and not only slow.
 const UNTIMED_LIMIT: Duration = Duration::from_secs(120);
 
 #[derive(clap::Args, Clone)]
@@ -37,16 +38,21 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
     );
     let (flags, stretch) = if options.default_periods { ("", 3) } else { (shortened.as_str(), 1) };
     application::start(&mut machines.hosts, flags)?;
-    wait_until_whole(&mut machines.hosts, UNTIMED_LIMIT).await.context("before the first fault")?;
+    wait_until_whole(&mut machines.hosts).await.context("before the first fault")?;
     machines.hosts[0].coracle("snapshot save")?;
     machines.follow(schedule::of_seed(seed).into_iter().map(|(at, step)| (at * stretch, step))).await?;
-    let limit = if options.untimed { UNTIMED_LIMIT } else { HEALING_LIMIT };
-    let took = wait_until_whole(&mut machines.hosts, limit).await.context("after the last repair")?;
+    let took = wait_until_whole(&mut machines.hosts).await.context("after the last repair")?;
     let changes = machines.finish_changes();
     // A loop that hangs can leave a correct state behind.
     machines.hosts[0].kubectl()?.run("delete pods --all --wait=false")?;
-    wait_until_whole(&mut machines.hosts, limit).await.context("after replacing all pods of the healed cluster")?;
+    let replaced =
+        wait_until_whole(&mut machines.hosts).await.context("after replacing all pods of the healed cluster")?;
     refusals::check_hosts("clusters")?;
+
+    if !options.untimed {
+        testkit::expect_within("healing after the last repair", took, HEALING_LIMIT);
+        testkit::expect_within("replacing all pods", replaced, HEALING_LIMIT);
+    }
     testkit::summarize(&format!(
         "whole {:.1} s after the last repair; {changes} changes were accepted meanwhile",
         took.as_secs_f64()
@@ -55,7 +61,7 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
 }
 
 /// Returns the time until a check found no problem.
-async fn wait_until_whole(hosts: &mut [Host], limit: Duration) -> anyhow::Result<Duration> {
+async fn wait_until_whole(hosts: &mut [Host]) -> anyhow::Result<Duration> {
     let begun = Instant::now();
     let check = async || {
         if let Err(ended) = hosts.iter_mut().try_for_each(Host::check_alive) {
@@ -65,5 +71,5 @@ async fn wait_until_whole(hosts: &mut [Host], limit: Duration) -> anyhow::Result
         ensure!(problems.is_empty(), "not whole:\n  {}", problems.join("\n  "));
         Ok(Ok(begun.elapsed()))
     };
-    Wait::every(Duration::from_secs(1)).within(limit).until(check).await?
+    Wait::every(Duration::from_secs(1)).within(UNTIMED_LIMIT).until(check).await?
 }

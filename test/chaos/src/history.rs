@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -41,12 +40,12 @@ const ENOUGH_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs the history of this process's seed, and keeps its data if it is invalid.
 pub async fn run(options: &HistoryOptions) -> anyhow::Result<()> {
-    let seed = own_seed().context("no seed")?;
+    let seed = own_seed();
     let outcome = one(seed, Duration::from_secs(options.duration)).await?;
     testkit::summarize(&outcome.line());
-    if !outcome.violations.is_empty() {
-        keep(&options.keep.join(seed.to_string()), &outcome)?;
-        bail!("the history has {} violations", outcome.violations.len());
+    if let Some(first) = outcome.violations.first() {
+        keep(&outcome)?;
+        bail!("the history has {} violations, first: {first}", outcome.violations.len());
     }
     Ok(())
 }
@@ -116,7 +115,8 @@ async fn one(seed: u64, duration: Duration) -> anyhow::Result<Outcome> {
     });
     let mut caller = group.caller(PATIENCE);
     let works = works_again(&mut caller, &shared, peace).await;
-    if works > WORKS_LIMIT {
+    testkit::expect_within("the first write after the last fault", works, WORKS_LIMIT);
+    if works >= TOGETHER_LIMIT {
         violations.push(format!("nothing could be written for {works:?} after the last fault"));
     }
     if let Err(error) = repaired.await? {
@@ -277,9 +277,8 @@ fn in_the_end(watchers: &[watch::Watcher]) -> Objects {
     there
 }
 
-/// Saves the data that a person needs to understand a violation.
-fn keep(directory: &Path, outcome: &Outcome) -> anyhow::Result<()> {
-    std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+/// Saves the data that a person needs to understand a violation. The record of the failure takes it with the logs.
+fn keep(outcome: &Outcome) -> anyhow::Result<()> {
     let mut text = outcome.violations.join("\n") + "\n\n" + &outcome.done.lines.join("\n") + "\n";
     for (number, history) in outcome.record.registers.iter().enumerate() {
         let _ = writeln!(text, "--- {} (times in nanoseconds since the beginning)", name(number));
@@ -293,8 +292,7 @@ fn keep(directory: &Path, outcome: &Outcome) -> anyhow::Result<()> {
             let _ = writeln!(text, "{event:?}");
         }
     }
-    std::fs::write(directory.join("history"), text)?;
-    println!("  kept in {} (logs of the servers in {})", directory.display(), host::work_dir().display());
+    std::fs::write(host::work_dir().join("history.log"), text)?;
     Ok(())
 }
 

@@ -41,9 +41,8 @@ struct Round {
     back: Duration,
 }
 
-/// Kills the leader as often as requested. Fails if a limit was not met.
-pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
-    println!("seed {}", options.seed);
+/// Kills the leader as often as requested. A late recovery is slow; one that never comes, or a lost write, is wrong.
+pub async fn run(options: &KillOptions, seed: u64) -> anyhow::Result<()> {
     let group = Arc::new(Group::start(0, 1).await?);
     let mut caller = group.caller(PATIENCE);
     let untouched = probes::pods(&mut caller).await?;
@@ -58,7 +57,7 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
     let watchers: Vec<_> = (0..group.voters)
         .map(|server| {
             let name = format!("watcher {server}");
-            let habits = Habits { name, server, restless: false, seed: options.seed ^ server as u64 };
+            let habits = Habits { name, server, restless: false, seed: seed ^ server as u64 };
             tokio::spawn(follow(group.targets(), path.to_owned(), from, habits, give_up.clone()))
         })
         .collect();
@@ -66,7 +65,7 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
     let writers: Vec<_> =
         (0..WRITERS).map(|number| tokio::spawn(writer(load.clone(), group.caller(PATIENCE), number, every))).collect();
 
-    let mut random = StdRng::seed_from_u64(options.seed);
+    let mut random = StdRng::seed_from_u64(seed);
     let begun = Instant::now();
     let mut rounds = Vec::new();
     while rounds.len() < options.count && begun.elapsed() < Duration::from_secs(options.duration) {
@@ -110,16 +109,26 @@ pub async fn run(options: &KillOptions) -> anyhow::Result<()> {
     breaches.extend(watched(&told));
     let watchers: Vec<Watcher> = told.into_iter().map(|told| told.watcher).collect();
     breaches.extend(watch::violations(&watchers, &acks.acknowledged));
-    let slow = measured(&rounds);
-    if options.untimed {
-        slow.iter().for_each(|what| println!("slow: {what}"));
-    } else {
-        breaches.extend(slow);
+    judge(&rounds, breaches, options)
+}
+
+fn judge(rounds: &[Round], mut breaches: Vec<String>, options: &KillOptions) -> anyhow::Result<()> {
+    if let Some(at) = rounds.iter().position(|round| round.loops.contains(&None)) {
+        breaches.push(format!("the scheduler or the controllers did nothing for {LIMIT:?} after kill {}", at + 1));
     }
+
+    for what in measured(rounds) {
+        if options.untimed {
+            println!("slow: {what}");
+        } else {
+            testkit::slow(&what);
+        }
+    }
+
     for breach in breaches.iter().take(20) {
         println!("BREACH {breach}");
     }
-    ensure!(breaches.is_empty(), "{} breaches in {} kills", breaches.len(), rounds.len());
+    ensure!(breaches.is_empty(), "{} breaches in {} kills, first: {}", breaches.len(), rounds.len(), breaches[0]);
     Ok(())
 }
 

@@ -23,7 +23,6 @@ mod views;
 mod watching;
 mod writers;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -52,16 +51,10 @@ struct HistoryOptions {
     /// Duration of the faults in each history, in seconds
     #[arg(long, default_value_t = 60)]
     duration: u64,
-    /// Directory for the data of invalid histories
-    #[arg(long, default_value = "build/chaos-violations")]
-    keep: PathBuf,
 }
 
 #[derive(clap::Args, Clone)]
 struct KillOptions {
-    /// Seed for the times of the kills
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
     /// Number of kills
     #[arg(long, default_value_t = 100)]
     count: usize,
@@ -82,7 +75,7 @@ fn main() -> ExitCode {
     }
     testkit::end_with_pool();
     let options = Options::parse();
-    let is_parent = seeds::own_seed().is_none();
+    let is_parent = !seeds::is_child();
     testkit::exit_code(match &options {
         Options::Histories(options) if is_parent => {
             preload::wrapper().and_then(|binary| seeds::run_all(&options.seeds, &binary))
@@ -99,7 +92,7 @@ fn main() -> ExitCode {
 
 /// Runs one test in this process's namespaces.
 fn run(options: &Options) -> anyhow::Result<()> {
-    if seeds::own_seed().is_some() {
+    if seeds::is_child() {
         testkit::end_with_parent();
     }
     hosts::prepare()?;
@@ -113,14 +106,17 @@ fn run(options: &Options) -> anyhow::Result<()> {
         Options::Permits(options) => {
             runtime.block_on(seeds::run_one(async |machines, seed| permits::play(machines, seed, options).await))
         }
-        Options::Timings(options) => reported(|| runtime.block_on(timings::run(options))),
-        Options::Kills(options) => reported(|| runtime.block_on(kills::run(options))),
+        Options::Timings(options) => reported(None, || runtime.block_on(timings::run(options))),
+        Options::Kills(options) => {
+            let seed = seeds::own_seed();
+            reported(Some(seed), || runtime.block_on(kills::run(options, seed)))
+        }
     }
 }
 
 /// Runs a test that has no parent process to report it.
-fn reported(test: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+fn reported(seed: Option<u64>, test: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let report = TestReport::new(1);
-    report.run(seeds::label(None), test);
+    report.run(seeds::label(seed), test);
     report.finish()
 }

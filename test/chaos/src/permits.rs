@@ -4,7 +4,7 @@
 mod recorder;
 mod schedule;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::hosts::application::{NAMES, SERVERS, pod_processes};
@@ -42,9 +42,11 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
 
     let schedule = if options.unsafe_wait { schedule::without_wait(seed) } else { schedule::of_seed(seed) };
     machines.follow(schedule.steps).await?;
-    let healed = Wait::polling().within(HEALING_LIMIT).until_blocking(|| all_write(&machines.hosts, &records));
+    let repaired = Instant::now();
+    let healed = Wait::polling().until_blocking(|| all_write(&machines.hosts, &records));
     records.lock().judge()?;
     healed.context("after the last repair")?;
+    testkit::expect_within("healing after the last repair", repaired.elapsed(), HEALING_LIMIT);
 
     let gaps = records.lock().gaps();
     ensure!(!schedule.must_move || !gaps.is_empty(), "no pod has moved");

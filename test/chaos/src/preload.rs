@@ -18,7 +18,7 @@ pub fn wrapper() -> anyhow::Result<PathBuf> {
     for file in [&binary, &library] {
         ensure!(file.exists(), "{} is missing: run test/chaos/run, which builds it", file.display());
     }
-    let directory = host::repository().join("build/chaos");
+    let directory = host::work_dir();
     std::fs::create_dir_all(&directory)?;
     let path = std::path::absolute(directory.join("coracle"))?;
     let mut file = std::fs::File::create(&path).with_context(|| path.display().to_string())?;

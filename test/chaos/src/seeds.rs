@@ -4,77 +4,64 @@ use std::num::NonZero;
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::Context as _;
 use e2e::{host, hosts};
-use testkit::{TestLabel, TestNotes, TestReport};
+use testkit::{SEED, TestLabel, TestNotes, TestReport};
 
 use crate::machines::Machines;
 
 /// Set in the process that plays one seed.
-const SEED: &str = "CORACLE_CHAOS_SEED";
+const CHILD: &str = "CORACLE_CHAOS_CHILD";
+const DEFAULT_SEED: u64 = 1;
 
 #[derive(clap::Args, Clone)]
 pub struct Seeds {
-    /// First seed; the same seed gives the same schedule
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// Number of clusters, with consecutive seeds
-    #[arg(long, default_value_t = 1)]
-    count: u64,
     /// Number of concurrent clusters
     #[arg(long, default_value = "1")]
     lanes: NonZero<usize>,
 }
 
-/// The seed that this process plays, unless it is the one that starts the others.
-pub fn own_seed() -> Option<u64> {
-    std::env::var(SEED).ok()?.parse().ok()
+/// Whether [`run_all`] has started this process.
+pub fn is_child() -> bool {
+    std::env::var_os(CHILD).is_some()
+}
+
+/// The seed that this process plays. The same seed gives the same schedule.
+pub fn own_seed() -> u64 {
+    testkit::seed(DEFAULT_SEED)
 }
 
 /// The label of this run, or of one of its seeds.
 pub fn label(seed: Option<u64>) -> TestLabel {
-    let mut words = std::env::args().skip(1);
-    let test = words.next().unwrap_or_default();
-    let mut label = TestLabel { name: format!("chaos {test}"), repeat: format!("test/chaos/run {test}") };
-
-    while let Some(word) = words.next() {
-        let (option, has_value) = word.split_once('=').map_or((&*word, false), |(option, _)| (option, true));
-        if seed.is_none() || !["--seed", "--count", "--lanes"].contains(&option) {
-            label.repeat += &format!(" {word}");
-        } else if !has_value {
-            words.next();
-        }
-    }
-    if let Some(seed) = seed {
-        label.name += &format!(" with seed {seed}");
-        label.repeat += &format!(" --seed {seed}");
-    }
-    label
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let test = words.first().map_or("", String::as_str);
+    let (title, variable) =
+        seed.map(|seed| (format!(" with seed {seed}"), format!("{SEED}={seed} "))).unwrap_or_default();
+    TestLabel { name: format!("chaos {test}{title}"), repeat: format!("{variable}test/chaos/run {}", words.join(" ")) }
 }
 
 /// Plays each seed in a process of its own, whose servers run `binary`.
 pub fn run_all(options: &Seeds, binary: &Path) -> anyhow::Result<()> {
-    let report = TestReport::new(options.count.try_into()?);
-    testkit::run_in_lanes(options.seed..options.seed + options.count, options.lanes, |seed, _| {
+    let seeds = testkit::chosen_seeds().unwrap_or(DEFAULT_SEED..=DEFAULT_SEED);
+    let prefix = std::env::var(host::WORK_DIR).unwrap_or_else(|_| "chaos".to_owned());
+    let report = TestReport::new(seeds.clone().count());
+    testkit::run_in_lanes(seeds, options.lanes, |seed, lane| {
         let started = Instant::now();
-        report.add(label(Some(seed)), started, run_apart(seed, binary));
+        let work_dir = format!("{prefix}-{lane}");
+        let outcome = run_apart(seed, binary, &work_dir);
+        report.add_with_logs(label(Some(seed)), started, outcome, &[host::repository().join("build").join(work_dir)]);
     });
     report.finish()
 }
 
-fn run_apart(seed: u64, binary: &Path) -> anyhow::Result<TestNotes> {
-    let directory = format!("{}-seed-{seed}", std::env::var(host::WORK_DIR).unwrap_or_else(|_| "chaos".to_owned()));
-    let mut command = host::child_command(&directory)?;
-    command.args(std::env::args_os().skip(1)).env(SEED, seed.to_string()).env("CORACLE_BINARY", binary);
-    let notes = testkit::run_child(&mut command).with_context(|| format!("the logs are in build/{directory}"))?;
-    // Hundreds of seeds would fill the disk.
-    let _ = std::fs::remove_dir_all(host::repository().join("build").join(directory));
-    Ok(notes)
+fn run_apart(seed: u64, binary: &Path, work_dir: &str) -> anyhow::Result<TestNotes> {
+    let mut command = host::child_command(work_dir)?;
+    command.args(std::env::args_os().skip(1)).env(CHILD, "1").env(SEED, seed.to_string()).env("CORACLE_BINARY", binary);
+    testkit::run_child(&mut command)
 }
 
 /// Plays this process's seed on whole machines, and prints their state if it fails.
 pub async fn run_one(play: impl AsyncFnOnce(&mut Machines, u64) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let mut machines = Machines::new()?;
-    let outcome = play(&mut machines, own_seed().context("no seed")?).await;
+    let outcome = play(&mut machines, own_seed()).await;
     outcome.inspect_err(|_| hosts::explain(&machines.hosts))
 }

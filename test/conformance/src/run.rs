@@ -40,7 +40,7 @@ pub async fn run(
         let one = AssertUnwindSafe(one(client, kubectl, test)).catch_unwind();
         let outcome = match tokio::time::timeout(LIMIT, one).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Err(anyhow::anyhow!("panicked")),
+            Ok(Err(panic)) => Err(testkit::panic_error(&*panic)),
             Err(_) => Err(anyhow::anyhow!("not done within {LIMIT:?}")),
         };
         report.add(label(test.name), started, outcome);

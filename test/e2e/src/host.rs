@@ -8,12 +8,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, bail};
 use rustix::mount::{mount_bind_recursive, mount_move};
+pub use testkit::{WORK_DIR, repository, work_dir};
 
 use crate::families::Families;
 
 const INSIDE: &str = "CORACLE_E2E_INSIDE";
-/// Variable with the name of the run's directory in `build/`.
-pub const WORK_DIR: &str = "CORACLE_WORK_DIR";
 /// The test machine may have little free disk space. Five percent of a large disk is a lot, and these pods need almost
 /// nothing.
 pub const EVICTION: &str = "--eviction-hard=memory.available<100Mi,nodefs.available<500Mi,imagefs.available<500Mi";
@@ -137,13 +136,6 @@ pub fn shell(line: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The root of the repository.
-pub fn repository() -> PathBuf {
-    let path = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    // Many tools do not accept paths with `..`.
-    path.canonicalize().unwrap_or(path)
-}
-
 /// The program under test.
 pub fn binary() -> PathBuf {
     std::env::var_os("CORACLE_BINARY").map_or_else(built_binary, PathBuf::from)
@@ -161,9 +153,4 @@ pub fn is_static() -> bool {
 /// The program of this checkout. Cargo puts it beside this one.
 pub fn built_binary() -> PathBuf {
     std::env::current_exe().ok().and_then(|p| Some(p.parent()?.join("coracle"))).unwrap_or_default()
-}
-
-/// Directory for the files of a run. It is on a real file system, because the tests cover the store.
-pub fn work_dir() -> PathBuf {
-    repository().join("build").join(std::env::var(WORK_DIR).unwrap_or_else(|_| "e2e".to_owned()))
 }

@@ -30,18 +30,20 @@ struct Job {
     is_basic: bool,
     program: &'static str,
     arguments: Vec<String>,
+    /// The value of `SEED`. It is never the caller's, because the number of tests depends on it.
+    seeds: &'static str,
     tests: usize,
 }
 
 impl Job {
     fn e2e(name: &str, arguments: &[&str], tests: usize) -> Self {
         let arguments = arguments.iter().map(|word| (*word).to_owned()).collect();
-        Self { name: name.to_owned(), is_basic: false, program: "e2e", arguments, tests }
+        Self { name: name.to_owned(), is_basic: false, program: "e2e", arguments, seeds: "", tests }
     }
 
-    fn chaos(line: &str, tests: usize) -> Self {
+    fn chaos(seeds: &'static str, line: &str, tests: usize) -> Self {
         let arguments: Vec<&str> = line.split(' ').collect();
-        Self { program: "chaos", ..Self::e2e(&format!("chaos_{}", arguments[0]), &arguments, tests) }
+        Self { program: "chaos", seeds, ..Self::e2e(&format!("chaos_{}", arguments[0]), &arguments, tests) }
     }
 
     fn conformance(name: &str, options: &[&str], filters: &[&str]) -> anyhow::Result<Self> {
@@ -51,7 +53,7 @@ impl Job {
 
     fn label(&self) -> TestLabel {
         let repeat = match self.program {
-            "chaos" => format!("test/chaos/run {}", self.arguments.join(" ")),
+            "chaos" => format!("SEED={} test/chaos/run {}", self.seeds, self.arguments.join(" ")),
             _ => crate::repeat_command(&self.arguments),
         };
         TestLabel { name: self.name.clone(), repeat }
@@ -62,15 +64,15 @@ impl Job {
         let mut command = Command::new("timeout");
         command.args(["--foreground", "--signal=KILL", JOB_SECONDS]);
         command.arg(host::built_binary().with_file_name(self.program)).args(&self.arguments);
-        command.env(host::WORK_DIR, directory).env(scenarios::KILLS, "8");
+        command.env(host::WORK_DIR, directory).env(testkit::SEED, self.seeds).env(scenarios::KILLS, "8");
 
-        // `e2e hosts` appends the number of its lane.
+        // `e2e hosts` and `chaos` append the number of their lane.
         let build = host::repository().join("build");
         let directories = [build.join(directory), build.join(format!("{directory}-0"))];
-        if (PoolJob { label: self.label(), tests: self.tests, command }).run(report) {
+        if (PoolJob { label: self.label(), tests: self.tests, command, work_dirs: directories.to_vec() }).run(report) {
             directories.iter().for_each(|directory| _ = std::fs::remove_dir_all(directory));
         } else if let Some(kept) = directories.iter().find(|directory| directory.exists()) {
-            println!("the logs of {} are in {}", self.name, kept.display());
+            println!("the files of {} are in {}", self.name, kept.display());
         }
     }
 }
@@ -82,16 +84,16 @@ fn jobs() -> anyhow::Result<Vec<Job>> {
         let names: Vec<&str> = part.iter().map(|(name, _)| *name).collect();
         jobs.push(Job::e2e(&format!("scenarios_{number}"), &names, names.len()));
     }
-    jobs.push(Job::chaos("permits --seed 6", 1));
+    jobs.push(Job::chaos("6", "permits", 1));
 
     let with_hosts = |(name, _): &(&str, _)| Job { is_basic: USES.contains(name), ..Job::e2e(name, &[HOSTS, name], 1) };
     let (longer, shorter) = CORE.split_at(CORE.len() / 2);
     jobs.extend(longer.iter().map(with_hosts));
     jobs.extend([
-        Job::chaos("histories --seed 1 --count 2 --duration 10", 2),
+        Job::chaos("1-2", "histories --duration 10", 2),
         Job::conformance("conformance_on_three_servers", &[trio::OPTION], &CONFORMANCE_ON_THREE)?,
         // The speed of a shared machine proves nothing.
-        Job::chaos("kills --count 3 --rate 100 --untimed", 1),
+        Job::chaos("1", "kills --count 3 --rate 100 --untimed", 1),
     ]);
     jobs.extend(shorter.iter().map(with_hosts));
 

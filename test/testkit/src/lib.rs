@@ -1,4 +1,4 @@
-//! [`Wait`], with which all tests wait. Lists, filters, skips and reports for the suites that need a cluster.
+//! [`Wait`], with which all tests wait. Their [`seeds()`]. Lists, filters, skips and reports for the suites that need a cluster.
 //!
 //! A suite picks its tests with [`TestSelection`], runs each of them once, and gives the results to a [`TestReport`].
 //! A [`PoolJob`] runs a whole suite beside others.
@@ -7,17 +7,21 @@
 mod lanes;
 mod notes;
 mod pool;
+mod records;
 mod report;
 mod results;
+mod seeds;
 mod selection;
 mod wait;
 
 /// For the checks of a [`Wait`], in crates that do not use anyhow.
 pub use anyhow::{bail, ensure};
 pub use lanes::{end_with_parent, run_child, run_in_lanes};
-pub use notes::{TestNotes, skip, summarize};
+pub use notes::{TestNotes, expect_within, skip, slow, summarize};
 pub use pool::{PoolJob, end_with_pool};
-pub use report::{TestReport, exit_code};
+pub use records::{WORK_DIR, repository, work_dir};
+pub use report::{TestReport, exit_code, panic_error};
 pub use results::TestLabel;
+pub use seeds::{SEED, chosen_seeds, seed, seeds};
 pub use selection::TestSelection;
 pub use wait::{HANG_LIMIT, Wait};

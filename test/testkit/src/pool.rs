@@ -1,14 +1,15 @@
 //! Runs whole suites as the jobs of one pool, and reports their tests as one suite.
 
 use std::io::{BufRead as _, BufReader};
+use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow};
 
-use crate::lanes::end_with_parent;
+use crate::lanes::{cause_in, end_with_parent};
 use crate::report::TestReport;
-use crate::results::{JOB, RESULTS_FILE, TestLabel, TestResult, TestStatus, is_job};
+use crate::results::{JOB, RESULTS_FILE, TestLabel, TestResult, is_job};
 
 /// The start of a suite's `main`. If a pool has started this process, it ends with that pool.
 pub fn end_with_pool() {
@@ -23,6 +24,8 @@ pub struct PoolJob {
     /// The number of results that it must give.
     pub tests: usize,
     pub command: Command,
+    /// Where its hosts have their logs.
+    pub work_dirs: Vec<PathBuf>,
 }
 
 /// What a job has said so far.
@@ -38,7 +41,7 @@ impl PoolJob {
     /// Adds each result to `report` as it comes. A job that fails in another way is a failure by itself.
     /// Returns whether nothing has failed.
     pub fn run(self, report: &TestReport) -> bool {
-        let Self { label, tests, command } = self;
+        let Self { label, tests, command, work_dirs } = self;
         let started = Instant::now();
         let mut progress = JobProgress::default();
         let ended = follow(command, report, &mut progress);
@@ -50,11 +53,14 @@ impl PoolJob {
                 println!("--- the end of {}\n{}", label.name, output.trim_end());
                 return false;
             }
-            Ok(status) => anyhow!("{status}, after {reported} of {tests} tests\n{}", output.trim_end()),
+            Ok(status) => {
+                let cause = cause_in(&output).unwrap_or_else(|| status.to_string());
+                anyhow!("{cause}, after {reported} of {tests} tests\n{}", output.trim_end())
+            }
             Err(error) => error,
         };
         report.expect_one_instead_of(tests.saturating_sub(reported));
-        report.add(label, started, Err(problem));
+        report.add_with_logs(label, started, Err(problem), &work_dirs);
         false
     }
 }
@@ -76,7 +82,7 @@ fn follow(mut command: Command, report: &TestReport, progress: &mut JobProgress)
         };
 
         let output = std::mem::take(&mut progress.output);
-        if result.status == TestStatus::Fail {
+        if result.status.is_failure() {
             progress.has_failure = true;
             result.text = format!("{}\n{output}", result.text).trim_end().to_owned();
         }
@@ -92,23 +98,25 @@ mod tests {
 
     #[test]
     fn a_job_that_ends_without_its_results_fails() {
-        let says = |status| format!(r"printf 'RESULT\t{status}\tone\tagain\t1\t\n'");
+        let says = |status| format!(r"printf 'RESULT\t{status}\tone\tagain\t1\t\t\n'");
         for (script, tests, expected) in [
-            (says("PASS"), 1, "PASS\tone\tagain\n"),
-            (says("FAIL") + "; exit 1", 1, "FAIL\tone\tagain\n"),
-            (says("PASS") + "; exit 1", 1, "PASS\tone\tagain\nFAIL\tjob\tall again\n"),
-            (says("PASS"), 2, "PASS\tone\tagain\nFAIL\tjob\tall again\n"),
+            (says("passed"), 1, "PASS\tone\tagain\n"),
+            (says("slow") + "; exit 1", 1, "FAIL\tone\tagain\n"),
+            (says("passed") + "; exit 1", 1, "PASS\tone\tagain\nFAIL\tjob\tall again\n"),
+            (says("passed"), 2, "PASS\tone\tagain\nFAIL\tjob\tall again\n"),
             ("kill -KILL $$".to_owned(), 1, "FAIL\tjob\tall again\n"),
         ] {
-            let file = std::env::temp_dir().join(format!("testkit-results-{}", std::process::id()));
-            let report = TestReport::with_file(tests, Some(file.clone()));
+            let root = tempfile::tempdir().unwrap();
+            let file = root.path().join("results");
+            let report = TestReport::writing_to(tests, Some(file.clone()), root.path().to_owned());
             let label = TestLabel { name: "job".to_owned(), repeat: "all again".to_owned() };
             let mut command = Command::new("sh");
             command.args(["-c", &script]);
 
-            let is_good = PoolJob { label, tests, command }.run(&report);
+            let is_good = PoolJob { label, tests, command, work_dirs: Vec::new() }.run(&report);
             let results = std::fs::read_to_string(&file).unwrap();
-            std::fs::remove_file(file).unwrap();
+            let start = |line: &str| line.split('\t').take(3).collect::<Vec<_>>().join("\t") + "\n";
+            let results: String = results.lines().map(start).collect();
             assert_eq!(results, expected, "{script}");
             assert_eq!((is_good, report.finish().is_ok()), (!expected.contains("FAIL"), is_good), "{script}");
         }

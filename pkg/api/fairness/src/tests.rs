@@ -116,11 +116,10 @@ fn a_removed_level_finishes_its_requests_and_accepts_none() {
     assert!(matches!(seats.enter(ids[0], 1, 1, false), SeatOutcome::Stale));
 }
 
-/// Random arrivals, ends, withdrawals and configuration changes; `CORACLE_TEST_SEED` repeats a run.
+/// Random arrivals, ends, withdrawals and configuration changes; `SEED` repeats a run.
 #[test]
 fn seats_are_neither_lost_nor_assigned_twice() {
-    let seed = std::env::var("CORACLE_TEST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand::random);
-    println!("CORACLE_TEST_SEED={seed}");
+    let seed = testkit::seed(rand::random());
     let mut random = StdRng::seed_from_u64(seed);
     for _ in 0..40 {
         let mut choose = || {

@@ -14,9 +14,9 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Calls `check` with random objects of every kind.
 fn for_every_kind(shape: FillShape, check: impl Fn(&GroupVersionKind, Type, Value)) {
-    let seed = setting("SEED", 20_261_128);
+    let seed = testkit::seed(20_261_128);
     let count = setting("ROUNDTRIP", 50);
-    println!("SEED={seed} ROUNDTRIP={count}");
+    println!("ROUNDTRIP={count}");
     for (i, (group, version, kind, type_)) in roots().enumerate() {
         let gvk = GroupVersionKind::new(group, version, kind);
         // Each kind has its own seed, so that a new kind does not change the others' objects.

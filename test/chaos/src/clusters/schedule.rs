@@ -1,10 +1,10 @@
-//! The faults of one seed, as steps with their times.
+//! The faults of one seed, as steps with their times. An odd seed and the next one have all incidents between them.
 
 use std::ops::Range;
 
 use e2e::hosts::application::{NAMES, SERVERS};
 use rand::rngs::StdRng;
-use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::machines::{Fault, Step};
@@ -14,7 +14,6 @@ pub const GRACE: u64 = 20;
 pub const TOLERATION: u64 = 15;
 /// Incidents begin within this time, so that most of them overlap.
 const BEGINNINGS: Range<u64> = 0..30;
-const INCIDENTS_PER_SEED: usize = 5;
 
 struct Planner {
     random: StdRng,
@@ -24,7 +23,7 @@ struct Planner {
 /// Returns the steps in order, each with its second.
 pub fn of_seed(seed: u64) -> Vec<(u64, Step)> {
     let mut planner = Planner { random: StdRng::seed_from_u64(seed), steps: Vec::new() };
-    let incidents: [fn(&mut Planner, u64); 10] = [
+    let mut incidents: [fn(&mut Planner, u64); 10] = [
         Planner::blackout,
         Planner::lost_quorum,
         Planner::written_off,
@@ -36,7 +35,8 @@ pub fn of_seed(seed: u64) -> Vec<(u64, Step)> {
         |planner, at| planner.anywhere(Fault::FullDisk, at, 10..30),
         |planner, at| planner.steps.push((at + 15, Step::Restore)),
     ];
-    for incident in incidents.choose_multiple(&mut planner.random, INCIDENTS_PER_SEED) {
+    incidents.shuffle(&mut StdRng::seed_from_u64(seed.div_ceil(2)));
+    for incident in incidents.iter().skip((seed % 2) as usize).step_by(2) {
         let at = planner.random.random_range(BEGINNINGS);
         incident(&mut planner, at);
     }

@@ -2,7 +2,7 @@
 //! scheduler. Meanwhile no volume may serve two claims, and no data may be deleted that somebody could still want. At
 //! the end everything must match a small model of the rules.
 //!
-//! The seed is printed. `VOLUMES_SEED` repeats a run (as far as timing allows), `VOLUMES_STEPS` makes it longer.
+//! The seed is printed. `SEED` repeats a run (as far as timing allows), `VOLUMES_STEPS` makes it longer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -312,8 +312,7 @@ async fn watch_for_doubles(api: Api, faults: Arc<Mutex<Vec<String>>>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_loses_data_and_no_two_share_them() {
-    let seed = setting("VOLUMES_SEED").unwrap_or_else(rand::random::<u64>);
-    eprintln!("VOLUMES_SEED={seed}");
+    let seed = testkit::seed(rand::random());
     let nodes = Nodes::default();
     let local_storage = LocalStorage::Enabled { path: "/data".to_owned() };
     let (api, shutdown) = start_with(Options { local_storage, nodes: nodes.clone(), ..Options::default() }).await;
@@ -354,11 +353,11 @@ async fn nobody_loses_data_and_no_two_share_them() {
     let agrees = async || {
         let wrong = world.disagreements().await;
         world.check_removals();
-        assert_eq!(*faults.lock(), [""; 0], "VOLUMES_SEED={seed}");
+        assert_eq!(*faults.lock(), [""; 0], "SEED={seed}");
         for node in ["n0", "n1", "n2"] {
             world.beat(node).await;
         }
-        ensure!(wrong.is_empty(), "VOLUMES_SEED={seed}: {wrong:#?}");
+        ensure!(wrong.is_empty(), "SEED={seed}: {wrong:#?}");
         Ok(())
     };
     // The nodes' heartbeats must go on, and each check reads everything.

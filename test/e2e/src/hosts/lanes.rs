@@ -5,24 +5,24 @@ use std::num::NonZero;
 use std::time::Instant;
 
 use anyhow::Context as _;
-use testkit::{TestLabel, TestNotes, TestReport, TestSelection};
+use testkit::{SEED, TestLabel, TestNotes, TestReport, TestSelection};
 
 use super::scenarios::Scenario;
 use super::suites::{BUSY, CORE, FLEET, LONG, PRELOADED};
-use super::year::SEED;
 use crate::host;
 
 /// Variable with the scenario that a process runs.
 const ONLY: &str = "CORACLE_E2E_SCENARIO";
 /// Number of concurrent scenarios by default.
 const LANES: NonZero<usize> = NonZero::new(3).unwrap();
+/// This scenario plays all its seeds in one cluster. The others run once for each seed.
+const WITH_ALL_SEEDS: &str = "an_editor_harms_no_other_team";
 
-/// A scenario, and its seed if the caller chose one.
-type Run = (&'static str, Option<u64>);
+/// A scenario, and its value of `SEED` if the caller chose seeds.
+type Run = (&'static str, Option<String>);
 
-/// Runs the scenarios for the arguments `[--lanes N] [--seeds A[-B]] [--core | --long]` and those of [`TestSelection`].
+/// Runs the scenarios for the arguments `[--lanes N] [--core | --long]` and those of [`TestSelection`].
 pub fn run(words: &[String]) -> anyhow::Result<()> {
-    let mut seeds = vec![None];
     let mut lanes = LANES;
     let mut suite = [LONG, CORE].concat();
     let mut rest = Vec::new();
@@ -30,7 +30,6 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     while let Some(word) = words.next() {
         match word {
             "--lanes" => lanes = words.next().unwrap_or("").parse().context("--lanes takes a number from 1 on")?,
-            "--seeds" => seeds = parse_seeds(words.next().unwrap_or("")).context("--seeds takes N or FIRST-LAST")?,
             "--core" => suite = CORE.to_vec(),
             "--long" => suite = LONG.to_vec(),
             _ => rest.push(word),
@@ -41,40 +40,45 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
         |name: &str| selection.filters.iter().any(|filter| filter.starts_with("fleet_") && name.starts_with(filter));
     suite.extend(FLEET.iter().filter(|(name, _)| is_named(name)));
     let Some(chosen) = selection.choose(suite, |(name, _)| name)? else { return Ok(()) };
-    let runs = chosen.into_iter().flat_map(|(name, _)| seeds.iter().map(move |seed| (name, *seed)));
+    let runs = chosen.into_iter().flat_map(|(name, _)| runs_of(name));
     let (busy, others): (Vec<Run>, Vec<Run>) = runs.partition(|(name, _)| BUSY.contains(name));
 
     let report = TestReport::new(busy.len() + others.len());
-    let reported = |(name, seed): Run, lane| {
+    let prefix = std::env::var(host::WORK_DIR).unwrap_or_else(|_| "hosts".to_owned());
+    let reported = |run: Run, lane: usize| {
         let started = Instant::now();
-        report.add(label((name, seed)), started, run_apart((name, seed), lane));
+        let work_dir = format!("{prefix}-{lane}");
+        let outcome = run_apart(&run, &work_dir);
+        report.add_with_logs(label(&run), started, outcome, &[host::repository().join("build").join(work_dir)]);
     };
     testkit::run_in_lanes(others.into_iter(), lanes, reported);
     testkit::run_in_lanes(busy.into_iter(), NonZero::<usize>::MIN, reported);
     report.finish()
 }
 
-fn label((name, seed): Run) -> TestLabel {
-    let (title, option) =
-        seed.map(|seed| (format!(" with seed {seed}"), format!("--seeds {seed} "))).unwrap_or_default();
-    TestLabel { name: format!("{name}{title}"), repeat: format!("test/cluster/run {option}{name}") }
+fn runs_of(name: &'static str) -> Vec<Run> {
+    match testkit::chosen_seeds() {
+        None => vec![(name, None)],
+        Some(seeds) if name == WITH_ALL_SEEDS => vec![(name, Some(format!("{}-{}", seeds.start(), seeds.end())))],
+        Some(seeds) => seeds.map(|seed| (name, Some(seed.to_string()))).collect(),
+    }
 }
 
-fn parse_seeds(text: &str) -> Option<Vec<Option<u64>>> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let seeds = first.parse().ok()?..=last.parse().ok()?;
-    (!seeds.is_empty()).then(|| seeds.map(Some).collect())
+fn label((name, seed): &Run) -> TestLabel {
+    let (title, variable) =
+        seed.as_ref().map(|seed| (format!(" with seed {seed}"), format!("{SEED}={seed} "))).unwrap_or_default();
+    let script = if FLEET.iter().any(|(known, _)| known == name) { "fleet" } else { "run" };
+    TestLabel { name: format!("{name}{title}"), repeat: format!("{variable}test/cluster/{script} {name}") }
 }
 
 /// Runs a scenario in its own process.
-fn run_apart((name, seed): Run, lane: usize) -> anyhow::Result<TestNotes> {
-    if PRELOADED.contains(&name) && host::is_static() {
+fn run_apart((name, seed): &Run, work_dir: &str) -> anyhow::Result<TestNotes> {
+    if PRELOADED.contains(name) && host::is_static() {
         return Ok(TestNotes::skip(host::STATIC_PROGRAM));
     }
 
-    let work_dir = std::env::var(host::WORK_DIR).unwrap_or_else(|_| "hosts".to_owned());
-    let mut command = host::child_command(&format!("{work_dir}-{lane}"))?;
-    testkit::run_child(command.env(ONLY, name).envs(seed.map(|seed| (SEED, seed.to_string()))))
+    let mut command = host::child_command(work_dir)?;
+    testkit::run_child(command.env(ONLY, name).envs(seed.iter().map(|seed| (SEED, seed))))
 }
 
 /// Returns the scenario that this process runs, if any.

@@ -54,9 +54,9 @@ fn watch_for_hangs() {
 
 #[test]
 fn no_input_panics_hangs_or_uses_excessive_memory() {
-    let seed = setting("SEED", 20_261_128);
+    let seed = testkit::seed(20_261_128);
     let seconds = setting("FUZZ_SECONDS", 4);
-    println!("SEED={seed} FUZZ_SECONDS={seconds}");
+    println!("FUZZ_SECONDS={seconds}");
     watch_for_hangs();
     let mut random = ObjectGenerator::new(seed, FillShape::Wild);
     let mut corpus = Corpus::default();

@@ -1,7 +1,7 @@
 //! Guarantees for watchers, with the real store: events are ordered, unique and complete, each has the whole object of
 //! its revision, and a watcher can resume without a gap from any event or bookmark.
 //!
-//! `CORACLE_TEST_SEED` repeats a run, `CORACLE_WATCH_SECONDS` makes it longer.
+//! `SEED` repeats a run, `CORACLE_WATCH_SECONDS` makes it longer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -351,7 +351,7 @@ async fn round(seed: u64, history_bytes_max: usize) -> usize {
     let mut events = 0;
     for watcher in watchers {
         let (selector, seen) = watcher.await.unwrap();
-        let shown = format!("CORACLE_TEST_SEED={seed} {:?}", (selector.0, selector.1));
+        let shown = format!("SEED={seed} {:?}", (selector.0, selector.1));
         for segment in &seen.segments {
             let wanted = expected(&history, selector.2, segment.start, segment.told);
             assert_eq!(segment.events, wanted, "{shown} from {} to {}", segment.start, segment.told);
@@ -371,11 +371,9 @@ async fn round(seed: u64, history_bytes_max: usize) -> usize {
 async fn watchers_see_every_change_exactly_once() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let time = Duration::from_secs(number("CORACLE_WATCH_SECONDS").unwrap_or(2));
-    let first = number("CORACLE_TEST_SEED");
     let started = Instant::now();
     loop {
-        let seed = first.unwrap_or_else(rand::random);
-        println!("CORACLE_TEST_SEED={seed}");
+        let seed = testkit::seed(rand::random());
         let [small, _large] = [round(seed, HISTORIES[0]).await, round(seed, HISTORIES[1]).await];
         assert!(small > 0, "the paused watcher fell behind a small history");
         if started.elapsed() >= time {

@@ -1,7 +1,7 @@
 //! Clients read and write registers on all members while the network and the members fail; the history they saw is
 //! checked.
 //!
-//! `CHAOS_SECONDS=60 CHAOS_SEED=7 cargo nextest run -p raft registers_are --no-capture` runs one longer history.
+//! `CHAOS_SECONDS=60 SEED=7 cargo nextest run -p raft registers_are --no-capture` runs one longer history.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -190,9 +190,8 @@ fn number_from(variable: &str, default: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registers_are_linearizable_whatever_fails() {
-    let seed = number_from("CHAOS_SEED", 0x00c0_ffee);
+    let seed = testkit::seed(0x00c0_ffee);
     let lasting = Duration::from_secs(number_from("CHAOS_SECONDS", 8));
-    eprintln!("CHAOS_SEED={seed}");
     let mut random = Random(seed);
     let mut cluster = Cluster::new();
     cluster.config.read_timeout = Duration::from_secs(1);
@@ -227,7 +226,7 @@ async fn registers_are_linearizable_whatever_fails() {
     assert!(operations > 50, "{operations}");
     for (number, history) in histories.iter().enumerate() {
         if let Err(unexplained) = check(history) {
-            panic!("register {number}, CHAOS_SEED={seed}: {unexplained}");
+            panic!("register {number}, SEED={seed}: {unexplained}");
         }
     }
 }

@@ -154,10 +154,9 @@ async fn crash_everywhere(seed: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost_at_any_operation() {
     super::show_logs();
-    // CRASH_SEEDS=n tries n ways of tearing unsynced bytes.
-    let seeds = std::env::var("CRASH_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(1);
-    for seed in 1..=seeds {
-        crash_everywhere(0x9e37_79b9 * seed).await;
+    // Each seed is a way of tearing unsynced bytes.
+    for seed in testkit::seeds(1..=1) {
+        crash_everywhere(seed.wrapping_mul(0x9e37_79b9)).await;
     }
 }
 

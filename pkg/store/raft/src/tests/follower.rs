@@ -2,7 +2,7 @@
 //! the power lost at each single disk operation. Afterwards everything acknowledged must be there, and the disk must
 //! hold a single moment of the cluster's history.
 //!
-//! `CRASH_SEEDS=n` tries n ways of tearing unsynced bytes.
+//! `SEED=1-n` tries n ways of tearing unsynced bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -364,9 +364,8 @@ async fn crash_everywhere(planted: Option<(InjectedBug, &str)>, seed: u64) -> Ve
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_keeps_what_it_promised_wherever_power_is_lost() {
     super::show_logs();
-    let seeds = std::env::var("CRASH_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(2);
-    for seed in 1..=seeds {
-        assert_eq!(crash_everywhere(None, 0x51ed_270b * seed).await, Vec::<String>::new());
+    for seed in testkit::seeds(1..=2) {
+        assert_eq!(crash_everywhere(None, seed.wrapping_mul(0x51ed_270b)).await, Vec::<String>::new());
     }
 }
 

@@ -167,8 +167,7 @@ const SEED: u64 = 0x0dd_ba11;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_writes_stay_and_watches_miss_nothing_over_changes_of_leader() {
-    for seed in [SEED, SEED + 1] {
-        eprintln!("seed {seed:#x}");
+    for seed in testkit::seeds(SEED..=SEED + 1) {
         let broken = history(seed, Acknowledges::WhenApplied, Resumes::Behind).await;
         assert_eq!(broken, Vec::<String>::new(), "seed {seed:#x}");
     }

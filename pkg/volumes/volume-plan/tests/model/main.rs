@@ -1,7 +1,7 @@
 //! Plays seeded histories of one application with two claims against the real plans, the real mount gate, and the real rules for
 //! lines and retention. The store, the disks, the jobs and the bucket are simulated. [`rules`] judges.
 //!
-//! `MODEL_SEEDS=1-10000` chooses the seeds, and `MODEL_TRACE=1` prints each step.
+//! `SEED=1-10000` chooses the seeds, and `MODEL_TRACE=1` prints each step.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
@@ -22,14 +22,12 @@ const CI_SEEDS: u64 = 300;
 
 #[test]
 fn no_history_loses_data_silently() {
-    let seeds = std::env::var("MODEL_SEEDS").unwrap_or(format!("1-{CI_SEEDS}"));
-    let (first, last) = seeds.split_once('-').unwrap_or((&seeds, &seeds));
-    let seeds = first.parse::<u64>().unwrap()..=last.parse().unwrap();
+    let seeds = testkit::chosen_seeds().unwrap_or(1..=CI_SEEDS);
     let mut failures = Vec::new();
     let mut seen = BTreeSet::new();
     for seed in seeds.clone() {
         let world = World::new(seed, None).play();
-        failures.extend(world.broken.first().map(|(rule, text)| format!("MODEL_SEEDS={seed}: {rule:?}: {text}")));
+        failures.extend(world.broken.first().map(|(rule, text)| format!("SEED={seed}: {rule:?}: {text}")));
         seen.extend(world.seen);
     }
     assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));

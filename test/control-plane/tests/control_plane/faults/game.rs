@@ -218,7 +218,7 @@ pub async fn play(scripts: Vec<Script>, options: Options) {
     let plain: Vec<Case> = scripts.iter().map(|script| case(script, None)).collect();
     let mut problems = game.play_all(&plain).await;
     assert!(problems.is_empty(), "without any fault:\n{}", problems.join("\n"));
-    let seed = std::env::var("FAULTS_SEED").ok().map_or_else(rand::random, |seed| seed.parse().expect("a number"));
+    let seed = testkit::seed(rand::random());
     let mut random = StdRng::seed_from_u64(seed);
     let is_whole = std::env::var_os("FAULTS_ALL").is_some();
     let mut cases = Vec::new();
@@ -237,11 +237,11 @@ pub async fn play(scripts: Vec<Script>, options: Options) {
     if !is_whole {
         cases.truncate(SAMPLE);
     }
-    eprintln!("FAULTS_SEED={seed}: {} cases", cases.len());
+    eprintln!("{} cases", cases.len());
     let cases: Vec<Case> = cases.into_iter().map(|(script, fault)| case(script, fault)).collect();
     for cases in cases.chunks(AT_ONCE) {
         problems.extend(game.play_all(cases).await);
     }
     nodes.iter().for_each(JoinHandle::abort);
-    assert!(problems.is_empty(), "FAULTS_SEED={seed}: {} cases:\n{}", problems.len(), problems.join("\n"));
+    assert!(problems.is_empty(), "SEED={seed}: {} cases:\n{}", problems.len(), problems.join("\n"));
 }

@@ -5,7 +5,7 @@
 //! The seed is printed. Cases run side by side, each in its own namespace. `over_time` has what only shows in a cluster
 //! that lives for long.
 //!
-//! Normally a sample of the cases is played. `FAULTS_ALL=1` tries every fault at each write, `FAULTS_SEED` repeats a
+//! Normally a sample of the cases is played. `FAULTS_ALL=1` tries every fault at each write, `SEED` repeats a
 //! choice, `SCRIPT=job` plays only the scripts of controllers whose names contain `job`, and `FAULTS_LOG=debug` shows what
 //! the controllers log.
 //!

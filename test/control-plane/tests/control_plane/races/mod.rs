@@ -7,7 +7,7 @@
 //!
 //! | Variable | Effect |
 //! |---|---|
-//! | `RACE_SEEDS=7`, `RACE_SEEDS=1-200` | Plays these seeds, and lists those that fail |
+//! | `SEED=7`, `SEED=1-200` | Plays these seeds, and lists those that fail |
 //! | `RACE_STORY=quota` | Plays only the stories whose names contain this, with the same steps and delays |
 //! | `RACE_TRACE=1` | Prints each write, and each event when it reaches a loop |
 //!
@@ -107,14 +107,6 @@ async fn play(seed: u64, only: &str, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn seeds() -> RangeInclusive<u64> {
-    let Ok(text) = std::env::var("RACE_SEEDS") else { return SEEDS };
-    let (first, last) = text.split_once('-').unwrap_or((&text, &text));
-    let [first, last] = [first, last].map(|number| number.parse().expect("RACE_SEEDS is a number or a range"));
-    assert!(first <= last, "RACE_SEEDS={text} has no seed");
-    first..=last
-}
-
 fn play_each(seeds: impl IntoIterator<Item = u64>, only: &str) {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -124,20 +116,20 @@ fn play_each(seeds: impl IntoIterator<Item = u64>, only: &str) {
 
     let mut failed = Vec::new();
     for seed in seeds {
-        eprintln!("RACE_SEEDS={seed} RACE_STORY={only}");
+        eprintln!("SEED={seed} RACE_STORY={only}");
         let run = || Cluster::run(seed, async |cluster| play(seed, only, cluster).await);
         let outcome = std::thread::scope(|scope| scope.spawn(run).join());
         if let Err(error) = outcome.unwrap_or_else(|_| Err(anyhow!("by a panic"))) {
             eprintln!("seed {seed} fails {error:#}");
-            failed.push(seed);
+            failed.push(format!("SEED={seed}"));
         }
     }
-    assert!(failed.is_empty(), "these seeds fail with RACE_STORY={only}: {failed:?}");
+    assert!(failed.is_empty(), "these seeds fail with RACE_STORY={only}: {}", failed.join(", "));
 }
 
 #[test]
 fn the_cluster_settles_however_late_the_watches_are() {
-    play_each(seeds(), &std::env::var("RACE_STORY").unwrap_or_default());
+    play_each(testkit::chosen_seeds().unwrap_or(SEEDS), &std::env::var("RACE_STORY").unwrap_or_default());
 }
 
 /// With these seeds, the watch of Jobs is far behind that of pods.

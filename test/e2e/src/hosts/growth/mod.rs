@@ -19,17 +19,14 @@ pub const BODY_MAX: usize = 3 << 20;
 const PATH_MAX: usize = 60_000;
 /// The number of the kinds' fields that the scenario grows.
 const SAMPLE: usize = 25;
-
-fn seed() -> u64 {
-    std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(29)
-}
+const DEFAULT_SEED: u64 = 29;
 
 /// All cases: the written ones, and `sample` random fields of kinds, or all of them.
 pub fn cases(sample: Option<usize>) -> anyhow::Result<Vec<Case>> {
-    let seed = seed();
+    let seed = testkit::seed(DEFAULT_SEED);
     let mut random = ObjectGenerator::new(seed, FillShape::Canonical);
     let mut fields = cases::of_kinds(&mut random);
-    println!("SEED={seed}: {} fields of kinds", fields.len());
+    println!("{} fields of kinds", fields.len());
     if let Some(sample) = sample {
         fields.sort_by_cached_key(|_| random.number());
         fields.truncate(sample);

@@ -6,7 +6,6 @@
 mod texts;
 
 use std::fs;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -17,7 +16,7 @@ use super::{BODY_MAX, Case, MEMORY, Sender, WEB_IP, cases, largest_count};
 use crate::hosts::application::pod_processes;
 use crate::hosts::together::step;
 use crate::hosts::volumes::application::{Application, class};
-use crate::hosts::{self, Host, traffic, year};
+use crate::hosts::{self, Host, traffic};
 use crate::kubectl::{Kubectl, eventually};
 
 /// Runs only the cases whose names have one of these texts, which `|` separates. All [`texts`] have the name `texts`.
@@ -40,7 +39,7 @@ struct TwoTeams<'a> {
 }
 
 pub fn stay_apart() -> anyhow::Result<()> {
-    let seeds = seeds().context("SEED is a number, or FIRST-LAST")?;
+    let seeds = testkit::chosen_seeds().unwrap_or(super::DEFAULT_SEED..=super::DEFAULT_SEED);
     let chosen = std::env::var(CASES).unwrap_or_default();
     let is_chosen = |name: &str| chosen.split('|').any(|part| name.contains(part));
     let mut cases = cases::written(include_str!("teams.txt"))?;
@@ -67,14 +66,6 @@ pub fn stay_apart() -> anyhow::Result<()> {
         ensure!(failures.is_empty(), "{}", failures.join("\n"));
         shop(teams.hosts)?.expect("precious")
     })
-}
-
-/// `--seeds` gives each seed a cluster of its own.
-fn seeds() -> Option<RangeInclusive<u64>> {
-    let text = std::env::var(year::SEED).or_else(|_| std::env::var("SEED"));
-    let text = text.unwrap_or_else(|_| super::seed().to_string());
-    let (first, last) = text.split_once('-').unwrap_or((&text, &text));
-    Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
 }
 
 fn shop(hosts: &[Host]) -> anyhow::Result<Application<'_>> {

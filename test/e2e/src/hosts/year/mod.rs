@@ -26,8 +26,6 @@ use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use super::{GATEWAY, Host, s3};
 
-/// Variable with the seed of a scenario that makes random choices.
-pub const SEED: &str = "CORACLE_SEED";
 /// The hosts are the servers, the agent, and a spare machine outside the cluster.
 const SERVERS: usize = 3;
 const AGENT: usize = 3;
@@ -55,7 +53,7 @@ struct Year<'a> {
 }
 
 pub fn played() -> anyhow::Result<()> {
-    let seed = seed()?;
+    let seed = testkit::seed(rand::random::<u32>().into());
     let mut random = StdRng::seed_from_u64(seed);
     let events = plan::shuffled(&mut random);
     println!("seed {seed}: {events:?}");
@@ -182,9 +180,4 @@ impl Year<'_> {
         self.coracle(&format!("certificate {command}"))?;
         self.coracle("certificate check").map(drop)
     }
-}
-
-/// The seed of this process's scenario: that of `--seeds`, or a random one.
-fn seed() -> anyhow::Result<u64> {
-    std::env::var(SEED).map_or_else(|_| Ok(rand::random::<u32>().into()), |seed| seed.parse().context(SEED))
 }

@@ -1,7 +1,7 @@
 //! Compares decisions with those of a slow scheduler that states each rule as the documentation does, on random small
 //! clusters that change between decisions.
 //!
-//! `DECISION_CLUSTERS` sets the number of clusters, `DECISION_SEED` the first one's seed.
+//! Each seed is one cluster: `SEED=1-10000` plays more of them.
 
 mod random;
 mod rules;
@@ -155,17 +155,13 @@ impl Twins {
     }
 }
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
-}
-
 #[test]
 fn decisions_follow_the_documented_rules() {
-    let clusters = number("DECISION_CLUSTERS").unwrap_or(250);
-    let first = number("DECISION_SEED").unwrap_or_else(|| rand::random::<u32>().into());
-    eprintln!("DECISION_SEED={first}");
+    let first = u64::from(rand::random::<u32>());
+    let mut clusters = 0;
     let mut scheduled = 0;
-    for seed in first..first + clusters {
+    for seed in testkit::seeds(first..=first + 249) {
+        clusters += 1;
         let mut random = Random::new(seed);
         let mut twins = Twins::new(&mut random);
         let mut scheduler = Scheduler::new(Profile::new(&ProfileSettings::default(), &PluginState::default()));
@@ -176,11 +172,11 @@ fn decisions_follow_the_documented_rules() {
                 let nodes = &twins.world.nodes;
                 let pods = &twins.world.pods;
                 let all: Vec<String> = nodes.iter().chain(pods).map(Value::to_string).collect();
-                panic!("DECISION_SEED={seed} step {step}: {difference}\ncluster:\n{}", all.join("\n"));
+                panic!("SEED={seed} step {step}: {difference}\ncluster:\n{}", all.join("\n"));
             }
             scheduled += twins.world.pods.len() - before;
             twins.change(&mut random);
         }
     }
-    assert!(scheduled as u64 > clusters, "most pods find a node, so that choices are compared as well");
+    assert!(scheduled > clusters, "most pods find a node, so that choices are compared as well");
 }
