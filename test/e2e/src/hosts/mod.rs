@@ -129,6 +129,7 @@ pub struct Host {
 /// Prepares a run with several hosts.
 pub fn prepare() -> anyhow::Result<()> {
     let _ = fs::remove_dir_all(host::work_dir());
+    fs::create_dir_all(host::work_dir())?;
     host::hide_other_nodes()?;
     prepare_switch()
 }
