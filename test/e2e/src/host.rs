@@ -141,6 +141,15 @@ pub fn binary() -> PathBuf {
     std::env::var_os("CORACLE_BINARY").map_or_else(built_binary, PathBuf::from)
 }
 
+/// The program of the last release. Without it, the scenario is noted as having skipped its upgrade.
+pub fn previous_binary() -> Option<PathBuf> {
+    let program = std::env::var_os("CORACLE_PREVIOUS_BINARY").map(PathBuf::from);
+    if program.is_none() {
+        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
+    }
+    program
+}
+
 /// Why tests of a program that [`is_static`] have no wrong clocks and slow disks.
 pub const STATIC_PROGRAM: &str = "the preloaded library cannot reach a static program";
 

@@ -66,28 +66,3 @@ pub fn take_effect() -> anyhow::Result<()> {
             .map(drop)
     })
 }
-
-pub fn stay_in_an_upgrade() -> anyhow::Result<()> {
-    let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY") else {
-        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
-        return Ok(());
-    };
-
-    explained(hosts(1, 0)?, |hosts| {
-        let server = &mut hosts[0];
-        add_interface(server, "second0", "192.168.56.10")?;
-        let mut seen = Vec::new();
-        for program in [old.into(), server.program.clone(), server.program.clone()] {
-            server.program = program;
-            server.launch("server --flannel-iface=second0 --node-external-ip=192.168.56.10")?;
-            super::wait_members(server, 1)?;
-
-            let k = server.kubectl_at("172.30.8.11")?;
-            k.until_ok("get --raw /api/v1/nodes/server-1/proxy/healthz")?;
-            seen.push(k.run("get node/server-1 endpointslice/kubernetes -o jsonpath={..addresses}")?);
-            server.terminate()?;
-        }
-        ensure!(seen.iter().all(|addresses| *addresses == seen[0]), "{seen:?}");
-        Ok(())
-    })
-}

@@ -69,6 +69,7 @@ pub mod trio;
 mod tunnels;
 mod tutorial;
 mod unnoticed;
+mod upgrade;
 mod volumes;
 mod wireguard;
 mod work;

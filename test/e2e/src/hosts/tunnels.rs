@@ -1,16 +1,20 @@
 //! Servers reach kubelets whose port they cannot reach.
 
+use std::time::Duration;
+
 use anyhow::ensure;
+use k8s_openapi::jiff::Timestamp;
+use testkit::Wait;
 
 use super::nat::{NatRouter, SITE_GATEWAY};
-use super::together::{hosts, start, step};
+use super::together::{hosts, step};
 use super::volumes::application::Application;
 use super::{Host, explained, wait_members, wait_nodes};
 use crate::host;
 use crate::kube_clients::conformance_client;
 use crate::kubectl::{Kubectl, eventually};
 
-const CLOSE_KUBELET: &str =
+pub const CLOSE_KUBELET: &str =
     "nft table inet closed { chain in { type filter hook input priority 0; tcp dport 10250 drop; }; }";
 const NODES: [&str; 3] = ["server-1", "agent-1", "agent-2"];
 
@@ -69,7 +73,7 @@ pub fn behind_nat() -> anyhow::Result<()> {
 
         let nodes = k.run("get nodes,events -o json")?;
         ensure!(!nodes.contains("DuplicateMachine") && !nodes.contains("KubeletUnreachable"), "{nodes}");
-        Ok(())
+        step("a closed port without a tunnel is named", || named_without_tunnel(k, &mut hosts[4]))
     })
 }
 
@@ -169,34 +173,21 @@ fn extensions_answer(server: &Host) -> anyhow::Result<()> {
     })
 }
 
-/// The server and the second agent begin with the last release, which has no tunnel.
-pub fn in_an_upgrade() -> anyhow::Result<()> {
-    let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY") else {
-        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
-        return Ok(());
-    };
+/// The test sends the heartbeats of a killed agent, which then looks like a stock kubelet behind a firewall.
+fn named_without_tunnel(k: &Kubectl, agent: &mut Host) -> anyhow::Result<()> {
+    const HEARTBEAT: Duration = Duration::from_secs(4);
+    let message = r#"{.status.conditions[?(@.type=="KubeletUnreachable")].message}"#;
+    let verdict = format!("get node {} -o 'jsonpath={message}'", agent.name);
 
-    explained(hosts(1, 2)?, |hosts| {
-        hosts[0].program = old.clone().into();
-        hosts[2].program = old.into();
-        start(hosts, 1, "")?;
-        let k = &hosts[0].kubectl()?;
-        step("an old server reaches both agents", || run_pods(k, &NODES[1..]))?;
+    agent.kill()?;
+    Wait::every(HEARTBEAT).until_blocking(|| {
+        let renewal = serde_json::json!({"spec": {"renewTime": format!("{:.6}", Timestamp::now())}});
+        k.run(&format!("-n kube-node-lease patch lease {} --type=merge -p '{renewal}'", agent.name))?;
+        let said = k.until_ok(&verdict)?;
+        ensure!(said.contains(&format!("{}:10250", agent.address)), "the node says {said:?}");
+        Ok(())
+    })?;
 
-        hosts[0].terminate()?;
-        hosts[0].program = host::binary();
-        hosts[0].relaunch()?;
-        hosts[1].run(CLOSE_KUBELET)?;
-        step("a new server reaches both", || eventually(|| streams_pass(k, &NODES[1..])))?;
-
-        let verdicts =
-            r#"get nodes -o 'jsonpath={.items[*].status.conditions[?(@.type=="KubeletUnreachable")].message}'"#;
-        hosts[2].run(CLOSE_KUBELET)?;
-        let said = step("a closed port without a tunnel is named", || k.until(verdicts, |all| !all.is_empty()))?;
-        ensure!(said.contains(&format!("{}:10250", hosts[2].address)) && !said.contains(&hosts[1].address), "{said}");
-        ensure!(!k.run("get nodes -o json")?.contains("behind-nat"), "a firewall counts as a NAT");
-
-        hosts[2].run("nft delete table inet closed")?;
-        step("the repair shows", || k.until(verdicts, str::is_empty)).map(drop)
-    })
+    agent.relaunch()?;
+    k.until(&verdict, str::is_empty).map(drop)
 }

@@ -37,7 +37,7 @@ const CLIENTS: [(&str, &str, &str); 4] = [
 pub fn restarts_go_unnoticed() -> anyhow::Result<()> {
     explained(hosts(1, 1)?, |hosts| {
         let program = hosts[0].program.clone();
-        let first = std::env::var_os("CORACLE_PREVIOUS_BINARY").map_or(program.clone(), PathBuf::from);
+        let first = crate::host::previous_binary().unwrap_or_else(|| program.clone());
         hosts.iter_mut().for_each(|host| host.program.clone_from(&first));
         // Most kernels do not filter bridged packets. Those without the module lack the setting.
         hosts[1].run("sysctl --ignore net.bridge.bridge-nf-call-iptables=0")?;

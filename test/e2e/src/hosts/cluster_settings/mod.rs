@@ -1,8 +1,6 @@
-//! The settings of a cluster: changes by command and by file, other leaders, and an upgrade of servers that differ.
+//! The settings of a cluster: changes by command and by file, and other leaders.
 
 pub mod walk;
-
-use std::path::PathBuf;
 
 use anyhow::ensure;
 use k8s_openapi::jiff::Timestamp;
@@ -12,7 +10,6 @@ use super::together::{hosts, start, step};
 use super::volumes::application::Application;
 use super::volumes::refused;
 use super::{GATEWAY, Host, s3};
-use crate::host::binary;
 use crate::kubectl::eventually;
 
 const CONTAINERS: &str = "get pods -A -o jsonpath={..containerID}";
@@ -28,7 +25,7 @@ fn until_settled(server: &Host) -> anyhow::Result<()> {
     })
 }
 
-fn restart(server: &mut Host) -> anyhow::Result<()> {
+pub(super) fn restart(server: &mut Host) -> anyhow::Result<()> {
     server.terminate()?;
     server.relaunch()?;
     server.kubectl()?.until_ok("get --raw /readyz").map(drop)
@@ -156,64 +153,4 @@ fn until_copies(server: &Host, count: usize) -> anyhow::Result<()> {
         Ok(())
     })?;
     server.kubectl()?.until_ok("get --raw /readyz").map(drop)
-}
-
-pub fn survive_an_upgrade() -> anyhow::Result<()> {
-    let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY").map(PathBuf::from) else {
-        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
-        return Ok(());
-    };
-    let all = hosts(3, 1)?;
-    let bucket = bucket::Server::start(GATEWAY.parse()?)?;
-    let (_, recipient) = s3::recovery_key("upgrade.key")?;
-    let files = [
-        format!("{}{recipient}\nvolume-backups: true\nlog-archive: true\n", bucket.settings("one")),
-        "disable-snapshots: true\nvolume-backups: false\ndisable-admission-plugins: PodSecurity\n".to_owned(),
-        "enable-admission-plugins: AlwaysPullImages\n".to_owned(),
-        String::new(),
-    ];
-
-    explained(all, |hosts| {
-        for (host, file) in hosts.iter_mut().zip(&files) {
-            host.program.clone_from(&old);
-            host.write("etc/config.yaml", file)?;
-        }
-        start(hosts, 3, "")?;
-        let containers = deploy(hosts)?;
-        hosts[0].coracle("volume backup -A")?;
-
-        for index in [1, 0, 2] {
-            hosts[index].program = binary();
-            restart(&mut hosts[index])?;
-            if index == 0 {
-                refused(&hosts[0], "settings set snapshot-retention=9", &["upgrade all servers"])?;
-            }
-        }
-        hosts[3].terminate()?;
-        hosts[3].program = binary();
-        hosts[3].relaunch()?;
-
-        step("protections spread, and nothing that weakens one", || check_upgraded(&hosts[..3]))?;
-        step("backups go on without the server that had them", || {
-            hosts[0].terminate()?;
-            eventually(|| hosts[2].coracle("volume backup -A")).map(drop)
-        })?;
-        ensure!(hosts[2].kubectl()?.run(CONTAINERS)? == containers, "a container has restarted");
-        Ok(())
-    })
-}
-
-fn check_upgraded(servers: &[Host]) -> anyhow::Result<()> {
-    until_all_pull(servers, "Always")?;
-    for (server, expected) in servers.iter().zip(["true,true,false,", "true,true,true,PodSecurity", "true,true,false,"])
-    {
-        let keys = ["volume-backups", "log-archive", "disable-snapshots", "disable-admission-plugins"];
-        let values = keys.iter().map(|key| Ok(server.coracle(&format!("settings --get {key}"))?.trim().to_owned()));
-        let values = values.collect::<anyhow::Result<Vec<_>>>()?.join(",");
-        ensure!(values == expected, "{} has {values} for {keys:?}", server.name);
-    }
-
-    let status = eventually(|| servers[0].coracle("status"))?;
-    ensure!(status.contains("server server-2 uses true as disable-snapshots"), "{status}");
-    Ok(())
 }

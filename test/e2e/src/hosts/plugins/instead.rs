@@ -9,7 +9,8 @@ use serde_json::json;
 use super::filter::enforce;
 use super::{LOOKUP, STANDARD_PLUGINS, are_installed, sleeping_process, start_pod};
 use crate::families::Families;
-use crate::host::binary;
+use crate::host::{binary, previous_binary};
+use crate::hosts::cluster_settings::restart;
 use crate::hosts::together::{hosts_with, step};
 use crate::hosts::{Host, explained, wait_nodes};
 use crate::kubectl::{Kubectl, eventually};
@@ -76,65 +77,63 @@ pub fn policies_work() -> anyhow::Result<()> {
 }
 
 pub fn upgraded() -> anyhow::Result<()> {
-    let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY") else {
-        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
-        return Ok(());
-    };
+    let Some(old) = previous_binary() else { return Ok(()) };
     if !are_installed() {
         return Ok(());
     }
 
     explained(hosts_with(1, 1, Families::Dual)?, |hosts| {
         for host in &mut *hosts {
-            host.program = old.clone().into();
+            host.program.clone_from(&old);
         }
         let k = &start(hosts)?;
         let containers = k.run("get pods -o jsonpath={..containerID}")?;
-        let lookup = lookup_without_kubelet(&hosts[1])?;
+        k.until(DNS_ENDPOINTS, |names| names.split_whitespace().count() == 4)?;
+        deny_all(k, hosts)?;
+        usual_policies(k, hosts)?;
 
-        apply_policy(k, "default", "old", "podSelector: {}, egress: [{ports: [{protocol: UDP, port: 10053}]}]")?;
         for number in 0..2 {
             hosts[number].terminate()?;
             hosts[number].program = binary();
             hosts[number].relaunch()?;
-            if number == 0 {
-                k.until("get events --field-selector reason=OutdatedDNSPort -o name", |names| !names.is_empty())?;
-                k.lacks("-n kube-system daemonset coracle-dns")?;
-                eventually(|| {
-                    let status = hosts[0].coracle("status")?;
-                    ensure!(status.contains("NetworkPolicy default/old"), "the status lacks the cause: {status}");
-                    Ok(())
-                })?;
-                // A policy that selects no pod holds nothing back.
-                apply_policy(
-                    k,
-                    "default",
-                    "idle",
-                    "podSelector: {matchLabels: {a: b}}, egress: [{ports: [{port: 10053}]}]",
-                )?;
-                k.run("delete networkpolicy old")?;
-            }
-
-            // One failed lookup ends the wait.
-            eventually(|| {
-                let answer = hosts[1].run(&lookup);
-                ensure!(
-                    answer.is_err() || k.run(DNS_ENDPOINTS)?.split_whitespace().count() == 2 * (number + 1),
-                    "no pod yet"
-                );
-                Ok(answer)
-            })??;
+            step("the policies work after a machine's upgrade", || both_work(k, hosts))?;
         }
-
         ensure!(k.run("get pods -o jsonpath={..containerID}")? == containers, "a pod has restarted");
-        deny_all(k, hosts)?;
-        usual_policies(k, hosts)?;
 
         hosts[0].coracle("settings set disable=built-in-pods")?;
         k.until("-n kube-system get pods,daemonsets -o name", str::is_empty)?;
         k.run("delete networkpolicies --all")?;
-        both_work(k, hosts)
+        both_work(k, hosts)?;
+        step("new pods of DNS wait for an outdated policy", || outdated_policy(k, hosts))
     })
+}
+
+/// The server starts without the pods of DNS, as after an upgrade from 0.3.0.
+fn outdated_policy(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
+    apply_policy(k, "default", "old", "podSelector: {}, egress: [{ports: [{protocol: UDP, port: 10053}]}]")?;
+    restart(&mut hosts[0])?;
+    hosts[0].coracle("settings unset disable")?;
+
+    k.until("get events --field-selector reason=OutdatedDNSPort -o name", |names| !names.is_empty())?;
+    k.lacks("-n kube-system daemonset coracle-dns")?;
+    eventually(|| {
+        let status = hosts[0].coracle("status")?;
+        ensure!(status.contains("NetworkPolicy default/old"), "the status lacks the cause: {status}");
+        Ok(())
+    })?;
+
+    // A policy that selects no pod holds nothing back.
+    apply_policy(k, "default", "idle", "podSelector: {matchLabels: {a: b}}, egress: [{ports: [{port: 10053}]}]")?;
+    k.run("delete networkpolicy old")?;
+
+    // One failed lookup ends the wait.
+    let lookup = lookup_without_kubelet(&hosts[1])?;
+    eventually(|| {
+        let answer = hosts[1].run(&lookup);
+        ensure!(answer.is_err() || k.run(DNS_ENDPOINTS)?.split_whitespace().count() == 4, "no pod yet");
+        Ok(answer)
+    })?
+    .map(drop)
 }
 
 fn prepare(host: &Host) -> anyhow::Result<()> {

@@ -204,20 +204,10 @@ fn refusals(k: &Kubectl, hosts: &mut [Host]) -> anyhow::Result<()> {
     k.run("delete service vpn")?;
     refused(&hosts[0], "settings set pod-mtu=1200", &["IPv6 needs at least 1280"])?;
 
+    // An agent of 0.3.0 announces its backend without this state.
     hosts[3].terminate()?;
-    if let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY") {
-        k.run("annotate node agent-1 coracle.io/pod-network- flannel.alpha.coreos.com/public-ip-")?;
-        let new = std::mem::replace(&mut hosts[3].program, old.into());
-        hosts[3].launch(&line)?;
-        k.until("get node agent-1 -o jsonpath={.metadata.annotations}", |text| text.contains("public-ip\""))?;
-        let pod = k.run("get pod server-1 -o jsonpath={.status.podIP}")?;
-        eventually(|| fetch(&hosts[3], &pod))?;
-        refused(&hosts[0], &format!("settings set {WIREGUARD}"), &["agent-1 runs an earlier version"])?;
-        hosts[3].terminate()?;
-        hosts[3].program = new;
-    } else {
-        testkit::skip("an earlier agent, since CORACLE_PREVIOUS_BINARY names no program");
-    }
+    k.run("annotate node agent-1 coracle.io/pod-network-")?;
+    refused(&hosts[0], &format!("settings set {WIREGUARD}"), &["agent-1 runs an earlier version"])?;
 
     hosts[3].launch(&line)?;
     k.until(state, |text| text.contains("vxlan") && !text.contains("obstacles")).map(drop)
