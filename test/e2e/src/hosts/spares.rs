@@ -3,21 +3,18 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use testkit::{HANG_LIMIT, Wait};
 
 use super::scenarios::{explained, wait_nodes};
 use super::together::{hosts, start, step};
 use super::{Host, traffic};
-use crate::busy::BusyProcess;
 use crate::kubectl::{Kubectl, eventually};
 
 /// Generous for a busy machine, but over before a node is NotReady, which would also give it spares.
 const SUSPICION_LIMIT: Duration = Duration::from_secs(30);
 /// A false alarm would have come by then.
 const AFTERWARDS: Duration = Duration::from_secs(8);
-/// Variable with the number of seconds beside busy processes.
-const BUSY_SECONDS: &str = "CORACLE_BUSY_SECONDS";
 const SERVICE_IP: &str = "10.43.0.80";
 /// One pod that prefers the node `FIRST`, and then an agent.
 const WEB: &str = "
@@ -128,8 +125,10 @@ pub fn follow_a_leader() -> anyhow::Result<()> {
 }
 
 /// Runs `fault` on three servers and an agent, each with the only pod of a Deployment. Nobody may be suspected.
-fn without_alarm(hosts: &mut [Host], fault: impl FnOnce(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    step("nodes are Ready", || start(hosts, 3, ""))?;
+pub(super) fn without_alarm(
+    hosts: &mut [Host],
+    fault: impl FnOnce(&mut [Host]) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let k = hosts[0].kubectl()?;
     hosts.iter().try_for_each(|host| deploy(&k, &host.name, &host.name).map(drop))?;
     let pods = k.run("get pods -o name")?;
@@ -146,6 +145,7 @@ fn without_alarm(hosts: &mut [Host], fault: impl FnOnce(&mut [Host]) -> anyhow::
 
 pub fn none_from_short_outages() -> anyhow::Result<()> {
     explained(hosts(3, 1)?, |hosts| {
+        step("nodes are Ready", || start(hosts, 3, ""))?;
         without_alarm(hosts, |hosts| {
             for number in [0, 3] {
                 step(&format!("a cut of 2 s at {}", hosts[number].name), || cut_briefly(&mut hosts[number]))?;
@@ -194,22 +194,4 @@ fn drop_pings(hosts: &[Host]) -> anyhow::Result<()> {
     }
     ensure!(hosts[0].log_tail(100).contains("answers no pings"), "the log does not name the blocked pings");
     Ok(())
-}
-
-/// Overloads the machine while `watch` runs, which gets the time that it should take.
-pub fn keep_busy(watch: impl FnOnce(Duration) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let seconds = std::env::var(BUSY_SECONDS).map_or(Ok(600), |text| text.parse()).context(BUSY_SECONDS)?;
-    let _busy = BusyProcess::start(50)?;
-    watch(Duration::from_secs(seconds))
-}
-
-pub fn none_on_a_busy_machine() -> anyhow::Result<()> {
-    explained(hosts(3, 1)?, |hosts| {
-        without_alarm(hosts, |_| {
-            keep_busy(|time| {
-                sleep(time);
-                Ok(())
-            })
-        })
-    })
 }

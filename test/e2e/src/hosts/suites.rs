@@ -9,7 +9,6 @@ use super::{
 ///
 /// In each list the longest scenarios come first, so that all lanes finish at about the same time.
 pub const CORE: &[(&str, Scenario)] = &[
-    ("a_few_partial_faults_are_named", super::partial_faults::a_few_are_named),
     ("network_policies_are_enforced", policies::enforced),
     ("dev_clusters_run_in_namespaces", super::dev::scenario::in_namespaces),
     ("volumes_return_from_the_bucket", super::volumes::backups::restored),
@@ -35,7 +34,9 @@ pub const CORE: &[(&str, Scenario)] = &[
 
 /// `hack/test --long` runs these: huge requests, installation, other networks and topologies, and more outages.
 pub const LONG: &[(&str, Scenario)] = &[
-    ("all_partial_faults_are_named", super::partial_faults::all_are_named),
+    ("partial_faults_of_links_are_named", super::partial_faults::of_links),
+    ("partial_faults_of_ports_are_named", super::partial_faults::of_ports),
+    ("partial_faults_of_machines_are_named", super::partial_faults::of_machines),
     ("a_rolling_upgrade_loses_nothing", super::upgrade::rolls),
     ("an_editor_harms_no_other_team", super::growth::teams::stay_apart),
     ("an_administrators_year", super::year::played),
@@ -115,19 +116,15 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("five_servers_lose_two", super::topologies::five),
     ("a_small_server_gives_a_majority", super::topologies::store_only),
     ("an_agent_adopts_the_network_of_its_servers", joining::network_is_adopted),
-    (BUSY[0], super::spares::none_on_a_busy_machine),
-    (BUSY[1], super::partial_faults::none_on_a_busy_machine),
+    (BUSY[0], super::partial_faults::none_on_a_busy_machine),
 ];
 
 /// These would starve the others, so they run after them.
-pub const BUSY: [&str; 2] = ["a_busy_machine_makes_no_spares", "a_busy_machine_has_a_clean_status"];
+pub const BUSY: [&str; 1] = ["a_busy_machine_raises_no_alarm"];
 
 /// These need the preloaded library, for wrong clocks.
-pub const PRELOADED: [&str; 3] = [
-    "all_partial_faults_are_named",
-    "bad_joins_are_refused_and_tokens_live_and_end",
-    "certificates_follow_a_leaping_clock",
-];
+pub const PRELOADED: [&str; 2] =
+    ["bad_joins_are_refused_and_tokens_live_and_end", "certificates_follow_a_leaping_clock"];
 
 /// These need other servers, and run only if they are named: see `test/cluster/fleet`.
 pub const FLEET: &[(&str, Scenario)] = &[

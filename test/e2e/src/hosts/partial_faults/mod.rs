@@ -7,22 +7,27 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use testkit::{HANG_LIMIT, Wait};
+use testkit::Wait;
 
 use self::resolver::OutsideResolver;
 use self::table::{Damage, Expected, Row, Victim};
 use super::application::{self, CLUSTER_IP, SERVERS, pod_processes};
 use super::faults::Faults;
 use super::scenarios::explained;
-use super::spares::keep_busy;
-use super::together::step;
+use super::spares::without_alarm;
+use super::together::{hosts, step};
 use super::{GATEWAY, Host, traffic};
+use crate::busy::BusyProcess;
 use crate::host::{self, binary};
 use crate::kubectl::eventually;
 
 /// Runs only the rows whose titles have one of these texts, which `|` separates.
 const ROWS: &str = "CORACLE_FAULT_ROWS";
 const NAMING_LIMIT: Duration = Duration::from_secs(90);
+/// Variable with the number of seconds beside busy processes.
+const BUSY_SECONDS: &str = "CORACLE_BUSY_SECONDS";
+/// The slowest alarms take 50 s for a silent node, and 60 s for a disk that hangs.
+const BUSY_SECONDS_DEFAULT: u64 = 75;
 const PACE: Duration = Duration::from_secs(2);
 /// That of glibc's resolver.
 const DNS_PATIENCE: Duration = Duration::from_secs(5);
@@ -34,39 +39,63 @@ const OWN_DISK: &str = "cp -a /var/lib/coracle /run/data; mount -t tmpfs -o size
 
 struct FaultyCluster<'a> {
     hosts: &'a [Host],
-    clocks: Vec<Faults>,
-    limit: Duration,
+    clocks: &'a [Faults],
 }
 
-/// Nothing is timed here.
-pub fn a_few_are_named() -> anyhow::Result<()> {
-    with_cluster(application::hosts()?, Vec::new(), HANG_LIMIT, |cluster| cluster.play(table::FEW.iter()))
-}
-
-pub fn all_are_named() -> anyhow::Result<()> {
-    let mut hosts = application::hosts()?;
-    let mut clocks = Vec::new();
-    for host in &mut hosts {
-        let clock = Faults::new(&host.name)?;
-        host.environment = clock.environment.to_vec();
-        clocks.push(clock);
-    }
-    shell(&hosts[SERVERS], OWN_DISK)?;
-    with_cluster(hosts, clocks, NAMING_LIMIT, |cluster| cluster.play(table::FEW.iter().chain(table::MORE)))
-}
-
-pub fn none_on_a_busy_machine() -> anyhow::Result<()> {
-    with_cluster(application::hosts()?, Vec::new(), NAMING_LIMIT, |cluster| {
-        keep_busy(|time| throughout(time, || is_clean(&cluster.hosts[0])))
+pub fn of_ports() -> anyhow::Result<()> {
+    with_cluster(hosts(3, 1)?, |hosts| {
+        let cluster = FaultyCluster { hosts, clocks: &[] };
+        if is_chosen("harmless faults") {
+            step("harmless faults", || cluster.play_harmless())?;
+        }
+        cluster.play(table::OF_PORTS)
     })
 }
 
-fn with_cluster(
-    hosts: Vec<Host>,
-    clocks: Vec<Faults>,
-    limit: Duration,
-    test: impl FnOnce(&FaultyCluster<'_>) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+pub fn of_links() -> anyhow::Result<()> {
+    with_cluster(application::hosts()?, |hosts| FaultyCluster { hosts, clocks: &[] }.play(table::OF_LINKS))
+}
+
+pub fn of_machines() -> anyhow::Result<()> {
+    let mut hosts = hosts(3, 1)?;
+    let mut clocks = Vec::new();
+    if !host::is_static() {
+        for host in &mut hosts {
+            let clock = Faults::new(&host.name)?;
+            host.environment = clock.environment.to_vec();
+            clocks.push(clock);
+        }
+    }
+
+    shell(&hosts[SERVERS], OWN_DISK)?;
+    with_cluster(hosts, |hosts| FaultyCluster { hosts, clocks: &clocks }.play(table::OF_MACHINES))
+}
+
+/// The status stays clean, and no pod gets a spare.
+pub fn none_on_a_busy_machine() -> anyhow::Result<()> {
+    let seconds = std::env::var(BUSY_SECONDS).map_or(Ok(BUSY_SECONDS_DEFAULT), |text| text.parse());
+    let time = Duration::from_secs(seconds.context(BUSY_SECONDS)?);
+    with_cluster(hosts(3, 1)?, |hosts| {
+        without_alarm(hosts, |hosts| {
+            let _busy = BusyProcess::start(50)?;
+            throughout(time, || is_clean(&hosts[0]))
+        })
+    })
+}
+
+fn is_chosen(title: &str) -> bool {
+    std::env::var(ROWS).unwrap_or_default().split('|').any(|part| title.contains(part))
+}
+
+fn position(victim: Victim, leader: usize) -> usize {
+    match victim {
+        Victim::Agent => SERVERS,
+        Victim::Leader => leader,
+        Victim::Follower => (leader + 1) % SERVERS,
+    }
+}
+
+fn with_cluster(hosts: Vec<Host>, test: impl FnOnce(&mut [Host]) -> anyhow::Result<()>) -> anyhow::Result<()> {
     let _resolver = OutsideResolver::start()?;
     explained(hosts, |hosts| {
         for host in &*hosts {
@@ -76,9 +105,8 @@ fn with_cluster(
         application::start(hosts, "")?;
         hosts[0].kubectl()?.apply(CLIENTS)?;
 
-        let cluster = FaultyCluster { hosts, clocks, limit };
-        cluster.wait_until_sound()?;
-        test(&cluster)
+        FaultyCluster { hosts: &*hosts, clocks: &[] }.wait_until_sound()?;
+        test(hosts)
     })
 }
 
@@ -139,21 +167,34 @@ fn pod_is_served(host: &Host) -> anyhow::Result<()> {
 }
 
 impl FaultyCluster<'_> {
-    fn play<'a>(&self, rows: impl Iterator<Item = &'a Row>) -> anyhow::Result<()> {
-        let chosen = std::env::var(ROWS).unwrap_or_default();
+    fn play_harmless(&self) -> anyhow::Result<()> {
+        let leader = eventually(|| application::leader(&self.hosts[0]))?;
+        for (victim, damage) in table::HARMLESS {
+            self.switch(position(*victim, leader), damage, true)?;
+        }
+
+        throughout(NAMING_LIMIT, || self.is_sound(&self.hosts[(leader + 2) % SERVERS]))?;
+
+        for (victim, damage) in table::HARMLESS {
+            self.switch(position(*victim, leader), damage, false)?;
+        }
+        self.wait_until_sound()
+    }
+
+    fn play(&self, rows: &[Row]) -> anyhow::Result<()> {
         let mut failures = Vec::new();
         for (name, victim, damage, expected) in rows {
             let title = format!("{victim:?}: {name}");
-            if !chosen.split('|').any(|part| title.contains(part)) {
+            if !is_chosen(&title) {
+                continue;
+            }
+            if matches!(damage, Damage::Clock(_)) && self.clocks.is_empty() {
+                testkit::skip(&format!("{name}, since {}", host::STATIC_PROGRAM));
                 continue;
             }
 
             let leader = eventually(|| application::leader(&self.hosts[0]))?;
-            let position = match victim {
-                Victim::Agent => SERVERS,
-                Victim::Leader => leader,
-                Victim::Follower => (leader + 1) % SERVERS,
-            };
+            let position = position(*victim, leader);
             let witness = &self.hosts[(leader + 2) % SERVERS];
             self.switch(position, damage, true)?;
             if let Err(error) = step(&title, || self.expect(&self.hosts[position], witness, expected)) {
@@ -177,7 +218,7 @@ impl FaultyCluster<'_> {
         match damage {
             Damage::Inbound(packets) if is_on => drop_at("input", packets),
             Damage::Outbound(packets) if is_on => drop_at("output", packets),
-            Damage::Inbound(_) | Damage::Outbound(_) => shell(host, "nft delete table inet fault"),
+            Damage::Inbound(_) | Damage::Outbound(_) => shell(host, "nft flush table inet fault"),
             Damage::Shell(fault, repair) => shell(host, if is_on { fault } else { repair }),
             Damage::Clock(seconds) => self.clocks[position].set_clock(if is_on { *seconds } else { 0 }),
             Damage::Paused(name) => {
@@ -188,11 +229,8 @@ impl FaultyCluster<'_> {
     }
 
     fn expect(&self, victim: &Host, witness: &Host, expected: &Expected) -> anyhow::Result<()> {
-        let (Expected::Named(cause) | Expected::NamedAndAvoided(cause)) = expected else {
-            return throughout(self.limit, || self.clients_are_served().and_then(|()| is_clean(witness)));
-        };
-
-        let found = Wait::every(PACE).within(self.limit).until_blocking(|| {
+        let (Expected::Named(cause) | Expected::NamedAndAvoided(cause)) = expected;
+        let found = Wait::every(PACE).within(NAMING_LIMIT).until_blocking(|| {
             // A resolver is judged by the queries of pods.
             drop(pod_is_served(victim));
             let problems = problems(witness)?;
@@ -209,10 +247,12 @@ impl FaultyCluster<'_> {
         Ok(())
     }
 
-    fn clients_are_served(&self) -> anyhow::Result<()> {
+    fn is_sound(&self, witness: &Host) -> anyhow::Result<()> {
         for host in self.hosts {
             pod_is_served(host).with_context(|| format!("the pod on {}", host.name))?;
         }
+        is_clean(witness)?;
+
         for server in &self.hosts[..SERVERS] {
             server.kubectl()?.run("logs -l app=client --tail=1 --request-timeout=20s")?;
         }
@@ -220,12 +260,8 @@ impl FaultyCluster<'_> {
     }
 
     fn wait_until_sound(&self) -> anyhow::Result<()> {
-        Wait::every(PACE).until_blocking(|| {
-            self.clients_are_served()?;
-            is_clean(&self.hosts[0])?;
-            let taints = self.hosts[0].kubectl()?.run("get nodes -o jsonpath={..taints[*].key}")?;
-            ensure!(!taints.contains("coracle.io/faulty"), "a node keeps its taint");
-            Ok(())
-        })
+        Wait::every(PACE).until_blocking(|| self.is_sound(&self.hosts[0]))?;
+        let taints = "get nodes -o jsonpath={.items[*].spec.taints}";
+        self.hosts[0].kubectl()?.until(taints, |taints| !taints.contains("coracle.io/faulty")).map(drop)
     }
 }
