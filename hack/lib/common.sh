@@ -61,6 +61,10 @@ need_scenario_packages() {
     need crun crun
     need docker-registry docker-registry
     need skopeo skopeo
+    need wireguard-go wireguard-go
+    need wg wireguard-tools
+    need tcpdump tcpdump
+    need sysctl procps
     # They judge the backups of volumes.
     need restic restic
     need age age

@@ -6,9 +6,9 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::Host;
-use super::joining::refused;
+use super::joining::{grow, refused};
 use super::scenarios::{explained, wait_nodes};
-use super::together::{hosts, start, step};
+use super::together::{hosts, step};
 use crate::kubectl::{Kubectl, eventually};
 
 /// Small enough to be filled by a test.
@@ -40,7 +40,7 @@ pub fn shown_limited_and_read() -> anyhow::Result<()> {
 /// Three servers report each other's stores, which are equal, and name a server that does not respond.
 pub fn compared() -> anyhow::Result<()> {
     explained(hosts(3, 0)?, |hosts| {
-        step("nodes are Ready", || start(hosts, 3, ""))?;
+        step("the servers are ready", || grow(hosts))?;
         let k = hosts[1].kubectl()?;
         step("all have the same state, whoever is asked", || same(hosts, &k))?;
         hosts[2].kill()?;

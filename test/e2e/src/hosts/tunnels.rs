@@ -18,6 +18,28 @@ pub const CLOSE_KUBELET: &str =
     "nft table inet closed { chain in { type filter hook input priority 0; tcp dport 10250 drop; }; }";
 const NODES: [&str; 3] = ["server-1", "agent-1", "agent-2"];
 
+/// A server without a node reaches an agent behind a NAT, also after a crash of each.
+pub fn carry_streams() -> anyhow::Result<()> {
+    let router = NatRouter::start(30)?;
+    explained(vec![Host::start("server-1", 1)?, router.start_host("agent-1", 11, 2)?], |hosts| {
+        hosts[0].launch("server --disable-agent")?;
+        let k = &hosts[0].kubectl()?;
+        let join = format!("agent -s https://{}:6443 -t {}", hosts[0].address, hosts[0].token()?);
+        hosts[1].launch(&join)?;
+        wait_nodes(k, hosts, 1)?;
+        run_pods(k, &["agent-1"])?;
+
+        for host in hosts {
+            host.kill()?;
+            host.relaunch()?;
+            let bytes = k.until_ok("get --raw /api/v1/namespaces/default/pods/agent-1:8080/proxy/bytes/300000")?.len();
+            ensure!(bytes == 300_000, "{bytes} bytes came through the proxy");
+            eventually(|| streams_pass(k, &["agent-1"]))?;
+        }
+        Ok(())
+    })
+}
+
 /// Two sites with equal addresses reach nothing but one port of a balancer, so they do not even have a pod network.
 /// Only the first of the three servers has a node.
 pub fn behind_nat() -> anyhow::Result<()> {
@@ -134,6 +156,9 @@ pub fn run_pods(k: &Kubectl, nodes: &[&str]) -> anyhow::Result<()> {
         k.run(&format!(
             r#"run {node} --image=coracle.invalid/web:v1 '--overrides={{"spec":{{"nodeName":"{node}"}}}}'"#
         ))?;
+    }
+    for pod in nodes {
+        k.until(&format!("get pod {pod} -o jsonpath={{.status.phase}}"), |phase| phase == "Running")?;
     }
     eventually(|| streams_pass(k, nodes))
 }

@@ -46,6 +46,28 @@ fn until_all_pull(servers: &[Host], policy: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A value and a file reach three servers without nodes, and outlive the server that got them.
+pub fn reach_all_servers() -> anyhow::Result<()> {
+    explained(hosts(3, 0)?, |servers| {
+        super::joining::grow(servers)?;
+        until_all_pull(servers, "IfNotPresent")?;
+
+        servers[0].write("etc/users", "{apiVersion: apiserver.config.k8s.io/v1, kind: AuthenticationConfiguration}")?;
+        servers[0].coracle(
+            "settings set enable-admission-plugins=AlwaysPullImages authentication-config=/etc/coracle/users",
+        )?;
+        until_all_pull(servers, "Always")?;
+
+        servers[0].switch_off()?;
+        restart(&mut servers[1])?;
+        for server in &servers[1..] {
+            let file = server.coracle("settings --get authentication-config")?;
+            server.run(&format!("grep -q AuthenticationConfiguration {file}"))?;
+        }
+        until_all_pull(&servers[1..], "Always")
+    })
+}
+
 pub fn change_everywhere() -> anyhow::Result<()> {
     let all = hosts(3, 1)?;
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;

@@ -31,14 +31,12 @@ const VALUES: &str =
     pod-mtu=1400 flannel-backend=host-gw embedded-registry=true scheduler-config=@scheduler disable-helm-controller=true
     helm-job-image=coracle.invalid/helm:walk disable=runtimes disable-on-agents=network-policy
     system-default-registry=coracle.invalid default-local-storage-path=/var/lib/coracle/walk";
-/// They exclude each other.
-const AUTHENTICATIONS: [&str; 2] = [
-    "authentication-config=@authentication",
-    "oidc-issuer-url=https://127.0.0.1:9 oidc-client-id=walk oidc-ca-file=@ca oidc-username-claim=email
+/// It excludes the flags of OIDC, so [`super::reach_all_servers`] sets it.
+const AUTHENTICATION_FILE: &str = "authentication-config=@users";
+const OIDC: &str = "oidc-issuer-url=https://127.0.0.1:9 oidc-client-id=walk oidc-ca-file=@ca oidc-username-claim=email
      oidc-username-prefix=user- oidc-groups-claim=groups oidc-groups-prefix=group- oidc-required-claim=a=b
-     oidc-signing-algs=ES256",
-];
-const FILES: [(&str, &str); 6] = [
+     oidc-signing-algs=ES256";
+const FILES: [(&str, &str); 5] = [
     (
         "webhook",
         "{kind: Config, current-context: a, contexts: [{name: a, context: {cluster: a, user: a}}], users: [{name: a, \
@@ -48,26 +46,17 @@ const FILES: [(&str, &str); 6] = [
     ("baseline", "{kind: PodSecurityConfiguration, defaults: {enforce: baseline}}"),
     ("audit", "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata, verbs: [create]}]}"),
     ("scheduler", "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration}"),
-    ("authentication", "{apiVersion: apiserver.config.k8s.io/v1, kind: AuthenticationConfiguration}"),
 ];
 
-pub fn with_authentication_file() -> anyhow::Result<()> {
-    all_flags_hold(AUTHENTICATIONS[0])
-}
-
-pub fn with_oidc_flags() -> anyhow::Result<()> {
-    all_flags_hold(AUTHENTICATIONS[1])
-}
-
-fn all_flags_hold(authentication: &str) -> anyhow::Result<()> {
+pub fn all_flags_hold() -> anyhow::Result<()> {
     let mut all = hosts(3, 0)?;
     all.push(Host::start("blank", 4)?);
     let (_, recipient) = s3::recovery_key("walk.key")?;
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;
-    let config = format!("{}{recipient}\n{}", bucket.settings("walk"), as_config(VALUES));
+    let config = format!("{}{recipient}\n{}{}", bucket.settings("walk"), as_config(VALUES), as_config(OIDC));
 
-    check_complete(&all[0], &(config.clone() + &as_config(&AUTHENTICATIONS.join(" "))))?;
-    explained(all, |hosts| walk(hosts, &(config + &as_config(authentication))))
+    check_complete(&all[0], &(config.clone() + &as_config(AUTHENTICATION_FILE)))?;
+    explained(all, |hosts| walk(hosts, &config))
 }
 
 fn as_config(values: &str) -> String {

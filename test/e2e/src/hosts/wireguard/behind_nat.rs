@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 
-use super::tools::{self, WIREGUARD, fetch, shows_clear_text, start_device, start_pod};
+use super::tools::{WIREGUARD, fetch, shows_clear_text, start_device, start_pod};
 use crate::conformance_client;
 use crate::hosts::joining::refused;
 use crate::hosts::nat::NatRouter;
@@ -29,10 +29,6 @@ fn start_cluster(hosts: &mut [Host], flags: &str) -> anyhow::Result<()> {
 }
 
 pub fn conform() -> anyhow::Result<()> {
-    if !tools::are_installed() {
-        return Ok(());
-    }
-
     let router = NatRouter::start(30)?;
     let server = Host::start("server", 1)?;
     let hosts = vec![server, router.start_host("agent-1", 11, 2)?, router.start_host("agent-2", 12, 3)?];
@@ -55,10 +51,6 @@ pub fn conform() -> anyhow::Result<()> {
 }
 
 pub fn stay_connected() -> anyhow::Result<()> {
-    if !tools::are_installed() {
-        return Ok(());
-    }
-
     let routers = [NatRouter::start(30)?, NatRouter::start(31)?];
     let server = Host::start("server", 1)?;
     let hosts = vec![server, routers[0].start_host("agent-1", 11, 2)?, routers[1].start_host("agent-2", 12, 2)?];

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{anyhow, ensure};
 
-use super::tools::{self, WIREGUARD, fetch, shows_clear_text, start_device, start_pod, until_fault};
+use super::tools::{WIREGUARD, fetch, shows_clear_text, start_device, start_pod, until_fault};
 use crate::families::{Families, at};
 use crate::hosts::joining::refused;
 use crate::hosts::together::{hosts_with, step, together};
@@ -14,10 +14,6 @@ use crate::kubectl::{Kubectl, eventually};
 const CONTAINERS: &str = "get pods -o jsonpath={..containerID}";
 
 pub fn under_traffic() -> anyhow::Result<()> {
-    if !tools::are_installed() {
-        return Ok(());
-    }
-
     explained(hosts_with(3, 1, Families::Dual)?, |hosts| {
         for host in &*hosts {
             start_device(host)?;
@@ -62,10 +58,6 @@ pub fn under_traffic() -> anyhow::Result<()> {
 }
 
 pub fn reaches_everything() -> anyhow::Result<()> {
-    if !tools::are_installed() {
-        return Ok(());
-    }
-
     let hosts = hosts_with(1, 1, Families::Dual)?;
     for host in &hosts {
         start_device(host)?;
@@ -75,16 +67,13 @@ pub fn reaches_everything() -> anyhow::Result<()> {
 
 /// The Nodes in the snapshot have orders for VXLAN.
 pub fn not_by_a_restore() -> anyhow::Result<()> {
-    if !tools::are_installed() {
-        return Ok(());
-    }
-
     explained(hosts_with(1, 1, Families::V4)?, |hosts| {
         hosts.iter().try_for_each(start_device)?;
         start(hosts, 1, "")?;
         let k = hosts[0].kubectl()?;
         let pod = &start_pod(&k, &hosts[0])?[0];
         hosts[0].coracle("settings set pod-mtu=1300")?;
+        ensure!(shows_clear_text(&hosts[1], pod)?, "the capture misses the clear text of VXLAN");
         let saved = hosts[0].coracle("snapshot save")?;
         hosts[0].coracle(&format!("settings set {WIREGUARD}"))?;
 
@@ -93,7 +82,7 @@ pub fn not_by_a_restore() -> anyhow::Result<()> {
         hosts[0].relaunch()?;
         let backends = r"get nodes -o 'jsonpath={..annotations.flannel\.alpha\.coreos\.com/backend-type}'";
         k.until(backends, |text| text.matches("wireguard").count() == 2)?;
-        eventually(|| fetch(&hosts[1], pod))?;
+        ensure!(!shows_clear_text(&hosts[1], pod)?, "the cable shows a pod's bytes");
 
         for host in &*hosts {
             let changes = std::fs::read_to_string(host.log_path())?.matches("changing the backend").count();
@@ -105,10 +94,6 @@ pub fn not_by_a_restore() -> anyhow::Result<()> {
 
 /// An absent node keeps no clear text open, and follows when it returns.
 pub fn without_a_node() -> anyhow::Result<()> {
-    if !tools::are_installed() {
-        return Ok(());
-    }
-
     explained(hosts_with(1, 1, Families::V6)?, |hosts| {
         for host in &*hosts {
             start_device(host)?;

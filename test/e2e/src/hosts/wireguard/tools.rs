@@ -1,7 +1,7 @@
 //! Devices, pods and captures for these scenarios.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
 
@@ -11,13 +11,6 @@ use crate::kubectl::{Kubectl, eventually};
 
 pub const WIREGUARD: &str = "flannel-backend=wireguard-native";
 const SECRET: &str = "a-secret-of-the-pod";
-
-pub fn are_installed() -> bool {
-    let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
-    let Some(missing) = ["wireguard-go", "wg", "tcpdump"].into_iter().find(is_missing) else { return true };
-    testkit::skip(&format!("WireGuard, since {missing} is not installed"));
-    false
-}
 
 /// The program ends with its device or its host.
 pub fn start_device(host: &Host) -> anyhow::Result<()> {
