@@ -32,6 +32,12 @@ need_build() {
     export CORACLE_BINARY
 }
 
+# Afterwards, FAKE_KUBELET names the program of test/fake-kubelet.
+need_fake_kubelet() {
+    export FAKE_KUBELET=$built/fake-kubelet
+    [[ -n ${BUILT:-} && -x $FAKE_KUBELET ]] || build_bins fake-kubelet
+}
+
 # in_lab [--three-servers] [--third PROGRAM] COMMAND…: runs the command beside a new cluster of two nodes, in namespaces of their own.
 in_lab() {
     [ "$(id -u)" = 0 ] || die "the nodes run real containers and need root"

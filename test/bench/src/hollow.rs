@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use bytes::{Bytes, BytesMut};
+use fake_kubelet::Report;
 use http_body_util::BodyExt as _;
 use hyper::{Method, StatusCode};
 use k8s_openapi::jiff::Timestamp;
@@ -141,16 +142,13 @@ impl Node {
         let event: Value = serde_json::from_slice(event)?;
         let pod = &event["object"];
         let kind = event["type"].as_str();
-        let metadata = &pod["metadata"];
-        let text = |field: &str| metadata[field].as_str().unwrap_or_default();
-        let path = format!("/api/v1/namespaces/{}/pods/{}", text("namespace"), text("name"));
+        let path = fake_kubelet::path(pod);
         if !matches!(kind, Some("ADDED" | "MODIFIED")) {
             ensure!(kind == Some("DELETED"), "watch: {event}");
-        } else if metadata["deletionTimestamp"].is_string() {
-            let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}});
-            self.timed(connection, Method::DELETE, &path, options.to_string()).await?;
+        } else if pod["metadata"]["deletionTimestamp"].is_string() {
+            self.timed(connection, Method::DELETE, &path, fake_kubelet::removal(pod).to_string()).await?;
         } else if pod["status"]["phase"] == "Pending" {
-            let status = running(pod, self.number).to_string();
+            let status = running(self.number).patch(pod).to_string();
             let (answer, _) = self.timed(connection, Method::PATCH, &format!("{path}/status"), status).await?;
             self.tally.running.fetch_add(answer.is_success().into(), Ordering::Relaxed);
         }
@@ -217,22 +215,8 @@ fn conditions() -> Value {
     ])
 }
 
-/// Returns the patch that reports a pod as running.
-fn running(pod: &Value, node: usize) -> Value {
-    let now = Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-    let uid = pod["metadata"]["uid"].as_str().unwrap_or_default();
-    let container = |container: &Value| {
-        json!({"name": container["name"], "image": container["image"], "imageID": format!("sha256:{:064}", 7),
-            "containerID": format!("containerd://{:0>64}", uid.replace('-', "")), "ready": true, "started": true,
-            "restartCount": 0, "state": {"running": {"startedAt": now}}})
-    };
-    let containers: Vec<Value> = pod["spec"]["containers"].as_array().into_iter().flatten().map(container).collect();
-    let condition = |kind: &str| json!({"type": kind, "status": "True", "lastTransitionTime": now});
-    let kinds = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
-    let address = address(node);
-    json!({"status": {
-        "phase": "Running", "startTime": now, "containerStatuses": containers,
-        "conditions": kinds.map(condition), "hostIP": address, "hostIPs": [{"ip": address}],
-        "podIP": address, "podIPs": [{"ip": address}],
-    }})
+fn running(node: usize) -> Report {
+    let now = Some(Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
+    let address = Some(address(node));
+    Report { started_at: now.clone(), changed_at: now, host_address: address.clone(), address, ..Report::default() }
 }

@@ -1,11 +1,24 @@
-"""Hollow nodes report pods as a kubelet does, and run nothing. Each claim gets a volume without data."""
+"""Hollow nodes report pods through test/fake-kubelet, and run nothing. Each claim gets a volume without data."""
 
+import json
+import os
+import subprocess
+import threading
 import time
 
 from server import Json
 from stories.stage import Stage, is_deleting, name_of, timestamp, uid_of
 
 START = time.time()
+# All stories share it. It ends with its input.
+KUBELET = subprocess.Popen([os.environ["FAKE_KUBELET"]], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+KUBELET_LOCK = threading.Lock()
+
+
+def status_patch(pod: Json, **report: Json) -> Json:
+    with KUBELET_LOCK:
+        print(json.dumps([pod, report]), file=KUBELET.stdin, flush=True)
+        return json.loads(KUBELET.stdout.readline())
 
 
 def is_finished(pod: Json) -> bool:
@@ -61,7 +74,7 @@ class HollowNodes:
         self.served.add(uid_of(pod))
         address = f"10.42.0.{len(self.served)}"
         is_sound = not pod["spec"]["containers"][0]["image"].startswith(("broken", "crashing"))
-        self.report(pod, is_sound, podIP=address, podIPs=[{"ip": address}])
+        self.report(pod, is_sound, address=address)
 
     def stop(self, pod: Json) -> None:
         self.stopped.add(uid_of(pod))
@@ -69,19 +82,11 @@ class HollowNodes:
             self.report(pod, False, exit_code=143)
         self.stage.delete(pod, gracePeriodSeconds=0)
 
-    def report(self, pod: Json, ready: bool, exit_code: int | None = None, just_now: bool = False, **more: Json) -> None:
+    def report(self, pod: Json, ready: bool, exit_code: int | None = None, just_now: bool = False, address: str | None = None) -> None:
         born = self.stage.born[uid_of(pod)]
-        if exit_code is None:
-            phase, state = "Running", {"running": {"startedAt": long_ago(born)}}
-        else:
-            phase = "Failed" if exit_code else "Succeeded"
-            state = {"terminated": {"exitCode": exit_code, "finishedAt": long_ago(self.stage.step)}}
-
         # The restarts order the pods that are not ready, which would otherwise be chosen at random.
-        containers = [{"name": container["name"], "image": container["image"], "imageID": "", "ready": ready, "restartCount": born, "state": state,
-                       "resources": container["resources"], "allocatedResources": container["resources"].get("requests", {})}
-                      for container in pod["spec"]["containers"]]
-        conditions = [{"type": "Ready", "status": str(ready), "lastTransitionTime": timestamp(time.time()) if just_now else long_ago(born)}]
-        status = {"phase": phase, "startTime": long_ago(born), "conditions": conditions, "containerStatuses": containers, **more}
+        patch = status_patch(pod, is_sick=not ready, exit_code=exit_code, restarts=born, address=address, has_resources=True,
+                             started_at=long_ago(born), finished_at=long_ago(self.stage.step),
+                             changed_at=timestamp(time.time()) if just_now else long_ago(born))
         # The pod may be gone, or another may have its name.
-        self.stage.patch(pod, {"metadata": {"uid": uid_of(pod)}, "status": status}, "/status", "strategic-merge", allow=(404, 409, 422))
+        self.stage.patch(pod, {"metadata": {"uid": uid_of(pod)}, **patch}, "/status", "strategic-merge", allow=(404, 409, 422))

@@ -7,6 +7,7 @@ use api_fixture::Api;
 use client::election::ElectionTimings;
 use client::{Informers, WatchScope};
 use component_base::Shutdown;
+use fake_kubelet::Report;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
@@ -182,12 +183,10 @@ async fn run_pods(api: Api, informers: Informers) {
         if phase.is_some_and(|phase| phase != "Pending") {
             continue;
         }
-        let ends = pod.spec.as_ref().is_some_and(|spec| spec.restart_policy.as_deref() == Some("Never"));
-        let (phase, ready) = if ends { ("Succeeded", "False") } else { ("Running", "True") };
-        let path = format!("/api/v1/namespaces/{}/pods/{}/status", change.key.namespace, change.key.name);
-        let status = json!({ "phase": phase, "conditions": [{ "type": "Ready", "status": ready }] });
+        let pod = json!(*pod);
+        let patch = Report::after_start(pod["spec"]["restartPolicy"].as_str()).patch(&pod);
         // The pod may be gone.
-        api.merge(&path, &json!({ "status": status })).await;
+        api.merge(&format!("{}/status", fake_kubelet::path(&pod)), &patch).await;
     }
 }
 

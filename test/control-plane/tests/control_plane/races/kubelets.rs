@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt as _;
 use failover::suspicion::SERVER_LABEL;
+use fake_kubelet::Report;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use rand::Rng as _;
@@ -113,12 +114,12 @@ impl Kubelets {
             return;
         }
 
-        let path = format!("/api/v1/namespaces/{}/pods/{}", pod.namespace(), pod.name());
+        let path = fake_kubelet::path(&pod);
         let answer = if pod.is_deleting() && pod["metadata"]["deletionGracePeriodSeconds"] != 0 {
-            let at_once = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod.uid() } });
-            self.server.send("DELETE", &path, &at_once).await
-        } else if let Some(status) = self.next_status(&pod) {
-            let patch = json!({ "metadata": { "resourceVersion": pod.resource_version() }, "status": status });
+            self.server.send("DELETE", &path, &fake_kubelet::removal(&pod)).await
+        } else if let Some(report) = self.next_report(&pod) {
+            let mut patch = report.patch(&pod);
+            patch["metadata"] = json!({ "resourceVersion": pod.resource_version() });
             self.server.send("PATCH", &format!("{path}/status"), &patch).await
         } else {
             return;
@@ -127,20 +128,15 @@ impl Kubelets {
         assert!([200, 404, 409].contains(&answer.code), "{answer:?}");
     }
 
-    /// Pods that never restart succeed at once.
-    fn next_status(&self, pod: &Value) -> Option<Value> {
-        let ends = pod["spec"]["restartPolicy"] == "Never";
-        let phase = if ends { "Succeeded" } else { "Running" };
-        let ready = !ends && pod["metadata"]["annotations"][SICK].is_null();
-        if pod.is_deleting() || pod["status"]["phase"] == phase && is_ready(pod) == ready {
+    fn next_report(&self, pod: &Value) -> Option<Report> {
+        let is_sick = !pod["metadata"]["annotations"][SICK].is_null();
+        let report = Report { is_sick, ..Report::after_start(pod["spec"]["restartPolicy"].as_str()) };
+        if pod.is_deleting() || pod["status"]["phase"] == report.phase() && is_ready(pod) == report.is_ready() {
             return None;
         }
 
         let number = self.arrivals.lock().iter().position(|arrival| arrival.pod.uid() == pod.uid()).unwrap();
         let ip = Ipv4Addr::from_bits(Ipv4Addr::new(10, 42, 0, 1).to_bits() + u32::try_from(number).unwrap());
-        let condition = json!({
-            "type": "Ready", "status": if ready { "True" } else { "False" }, "lastTransitionTime": "2026-01-01T00:00:00Z",
-        });
-        Some(json!({ "phase": phase, "podIP": ip, "podIPs": [{ "ip": ip }], "conditions": [condition] }))
+        Some(Report { address: Some(ip.to_string()), changed_at: Some("2026-01-01T00:00:00Z".to_owned()), ..report })
     }
 }
