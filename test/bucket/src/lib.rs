@@ -8,6 +8,7 @@ mod requests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -81,6 +82,23 @@ impl Server {
     /// Requests wait while the guard lives.
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Adds each file below the directory as an object, with this prefix before its path.
+    pub fn load(&self, directory: &Path, prefix: &str) -> io::Result<()> {
+        for entry in std::fs::read_dir(directory)? {
+            let entry = entry?;
+            let key = format!("{prefix}{}", entry.file_name().display());
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
+                self.load(&entry.path(), &format!("{key}/"))?;
+            } else {
+                let bytes = std::fs::read(entry.path())?.into();
+                let modified = Timestamp::try_from(metadata.modified()?).map_err(io::Error::other)?;
+                self.state().objects.insert(key, Object { bytes, modified });
+            }
+        }
+        Ok(())
     }
 
     /// The lines of `config.yaml` for a folder of this bucket.

@@ -1,7 +1,6 @@
 //! Restores from buckets that released versions wrote. `test/released/README.md` tells the stories of their clusters.
 
 use std::net::Ipv4Addr;
-use std::path::Path;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -26,7 +25,7 @@ impl ReleasedBucket {
     pub fn restore(&self, source: &str) -> (TempDir, bucket::Server) {
         let directory = unpacked(self.archive);
         let bucket = bucket::Server::start(Ipv4Addr::LOCALHOST.into()).unwrap();
-        load(&directory.path().join("bucket"), "", &bucket);
+        bucket.load(&directory.path().join("bucket"), "").unwrap();
         let key = std::fs::read_to_string(directory.path().join("recovery.key")).unwrap();
         let recipient = key.lines().find_map(|line| line.strip_prefix("# public key: ")).unwrap();
         let settings = format!("{}snapshot-recipient: {recipient}\n", bucket.settings(self.folder));
@@ -36,20 +35,6 @@ impl ReleasedBucket {
         let output = coracle(directory.path(), &words).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         (directory, bucket)
-    }
-}
-
-fn load(directory: &Path, prefix: &str, bucket: &bucket::Server) {
-    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let key = format!("{prefix}{}", entry.file_name().display());
-        let metadata = entry.metadata().unwrap();
-        if metadata.is_dir() {
-            load(&entry.path(), &format!("{key}/"), bucket);
-        } else {
-            let bytes = std::fs::read(entry.path()).unwrap().into();
-            let modified = metadata.modified().unwrap().try_into().unwrap();
-            bucket.state().objects.insert(key, bucket::Object { bytes, modified });
-        }
     }
 }
 

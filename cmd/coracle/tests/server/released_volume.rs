@@ -12,6 +12,7 @@ use pki::{Pki, PkiOptions};
 use serde_json::{Value, json};
 use testkit::HANG_LIMIT;
 
+use crate::released::unpacked;
 use crate::released_bucket::NOTES;
 use crate::running::{NO_AGENT, NO_SCHEDULER, Server, coracle, get};
 use crate::volume_node::VolumeNode;
@@ -59,6 +60,19 @@ fn assert_attributes(volume: &Path) {
 
     let sparse = metadata("sparse");
     assert!(sparse.len() >= 2 << 20 && sparse.blocks() * 512 < 1 << 20, "the hole is kept: {sparse:?}");
+}
+
+/// A node takes a stamp that it cannot read for none, so a running cluster would hide that.
+#[test]
+fn a_released_stamp_is_read() {
+    let directory = unpacked("bucket-5c331791.tar.zst");
+    let found = volume_copy::holdings::list(&directory.path().join("data/storage"), &[], true).unwrap();
+    assert_eq!(found.len(), 1, "{found:?}");
+
+    let stamp = found[0].held.stamp.as_ref().unwrap();
+    assert_eq!(stamp.volume, "pvc-ae59662a-4a74-4b35-967b-d3fd4dfc9589");
+    assert_eq!((stamp.claim.namespace.as_str(), stamp.claim.name.as_str()), ("notes", "data"));
+    assert_eq!((stamp.version.cluster.as_str(), stamp.version.epoch), ("f7a35fd8774b69d5", 0));
 }
 
 #[tokio::test]

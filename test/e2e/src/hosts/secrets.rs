@@ -18,7 +18,7 @@ const READ: &str = "get secrets -A -o jsonpath={.items[*].data.password}";
 pub fn erased() -> anyhow::Result<()> {
     explained(hosts(4, 0)?, |hosts| {
         let (servers, late) = hosts.split_at_mut(3);
-        unpack_release(&servers[0])?;
+        unpack_release(&servers[0], "v1-93dd8ba.tar.zst")?;
         let before = grow(servers)?.run(READ)?;
         ensure!(before.contains(CANARY) && servers.iter().all(has_plain_secrets), "the release has no plain Secrets");
         step("an interrupted `enable` is reported and finished", || {
@@ -42,8 +42,8 @@ pub fn erased() -> anyhow::Result<()> {
     })
 }
 
-fn unpack_release(server: &Host) -> anyhow::Result<()> {
-    let packed = File::open(host::repository().join("test/released/v1-93dd8ba.tar.zst"))?;
+pub(super) fn unpack_release(server: &Host, name: &str) -> anyhow::Result<()> {
+    let packed = File::open(host::repository().join("test/released").join(name))?;
     let archive = server.dir.join("release.tar");
     fs::write(&archive, zstd::decode_all(packed)?)?;
     host::shell(&format!("tar -xf {} -C {}", archive.display(), server.dir.display())).map(drop)

@@ -23,6 +23,7 @@ pub const CORE: &[(&str, Scenario)] = &[
     ("secrets_are_erased_on_every_server", super::secrets::erased),
     ("wireguard_hides_traffic_after_a_restore", super::wireguard::change::not_by_a_restore),
     ("settings_reach_all_servers", super::cluster_settings::reach_all_servers),
+    ("a_released_cluster_is_recovered", super::volumes::released::recovered),
     ("a_cluster_is_reset", backup::reset),
     ("a_snapshot_is_restored_anywhere", backup::restored),
     ("pods_outlive_restarts", life::restarts),

@@ -76,6 +76,11 @@ impl<'a> Application<'a> {
         self.k.run(&format!("delete namespace {} --timeout=120s", self.namespace)).map(drop)
     }
 
+    /// Does not wait until the application is gone.
+    pub fn discard(&self) -> anyhow::Result<()> {
+        self.k.run(&format!("delete namespace {} --wait=false", self.namespace)).map(drop)
+    }
+
     /// Writes a word into each claim.
     pub fn write(&self, word: &str) -> anyhow::Result<()> {
         self.k.run(&format!("-n {} exec db-0 -- sh -c 'echo {word} | tee /claims/*/db'", self.namespace)).map(drop)

@@ -10,10 +10,10 @@ use anyhow::{Context as _, ensure};
 use rustix::fs::XattrFlags;
 
 use super::ledger::Ledger;
-use super::{WRITER, claims, directory, last_number, refused, row, text, time, until_event};
+use super::{WRITER, claims, directory, last_number, lean_hosts, refused, row, text, time, until_event};
 use crate::host::{binary, shell, work_dir};
 use crate::hosts::manual::{HOME, Manual, VOLUMES};
-use crate::hosts::scenarios::{explained, wait_nodes};
+use crate::hosts::scenarios::explained;
 use crate::hosts::together::{start, step};
 use crate::hosts::{GATEWAY, Host, s3};
 use crate::kubectl::eventually;
@@ -35,7 +35,7 @@ struct Reader {
 
 pub fn restored() -> anyhow::Result<()> {
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;
-    let hosts = vec![Host::start("server-1", 1)?, Host::start("agent-1", 11)?, Host::start("new-1", 2)?];
+    let hosts = lean_hosts(1, 1)?;
     let (key, recipient) = s3::recovery_key("recovery.key")?;
     let config = format!(
         "{}{recipient}log-archive: true\nlog-archive-interval: 1s\nvolume-backups: true\n",
@@ -43,23 +43,22 @@ pub fn restored() -> anyhow::Result<()> {
     );
     let mut reader = Reader { manual: Manual::read()?, ledger: Ledger::start()?, bucket, key, listing: String::new() };
     explained(hosts, |hosts| {
-        for server in [&hosts[0], &hosts[2]] {
-            server.write("etc/config.yaml", &config)?;
-            server.stand_in("coracle", &format!("#!/bin/sh\nexec {} \"$@\"\n", binary().display()))?;
-            server.run(&format!("install -D {} {HOME}/recovery.key", reader.key))?;
-        }
-        step("an application runs", || reader.install(&mut hosts[..2]))?;
+        let server = &hosts[0];
+        server.write("etc/config.yaml", &config)?;
+        server.stand_in("coracle", &format!("#!/bin/sh\nexec {} \"$@\"\n", binary().display()))?;
+        server.run(&format!("install -D {} {HOME}/recovery.key", reader.key))?;
+
+        step("an application runs", || reader.install(hosts))?;
         step("a backup runs hooks, and restic reads it", || reader.back_up(hosts))?;
         step("one claim returns", || reader.restore_claim(hosts))?;
         step("a move loses no write", || reader.move_away(hosts))?;
-        step("a namespace returns", || reader.restore_namespace(hosts))?;
         step("the drill finds damage", || reader.drill(&hosts[0]))?;
-        step("all machines are lost", || reader.restore_cluster(hosts))?;
+        step("a namespace returns without the cluster's key", || reader.restore_namespace(hosts))?;
         reader.manual.finish(|page| page == VOLUMES)
     })
 }
 
-fn in_directory(directory: &Path, script: &str) -> anyhow::Result<String> {
+pub(super) fn in_directory(directory: &Path, script: &str) -> anyhow::Result<String> {
     let output = Command::new("sh").args(["-ec", script]).current_dir(directory).output()?;
     ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -185,19 +184,32 @@ impl Reader {
 
     fn restore_namespace(&self, hosts: &[Host]) -> anyhow::Result<()> {
         let server = &hosts[0];
+        let backed_up = self.ledger.before(time(&row(server, "data")?["backup"]["time"])?);
         let said = server.coracle("snapshot save")?;
         let snapshot = said.split(' ').next().unwrap_or_default();
         let k = server.kubectl()?;
         k.run("delete namespace shop")?;
         k.until("get pv -o name", |names| names.trim().is_empty())?;
+
+        // The recovery key must do, as after a restore of a snapshot that is older than the cluster's key.
+        k.run("-n kube-system delete secret coracle-volume-key")?;
+        server.coracle(&format!("volume unlock --recovery-key {}", self.key))?;
+
         // The steps of version 0.3.0, which `coracle recover` combines, must keep working.
         server.coracle("volume restore -n shop --all")?;
+        let data = directory(hosts, "data")?;
+        ensure!(last_number(&data)? >= backed_up, "writes from before the backup are missing");
         let objects = work_dir().join("shop.yaml");
         fs::write(&objects, server.coracle(&format!("snapshot export {snapshot} --namespace shop"))?)?;
         k.run(&format!("apply --server-side -f {}", objects.display()))?;
         k.apply(&claims(&["data"], "local-path").replace("storageClassName: local-path, ", ""))?;
         self.ledger.until_alive()?;
-        self.check_files(&directory(hosts, "data")?, true)
+        self.check_files(&data, true)?;
+
+        let numbers = fs::read_to_string(data.join("numbers"))?;
+        ensure!(numbers.lines().zip(1..).all(|(line, number)| line == number.to_string()), "the numbers have a gap");
+        ensure!(server.coracle("volume restore -A")?.contains("has data"), "a second run does not keep the data");
+        server.coracle("volume backup -A").map(drop)
     }
 
     fn drill(&self, server: &Host) -> anyhow::Result<()> {
@@ -219,30 +231,5 @@ impl Reader {
         refused(server, &drill, &["cannot be restored: shop/data"])?;
         self.bucket.state().objects.insert(key.clone(), pack.clone());
         Ok(())
-    }
-
-    fn restore_cluster(&self, hosts: &mut [Host]) -> anyhow::Result<()> {
-        let backed_up = self.ledger.before(time(&row(&hosts[0], "data")?["backup"]["time"])?);
-        // The recovery key must do, also if the last snapshot is older than the cluster's key.
-        hosts[0].kubectl()?.run("-n kube-system delete secret coracle-volume-key")?;
-        hosts[0].coracle("snapshot save")?;
-        let (old, new) = hosts.split_at_mut(2);
-        old.iter_mut().try_for_each(Host::switch_off)?;
-        new[0].coracle(&format!("snapshot restore --to latest --recovery-key {}", self.key))?;
-        new[0].launch("server")?;
-        let k = new[0].kubectl()?;
-        k.until("get node new-1 -o name", |name| !name.is_empty())?;
-        k.run("delete node server-1 agent-1")?;
-        new[0].coracle(&format!("volume unlock --recovery-key {}", self.key))?;
-        new[0].coracle("volume restore --all-namespaces")?;
-        wait_nodes(&k, new, 1)?;
-        self.ledger.until_alive()?;
-        let data = directory(new, "data")?;
-        self.check_files(&data, true)?;
-        let numbers = fs::read_to_string(data.join("numbers"))?;
-        ensure!(numbers.lines().zip(1..).all(|(line, number)| line == number.to_string()), "the numbers have a gap");
-        ensure!(last_number(&data)? > backed_up, "writes from before the backup are missing");
-        ensure!(new[0].coracle("volume restore -A")?.contains("has data"), "a second run does not keep the data");
-        new[0].coracle("volume backup -A").map(drop)
     }
 }

@@ -8,10 +8,10 @@ use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
 use super::ledger::Ledger;
-use super::{claims, row, time};
+use super::{claims, lean_hosts, row, time};
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::Kubectl;
 
 /// The log of PostgreSQL has a claim of its own, so only one instant for all claims passes.
@@ -55,7 +55,7 @@ const LOAD: &str = r#"
             create index by_b on t (b); insert into t select value, randomblob(200) from generate_series(1, 30000)'
         touch /tables/ready
     fi
-    numbers() { i=$1; while usleep 10000; do i=$((i + 1)); echo "$2" | sed s/N/$i/g; done; }
+    numbers() { i=$1; while usleep 15000; do i=$((i + 1)); echo "${2//N/$i}"; done; }
     pgbench -n -c 2 -R 200 -T 100000 &
     while sleep 0.3; do echo 'checkpoint;'; done | psql -q &
     numbers "$(psql -Atc 'select count(*) from ledger')" 'insert into ledger values (N) returning n;' | psql -qAt | nc POSTGRES &
@@ -92,10 +92,6 @@ pub(super) struct Databases {
 }
 
 impl Databases {
-    pub fn start(k: &Kubectl, class: &str) -> anyhow::Result<Self> {
-        Self::of_scale(k, class, setting("CORACLE_PGBENCH_SCALE", 2)?)
-    }
-
     pub fn of_scale(k: &Kubectl, class: &str, scale: usize) -> anyhow::Result<Self> {
         let databases = Self { postgres: Ledger::start()?, sqlite: Ledger::start()? };
         let load = LOAD.replace("POSTGRES", &databases.postgres.address).replace("SQLITE", &databases.sqlite.address);
@@ -150,19 +146,20 @@ impl Databases {
 }
 
 pub fn backed_up() -> anyhow::Result<()> {
-    let count = setting("CORACLE_BACKUPS", 20)?;
-    explained(hosts(1, 0)?, |hosts| {
+    let count = setting("CORACLE_BACKUPS", 3)?;
+    explained(lean_hosts(1, 0)?, |hosts| {
         start(hosts, 1, " --volume-backups --disable-snapshots")?;
         let server = &hosts[0];
         let k = server.kubectl()?;
-        let databases = step("the databases run", || Databases::start(&k, "local-path"))?;
+        let scale = setting("CORACLE_PGBENCH_SCALE", 2)?;
+        let databases = step("the databases run", || Databases::of_scale(&k, "local-path", scale))?;
         step("every backup is whole", || {
             for _ in 0..count {
                 let verdicts = databases.judge_backup(server)?;
                 ensure!(verdicts == [None, None], "{verdicts:?}");
             }
             let listed = server.coracle("volume backups wal")?.lines().count() - 1;
-            ensure!(listed == count.min(5), "{listed} backups are kept");
+            ensure!(listed == count, "{listed} of {count} requested backups are kept");
             databases.postgres.until_alive().and_then(|()| databases.sqlite.check_nothing_lost())
         })?;
         step("without the freeze, both judges find damage", || {

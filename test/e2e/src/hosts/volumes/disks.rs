@@ -7,18 +7,18 @@ use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
 use super::application::{Application, class};
-use super::{STORAGE, row_in, standby_class, text, time, until_event};
+use super::{STORAGE, lean_host, lean_hosts, row_in, standby_class, text, time, until_event};
 use crate::hosts::Host;
 use crate::hosts::joining::refused;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::eventually;
 
 const CLAIM: &str = "data-db-0";
 
 pub fn followed() -> anyhow::Result<()> {
-    let mut all = hosts(1, 1)?;
-    all.push(Host::start("spare", 4)?);
+    let mut all = lean_hosts(1, 1)?;
+    all.push(lean_host("spare", 4)?);
     explained(all, |hosts| {
         step("nodes are Ready", || start(&mut hosts[..2], 1, " --volume-backups --disable-snapshots"))?;
         hosts[0].kubectl()?.apply(&standby_class(""))?;

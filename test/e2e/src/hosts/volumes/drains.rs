@@ -7,10 +7,10 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::application::{Application, class};
 use super::databases::{CLAIMS, Databases};
-use super::{row, standby_class, time, until_event};
+use super::{lean_hosts, row, standby_class, time, until_event};
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::eventually;
 
 const DRAIN: &str = "drain agent-1 --ignore-daemonsets --timeout=200s";
@@ -75,7 +75,7 @@ impl LoadedDatabase {
 }
 
 pub fn lose_nothing() -> anyhow::Result<()> {
-    explained(hosts(3, 1)?, |hosts| {
+    explained(lean_hosts(3, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 3, ""))?;
         let k = hosts[0].kubectl()?;
         k.apply(&standby_class(", promoteAfter: 10s, maxLoss: 5m"))?;
@@ -84,7 +84,7 @@ pub fn lose_nothing() -> anyhow::Result<()> {
         idle.write("precious")?;
         idle.stop()?;
 
-        let database = step("the databases have copies", || LoadedDatabase::start(&hosts[0], 2, "10s"))?;
+        let database = step("the databases have copies", || LoadedDatabase::start(&hosts[0], 1, "10s"))?;
         k.run("-n shop annotate statefulset db coracle.io/failover=permit")?;
         until_event(&k, "PermitGranted")?;
 

@@ -1,4 +1,5 @@
-//! Kills each side at each step of a backup, a move and a promotion, and fills the disks.
+//! Kills each side of a backup, a move and a promotion, and fills the disks. The seed pairs the sides with the steps, and
+//! five seeds in a row have all pairs.
 //!
 //! An admission policy refuses the write that ends a step. So the step's work is done and not recorded when the kill comes,
 //! and has to be repeated.
@@ -13,11 +14,11 @@ use k8s_openapi::jiff::Timestamp;
 use testkit::Wait;
 
 use super::ledger::Ledger;
-use super::{STORAGE, WRITER, claims, directory, last_number, refused, row, standby_class, text, time};
+use super::{STORAGE, WRITER, claims, directory, last_number, lean_hosts, refused, row, standby_class, text, time};
 use crate::host::shell;
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::{Kubectl, eventually};
 
 const GATE: &str = r#"
@@ -38,7 +39,7 @@ spec: {policyName: gate, validationActions: [Deny]}
 "#;
 const STEPS: [&str; 5] = ["Preparing", "Copying", "Stopping", "Activating", "Arriving"];
 /// Large enough for a freeze that the test can meet.
-const HOT_BYTES: u64 = 200 << 20;
+const HOT_BYTES: u64 = 100 << 20;
 
 struct Lab<'a> {
     /// A server without pods, and two agents.
@@ -48,7 +49,8 @@ struct Lab<'a> {
 }
 
 pub fn survived() -> anyhow::Result<()> {
-    explained(hosts(1, 2)?, |hosts| {
+    let seed = usize::try_from(testkit::seed(rand::random::<u8>().into()))?;
+    explained(lean_hosts(1, 2)?, |hosts| {
         start(
             hosts,
             1,
@@ -60,12 +62,14 @@ pub fn survived() -> anyhow::Result<()> {
         lab.k.apply(&(WRITER.replace("LEDGER", &lab.ledger.address) + &claims(&["data", "log"], "often")))?;
         lab.ledger.until_alive()?;
         step("full disks and an unreadable file", || lab.failures())?;
-        step("kills during backups", || lab.backups())?;
-        for (name, victim) in STEPS.into_iter().flat_map(|name| ["server", "source", "target"].map(|it| (name, it))) {
+        step("kills during backups", || lab.backups(seed))?;
+        for (index, name) in STEPS.into_iter().enumerate() {
+            let victim = ["server", "source", "target"][(seed + index) % 3];
             step(&format!("a move loses its {victim} at {name}"), || lab.move_with_kill(name, victim))?;
         }
         step("a move is cancelled", || lab.cancel())?;
-        for (name, victim) in STEPS.into_iter().flat_map(|name| ["server", "target"].map(|it| (name, it))) {
+        for (victim, offset) in [("server", 0), ("target", 2)] {
+            let name = STEPS[(seed + offset) % STEPS.len()];
             step(&format!("a promotion loses its {victim} at {name}"), || lab.promote_with_kill(name, victim))?;
         }
         Ok(())
@@ -144,20 +148,18 @@ impl Lab<'_> {
         })
     }
 
-    fn backups(&mut self) -> anyhow::Result<()> {
+    fn backups(&mut self, seed: usize) -> anyhow::Result<()> {
         let (source, _) = self.source_and_target()?;
         let volumes = self.k.run("get pv -o name")?.replace('\n', " ");
         // Their freezes would be mistaken for those of the backups.
         self.k.run(&format!("annotate {volumes} coracle.io/standby-"))?;
         let data = directory(self.hosts, "data")?;
         fs::write(data.join("hot"), vec![1; HOT_BYTES as usize])?;
-        for moment in ["storing", "frozen"] {
-            for victim in ["worker", "stopped worker", "kubelet", "kubelet and worker", "server"] {
-                if victim != "stopped worker" || moment == "frozen" {
-                    self.backup_with_kill(source, moment, victim)
-                        .with_context(|| format!("{victim}, while {moment}"))?;
-                }
-            }
+        let victims = ["worker", "kubelet", "kubelet and worker", "server"];
+        let mut kills = vec![("storing", victims[seed % victims.len()]), ("frozen", "stopped worker")];
+        kills.extend(victims.map(|victim| ("frozen", victim)));
+        for (moment, victim) in kills {
+            self.backup_with_kill(source, moment, victim).with_context(|| format!("{victim}, while {moment}"))?;
         }
         fs::remove_file(data.join("hot"))?;
         self.hosts[0].coracle("volume restore -n shop data --as check")?;

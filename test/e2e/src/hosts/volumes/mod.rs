@@ -9,6 +9,7 @@ pub mod kills;
 mod ledger;
 pub mod operations;
 pub mod recovery;
+pub mod released;
 pub mod standby;
 pub mod upgrade;
 pub mod upkeep;
@@ -49,12 +50,31 @@ spec:
         - -c
         - |
           i=$(tail -n 1 /data/numbers)
-          while usleep 30000; do
+          while usleep 100000; do
             i=$((i + 1)); echo $i >>/data/numbers; echo $i >>/log/numbers; echo $i
             [ ! -e /data/hot ] || echo $i 1<>/data/hot
           done | nc LEDGER
         volumeMounts: [{name: data, mountPath: /data}, {name: log, mountPath: /log}]
 ";
+
+pub(super) fn lean_hosts(servers: u8, agents: u8) -> anyhow::Result<Vec<Host>> {
+    super::hosts(servers, agents)?.into_iter().map(with_busybox_only).collect()
+}
+
+pub(super) fn lean_host(name: &str, number: u8) -> anyhow::Result<Host> {
+    with_busybox_only(Host::start(name, number)?)
+}
+
+/// The import of the other test images takes seconds on each machine.
+fn with_busybox_only(host: Host) -> anyhow::Result<Host> {
+    for image in std::fs::read_dir(host.dir.join("data/agent/images"))? {
+        let path = image?.path();
+        if !path.ends_with("busybox.tar") {
+            std::fs::remove_file(path)?;
+        }
+    }
+    Ok(host)
+}
 
 fn claims(names: &[&str], class: &str) -> String {
     let claim = |name: &&str| {

@@ -7,9 +7,9 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
 use super::application::{Application, class};
-use super::{STORAGE, refused, row_in, text, time};
+use super::{STORAGE, lean_hosts, refused, row_in, text, time};
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::hosts::{GATEWAY, Host, s3};
 use crate::kubectl::{Kubectl, eventually};
 
@@ -23,7 +23,7 @@ spec: {action: Restore, claims: [data-db-0], replace: true}
 type Case = fn(&[Host], &Kubectl) -> anyhow::Result<()>;
 
 const CASES: &[(&str, Case)] = &[
-    ("the claims of a pod stay together", claims_stay_together),
+    ("a restore takes a pod's other claim on request, and a move always", claims_of_a_pod),
     ("a re-created claim gets its old data", recreated_claim),
     ("a class fills a re-created claim", restore_on_create),
     ("a retained volume is bound again", retained_volume),
@@ -37,14 +37,12 @@ const CASES: &[(&str, Case)] = &[
 
 pub fn chosen_right() -> anyhow::Result<()> {
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;
-    let hosts = hosts(3, 1)?;
+    let hosts = lean_hosts(1, 2)?;
     let (_, recipient) = s3::recovery_key("recovery.key")?;
     let config = format!("{}{recipient}volume-backups: true\ndisable-snapshots: true\n", bucket.settings("one"));
     explained(hosts, |hosts| {
-        for server in &hosts[..3] {
-            server.write("etc/config.yaml", &config)?;
-        }
-        step("nodes are Ready", || start(hosts, 3, ""))?;
+        hosts[0].write("etc/config.yaml", &config)?;
+        step("nodes are Ready", || start(hosts, 1, ""))?;
         let k = hosts[0].kubectl()?;
 
         // Each case has its own namespace, so one run shows all failures.
@@ -60,30 +58,33 @@ pub fn chosen_right() -> anyhow::Result<()> {
     })
 }
 
-fn claims_stay_together(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
+fn claims_of_a_pod(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "split", "local-path", &["data", "log"])?;
     app.write("first")?;
     app.volume("backup --all")?;
     app.write("second")?;
-    app.volume("restore data-db-0 --replace")?;
+    app.volume("restore data-db-0 --replace --together")?;
     app.expect("first first")?;
 
     app.write("third")?;
-    app.volume("restore data-db-0 --replace --alone")?;
+    let restore = "volume restore -n split data-db-0 --replace";
+    let output = hosts[0].command(&hosts[0].program).args(restore.split(' ')).output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && said.contains("warning: split/log-db-0 shares a pod"), "{restore}: {said}");
     app.expect("first third")?;
 
     app.stop()?;
-    app.volume("move data-db-0 --to server-2")?;
+    app.volume("move data-db-0 --to server-1")?;
     app.apply()?;
     app.expect("first third")?;
 
-    let old = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
+    let old = hosts[1].path(text(&app.row()?["oldDirectories"][0]["path"]));
     app.refused("prune", &["--yes"])?;
     ensure!(old.join("db").exists(), "the old data was deleted without consent");
     app.volume("prune --yes")?;
     ensure!(!old.exists() && app.row()?["oldDirectories"] == json!([]), "the old data is left");
     app.expect("first third")?;
-    app.delete()
+    app.discard()
 }
 
 fn recreated_claim(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
@@ -103,7 +104,7 @@ fn recreated_claim(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     app.volume(&format!("restore data-db-0 --replace --from-volume {old}"))?;
     app.expect("precious")?;
     app.until_state("ready")?;
-    app.delete()
+    app.discard()
 }
 
 fn restore_on_create(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
@@ -115,13 +116,13 @@ fn restore_on_create(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
 
     app.apply()?;
     app.expect("precious precious")?;
-    app.delete()
+    app.discard()
 }
 
 fn retained_volume(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.apply(&class("kept", "reclaimPolicy: Retain"))?;
     let app = Application::start(hosts, "retained", "kept", &["data"])?;
-    app.volume("move data-db-0 --to server-3")?;
+    app.volume("move data-db-0 --to agent-2")?;
     app.volume("backup data-db-0")?;
     app.volume("restore data-db-0 --as obsolete")?;
     k.until("-n retained get pvc obsolete -o jsonpath={.status.phase}", |phase| phase == "Bound")?;
@@ -135,18 +136,18 @@ fn retained_volume(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     app.delete()?;
     app.until_state("released")?;
 
-    hosts[0].coracle("volume move --from server-3 --to server-2")?;
-    ensure!(app.row()?["node"] == "server-2", "the released volume has stayed");
+    hosts[0].coracle("volume move --from agent-2 --to server-1")?;
+    ensure!(app.row()?["node"] == "server-1", "the released volume has stayed");
 
     app.volume("restore --all")?;
     k.lacks("-n retained pvc obsolete")?;
     app.apply()?;
     app.expect("newer")?;
-    app.delete()
+    app.discard()
 }
 
 fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
-    let app = Application::start(hosts, "team", "local-path", &["data"])?;
+    let app = Application::start(hosts, "team", "local-path", &["data", "log"])?;
     app.write("own")?;
     app.volume("backup data-db-0")?;
     app.write("mistake")?;
@@ -162,12 +163,13 @@ fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.until_ok("--as=ann -n team auth can-i create volumeoperations.coracle.io")?;
     k.run(&create)?;
     k.run("--as=ann -n team wait volumeoperation/undo --for=condition=Complete --timeout=120s")?;
-    app.expect("own")?;
+    // Unlike the command, the object takes the other claim along.
+    app.expect("own own")?;
 
     let other = Application::start(hosts, "other", "local-path", &["data"])?;
     other.write("theirs")?;
     let theirs = other.volume_name()?;
-    k.run("-n team delete statefulset/db pvc/data-db-0 volumeoperation/undo")?;
+    k.run("-n team delete statefulset/db pvc/data-db-0 pvc/log-db-0 volumeoperation/undo")?;
     let spec =
         json!({"volumeName": theirs, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
     let metadata = json!({"namespace": "team", "name": "data-db-0"});
@@ -181,8 +183,8 @@ fn team_restores(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.run(&create)?;
     k.run("-n team wait volumeoperation/undo --for=condition=Failed --timeout=120s")?;
     other.expect("theirs")?;
-    app.delete()?;
-    other.delete()
+    app.discard()?;
+    other.discard()
 }
 
 fn old_request(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
@@ -200,20 +202,20 @@ fn old_request(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
 
     ensure!(app.row()?["node"] == "server-1", "the volume has stayed");
     app.expect("kept")?;
-    app.delete()
+    app.discard()
 }
 
 fn suitable_nodes(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
-    let allowed = "[{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [agent-1, server-3]}]}]";
+    let allowed = "[{matchLabelExpressions: [{key: kubernetes.io/hostname, values: [agent-1, agent-2]}]}]";
     k.apply(&class("trusted", &format!("parameters: {{standbyInterval: 10s}}\nallowedTopologies: {allowed}")))?;
     let app = Application::start(hosts, "trusted", "trusted", &["data"])?;
     k.run("-n trusted wait pvc/data-db-0 --for=condition=StandbyCopy --timeout=120s")?;
-    ensure!(app.row()?["standby"]["node"] == "server-3", "{}", app.row()?);
+    ensure!(app.row()?["standby"]["node"] == "agent-2", "{}", app.row()?);
 
     app.refused("move data-db-0 --to server-1", &["allowedTopologies"])?;
-    k.run("cordon server-3")?;
-    app.refused("move data-db-0 --to server-3", &["unschedulable"])?;
-    k.run("uncordon server-3")?;
+    k.run("cordon agent-2")?;
+    app.refused("move data-db-0 --to agent-2", &["unschedulable"])?;
+    k.run("uncordon agent-2")?;
 
     k.run("-n trusted annotate pvc data-db-0 coracle.io/standby-node=typo")?;
     k.until("-n trusted get pvc data-db-0 -o jsonpath={.status.conditions}", |it| it.contains("names no node"))?;
@@ -227,19 +229,19 @@ fn suitable_nodes(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
         ensure!(!hosts[2].path(&copy).exists(), "the copy is left");
         Ok(())
     })?;
-    app.delete()
+    app.discard()
 }
 
 fn two_versions(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     let app = Application::start(hosts, "twice", "local-path", &["data"])?;
-    let rival = hosts[1].path(text(&app.row()?["path"]));
+    let rival = hosts[0].path(text(&app.row()?["path"]));
     fs::create_dir_all(&rival)?;
     fs::write(rival.join("db"), "rival")?;
     refused(&hosts[0], "status", &["two versions", "coracle volume choose -n twice data-db-0"])?;
 
-    app.volume("choose data-db-0 --node server-2")?;
+    app.volume("choose data-db-0 --node server-1")?;
     app.expect("rival")?;
-    let aside = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
+    let aside = hosts[1].path(text(&app.row()?["oldDirectories"][0]["path"]));
     app.delete()?;
     k.until("get pv -o jsonpath={.items[*].spec.claimRef.namespace}", |all| !all.contains("twice"))?;
     ensure!(app.row()?["state"] == "orphaned" && aside.join("db").exists(), "the other version is gone");
@@ -251,7 +253,7 @@ fn two_versions(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
 
 fn lose_directory(hosts: &[Host], app: &Application<'_>) -> anyhow::Result<()> {
     let row = app.row()?;
-    let agent = &hosts[3];
+    let agent = &hosts[1];
     let away = agent.path(&format!("/var/lib/coracle/lost-{}", text(&row["volume"])));
     Ok(fs::rename(agent.path(text(&row["path"])), away)?)
 }
@@ -268,7 +270,7 @@ fn lost_disk(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     lose_directory(hosts, &app)?;
     ensure!(app.row()?["state"] == "missing", "{}", app.row()?);
     refused(&hosts[0], "status", &["disk/data-db-0", "missing"])?;
-    let old = hosts[3].path(text(&app.row()?["oldDirectories"][0]["path"]));
+    let old = hosts[1].path(text(&app.row()?["oldDirectories"][0]["path"]));
     app.volume("prune --yes")?;
     ensure!(old.join("db").exists(), "old data of a missing volume was deleted");
 
@@ -277,7 +279,7 @@ fn lost_disk(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     app.volume("promote data-db-0")?;
     app.expect("precious")?;
     app.volume("acknowledge data-db-0")?;
-    app.delete()
+    app.discard()
 }
 
 fn accepted_loss(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
@@ -286,5 +288,5 @@ fn accepted_loss(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     lose_directory(hosts, &app)?;
     app.volume("acknowledge data-db-0")?;
     app.expect("blank")?;
-    app.delete()
+    app.discard()
 }

@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
-use super::{claims, directory, refused, standby_class, time};
+use super::{claims, directory, lean_host, lean_hosts, refused, standby_class, time};
 use crate::host::EVICTION;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::hosts::{GATEWAY, Host, s3};
 use crate::kubectl::eventually;
 
@@ -48,18 +48,17 @@ const RETAINING: &str = "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmeta
 const PSQL: &str = "/usr/lib/postgresql/*/bin/psql -qAtc";
 const VIRTUAL_ADDRESS: &str = "172.30.8.200";
 
-struct Administrator {
-    bucket: bucket::Server,
-    key: String,
+pub(super) struct Administrator {
+    pub bucket: bucket::Server,
+    pub key: String,
 }
 
 pub fn recovered() -> anyhow::Result<()> {
-    let mut all = hosts(3, 0)?;
-    all.push(Host::start("spare", 4)?);
+    let mut all = lean_hosts(3, 0)?;
+    all.push(lean_host("spare", 4)?);
     let (key, recipient) = s3::recovery_key("recover.key")?;
     let admin = Administrator { bucket: bucket::Server::start(GATEWAY.parse()?)?, key };
-    let (_, thresholds) = EVICTION.split_once('=').unwrap_or_default();
-    let only_bucket = format!("{}eviction-hard: {thresholds}\n", admin.bucket.settings("one"));
+    let only_bucket = admin.blank_config("one");
     let production = format!(
         "{only_bucket}{recipient}\nlog-archive: true\nlog-archive-interval: 1s\nvolume-backups: true\n\
          service-cidr: 10.53.0.0/16\nvip: {VIRTUAL_ADDRESS}\n"
@@ -85,7 +84,7 @@ pub fn recovered() -> anyhow::Result<()> {
         step("a rehearsal only reads the bucket", || admin.rehearse(&hosts[3]))?;
         hosts[3].switch_off()?;
 
-        let blank = Host::start("blank", 1)?;
+        let blank = lean_host("blank", 1)?;
         blank.write("etc/config.yaml", &format!("{only_bucket}node-name: {old_name}\n"))?;
         step("a blank machine with an old name brings everything back", || admin.everything(&blank))
     })
@@ -93,7 +92,7 @@ pub fn recovered() -> anyhow::Result<()> {
 
 /// An agent loses a directory, and later outlives the only server.
 pub fn with_a_survivor() -> anyhow::Result<()> {
-    let all = hosts(1, 1)?;
+    let all = lean_hosts(1, 1)?;
     let (key, recipient) = s3::recovery_key("survivor.key")?;
     let admin = Administrator { bucket: bucket::Server::start(GATEWAY.parse()?)?, key };
     let settings = admin.bucket.settings("one");
@@ -118,7 +117,7 @@ pub fn with_a_survivor() -> anyhow::Result<()> {
         hosts[0].coracle("snapshot save")?;
         hosts[0].switch_off()?;
         step("the agent keeps its newer data", || {
-            let blank = Host::start("new-name", 1)?;
+            let blank = lean_host("new-name", 1)?;
             blank.write("etc/config.yaml", &EVICTION.trim_start_matches('-').replacen('=', ": ", 1))?;
             let flags = Vec::from_iter(
                 settings.lines().map(|line| format!("--{}", line.replacen(": ", "=", 1).replace('\'', ""))),
@@ -171,6 +170,12 @@ fn check_data(server: &Host, cache: &str) -> anyhow::Result<()> {
 }
 
 impl Administrator {
+    /// The `config.yaml` of a machine that knows only this folder of the bucket.
+    pub fn blank_config(&self, folder: &str) -> String {
+        let (_, thresholds) = EVICTION.split_once('=').unwrap_or_default();
+        format!("{}eviction-hard: {thresholds}\n", self.bucket.settings(folder))
+    }
+
     fn line(&self, flags: &str) -> String {
         format!("recover --recovery-key={} {flags}", self.key)
     }
@@ -182,7 +187,7 @@ impl Administrator {
         command
     }
 
-    fn recover(&self, host: &Host, flags: &str) -> anyhow::Result<String> {
+    pub fn recover(&self, host: &Host, flags: &str) -> anyhow::Result<String> {
         let output = self.command(host, flags).output()?;
         let said = String::from_utf8([output.stdout, output.stderr].concat())?;
         println!("{said}");

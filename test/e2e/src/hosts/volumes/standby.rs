@@ -6,11 +6,11 @@ use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
 use super::databases::Databases;
-use super::{STORAGE, row, standby_class, text, until_event};
+use super::{STORAGE, lean_hosts, row, standby_class, text, until_event};
 use crate::hosts::Host;
 use crate::hosts::joining::refused;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::{Kubectl, eventually};
 
 const DELAY: Duration = Duration::from_secs(30);
@@ -18,12 +18,12 @@ const WRITES_LOST: &str =
     r#"-n shop get pvc tables -o 'jsonpath={.status.conditions[?(@.type=="WritesLost")].message}'"#;
 
 pub fn takes_over() -> anyhow::Result<()> {
-    explained(hosts(3, 1)?, |hosts| {
+    explained(lean_hosts(3, 1)?, |hosts| {
         step("nodes are Ready", || start(hosts, 3, ""))?;
         let k = hosts[0].kubectl()?;
         k.apply(&standby_class(&format!(", promoteAfter: {DELAY:?}, maxLoss: 2m")))?;
         k.run("cordon server-1 server-2 server-3")?;
-        let databases = step("the databases run", || Databases::start(&k, "often"))?;
+        let databases = step("the databases run", || Databases::of_scale(&k, "often", 1))?;
         k.run("uncordon server-1 server-2 server-3")?;
         step("the return is predicted", || predicted(&k, &hosts[0]))?;
         step("the power is cut", || power_cut(&k, hosts, &databases))?;

@@ -6,11 +6,11 @@ use anyhow::ensure;
 use k8s_openapi::jiff::Timestamp;
 
 use super::application::Application;
-use super::{standby_class, time};
+use super::{lean_hosts, standby_class, time};
 use crate::host::binary;
 use crate::hosts::Host;
 use crate::hosts::scenarios::{explained, wait_nodes};
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::eventually;
 
 pub fn commands_work() -> anyhow::Result<()> {
@@ -19,7 +19,7 @@ pub fn commands_work() -> anyhow::Result<()> {
         return Ok(());
     };
     let new = binary();
-    explained(hosts(1, 1)?, |hosts| {
+    explained(lean_hosts(1, 1)?, |hosts| {
         for host in hosts.iter_mut() {
             host.program.clone_from(&old);
         }
@@ -28,12 +28,16 @@ pub fn commands_work() -> anyhow::Result<()> {
         application(hosts)?.apply()?;
         application(hosts)?.expect("blank blank")?;
 
-        step("a new command with an old server", || use_volumes(hosts, &new, "one"))?;
+        step("a new command restores with an old server", || restore(hosts, &new, "one"))?;
+        step("it promotes and moves", || promote_and_move(hosts, &new, "one"))?;
+
         upgrade(hosts, 0)?;
-        step("an old command with an old agent", || use_volumes(hosts, &old, "two"))?;
-        step("a new command with an old agent", || use_volumes(hosts, &new, "three"))?;
+        step("a new command restores with an old agent", || restore(hosts, &new, "two"))?;
+        step("an old command promotes and moves", || promote_and_move(hosts, &old, "two"))?;
+
         upgrade(hosts, 1)?;
-        step("an old command after the upgrade", || use_volumes(hosts, &old, "four"))
+        step("an old command restores after the upgrade", || restore(hosts, &old, "three"))?;
+        until_green(hosts, &new)
     })
 }
 
@@ -59,33 +63,55 @@ fn until_copied(hosts: &[Host]) -> anyhow::Result<()> {
     })
 }
 
+fn volume(hosts: &[Host], program: &Path, line: &str) -> anyhow::Result<String> {
+    hosts[0].run(&format!("{} volume -n shop {line}", program.display()))
+}
+
+fn restore(hosts: &[Host], program: &Path, word: &str) -> anyhow::Result<()> {
+    let app = application(hosts)?;
+    app.write(word)?;
+    volume(hosts, program, "backup --all")?;
+    app.write("mistake")?;
+
+    // A server of 0.4.0 takes the other claim along, unless the command forbids that.
+    if program == binary().as_path() {
+        volume(hosts, program, "restore data-db-0 --replace")?;
+        app.expect(&format!("{word} mistake"))?;
+    }
+
+    volume(hosts, program, "restore data-db-0 log-db-0 --replace")?;
+    app.expect(&format!("{word} {word}"))?;
+    volume(hosts, program, &format!("restore data-db-0 --as {word}"))?;
+    hosts[0].kubectl()?.run(&format!("-n shop delete pvc {word}")).map(drop)
+}
+
 /// The volumes are on the agent before and afterwards.
-fn use_volumes(hosts: &mut [Host], program: &Path, word: &str) -> anyhow::Result<()> {
-    let volume = |hosts: &[Host], line: &str| hosts[0].run(&format!("{} volume -n shop {line}", program.display()));
+fn promote_and_move(hosts: &mut [Host], program: &Path, word: &str) -> anyhow::Result<()> {
+    const TAINTS: &str = "get node agent-1 -o jsonpath={.spec.taints}";
     let words = format!("{word} {word}");
     let k = hosts[0].kubectl()?;
 
-    application(hosts)?.write(word)?;
-    volume(hosts, "backup --all")?;
-    application(hosts)?.write("mistake")?;
-    volume(hosts, "restore data-db-0 log-db-0 --replace")?;
-    application(hosts)?.expect(&words)?;
-    volume(hosts, &format!("restore data-db-0 --as {word}"))?;
-    k.run(&format!("-n shop delete pvc {word}"))?;
-
     until_copied(hosts)?;
     hosts[1].switch_off()?;
-    k.until("get node agent-1 -o jsonpath={.spec.taints}", |taints| taints.contains("unreachable"))?;
-    volume(hosts, "promote data-db-0 --machine-is-off")?;
+    k.until(TAINTS, |taints| taints.contains("unreachable"))?;
+    volume(hosts, program, "promote data-db-0 --machine-is-off")?;
     application(hosts)?.expect(&words)?;
 
     hosts[1].boot()?;
     hosts[1].relaunch()?;
-    k.until("get node agent-1 -o jsonpath={.spec.taints}", |taints| !taints.contains("key"))?;
-    volume(hosts, "move data-db-0 --to agent-1")?;
+    // The taint of a returned node stays for up to minutes, and hinders no move.
+    k.until(TAINTS, |taints| taints.matches("effect").count() == taints.matches("PreferNoSchedule").count())?;
+    until_copied(hosts)?;
+    volume(hosts, program, "move data-db-0 --to agent-1")?;
     application(hosts)?.expect(&words)?;
 
-    volume(hosts, "acknowledge data-db-0")?;
-    volume(hosts, "acknowledge log-db-0")?;
+    volume(hosts, program, "acknowledge data-db-0")?;
+    volume(hosts, program, "acknowledge log-db-0")?;
+    until_green(hosts, program)
+}
+
+/// Replaced data needs a new backup, and this cluster has no schedule.
+fn until_green(hosts: &[Host], program: &Path) -> anyhow::Result<()> {
+    volume(hosts, program, "backup data-db-0")?;
     eventually(|| hosts[0].coracle("status")).map(drop)
 }

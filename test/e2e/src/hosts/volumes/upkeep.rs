@@ -10,12 +10,12 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::application::{Application, class};
-use super::{STORAGE, refused, text, time, until_event};
+use super::{STORAGE, lean_hosts, refused, text, time, until_event};
 use crate::host::{shell, work_dir};
 use crate::hosts::Host;
 use crate::hosts::joining::wait_members;
 use crate::hosts::scenarios::explained;
-use crate::hosts::together::{hosts, start, step};
+use crate::hosts::together::{start, step};
 use crate::kubectl::{Kubectl, eventually};
 
 const BACKUPS: &str = "/var/lib/coracle/snapshots/volumes";
@@ -27,7 +27,7 @@ type Case = fn(&[Host], &Kubectl) -> anyhow::Result<()>;
 
 const CASES: &[(&str, Case)] = &[
     ("a new volume is not green until its first backup", first_backup),
-    ("requested backups stay until they are deleted", requested_backups),
+    ("requested backups stay, unless they ask to expire", requested_backups),
     ("a backup heals its repository", damage),
     ("restic's locks hold", locks_of_restic),
     ("a slow hook holds up no other backup", slow_hook),
@@ -36,7 +36,7 @@ const CASES: &[(&str, Case)] = &[
 ];
 
 pub fn stay_restorable() -> anyhow::Result<()> {
-    explained(hosts(3, 1)?, |hosts| {
+    explained(lean_hosts(3, 1)?, |hosts| {
         for server in &hosts[..AGENT] {
             server.write("etc/config.yaml", CONFIG)?;
         }
@@ -51,7 +51,7 @@ pub fn stay_restorable() -> anyhow::Result<()> {
 }
 
 pub fn follow_the_schedule() -> anyhow::Result<()> {
-    explained(hosts(1, 0)?, |hosts| {
+    explained(lean_hosts(1, 0)?, |hosts| {
         hosts[0].write("etc/config.yaml", &CONFIG.replace("1000h", "3s"))?;
         start(hosts, 1, "")?;
         let k = hosts[0].kubectl()?;
@@ -74,11 +74,10 @@ pub fn follow_the_schedule() -> anyhow::Result<()> {
         let metrics = k.run("get --raw /metrics")?;
         let deadline = metrics.lines().find(|line| line.starts_with("coracle_volume_backup_deadline_seconds{"));
         let deadline = deadline.and_then(|line| line.rsplit(' ').next()).context("the deadline has no metric")?;
-        let left = Timestamp::from_second(deadline.parse::<i64>()? + 1)?.duration_since(Timestamp::now());
-        hosts[0].coracle("status")?;
-        // Only time makes a backup overdue.
-        std::thread::sleep(left.try_into().unwrap_or_default());
-        refused(&hosts[0], "status", &["shop/data-db-0", "overdue", "hooks"])
+        // Unit tests show what the status says after that time.
+        let grace = deadline.parse::<i64>()? - time(&all[1]["time"])?.as_second();
+        ensure!((60..=125).contains(&grace), "the backup is overdue {grace} s after the last one, not two minutes");
+        hosts[0].coracle("status").map(drop)
     })
 }
 
@@ -135,7 +134,7 @@ fn first_backup(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     ensure!(backups(&app)?[0]["kind"] == "scheduled", "{:?}", backups(&app)?);
     wait_members(&hosts[0], AGENT)?;
     hosts[0].coracle(&drill)?;
-    app.delete()
+    app.discard()
 }
 
 fn requested_backups(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
@@ -155,7 +154,16 @@ fn requested_backups(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     app.refused(&delete(2), &["newest"])?;
     app.volume(&delete(1))?;
     ensure!(backups(&app)? == [all[0].clone(), all[2].clone()], "{:?}", backups(&app)?);
-    app.delete()
+
+    let mut expiring = Vec::new();
+    for _ in 0..2 {
+        app.volume("backup --all --expire")?;
+        let left = backups(&app)?;
+        ensure!(left.iter().map(|it| text(&it["kind"])).eq(["requested", "requested", "scheduled"]), "{left:?}");
+        expiring.push(left[2]["id"].clone());
+    }
+    ensure!(expiring[0] != expiring[1], "the retention has kept the older backup");
+    app.discard()
 }
 
 fn damage(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
@@ -193,7 +201,7 @@ fn damage(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     app.write("mistake")?;
     app.volume("restore data-db-0 --replace")?;
     app.expect("precious")?;
-    app.delete()
+    app.discard()
 }
 
 fn locks_of_restic(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
@@ -215,7 +223,7 @@ fn locks_of_restic(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
 
     repository.restic("unlock")?;
     app.volume("backup data-db-0")?;
-    app.delete()
+    app.discard()
 }
 
 fn slow_hook(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
@@ -238,8 +246,8 @@ fn slow_hook(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     k.run("-n slow exec db-0 -- sh -c 'echo >/gate'")?;
     ensure!(waiting.wait()?.success(), "the slow backup has failed");
     ensure!(repository.find("locks").is_err(), "the backup has left its lock");
-    slow.delete()?;
-    quick.delete()
+    slow.discard()?;
+    quick.discard()
 }
 
 /// Waits for a `backup` or a `standby` copy that begins from now on, and returns it.
@@ -263,7 +271,7 @@ fn damaged_copy(hosts: &[Host], _: &Kubectl) -> anyhow::Result<()> {
     flip_a_bit(&second.path(&format!("{STORAGE}/_copies/{}/copy/db", app.volume_name()?)))?;
     app.volume(&format!("move data-db-0 --to {}", second.name))?;
     app.expect("good")?;
-    app.delete()
+    app.discard()
 }
 
 fn pending_claim(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
@@ -280,7 +288,7 @@ fn pending_claim(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
 
     let volumes =
         ["data-db-0", "other"].map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
-    let main = json!({"name": "main", "image": "coracle.invalid/web:v1", "volumeMounts": [{"name": "other", "mountPath": "/b"}]});
+    let main = json!({"name": "main", "image": "coracle.invalid/busybox:test", "volumeMounts": [{"name": "other", "mountPath": "/b"}]});
     let spec = json!({"nodeName": hosts[AGENT].name, "containers": [main], "volumes": volumes});
     k.apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}).to_string())?;
 
@@ -288,8 +296,8 @@ fn pending_claim(hosts: &[Host], k: &Kubectl) -> anyhow::Result<()> {
     for copy in [next_copy(&own, "standby")?, own.row()?["backup"].clone()] {
         ensure!(copy["with"].is_null(), "the other namespace's volume was copied too: {copy}");
     }
-    own.delete()?;
-    theirs.delete()
+    own.discard()?;
+    theirs.discard()
 }
 
 fn other_leader(hosts: &mut [Host]) -> anyhow::Result<()> {

@@ -1,11 +1,10 @@
 //! Machines that die, and their successors with other names and addresses.
 
-use std::fs;
-
 use hyper::Method;
 
 use super::{AGENT, SERVERS, Year};
 use crate::hosts::Host;
+use crate::hosts::volumes::lean_host;
 use crate::kubectl::eventually;
 
 impl Year<'_> {
@@ -40,8 +39,7 @@ impl Year<'_> {
         }
 
         self.last_machine += 1;
-        let successor = Host::start(&format!("{role}-{}", self.last_machine), self.last_machine)?;
-        remove_images(&successor)?;
+        let successor = lean_host(&format!("{role}-{}", self.last_machine), self.last_machine)?;
         let name = std::mem::replace(&mut self.hosts[lost], successor).name.clone();
         println!("    {name}");
         let k = self.hosts[server].kubectl()?;
@@ -61,17 +59,6 @@ impl Year<'_> {
         let server = &self.hosts[server];
         Ok(format!("--server https://{}:6443 --token {}", server.address, server.token()?))
     }
-}
-
-/// The year needs only busybox, and the import of the other test images takes seconds on each machine.
-pub(super) fn remove_images(host: &Host) -> anyhow::Result<()> {
-    for image in fs::read_dir(host.dir.join("data/agent/images"))? {
-        let path = image?.path();
-        if !path.ends_with("busybox.tar") {
-            fs::remove_file(path)?;
-        }
-    }
-    Ok(())
 }
 
 /// Asks without starting a program for each attempt, which would slow the server down.

@@ -23,7 +23,8 @@ use self::shop::ShopData;
 use super::faults::Faults;
 use super::joining::wait_members;
 use super::scenarios::explained;
-use super::together::{hosts, start, step};
+use super::together::{start, step};
+use super::volumes::{lean_host, lean_hosts};
 use super::{GATEWAY, Host, s3};
 
 /// The hosts are the servers, the agent, and a spare machine outside the cluster.
@@ -57,15 +58,14 @@ pub fn played() -> anyhow::Result<()> {
     let mut random = StdRng::seed_from_u64(seed);
     let events = plan::shuffled(&mut random);
     println!("seed {seed}: {events:?}");
-    let mut machines = hosts(3, 1)?;
-    machines.push(Host::start("spare", 20)?);
+    let mut machines = lean_hosts(3, 1)?;
+    machines.push(lean_host("spare", 20)?);
     let bucket = bucket::Server::start(GATEWAY.parse()?)?;
     bucket.state().refuses_checksums = seed % 2 == 1;
     let (key, recipient) = s3::recovery_key("recovery.key")?;
     let archive = "log-archive: true\nlog-archive-interval: 1s\netcd-s3-timeout: 10s\n";
     let config = format!("{}{recipient}{archive}volume-backups: true\n", bucket.settings(DIRECTORY));
     explained(machines, |hosts| {
-        hosts.iter().try_for_each(machines::remove_images)?;
         [0, 1, 2, SPARE].iter().try_for_each(|at| hosts[*at].write("etc/config.yaml", &config))?;
         let mut faults = Vec::new();
         for server in &mut hosts[..SERVERS] {

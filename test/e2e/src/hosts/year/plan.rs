@@ -32,33 +32,29 @@ pub enum Event {
     DamageVolumeBackup,
 }
 
-const ALL: [Event; 17] = [
-    Event::Save,
+/// Every year has these.
+const ALWAYS: [Event; 7] = [
     Event::RotateSecretKeys,
-    Event::RotateCertificates,
-    Event::RotateToken,
     Event::RestoreLatest,
     Event::RestoreMoment,
     Event::RestoreSnapshot,
-    Event::ReplaceServer,
-    Event::ReplaceAgent,
     Event::BucketOutage,
     Event::Damage,
     Event::SecondLine,
-    Event::MoveVolume,
-    Event::Drain,
-    Event::LoseDisk,
-    Event::RecreateClaim,
-    Event::DamageVolumeBackup,
+];
+/// Other scenarios prove each of these alone, so a year takes one of each list.
+const SOMETIMES: [[Event; 5]; 2] = [
+    [Event::Save, Event::RotateCertificates, Event::RotateToken, Event::ReplaceServer, Event::ReplaceAgent],
+    [Event::MoveVolume, Event::Drain, Event::LoseDisk, Event::RecreateClaim, Event::DamageVolumeBackup],
 ];
 
-/// The number of events that happen a second time.
-const REPEATED: usize = 5;
-
-/// Every event once, and some of them again.
+/// Adds one event of any kind, so that each pair of events has a seed.
 pub fn shuffled(random: &mut StdRng) -> Vec<Event> {
-    let mut events = ALL.to_vec();
-    events.extend(ALL.choose_multiple(random, REPEATED));
+    let mut events = ALWAYS.to_vec();
+    let any = [ALWAYS.as_slice(), SOMETIMES.as_flattened()].concat();
+    for list in [SOMETIMES[0].as_slice(), SOMETIMES[1].as_slice(), any.as_slice()] {
+        events.extend(list.choose(random).copied());
+    }
     events.shuffle(random);
     events
 }
