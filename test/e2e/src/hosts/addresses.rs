@@ -27,6 +27,8 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// The longest time without a success. It is generous, because all hosts share one machine; an idle
 /// machine needs less than two seconds.
 const GAP_MAX: Duration = Duration::from_secs(15);
+/// Leaves CPU time to the cluster.
+const BETWEEN_REQUESTS: Duration = Duration::from_millis(40);
 /// Successes after which a client has certainly moved on.
 const ENOUGH: u64 = 20;
 
@@ -48,14 +50,20 @@ fn move_in(families: Families, [vip, service, last]: [&'static str; 3]) -> anyho
     let service_url = format!("http://{}/hostname", at(service, 80));
     explained(hosts_with(3, 1, families)?, |hosts| {
         let (servers, agent) = hosts.split_at_mut(3);
-        start(servers, 3, &ranges)?;
-        step("the flags are added to one server after the other", || {
-            for server in &mut *servers {
-                server.terminate()?;
-                restart(server, &flags)?;
-            }
-            Ok(())
-        })?;
+        // The steps that do not depend on the family run only with IPv4.
+        let has_all_steps = families == Families::V4;
+        if has_all_steps {
+            start(servers, 3, &ranges)?;
+            step("the flags are added to one server after the other", || {
+                for server in &mut *servers {
+                    server.terminate()?;
+                    restart(server, &flags)?;
+                }
+                Ok(())
+            })?;
+        } else {
+            start(servers, 3, &format!("{ranges}{flags}"))?;
+        }
         let k = servers[0].kubectl_at(vip)?;
         step("an agent joins by the virtual address", || {
             agent[0].launch(&format!("agent --server https://{vip_url} --token {}", servers[0].token()?))?;
@@ -81,7 +89,10 @@ fn move_in(families: Families, [vip, service, last]: [&'static str; 3]) -> anyho
         for (what, fail) in failures {
             step(what, || moves_on(servers, (vip, &target, &service_url), fail))?;
         }
-        step("the last server serves without a quorum", || last_server_serves(servers, vip, service))
+        if has_all_steps {
+            step("the last server serves without a quorum", || last_server_serves(servers, vip, service))?;
+        }
+        Ok(())
     })
 }
 
@@ -253,6 +264,7 @@ impl Client {
                     last = Instant::now();
                     count.fetch_add(1, Ordering::Relaxed);
                 }
+                std::thread::sleep(BETWEEN_REQUESTS);
             }
             longest.max(last.elapsed())
         });

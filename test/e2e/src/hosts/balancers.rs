@@ -1,4 +1,4 @@
-//! Services of type LoadBalancer on three nodes. The test itself is the client outside the cluster.
+//! Services of type LoadBalancer on two nodes. The test itself is the client outside the cluster.
 
 use anyhow::ensure;
 
@@ -24,23 +24,22 @@ spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80, targetPort: 
 ";
 
 /// With `externalTrafficPolicy: Local`, the pod's node answers for an address from the pool.
-pub fn follow_a_pod() -> anyhow::Result<()> {
+fn follows_a_pod(k: &Kubectl, server: &Host) -> anyhow::Result<()> {
     const CHOSEN: &str = "172.30.8.210";
-    explained(hosts(1, 1)?, |hosts| {
-        start(hosts, 1, &format!(" --load-balancer-addresses {CHOSEN}"))?;
-        let k = hosts[0].kubectl()?;
-        let local = WEB.replace("{type:", &format!("{{externalTrafficPolicy: Local, loadBalancerIP: {CHOSEN}, type:"));
-        for node in ["agent-1", "server-1"] {
-            k.apply(&local.replace("agent-1", node))?;
-            step(node, || sees_the_client(CHOSEN))?;
-            k.run("delete pod web")?;
-        }
-        Ok(())
-    })
+    k.run("delete service web late api health")?;
+    server.coracle(&format!("settings set load-balancer-addresses={CHOSEN}"))?;
+
+    let local = WEB.replace("{type:", &format!("{{externalTrafficPolicy: Local, loadBalancerIP: {CHOSEN}, type:"));
+    for node in ["agent-1", "server-1"] {
+        k.apply(&local.replace("agent-1", node))?;
+        step(node, || sees_the_client(CHOSEN))?;
+        k.run("delete pod web")?;
+    }
+    Ok(())
 }
 
 pub fn serve() -> anyhow::Result<()> {
-    explained(hosts(1, 2)?, |hosts| {
+    explained(hosts(1, 1)?, |hosts| {
         start(hosts, 1, "")?;
         let k = hosts[0].kubectl()?;
         k.apply(WEB)?;
@@ -60,7 +59,8 @@ pub fn serve() -> anyhow::Result<()> {
             k.run("patch service web --type=merge -p '{\"spec\":{\"type\":\"ClusterIP\"}}'")?;
             has_addresses(&k, "web", &[])?;
             has_addresses(&k, "late", hosts)
-        })
+        })?;
+        step("a chosen address follows its pod", || follows_a_pod(&k, &hosts[0]))
     })
 }
 

@@ -17,9 +17,9 @@ const VERDICT: &str = r#"get node agent-1 -o 'jsonpath={.status.conditions[?(@.t
 const ADDRESS: &str = "get node agent-1 -o jsonpath={.status.addresses[0].address}";
 
 pub fn are_refused() -> anyhow::Result<()> {
-    explained(hosts(3, 2)?, |hosts| {
-        start(&mut hosts[..4], 3, "")?;
-        let [first, _, _, original, copy] = hosts else { anyhow::bail!("five hosts are needed") };
+    explained(hosts(2, 2)?, |hosts| {
+        start(&mut hosts[..3], 2, "")?;
+        let [first, _, original, copy] = hosts else { anyhow::bail!("four hosts are needed") };
         let k = &first.kubectl()?;
         run_pods(k, &[NODE])?;
         let pods = pod_processes(original);

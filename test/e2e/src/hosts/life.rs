@@ -100,38 +100,35 @@ spec:
 ";
 
 /// The agent's host boots while no server is available. Its pods start from local copies.
-pub fn an_agent_starts_alone() -> anyhow::Result<()> {
-    explained(hosts(1, 1)?, |hosts| {
-        step("nodes are Ready", || start(hosts, 1, ""))?;
-        let k = hosts[0].kubectl()?;
-        k.run("get serviceaccount default")?;
-        k.apply(ACCOUNTED)?;
-        k.run("wait --for=condition=Ready pod/accounted --timeout=60s")?;
-        let ask = "curl -sSf -m 3 http://127.0.0.1:8081/env";
-        let ask = ask.replace("127.0.0.1", &hosts[1].address);
-        eventually(|| hosts[1].run(&ask))?;
-        let container = "get pod accounted -o jsonpath={.status.containerStatuses[0].containerID}";
-        let first_container = k.run(container)?;
-        // The agent is still writing the pod's status to its disk.
-        hosts[0].power_off()?;
-        hosts[1].power_off()?;
-        reboot(&hosts[1])?;
-        ensure!(hosts[1].run(&ask).is_err(), "it answers although nothing runs");
-        let launched = hosts[1].launched().to_owned();
-        hosts[1].launch(&launched)?;
-        let env = step("the pod starts without servers", || eventually(|| hosts[1].run(&ask)))?;
-        ensure!(env.contains("WORD=open-sesame"), "{env}");
-        let mode = hosts[1].run("stat -c %a /var/lib/coracle/agent/kubelet/checkpoints")?;
-        ensure!(mode.trim() == "700", "checkpoints have the mode {mode}");
+pub(super) fn an_agent_starts_alone(hosts: &mut [Host]) -> anyhow::Result<()> {
+    let k = hosts[0].kubectl()?;
+    k.run("get serviceaccount default")?;
+    k.apply(ACCOUNTED)?;
+    k.run("wait --for=condition=Ready pod/accounted --timeout=60s")?;
+    let ask = "curl -sSf -m 3 http://127.0.0.1:8081/env";
+    let ask = ask.replace("127.0.0.1", &hosts[1].address);
+    eventually(|| hosts[1].run(&ask))?;
+    let container = "get pod accounted -o jsonpath={.status.containerStatuses[0].containerID}";
+    let first_container = k.run(container)?;
+    // The agent is still writing the pod's status to its disk.
+    hosts[0].power_off()?;
+    hosts[1].power_off()?;
+    reboot(&hosts[1])?;
+    ensure!(hosts[1].run(&ask).is_err(), "it answers although nothing runs");
+    let launched = hosts[1].launched().to_owned();
+    hosts[1].launch(&launched)?;
+    let env = step("the pod starts without servers", || eventually(|| hosts[1].run(&ask)))?;
+    ensure!(env.contains("WORD=open-sesame"), "{env}");
+    let mode = hosts[1].run("stat -c %a /var/lib/coracle/agent/kubelet/checkpoints")?;
+    ensure!(mode.trim() == "700", "checkpoints have the mode {mode}");
 
-        let launched = hosts[0].launched().to_owned();
-        hosts[0].launch(&launched)?;
-        step("the server hears of it", || {
-            wait_nodes(&k, hosts, 2)?;
-            k.until(container, |id| !id.is_empty() && id != first_container)?;
-            let line = "get pod accounted -o 'jsonpath={.status.phase} {.status.containerStatuses[0].ready}'";
-            k.until(line, |text| text == "Running true").map(drop)
-        })
+    let launched = hosts[0].launched().to_owned();
+    hosts[0].launch(&launched)?;
+    step("the server hears of it", || {
+        wait_nodes(&k, hosts, 2)?;
+        k.until(container, |id| !id.is_empty() && id != first_container)?;
+        let line = "get pod accounted -o 'jsonpath={.status.phase} {.status.containerStatuses[0].ready}'";
+        k.until(line, |text| text == "Running true").map(drop)
     })
 }
 

@@ -90,7 +90,8 @@ pub fn every_server() -> anyhow::Result<()> {
             let line = "get pods -l app=web -o 'jsonpath={.items[*].status.containerStatuses[*].restartCount}'";
             k.until(line, |restarts| restarts == "1")?;
             wait_nodes(&k, hosts, 2)
-        })
+        })?;
+        super::life::an_agent_starts_alone(hosts)
     })
 }
 

@@ -142,40 +142,41 @@ pub fn follow_the_administrator() -> anyhow::Result<()> {
                 })?;
                 hosts.iter().try_for_each(until_no_guard)
             })
-        })
+        })?;
+
+        k.run("delete statefulset db --cascade=foreground")?;
+        k.run("delete events --field-selector=reason=PermitGranted")?;
+        outlast_a_restore(hosts)
     })
 }
 
 /// The snapshot has the pod on the server. Its successor runs on an agent that hears nothing of the restore, because its
 /// Coracle is stopped. That agent's guard still reads a granted record, for another pod.
-pub fn outlast_a_restore() -> anyhow::Result<()> {
-    explained(hosts(3, 1)?, |hosts| {
-        step("nodes are Ready", || start(hosts, 3, ""))?;
-        let k = hosts[0].kubectl()?;
-        k.run("annotate namespace default coracle.io/failover=permit")?;
-        for (app, node) in [("db", "server-1"), ("other", "agent-1")] {
-            k.run("cordon server-1 server-2 server-3 agent-1")?;
-            k.run(&format!("uncordon {node}"))?;
-            k.apply(&WORKLOAD.replace("KIND", "StatefulSet").replace("APP", app))?;
-            until_event(&k, &format!("{app}-0"), "PermitGranted", "after 15 s")?;
+fn outlast_a_restore(hosts: &mut [Host]) -> anyhow::Result<()> {
+    let k = hosts[0].kubectl()?;
+    k.run("annotate namespace default coracle.io/failover=permit")?;
+    for (app, node) in [("db", "server-1"), ("other", "agent-1")] {
+        k.run("cordon server-1 server-2 server-3 agent-1")?;
+        k.run(&format!("uncordon {node}"))?;
+        k.apply(&WORKLOAD.replace("KIND", "StatefulSet").replace("APP", app))?;
+        until_event(&k, &format!("{app}-0"), "PermitGranted", "after 15 s")?;
+    }
+    let saved = hosts[0].coracle("snapshot save")?;
+
+    k.run("delete pod db-0")?;
+    k.until(RECORD, |record| record.matches("Network").count() == 2)?;
+    until_running(&hosts[3], &["db", "other"])?;
+
+    step("the restored pod starts after its successor has ended", || {
+        for host in hosts.iter_mut().rev() {
+            host.kill()?;
         }
-        let saved = hosts[0].coracle("snapshot save")?;
+        hosts[0].coracle(&format!("snapshot restore {}", saved.split_whitespace().next().unwrap_or_default()))?;
+        hosts[0].relaunch()?;
 
-        k.run("delete pod db-0")?;
-        k.until(RECORD, |record| record.matches("Network").count() == 2)?;
-        until_running(&hosts[3], &["db", "other"])?;
-
-        step("the restored pod starts after its successor has ended", || {
-            for host in hosts.iter_mut().rev() {
-                host.kill()?;
-            }
-            hosts[0].coracle(&format!("snapshot restore {}", saved.split_whitespace().next().unwrap_or_default()))?;
-            hosts[0].relaunch()?;
-
-            until_running(&hosts[0], &["db"])?;
-            let others = pod_processes(&hosts[3]);
-            ensure!(others.iter().all(|process| process.pod != "db-0"), "the pod runs twice: {others:?}");
-            until_event(&k, "db-0", "PermitDelayed", "was restored")
-        })
+        until_running(&hosts[0], &["db"])?;
+        let others = pod_processes(&hosts[3]);
+        ensure!(others.iter().all(|process| process.pod != "db-0"), "the pod runs twice: {others:?}");
+        until_event(&k, "db-0", "PermitDelayed", "was restored")
     })
 }

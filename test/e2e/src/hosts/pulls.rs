@@ -71,7 +71,10 @@ fn work_with(
     start(hosts, 1, &format!(" --snapshotter={snapshotter} --disable-default-registry-endpoint"))?;
     let host = &hosts[0];
     let k = host.kubectl()?;
-    step("stalled pulls block no other, and end with their pods", || stalled_pulls(&k, registries))?;
+    // A stalled download never reaches the snapshotter.
+    if snapshotter == "overlayfs" {
+        step("stalled pulls block no other, and end with their pods", || stalled_pulls(&k, registries))?;
+    }
     step("a new Docker login counts", || {
         let address = &registries.private.address;
         fails(&k, "anonymous", NODE, &format!("{address}/app:1"), "Failed to pull image")?;

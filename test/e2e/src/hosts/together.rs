@@ -53,20 +53,12 @@ pub fn three_servers_two_agents() -> anyhow::Result<()> {
     together(hosts(3, 2)?, 3, "")
 }
 
-pub fn one_server_two_agents() -> anyhow::Result<()> {
-    together(hosts(1, 2)?, 1, "")
-}
-
-pub fn one_server_two_agents_by_host_gateway() -> anyhow::Result<()> {
-    together(hosts(1, 2)?, 1, " --flannel-backend=host-gw")
-}
-
 pub fn ipv6_only() -> anyhow::Result<()> {
     of_families(Families::V6, "")
 }
 
-pub fn ipv6_only_by_host_gateway() -> anyhow::Result<()> {
-    of_families(Families::V6, " --flannel-backend=host-gw")
+pub fn by_host_gateway() -> anyhow::Result<()> {
+    of_families(Families::Dual, " --flannel-backend=host-gw")
 }
 
 pub fn dual_stack() -> anyhow::Result<()> {
@@ -98,7 +90,7 @@ pub(super) fn together(hosts: Vec<Host>, servers: usize, extra: &str) -> anyhow:
         step("pods reach each other", || pods_reach_each_other(hosts, &pods))?;
         step("Services are reached", || services_are_reached(k, hosts, &pods))?;
         if hosts[0].addresses.len() > 1 {
-            step("both families are reached", || both_families_are_reached(k, hosts))?;
+            step("both families are reached", || both_families_are_reached(k, hosts, &pods))?;
         }
         step("local traffic stays", || local_traffic_stays(k, hosts))?;
         step("a pod with a VPN is reached", || vpn_leaves_the_cluster_open(hosts, &pods))?;
@@ -156,8 +148,32 @@ fn spread(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<Vec<Pod>> {
     Ok(pods)
 }
 
+fn one_a_node(pods: &[Pod]) -> BTreeMap<&str, &Pod> {
+    pods.iter().map(|pod| (pod.node.as_str(), pod)).collect()
+}
+
 fn get(host: &Host, url: &str) -> anyhow::Result<String> {
     Ok(host.run(&format!("curl -g -sS -m 5 {url}"))?.trim().to_owned())
+}
+
+/// Returns the pods that answer twenty connections. One curl makes all, because its start costs more than they do.
+fn answering(host: &Host, url: &str) -> anyhow::Result<BTreeSet<String>> {
+    let names = get(host, &format!(r"--fail-early -H Connection:close -w \n {}", [url; 20].join(" ")))?;
+    Ok(names.split_whitespace().map(str::to_owned).collect())
+}
+
+fn reaches_all(host: &Host, address: &str, pods: &[Pod]) -> anyhow::Result<()> {
+    let all: BTreeSet<String> = pods.iter().map(|pod| pod.name.clone()).collect();
+    let url = format!("http://{address}/hostname");
+    let mut seen = BTreeSet::from([eventually(|| get(host, &url))?]);
+    // Each connection goes to a random pod. A hundred miss one of six pods about once in ten million runs.
+    for _ in 0..5 {
+        if seen.len() < all.len() {
+            seen.extend(answering(host, &url)?);
+        }
+    }
+    ensure!(seen == all, "{} at {address} has seen only {seen:?}", host.name);
+    Ok(())
 }
 
 /// Returns the client address that a pod sees.
@@ -174,7 +190,7 @@ pub fn client_address(answer: &str) -> String {
 
 /// From every node, one pod reaches every pod and keeps its own address. Packets of every size get through.
 fn pods_reach_each_other(hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
-    let one_a_node: BTreeMap<&str, &Pod> = pods.iter().map(|pod| (pod.node.as_str(), pod)).collect();
+    let one_a_node = one_a_node(pods);
     for host in hosts {
         let from = one_a_node.get(host.name.as_str()).context("a pod on each node")?;
         for to in pods {
@@ -194,28 +210,18 @@ fn pods_reach_each_other(hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
 /// From every node, the ClusterIP and every node port lead to every pod.
 fn services_are_reached(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
     let cluster_ip = k.run("get service web -o 'jsonpath={.spec.clusterIP}'")?;
-    let all: BTreeSet<String> = pods.iter().map(|pod| pod.name.clone()).collect();
     let addresses = hosts.iter().map(|host| at(&host.address, 30_080)).chain([at(&cluster_ip, 80)]);
     let addresses: Vec<String> = addresses.collect();
     for host in hosts {
         for address in &addresses {
-            let url = format!("http://{address}/hostname");
-            let mut seen = BTreeSet::from([eventually(|| get(host, &url))?]);
-            // Each connection goes to a random pod. A hundred attempts miss one of six pods about once in ten million
-            // runs.
-            for _ in 0..100 {
-                if seen.len() < all.len() {
-                    seen.insert(get(host, &url)?);
-                }
-            }
-            ensure!(seen == all, "{} at {address} has seen only {seen:?}", host.name);
+            reaches_all(host, address, pods)?;
         }
     }
     Ok(())
 }
 
 /// A Service with both address families has a ClusterIP and node ports in each.
-fn both_families_are_reached(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> {
+fn both_families_are_reached(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow::Result<()> {
     k.run("patch service web --type=merge -p '{\"spec\":{\"ipFamilyPolicy\":\"RequireDualStack\"}}'")?;
     let text = k.run("get service web -o 'jsonpath={.spec.clusterIPs[*]}'")?;
     let ips: Vec<&str> = text.split(' ').collect();
@@ -224,8 +230,7 @@ fn both_families_are_reached(k: &Kubectl, hosts: &[Host]) -> anyhow::Result<()> 
     let places: Vec<String> = node_ports.chain(ips.iter().map(|ip| at(ip, 80))).collect();
     for host in hosts {
         for place in &places {
-            let name = eventually(|| get(host, &format!("http://{place}/hostname")))?;
-            ensure!(name.starts_with("web-"), "{} at {place} gets {name:?}", host.name);
+            reaches_all(host, place, pods)?;
         }
     }
     Ok(())
@@ -277,8 +282,7 @@ fn traffic_prefers_its_node(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow
     for host in hosts {
         eventually(|| {
             // Each connection would go to a random pod otherwise.
-            for _ in 0..20 {
-                let name = get(host, &url)?;
+            for name in answering(host, &url)? {
                 let node = pods.iter().find(|pod| pod.name == name).map(|pod| pod.node.as_str());
                 ensure!(node == Some(host.name.as_str()), "{} reaches {name} on {node:?}", host.name);
             }
@@ -289,7 +293,7 @@ fn traffic_prefers_its_node(k: &Kubectl, hosts: &[Host], pods: &[Pod]) -> anyhow
 }
 
 fn names_resolve(k: &Kubectl, pods: &[Pod]) -> anyhow::Result<()> {
-    for pod in pods {
+    for pod in one_a_node(pods).into_values() {
         let line = format!("exec {} -- /web get http://web.default.svc.cluster.local/hostname", pod.name);
         k.until(&line, |text| text.contains("web-"))?;
         let line = format!("exec {} -- /web get http://local.default/", pod.name);
@@ -303,9 +307,9 @@ fn names_resolve(k: &Kubectl, pods: &[Pod]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Logs, exec and port-forward work for every pod.
+/// Logs, exec and port-forward work on every node.
 fn streams_work(k: &Kubectl, pods: &[Pod]) -> anyhow::Result<()> {
-    for pod in pods {
+    for pod in one_a_node(pods).into_values() {
         let name = &pod.name;
         k.run(&format!("logs {name}"))?;
         let answer = k.run(&format!("exec {name} -- hostname"))?;

@@ -3,16 +3,12 @@
 use anyhow::{Context as _, ensure};
 
 use super::tools::{WIREGUARD, fetch, shows_clear_text, start_device, start_pod};
-use crate::conformance_client;
 use crate::hosts::joining::refused;
 use crate::hosts::nat::NatRouter;
 use crate::hosts::together::step;
-use crate::hosts::{Host, explained, pair, start, trio};
+use crate::hosts::tunnels::streams_pass;
+use crate::hosts::{Host, explained, pair, start, traffic};
 use crate::kubectl::eventually;
-
-/// Our conformance tests of Services, DNS, logs and exec.
-const TESTS: [&str; 7] =
-    ["traffic::", "service_types::", "names::", "proxying::", "cli::logs", "websocket", "cli_guestbook"];
 
 /// As on many rented machines, the public address is not the node's.
 fn add_private_link(server: &Host) -> anyhow::Result<()> {
@@ -28,7 +24,7 @@ fn start_cluster(hosts: &mut [Host], flags: &str) -> anyhow::Result<()> {
     start(hosts, 1, &format!(" --{WIREGUARD}{flags}"))
 }
 
-pub fn conform() -> anyhow::Result<()> {
+pub fn share_a_site() -> anyhow::Result<()> {
     let router = NatRouter::start(30)?;
     let server = Host::start("server", 1)?;
     let hosts = vec![server, router.start_host("agent-1", 11, 2)?, router.start_host("agent-2", 12, 3)?];
@@ -40,13 +36,23 @@ pub fn conform() -> anyhow::Result<()> {
             ensure!(!shows_clear_text(host, pod)?, "the cable of {} shows a pod's bytes", host.name);
         }
 
-        k.run("taint node server only-agents:NoSchedule")?;
-        let kubeconfig = hosts[0].kubeconfig_at(&hosts[0].address)?;
-        let tests = conformance::run::choose(&TESTS)?.context("no tests")?;
-        tokio::runtime::Runtime::new()?.block_on(async {
-            let label = |test: &str| trio::label("behind-nat", false, test);
-            conformance::run::run(&conformance_client(&kubeconfig).await?, &k, tests, label).await
-        })
+        start_pod(&k, &hosts[0])?;
+        start_pod(&k, &hosts[2])?;
+        let names = ["server", "agent-1", "agent-2"];
+        for to in names {
+            k.run(&format!("expose pod {to} --name=to-{to} --type=NodePort --port=8080"))?;
+            for from in names {
+                let url = format!("http://to-{to}.default.svc.cluster.local:8080/hostname");
+                k.until(&format!("exec {from} -- /web get {url}"), |answer| answer.lines().any(|line| line == to))?;
+            }
+
+            let port = k.run(&format!("get service to-{to} -o jsonpath={{..nodePort}}"))?.parse()?;
+            ensure!(eventually(|| traffic::ask(&hosts[0].address, port))? == to, "the node port misses {to}");
+            k.until(&format!("get --raw /api/v1/namespaces/default/services/to-{to}/proxy/hostname"), |answer| {
+                answer.trim() == to
+            })?;
+        }
+        streams_pass(&k, &names)
     })
 }
 
