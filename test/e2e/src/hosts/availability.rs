@@ -11,7 +11,7 @@ use super::registry::Image;
 use super::scenarios::explained;
 use super::together::{hosts, start, step};
 use crate::host::binary;
-use crate::kubectl::{Kubectl, eventually};
+use crate::kubectl::{Kubectl, eventually, items};
 
 const VICTIM: &str = "agent-1";
 /// Evictions come after 80 s, well after spares and permits.
@@ -178,11 +178,14 @@ fn predict(server: &Host) -> anyhow::Result<BTreeMap<String, Value>> {
 
 /// The workloads that have a ready pod on another node than the victim.
 fn ready_elsewhere(k: &Kubectl) -> anyhow::Result<Vec<String>> {
-    let columns = "{.metadata.labels.app}={.status.conditions[?(@.type==\"Ready\")].status} ";
-    let line = format!(
-        "get pods -A --field-selector=spec.nodeName!={VICTIM} -o 'jsonpath={{range .items[*]}}{columns}{{end}}'"
-    );
-    Ok(k.run(&line)?.split(' ').filter_map(|pod| pod.strip_suffix("=True")).map(str::to_owned).collect())
+    let line = format!("get pods -A --field-selector=spec.nodeName!={VICTIM} -o json");
+    let pods: Value = serde_json::from_str(&k.until_ok(&line)?)?;
+    let is_ready = |pod: &&Value| {
+        let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
+    };
+    let names = items(&pods).iter().filter(is_ready).filter_map(|pod| pod["metadata"]["labels"]["app"].as_str());
+    Ok(names.map(str::to_owned).collect())
 }
 
 /// Watches until every predicted return is overdue. Returns the second from which each workload was ready to the end.

@@ -31,7 +31,7 @@ pub fn leap() -> anyhow::Result<()> {
         for days in [400, 0, 320] {
             step(&format!("all clocks show day {days}"), || {
                 clocks.iter().try_for_each(|clock| clock.set_clock(days * DAY))?;
-                eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], days)))
+                eventually(|| has_fresh_certificates(&hosts[2], days).and_then(|()| all_work(hosts)))
             })?;
         }
         step("the agent's clock is corrected before the servers'", || {
@@ -41,7 +41,7 @@ pub fn leap() -> anyhow::Result<()> {
             let earlier = jumps()?;
             eventually(|| Some(jumps()?).filter(|now| *now > earlier).context("the agent notices nothing"))?;
             clocks[0].set_clock(900 * DAY)?;
-            eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 900)))
+            eventually(|| has_fresh_certificates(&hosts[2], 900).and_then(|()| all_work(hosts)))
         })?;
         step("an agent without a token returns after its certificate has expired", || {
             hosts[2].terminate()?;
@@ -49,7 +49,7 @@ pub fn leap() -> anyhow::Result<()> {
             eventually(|| coracle(&hosts[0], "certificate check"))?;
             let line = format!("agent -s https://{}:6443", hosts[0].address);
             hosts[2].launch(&line)?;
-            eventually(|| all_work(hosts).and_then(|()| has_fresh_certificates(&hosts[2], 1400)))
+            eventually(|| has_fresh_certificates(&hosts[2], 1400).and_then(|()| all_work(hosts)))
         })?;
         ensure!(kubectl(&hosts[0], "get jobs -o name")?.contains("yearly"), "the CronJob has not come due");
         ensure!(pod_processes(&hosts[2]) == before, "the pod has restarted");

@@ -150,10 +150,17 @@ fn works(hosts: &[Host]) -> anyhow::Result<()> {
             ensure!(found == *address, "{name} has the address {found}");
 
             let pod = kubectl(&format!("get pods --field-selector=spec.nodeName={name} -o name"))?;
-            for other in kubectl("get pods -o jsonpath={..podIP}")?.split(' ') {
-                kubectl(&format!("exec {pod} -- nc -w 3 {other} 8080 -e true"))?;
-            }
-            kubectl(&format!("exec {pod} -- nc -w 3 kubernetes.default 443 -e true"))
+            let others = kubectl("get pods -o jsonpath={..podIP}")?;
+            ensure!(others.split(' ').count() == hosts.len(), "the pods have the addresses {others}");
+
+            let script = format!(
+                "for ip in {others}; do nc -w 3 $ip 8080 -e true; done; nc -w 3 kubernetes.default 443 -e true"
+            );
+            let mut exec = hosts[0].command(&hosts[0].program);
+            let output =
+                exec.args(["kubectl", "--request-timeout=10s", "exec", &pod, "--", "sh", "-exc", &script]).output()?;
+            ensure!(output.status.success(), "{pod}: {}", String::from_utf8_lossy(&output.stderr));
+            Ok(())
         })?;
     }
     Ok(())

@@ -131,14 +131,15 @@ fn with_requests<T>(
     work: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let url = |far: &String| format!("http://{}/get?http://{}/bytes/20000", at(&pods[0][0], 8080), at(far, 8080));
-    let line = format!("curl -gsSf --fail-early --rate 10/s -m 10 {} {}", url(&pods[1][0]), url(&pods[1][1]));
+    let urls = format!(" {} {}", url(&pods[1][0]), url(&pods[1][1])).repeat(10);
+    let line = format!("curl -gsSf --fail-early --rate 20/s -m 10{urls}");
     eventually(|| host.run(&line))?;
 
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let client = scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
-                ensure!(host.run(&line)?.len() >= 40_000, "an answer is incomplete");
+                ensure!(host.run(&line)?.len() >= 400_000, "an answer is incomplete");
             }
             Ok(())
         });
