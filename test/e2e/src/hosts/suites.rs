@@ -42,6 +42,7 @@ pub const LONG: &[(&str, Scenario)] = &[
     ("partial_faults_of_machines_are_named", super::partial_faults::of_machines),
     ("a_rolling_upgrade_loses_nothing", super::upgrade::rolls),
     ("an_editor_harms_no_other_team", super::growth::teams::stay_apart),
+    ("an_editors_texts_harm_no_other_team", super::growth::teams::stay_apart_with_texts),
     ("an_administrators_year", super::year::played),
     ("volume_operations_choose_the_right_data", super::volumes::operations::chosen_right),
     ("backups_follow_their_schedule", super::volumes::upkeep::follow_the_schedule),

@@ -6,6 +6,7 @@
 mod texts;
 
 use std::fs;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -19,10 +20,10 @@ use crate::hosts::volumes::application::{Application, class};
 use crate::hosts::{self, Host, traffic};
 use crate::kubectl::{Kubectl, eventually};
 
-/// Runs only the cases whose names have one of these texts, which `|` separates. All [`texts`] have the name `texts`.
+/// Runs only the cases whose names have one of these texts, which `|` separates.
 const CASES: &str = "CORACLE_TEAM_CASES";
-/// So many objects are stored together.
-const BATCH: usize = 4;
+/// So many objects are stored, and then judged, together.
+const BATCH: usize = 6;
 const PRIVATE_IP: &str = "10.43.0.81";
 /// A Secret and a ConfigMap of almost 1 MiB, to which the objects refer.
 const LARGE: &str = r#"
@@ -39,31 +40,47 @@ struct TwoTeams<'a> {
 }
 
 pub fn stay_apart() -> anyhow::Result<()> {
-    let seeds = testkit::chosen_seeds().unwrap_or(super::DEFAULT_SEED..=super::DEFAULT_SEED);
+    let seeds = seeds();
     let chosen = std::env::var(CASES).unwrap_or_default();
     let is_chosen = |name: &str| chosen.split('|').any(|part| name.contains(part));
     let mut cases = cases::written(include_str!("teams.txt"))?;
     cases.retain(|case| is_chosen(&case.name));
     let mut random = ObjectGenerator::new(*seeds.start(), FillShape::Canonical);
     cases.sort_by_cached_key(|_| random.number());
-    let rounds = texts::ROUNDS.div_ceil(seeds.clone().count());
     let mut shares = cases.chunks(cases.len().div_ceil(seeds.clone().count()).max(1));
 
+    let mut failures = Vec::new();
+    with_each_seed(seeds, |teams, seed| {
+        for batch in shares.next().unwrap_or_default().chunks(BATCH) {
+            failures.extend(teams.play_batch(batch)?.iter().map(|failure| format!("SEED={seed}: {failure}")));
+        }
+        Ok(())
+    })?;
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+pub fn stay_apart_with_texts() -> anyhow::Result<()> {
+    let seeds = seeds();
+    let rounds = texts::ROUNDS.div_ceil(seeds.clone().count());
+    with_each_seed(seeds, |teams, _| teams.play_texts(rounds))
+}
+
+fn seeds() -> RangeInclusive<u64> {
+    testkit::chosen_seeds().unwrap_or(super::DEFAULT_SEED..=super::DEFAULT_SEED)
+}
+
+fn with_each_seed(
+    seeds: RangeInclusive<u64>,
+    mut play: impl FnMut(&mut TwoTeams<'_>, u64) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     hosts::explained(hosts::hosts(1, 1)?, |hosts| {
-        let mut teams = TwoTeams::start(hosts, random)?;
-        let mut failures = Vec::new();
+        let mut teams = TwoTeams::start(hosts, ObjectGenerator::new(*seeds.start(), FillShape::Canonical))?;
         for seed in seeds {
             println!("SEED={seed}");
             teams.random = ObjectGenerator::new(seed, FillShape::Canonical);
-            if is_chosen("texts") {
-                teams.play_texts(rounds).with_context(|| format!("SEED={seed}"))?;
-            }
-            for batch in shares.next().unwrap_or_default().chunks(BATCH) {
-                failures.extend(teams.play_batch(batch)?.iter().map(|failure| format!("SEED={seed}: {failure}")));
-            }
+            play(&mut teams, seed).with_context(|| format!("SEED={seed}"))?;
         }
-
-        ensure!(failures.is_empty(), "{}", failures.join("\n"));
         shop(teams.hosts)?.expect("precious")
     })
 }
@@ -119,6 +136,8 @@ impl<'a> TwoTeams<'a> {
     /// Returns the failures.
     fn play_batch(&mut self, batch: &[Case]) -> anyhow::Result<Vec<String>> {
         let mut outcomes: Vec<_> = batch.iter().map(|case| step(&case.name, || self.play(case))).collect();
+        let names = Vec::from_iter(batch.iter().map(|case| case.name.as_str())).join("|");
+        outcomes.push(step(&format!("the loops go on after {names}"), || self.check()));
         outcomes.push(step("a restart", || self.restart()));
         let failures = Vec::from_iter(outcomes.into_iter().filter_map(|it| Some(format!("{:#}", it.err()?))));
         for failure in &failures {
@@ -147,7 +166,7 @@ impl<'a> TwoTeams<'a> {
             count /= 2;
         }
         println!("    {count} parts");
-        self.check()
+        Ok(())
     }
 
     fn restart(&mut self) -> anyhow::Result<()> {
@@ -173,7 +192,7 @@ impl<'a> TwoTeams<'a> {
         kinds.dedup();
         kinds.extend(["pods", "pvc"]);
         self.k.run(&format!("-n rival delete {} -l generated --wait=false", kinds.join(",")))?;
-        self.k.until("-n rival get pods -l generated --no-headers", |pods| pods.trim().is_empty()).map(drop)
+        self.k.until("-n rival get pods -l generated -o name", |pods| pods.trim().is_empty()).map(drop)
     }
 
     fn check(&mut self) -> anyhow::Result<()> {
