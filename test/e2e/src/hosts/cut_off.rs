@@ -1,10 +1,11 @@
 //! Nodes that send heartbeats while their pod network fails.
 
 use anyhow::{bail, ensure};
-use testkit::HANG_LIMIT;
+use testkit::{HANG_LIMIT, Wait};
 
 use super::application::{self, CLUSTER_IP, VIP, pod_processes};
 use super::nat::NatRouter;
+use super::partial_faults::{NAMING_LIMIT, is_named, until_avoided};
 use super::scenarios::explained;
 use super::spares::{answer, serve, until_alone};
 use super::together::{hosts, start, step};
@@ -30,6 +31,10 @@ fn until_named(k: &Kubectl, node: &Host, kind: &str, peer: &Host) -> anyhow::Res
     let line = format!(r#"get node {} -o 'jsonpath={{.status.conditions[?(@.type=="{kind}")].message}}'"#, node.name);
     let wanted = format!("{} (vxlan at {}, UDP 8472)", peer.name, peer.address);
     step(&format!("{} has {kind}", node.name), || k.until(&line, |message| message.contains(&wanted))).map(drop)
+}
+
+fn until_in_status(server: &Host, node: &Host) -> anyhow::Result<()> {
+    Wait::polling().within(NAMING_LIMIT).until_blocking(|| is_named(server, node, "8472")).map(drop)
 }
 
 fn always_answers(client: &Host, address: &str) -> anyhow::Result<()> {
@@ -62,6 +67,8 @@ pub fn beside_one_server() -> anyhow::Result<()> {
         ensure!(answer(server, HANG_LIMIT)? == original, "a fault of the only server has moved a pod");
 
         drop_arriving(agent, VXLAN)?;
+        until_in_status(server, agent)?;
+        until_avoided(&k, agent)?;
         let spare = step("a spare answers", || answer(server, HANG_LIMIT))?;
         until_named(&k, agent, CUT_OFF, agent)?;
         until_alone(&k, &spare)?;
@@ -76,6 +83,7 @@ pub fn among_three_servers() -> anyhow::Result<()> {
         let [servers @ .., first, second] = &*hosts else { bail!("five hosts") };
 
         drop_arriving(first, &format!("ip saddr {} {VXLAN}", second.address))?;
+        until_in_status(&servers[0], first)?;
         for (agent, other) in [(first, second), (second, first)] {
             until_named(&k, agent, "PeersUnreachable", other)?;
             always_answers(agent, CLUSTER_IP)?;
@@ -90,6 +98,8 @@ pub fn among_three_servers() -> anyhow::Result<()> {
         let before = alone();
 
         drop_arriving(holder, VXLAN)?;
+        until_in_status(&servers[1], holder)?;
+        until_avoided(&k, holder)?;
         until_named(&k, holder, CUT_OFF, holder)?;
         k.until("get pods -l app=web -o jsonpath={..nodeName}", |nodes| !nodes.contains(&holder.name))?;
         always_answers(first, CLUSTER_IP)?;

@@ -61,7 +61,7 @@ impl Drop for BadCables {
 /// The first server has the virtual addresses, the store's leadership and the Leases, and its cable goes bad.
 pub fn a_server_gives_way() -> anyhow::Result<()> {
     PERCENTAGES.into_iter().try_for_each(|percent| {
-        explained(application::hosts()?, |hosts| {
+        explained(super::hosts(SERVERS as u8, 1)?, |hosts| {
             step("the application answers", || application::start(hosts, ""))?;
             step(&format!("{percent} % loss on {}", hosts[0].name), || gives_way(hosts, percent))
         })

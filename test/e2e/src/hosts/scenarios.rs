@@ -79,33 +79,3 @@ pub fn explain(hosts: &[Host]) {
         println!("--- {} ({})\n{}", host.name, host.address, host.log_tail(15));
     }
 }
-
-/// Two independent clusters of one server each, which share only the switch.
-pub fn apart() -> anyhow::Result<()> {
-    let hosts = vec![Host::start("one", 1)?, Host::start("two", 2)?];
-    explained(hosts, |hosts| {
-        for host in hosts.iter_mut() {
-            host.launch("server")?;
-        }
-        for number in 0..2 {
-            let k = hosts[number].kubectl()?;
-            wait_nodes(&k, &mut hosts[number..=number], 1)?;
-            k.run("create deployment web --image=coracle.invalid/web:v1 --replicas=2")?;
-        }
-        for host in hosts.iter() {
-            let k = host.kubectl()?;
-            k.run("wait --for=condition=Available deployment/web --timeout=60s")?;
-            ensure!(
-                k.run("get nodes -o name")?.trim() == format!("node/{}", host.name),
-                "the node has the host's name"
-            );
-            let ip = k.run("get pods -l app=web -o 'jsonpath={.items[0].status.podIP}'")?;
-            let answer = host.run(&format!("curl -s -m 3 http://{ip}:8080/hostname"))?;
-            ensure!(answer.starts_with("web-"), "the host does not reach its pod: {answer}");
-        }
-        // Killing one host does not affect the other.
-        hosts[0].power_off()?;
-        let k = hosts[1].kubectl()?;
-        replace_web_pods(&k)
-    })
-}

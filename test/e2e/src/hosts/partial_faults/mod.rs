@@ -19,11 +19,11 @@ use super::together::{hosts, step};
 use super::{GATEWAY, Host, traffic};
 use crate::busy::BusyProcess;
 use crate::host::{self, binary};
-use crate::kubectl::eventually;
+use crate::kubectl::{Kubectl, eventually};
 
 /// Runs only the rows whose titles have one of these texts, which `|` separates.
 const ROWS: &str = "CORACLE_FAULT_ROWS";
-const NAMING_LIMIT: Duration = Duration::from_secs(90);
+pub const NAMING_LIMIT: Duration = Duration::from_secs(90);
 /// Variable with the number of seconds beside busy processes.
 const BUSY_SECONDS: &str = "CORACLE_BUSY_SECONDS";
 /// The slowest alarms take 50 s for a silent node, and 60 s for a disk that hangs.
@@ -53,7 +53,7 @@ pub fn of_ports() -> anyhow::Result<()> {
 }
 
 pub fn of_links() -> anyhow::Result<()> {
-    with_cluster(application::hosts()?, |hosts| FaultyCluster { hosts, clocks: &[] }.play(table::OF_LINKS))
+    with_cluster(hosts(3, 1)?, |hosts| FaultyCluster { hosts, clocks: &[] }.play(table::OF_LINKS))
 }
 
 pub fn of_machines() -> anyhow::Result<()> {
@@ -147,6 +147,19 @@ fn problems(server: &Host) -> anyhow::Result<Vec<String>> {
     Ok(problems.iter().map(|problem| problem["message"].to_string()).collect())
 }
 
+/// Returns all problems, if one has the machine's name and the cause.
+pub fn is_named(witness: &Host, victim: &Host, cause: &str) -> anyhow::Result<Vec<String>> {
+    let problems = problems(witness)?;
+    let is_named = problems.iter().any(|problem| problem.contains(&victim.name) && problem.contains(cause));
+    ensure!(is_named, "no problem names {} and {cause:?}: {}", victim.name, problems.join(", "));
+    Ok(problems)
+}
+
+pub fn until_avoided(k: &Kubectl, node: &Host) -> anyhow::Result<()> {
+    let line = format!("get node {} -o jsonpath={{.spec.taints[*].effect}}", node.name);
+    k.until(&line, |effects| effects.split(' ').any(|effect| effect == "NoSchedule")).map(drop)
+}
+
 fn is_clean(server: &Host) -> anyhow::Result<()> {
     let problems = problems(server)?;
     ensure!(problems.is_empty(), "the status has {}", problems.join(", "));
@@ -233,16 +246,12 @@ impl FaultyCluster<'_> {
         let found = Wait::every(PACE).within(NAMING_LIMIT).until_blocking(|| {
             // A resolver is judged by the queries of pods.
             drop(pod_is_served(victim));
-            let problems = problems(witness)?;
-            let is_named = problems.iter().any(|problem| problem.contains(&victim.name) && problem.contains(cause));
-            ensure!(is_named, "no problem names {} and {cause:?}: {}", victim.name, problems.join(", "));
-            Ok(problems)
+            is_named(witness, victim, cause)
         })?;
         println!("    {}", found.join("\n    "));
 
         if matches!(expected, Expected::NamedAndAvoided(_)) {
-            let line = format!("get node {} -o jsonpath={{.spec.taints[*].effect}}", victim.name);
-            witness.kubectl()?.until(&line, |effects| effects.split(' ').any(|effect| effect == "NoSchedule"))?;
+            until_avoided(&witness.kubectl()?, victim)?;
         }
         Ok(())
     }

@@ -53,10 +53,9 @@ pub const OF_PORTS: &[Row] = &[
     ("dead resolver", Agent, Outbound("oifname eth0 meta l4proto { tcp, udp } th dport 53"), Named("172.30.8.1")),
 ];
 
+/// The scenarios in `cut_off` close the pod port for inbound packets.
 pub const OF_LINKS: &[Row] = &[
     ("pod port, outbound", Agent, Outbound("udp dport 8472"), NamedAndAvoided("8472")),
-    ("pod port, inbound", Leader, Inbound("udp dport 8472"), NamedAndAvoided("8472")),
-    ("pod port, from the other agent", Agent, Inbound("ip saddr 172.30.8.15 udp dport 8472"), Named("8472")),
     ("small MTU", Agent, SMALL_PATH, Named("1230")),
     ("lossy link", Agent, LOSSY, Named("packets")),
     ("lossy link", Follower, LOSSY, Named("packets")),
