@@ -1,23 +1,20 @@
 //! The commands of the last release and of this build work at each stage of an upgrade.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::ensure;
 use k8s_openapi::jiff::Timestamp;
 
 use super::application::Application;
 use super::{lean_hosts, standby_class, time};
-use crate::host::binary;
+use crate::host::{binary, previous_binary};
 use crate::hosts::Host;
 use crate::hosts::scenarios::{explained, wait_nodes};
 use crate::hosts::together::{start, step};
 use crate::kubectl::eventually;
 
 pub fn commands_work() -> anyhow::Result<()> {
-    let Some(old) = std::env::var_os("CORACLE_PREVIOUS_BINARY").map(PathBuf::from) else {
-        testkit::skip("the upgrade, since CORACLE_PREVIOUS_BINARY names no program");
-        return Ok(());
-    };
+    let Some(old) = previous_binary() else { return Ok(()) };
     let new = binary();
     explained(lean_hosts(1, 1)?, |hosts| {
         for host in hosts.iter_mut() {
