@@ -21,7 +21,7 @@ const WITH_ALL_SEEDS: &str = "an_editor_harms_no_other_team";
 /// A scenario, and its value of `SEED` if the caller chose seeds.
 type Run = (&'static str, Option<String>);
 
-/// Runs the scenarios for the arguments `[--lanes N] [--core | --long]` and those of [`TestSelection`].
+/// Runs the scenarios for the arguments `[--lanes N] [--core | --long | --preloaded]` and those of [`TestSelection`].
 pub fn run(words: &[String]) -> anyhow::Result<()> {
     let mut lanes = LANES;
     let mut suite = [LONG, CORE].concat();
@@ -32,6 +32,7 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
             "--lanes" => lanes = words.next().unwrap_or("").parse().context("--lanes takes a number from 1 on")?,
             "--core" => suite = CORE.to_vec(),
             "--long" => suite = LONG.to_vec(),
+            "--preloaded" => suite.retain(|(name, _)| PRELOADED.contains(name)),
             _ => rest.push(word),
         }
     }
