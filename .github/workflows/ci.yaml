@@ -20,6 +20,8 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - uses: ./.github/actions/failures
+        if: ${{ !success() }}
 
   verify:
     runs-on: ubuntu-24.04

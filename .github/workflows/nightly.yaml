@@ -11,6 +11,7 @@ permissions:
   contents: read
 
 jobs:
+  # Without the upgrades, which the gate of a release adds. proof.yaml has the other long suites.
   long:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
@@ -19,7 +20,9 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" hack/test --long
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" LIMIT=7200 test/cluster/run --long
+      - uses: ./.github/actions/failures
+        if: ${{ !success() }}
 
   # Only this build checks for overflows in the servers.
   debug:
@@ -31,6 +34,8 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" CORACLE_BUILD=debug .ci/run
+      - uses: ./.github/actions/failures
+        if: ${{ !success() }}
 
   advisories:
     runs-on: ubuntu-24.04

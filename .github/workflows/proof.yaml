@@ -1,4 +1,4 @@
-# Runs the long suites outside the release gate in turn, and commits their results. Suites that lack an input here are skipped.
+# Runs the long suites that need neither an input nor cgroup v1, and commits their results. It fails if one of them is skipped.
 name: proof
 
 on:
@@ -22,7 +22,11 @@ jobs:
       - uses: ./.github/actions/tools
       - run: |
           sudo git config --system --add safe.directory '*'
-          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" hack/prove --main --within 180
+          sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" hack/prove --main \
+            long-three-servers long-faults chaos-clusters chaos-permits install-cargo readme-up \
+            upstream-{controllers,stories,reviews,kubelet,k3s,programs} preload-scenarios
+      - uses: ./.github/actions/failures
+        if: ${{ !success() }}
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:
@@ -30,7 +34,8 @@ jobs:
           path: |
             build/prove/*.log
             docs/proof.md
-            test/released/results.tsv
+            docs/conformance.md
+            test/results/suites.tsv
 
   # Only this job may write, and it runs no test.
   commit:
@@ -48,6 +53,6 @@ jobs:
           git config user.name github-actions
           git config user.email github-actions@users.noreply.github.com
           git diff --quiet && exit 0
-          git commit --message "Record the latest results of the long suites" docs/proof.md test/released/results.tsv
+          git commit --message "Record the latest results of the long suites" docs test/results
           git pull --rebase
           git push

@@ -5,6 +5,7 @@
 # The files that suites need, by the variable that names them. hack/prove sets those that begin with DIST.
 declare -A inputs=(
     [OLD_RELEASE]="the archive of the last release"
+    [OLD_BINARY]="the program of the last release, or OLD_RELEASE for its archive"
     [E2E]="e2e.test of a Kubernetes release"
     [GINKGO]="ginkgo of the same release"
     [E2E_IMAGES]="the directory with the images of Kubernetes' tests"
@@ -19,12 +20,12 @@ declare -A inputs=(
     [DIST_ARM64]="the package of hack/dist --architecture arm64"
 )
 
-# A release needs these suites, which take two hours. The others run in turn on main.
+# A release needs these suites. The others run on main.
 # shellcheck disable=SC2034 # for hack/prove
-gate=(install-archive install-package upgrade-node upgrade-fleet ci-scenarios chaos-histories chaos-kills upstream-e2e-conformance bench-api)
+gate=(install-archive install-package upgrade-node upgrade-fleet ci-scenarios long-hosts chaos-histories chaos-kills upstream-e2e-conformance bench-api)
 
 suites=()
-declare -A subject_of minutes_of needs_of command_of
+declare -A number_of subject_of minutes_of needs_of command_of
 
 # suite NAME SUBJECT MINUTES NEEDS COMMAND
 #   NAME     its first word is its group
@@ -34,53 +35,50 @@ declare -A subject_of minutes_of needs_of command_of
 # shellcheck disable=SC2034 # hack/prove reads the subject and the minutes
 suite() {
     suites+=("$1")
-    subject_of[$1]=$2 minutes_of[$1]=$3 needs_of[$1]=$4 command_of[$1]=$5
+    number_of[$1]=${#suites[@]} subject_of[$1]=$2 minutes_of[$1]=$3 needs_of[$1]=$4 command_of[$1]=$5
 }
 
-# These come first, because they must pass on a machine on which no other suite has installed anything.
+# This comes first, because it must pass on a machine on which no other suite has installed anything.
 suite readme-up source 25 '' 'test/released/from-source up'
-suite readme-test source 40 '' 'test/released/from-source test'
 
 suite install-archive files 1 DIST_ARCHIVE 'test/released/pod "$DIST_ARCHIVE"'
 suite install-package files 1 DIST_PACKAGE 'test/released/pod "$DIST_PACKAGE"'
 suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-node files 1 'OLD_RELEASE DIST_ARCHIVE' 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
-suite upgrade-fleet binary 10 'OLD_RELEASE micromamba cgroup-v1 programs' \
+suite upgrade-fleet binary 10 'OLD_BINARY micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_BINARY=$OLD_BINARY test/cluster/fleet fleet_comes_from_one_file'
 
 suite ci-scenarios binary 20 '' 'hack/test --e2e'
-suite ci-verify source 25 '' 'hack/verify'
 
-suite long-hosts binary 35 programs 'LIMIT=${LIMIT:-7200} test/cluster/run --long'
+suite long-hosts binary 30 'OLD_BINARY programs' 'CORACLE_PREVIOUS_BINARY=$OLD_BINARY LIMIT=${LIMIT:-7200} test/cluster/run --long'
 suite long-three-servers binary 20 '' 'hack/test --e2e --three-servers && hack/test --e2e conformance --three-servers'
-suite long-faults binary 3 programs 'hack/test --e2e kill_loses_nothing && test/chaos/run clusters --seed 1 --untimed'
 
-suite fleet-main binary 20 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_is_monitored'
+suite fleet-main binary 15 'micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_ --skip fleet_comes_from_one_file --skip fleet_is_monitored'
 suite fleet-monitoring binary 2 'KUBE_PROMETHEUS micromamba cgroup-v1 programs' 'test/cluster/fleet fleet_is_monitored'
 
 suite machine-amd64 files 70 'OLD_RELEASE DIST_PACKAGE DIST_IMAGE' \
     'test/machine/run --dist "$(dirname "$DIST_IMAGE")" --from "$OLD_RELEASE"'
 suite machine-arm64 files 30 DIST_ARM64 'test/machine/arm64 --dist "$(dirname "$DIST_ARM64")"'
 
-suite chaos-histories binary 10 programs 'test/chaos/run histories --count 20 --lanes 4'
+suite chaos-histories binary 10 programs 'SEED=${SEED:-1-20} test/chaos/run histories --lanes 4'
 suite chaos-kills binary 10 programs 'test/chaos/run kills'
-suite chaos-clusters binary 25 programs 'test/chaos/run clusters --count 30 --lanes 4'
-suite chaos-permits binary 7 programs 'test/chaos/run permits --count 10 --lanes 2'
 
 # Wrong clocks and slow disks come from a preloaded library, which cannot reach the static binary of a release.
-suite preload-scenarios source 15 programs 'test/cluster/run bad_joins certificates_follow an_administrators_year'
-suite preload-chaos source 30 programs 'test/chaos/run histories --count 6 --lanes 2 &&
-    test/chaos/run clusters --count 6 --lanes 2 --untimed && test/chaos/run permits --count 10 --lanes 2'
+suite preload-scenarios source 10 programs 'test/cluster/run --preloaded'
+suite long-faults source 3 programs 'hack/test --e2e kill_loses_nothing && SEED=${SEED:-21-22} test/chaos/run histories --lanes 2'
+# These seeds have each incident once. CI plays the tenth incident of permits.
+suite chaos-clusters source 4 programs 'SEED=${SEED:-1-2} test/chaos/run clusters --lanes 2'
+suite chaos-permits source 6 programs 'SEED=${SEED:-7-15} test/chaos/run permits --lanes 3'
 
 suite upstream-controllers binary 2 micromamba 'test/upstream/run'
 suite upstream-stories binary 10 micromamba 'test/upstream/controller-twin'
 suite upstream-reviews binary 2 micromamba 'test/upstream/reviews-twin'
 suite upstream-api binary 10 'CORPUS micromamba' 'test/upstream/api-twin "$CORPUS"'
 suite upstream-kubelet binary 35 'micromamba programs' 'test/upstream/kubelet-twin'
-suite upstream-templates binary 60 'CORPUS micromamba programs' 'test/upstream/kubelet-twin --count 0 --corpus "$CORPUS"'
+suite upstream-templates binary 60 'CORPUS micromamba programs' 'test/upstream/kubelet-twin --corpus "$CORPUS"'
 suite upstream-k3s binary 15 'micromamba programs' 'test/upstream/k3s-move import routes charts'
 suite upstream-traefik binary 2 'TRAEFIK_CHART micromamba programs' 'test/upstream/k3s-move charts traefik'
-suite upstream-programs binary 2 'micromamba programs' 'test/upstream/programs "" postgresql traefik javascript'
+suite upstream-programs binary 2 'micromamba programs' 'test/upstream/programs'
 suite upstream-add-ons binary 6 'ADD_ONS micromamba programs' 'test/upstream/programs "$ADD_ONS"'
 
 # e2e_suite NAME MINUTES OPTIONS: a part of Kubernetes' own test suite.
@@ -89,7 +87,6 @@ e2e_suite() {
         'test/upstream/suite '"$3"' --e2e "$E2E" --ginkgo "$GINKGO" --images "$E2E_IMAGES"'
 }
 e2e_suite conformance 45 ''
-e2e_suite three-servers 50 --three-servers
 e2e_suite node 30 "--focus 'InPlace Resize|ContainerRestartRules|NodeLogQuery|\[DRA\]'"
 e2e_suite csi 30 "--focus 'CSI Mock|Driver: csi-hostpath' --skip '[Ss]napshot|stress|performance'"
 # The suite of Kubernetes 1.36 knows trust bundles and pod certificates only in this version.
@@ -97,7 +94,7 @@ e2e_suite certificates 5 "--flags --runtime-config=certificates.k8s.io/v1beta1 -
 e2e_suite block 7 "--focus 'LocalVolumeType: block\]'"
 e2e_suite autoscaling 120 "--cpus 16 --focus '\[Feature:HPA\]'"
 
-suite bench-api binary 10 OLD_RELEASE 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
+suite bench-api binary 10 'OLD_BINARY programs' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
     api --quick --rows creates,gets,tools,custom,fan-out,pods,schedule'
 suite bench-three-servers binary 10 'OLD_RELEASE DIST_ARCHIVE' 'hack/bench compare "$OLD_BINARY" "$CORACLE_BINARY" -- \
     api --quick --servers 3 --rows creates,gets'
@@ -122,6 +119,7 @@ lack_of() {
         programs) ;;
         micromamba) command -v micromamba >/dev/null || lack+="; micromamba" ;;
         cgroup-v1) [ ! -e /sys/fs/cgroup/cgroup.controllers ] || lack+="; control groups of version 1" ;;
+        OLD_BINARY) [ -e "${OLD_RELEASE:-${OLD_BINARY:-}}" ] || lack+="; $need, ${inputs[$need]}" ;;
         DIST_*) [ -e "${!need:-}" ] || lack+="; ${inputs[$need]}" ;;
         *) [ -e "${!need:-}" ] || lack+="; $need, ${inputs[$need]}" ;;
         esac
@@ -129,20 +127,34 @@ lack_of() {
     echo "${lack:+needs ${lack#; }}"
 }
 
-run_suite() {
-    [[ ${needs_of[$1]} != *programs* ]] || build_programs || return
-    eval "${command_of[$1]}" || return
+# Sets the directory for unpacked releases.
+make_scratch() {
+    mkdir -p build
+    scratch=$(mktemp --directory "$PWD/build/prove-XXXXXX")
+    # Some scenarios run the binary as another user.
+    chmod 0755 "$scratch"
 }
 
-# run_suites NAME…: runs these suites to the end, and names those that lack an input.
-run_suites() {
-    local chosen suite lack failed=''
-    chosen=$(suites_named "$@")
-    for suite in $chosen; do
-        lack=$(lack_of "$suite")
-        [ -z "$lack" ] || { say "SKIP $suite: $lack"; continue; }
-        say "$suite"
-        run_suite "$suite" || failed+=" $suite"
-    done
-    [ -z "$failed" ] || die "failed:$failed"
+# unpack ARCHIVE DIRECTORY
+unpack() {
+    mkdir "$2"
+    tar --extract --file "$1" --directory "$2" --strip-components 1 && [ -x "$2/coracle" ] || die "$1 is no release archive"
+    (cd "$2" && sha256sum --check --quiet SHA256SUMS) || die "$1 is damaged"
+}
+
+open_old_release() {
+    [ -n "${OLD_RELEASE:-}" ] || return 0
+    unpack "$OLD_RELEASE" "$scratch/old"
+    export OLD_BINARY=$scratch/old/coracle
+}
+
+# work_dir_of SUITE: the start of its directories' names in build/. It is short, because the path of a socket has only 107 bytes.
+work_dir_of() { printf 'r%02d' "${number_of[$1]}"; }
+
+# Each suite has its own directories and ports on loopback, so that several can run at once.
+run_suite() {
+    local -x CORACLE_WORK_DIR PORT=${PORT:-$((16443 + 10 * ${number_of[$1]}))}
+    CORACLE_WORK_DIR=$(work_dir_of "$1")
+    [[ ${needs_of[$1]} != *programs* ]] || build_programs || return
+    eval "${command_of[$1]}" || return
 }

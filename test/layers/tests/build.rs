@@ -32,7 +32,8 @@ fn the_dependencies_of_tests_add_no_feature() {
 /// Runs stages as `hack/test` does. Returns its summary, and whether it passes.
 fn summary_of(stages: &str) -> (String, bool) {
     let script = format!(
-        ". hack/lib/common.sh; . hack/lib/results.sh; start_results; trap 'rm \"$CORACLE_RESULTS\"' EXIT\n{stages}\nsummarize"
+        ". hack/lib/common.sh; . hack/lib/results.sh; start_results; records=$(mktemp -d)
+         trap 'rm -r \"$CORACLE_RESULTS\" \"$records\"' EXIT\n{stages}\nsummarize | grep -v 'its record: '"
     );
     let output = in_root("bash", &["-c", &script, "hack/test"]);
     (String::from_utf8_lossy(&output.stdout).into_owned(), output.status.success())
@@ -59,6 +60,22 @@ fn a_skipped_unit_test_is_no_pass_and_fails_in_ci() {
 }
 
 #[test]
+fn a_failed_unit_test_leaves_a_record() {
+    let stages = r#"add_unit_results - <<'XML'
+        <testcase name="b" classname="two">
+            <failure type="test failure"/>
+            <system-out>SEED=7</system-out>
+            <system-err>thread &apos;b&apos; panicked at b.rs:1:1:
+1 &lt; 2 &amp; more
+</system-err>
+XML
+        cat "$records"/*/{record.txt,output.log}"#;
+    let (said, passes) = summary_of(stages);
+    let record = "test: two b\nverdict: wrong\nseed: 7\ncause: 1 < 2 & more\nrepeat: SEED=7 hack/test --unit b\n";
+    assert!(!passes && said.starts_with(record) && said.contains("thread 'b' panicked"), "{said}");
+}
+
+#[test]
 fn the_summary_names_each_failure_once_with_its_command() {
     let stages = r#"
         choose_build debug
@@ -66,8 +83,8 @@ fn the_summary_names_each_failure_once_with_its_command() {
         stage format 'hack/verify --quick' false
         stage units 'hack/test --unit' units
         stage scenarios 'hack/test --e2e' true"#;
-    let summary = "FAIL format\n  to repeat it: hack/verify --quick\n\
-                   FAIL two b\n  to repeat it: hack/test --debug --unit b\n\
+    let summary = "FAIL format: wrong: it printed nothing\n  to repeat it: hack/verify --quick\n\
+                   FAIL two b: wrong: test failure\n  to repeat it: hack/test --debug --unit b\n\
                    in all: 0 passed, 2 failed, 0 skipped\n";
     assert_eq!(summary_of(stages), (summary.to_owned(), false));
 }

@@ -8,8 +8,9 @@ use std::process::{Child, Command, Output, Stdio};
 /// Makes the repository and a release of its commit. `pack TEXT` makes a release whose binary has this text.
 /// Without a gate, `hack/prove` runs all rows.
 const SET_UP: &str = r#"
-mkdir -p hack bin docs test/released && cp -r "$ROOT"/hack/{prove,lib} hack && cp "$ROOT/docs/proof.md" docs
+mkdir -p hack bin docs test/results && cp -r "$ROOT"/hack/{prove,lib} hack && cp "$ROOT/docs/proof.md" docs
 printf 'suites=() gate=()\n%s\n' "$SUITES" >>hack/lib/suites.sh
+ln -s /bin/true hack/figures
 echo 'version = "1.0.0"' >Cargo.toml
 printf '#!/bin/sh\necho 0\n' >bin/id
 printf '#!/bin/sh\necho x86_64\n' >bin/uname
@@ -94,6 +95,52 @@ fn passed_rows_stay_and_failed_ones_run_again_only_on_request() {
 }
 
 #[test]
+fn a_failure_outlives_later_attempts() {
+    let checkout = Checkout::with(
+        r#"suite one binary 1 '' 'mkdir -p build/$CORACLE_WORK_DIR/a; cp state build/$CORACLE_WORK_DIR/a/coracle.log
+           grep mended state || { echo "FAIL kills with seed 7 (1.0 s, 1/1): slow: late in $PWD/a"; false; }'"#,
+    );
+    checkout.expect("echo broken >state; hack/prove", false, &["the record of one is in build/failures/"]);
+    let later = "echo mended >state; hack/prove --retry; hack/prove --again; cat docs/proof.md";
+    checkout.expect(later, true, &["| one | 1, failed |", "`kills with seed 7: slow: late in a`"]);
+    let record = ["verdict: slow\nseed: 7\n", "repeat: hack/prove --retry one\n", "\nFAIL kills", "\nbroken\n"];
+    checkout.expect("cat build/failures/*/{record.txt,output.log,*/a/coracle.log}", true, &record);
+}
+
+#[test]
+fn a_row_that_skips_everything_or_an_upgrade_has_not_passed() {
+    let checkout = Checkout::with(
+        "suite all binary 1 '' 'echo SKIP a: no disk'; suite part binary 1 '' 'echo PASS a; echo SKIP b: no disk'
+         suite old binary 1 '' 'echo PASS a; echo \"SKIP b (1.0 s, 2/2): the upgrade\"'; suite input binary 1 CORPUS true
+         suite bad binary 1 '' 'die why'",
+    );
+    let failed = "not passed: all old input bad\n";
+    checkout.expect("hack/prove --main", false, &["| all | skipped |", "| old | skipped |", failed]);
+    checkout.expect("cat docs/proof.md", true, &["`b: skipped: the upgrade`", "`bad: wrong: why`"]);
+    let unrecorded = "for part in common suites results verdicts; do . hack/lib/$part.sh; done; run_suites";
+    checkout.expect(unrecorded, false, &[failed]);
+}
+
+#[test]
+fn a_build_of_the_source_neither_satisfies_the_gate_nor_replaces_its_result() {
+    let checkout = Checkout::with("gate=(one); suite one binary 1 '' 'echo ${BUILT:-no} ${SEED:-none} >>ran'");
+    let script = "export BUILT=yes SEED=3; for _ in 1 2; do hack/prove --main --dist nowhere one; hack/prove; done";
+    checkout.expect(script, true, &[]);
+    assert_eq!(checkout.read("ran"), "yes 3\nno none\nyes 3\n");
+    checkout.expect("cat docs/proof.md", true, &["| one | passed | source, SEED=3 |", "| one | passed | binary |"]);
+}
+
+#[test]
+fn different_rows_run_side_by_side() {
+    let checkout = Checkout::with(
+        r#"suite a binary 1 '' 'printenv CORACLE_WORK_DIR PORT >pipe'
+           suite b binary 1 '' '[ "$(grep -cvxe "$CORACLE_WORK_DIR" -e "$PORT" pipe)" = 2 ]'"#,
+    );
+    checkout.expect("mkfifo pipe; hack/prove a & hack/prove b; wait $!", true, &[]);
+    checkout.expect("cat docs/proof.md", true, &["| a | passed |", "| b | passed |"]);
+}
+
+#[test]
 fn a_killed_row_runs_again() {
     let checkout = Checkout::with("suite slow binary 1 '' '[ -e free ] || { echo PASS one; : >started; cat end; }'");
     checkout.expect("mkfifo started end", true, &[]);
@@ -105,7 +152,7 @@ fn a_killed_row_runs_again() {
     killed.kill().unwrap();
     killed.wait().unwrap();
     checkout.expect("hack/prove", false, &["a row of a killed one"]);
-    let table = "touch free; : >end; flock build/prove/lock true; hack/prove --within 0";
+    let table = "touch free; : >end; flock build/prove/slow.lock true; hack/prove --within 0";
     checkout.expect(table, false, &["| slow | unfinished at attempt 2 |"]);
     checkout.expect("hack/prove", true, &["| slow | passed at attempt 3 |"]);
 }
@@ -113,7 +160,8 @@ fn a_killed_row_runs_again() {
 #[test]
 fn a_row_without_its_input_is_skipped_until_it_has_it() {
     let checkout = Checkout::with(r#"suite twin binary 1 CORPUS '[ "$CORPUS" = "$PWD/bin" ]'"#);
-    checkout.expect("hack/prove", false, &["twin is skipped: needs CORPUS, a directory", "| twin | not run |"]);
+    checkout.expect("hack/prove", false, &["twin is skipped: needs CORPUS, a directory", "not passed: twin\n"]);
+    checkout.expect("hack/prove --main twin", false, &["not passed: twin\n"]);
     checkout.expect("CORPUS=nowhere hack/prove", false, &["nowhere, which does not exist"]);
     checkout.expect("cd bin; CORPUS=. ../hack/prove", true, &["| twin | passed |"]);
 }
@@ -123,9 +171,13 @@ fn rows_are_chosen_by_name_and_by_time() {
     let checkout =
         Checkout::with("suite a-long binary 60 '' true; suite a-short binary 1 '' true; suite ab source 1 '' true");
     checkout.expect("hack/prove --list a | cut -d ' ' -f 1 | xargs", true, &["a-long a-short\n"]);
-    let chosen = ["| a-long | not run |", "| a-short | passed |", "not passed: a-long\n"];
+    let chosen = ["| a-short | passed |", "not passed: a-long\n"];
     checkout.expect("hack/prove --within 30 a", false, &chosen);
-    checkout.expect("hack/prove a-long; cat docs/proof.md", true, &["| ab | not run |", "| a-long | passed |"]);
+    checkout.expect(
+        "hack/prove a-long; cat docs/proof.md; ! grep '| ab |' docs/proof.md",
+        true,
+        &["| a-long | passed |"],
+    );
 }
 
 #[test]
@@ -174,7 +226,11 @@ fn the_other_rows_run_in_turn_without_a_release() {
            suite a binary 1 '' 'echo a${CORACLE_BINARY:+ given} >>ran'; suite b source 1 '' 'echo b >>ran; [ ! -e broken ]'"#,
     );
     let later = "git commit --quiet --allow-empty --message second; hack/prove --main a; hack/prove --main";
-    checkout.expect(later, true, &["packed is skipped: needs the archive", "| a | passed | source | 1.0.0, "]);
+    checkout.expect(
+        later,
+        false,
+        &["not passed: packed\n", "packed is skipped: needs the archive", "| a | passed | source | 1.0.0, "],
+    );
     assert_eq!(checkout.read("ran"), "a\nb\na\n");
 
     checkout.expect("rm ran; touch broken; pack second; hack/prove --main", false, &["not passed: b\n"]);
@@ -218,8 +274,7 @@ fn bad_input_runs_nothing() {
     let checkout = Checkout::with("suite one binary 1 '' 'touch ran'");
     for (script, error) in [
         ("hack/prove on", "no suite is named on"),
-        ("echo 'gate=(one)' >>hack/lib/suites.sh; hack/prove --main one", "run on a release"),
-        ("git checkout --quiet hack; hack/prove --fast", "unknown option --fast"),
+        ("hack/prove --fast", "unknown option --fast"),
         ("hack/prove --within soon", "wants a number"),
         ("hack/prove --dist nowhere", "has no release archive"),
         ("OLD_RELEASE=hack/prove hack/prove", "is no release archive"),

@@ -11,6 +11,7 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
+from seeds import chosen_seeds
 from server import Server
 from stories import listed
 from stories.apps import DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet
@@ -114,20 +115,18 @@ def play(seed: int, clusters: list[WatchedCluster]) -> tuple[int, bool]:
 
     for cluster in clusters:
         cluster.stages.pop(namespace).clear()
-    title = f"story {seed} ({subject_of(seed).__name__})"
-    print("\n    ".join([f"FAIL {title}", *told]) if known else f"PASS {title}", flush=True)
+    title = f"story with seed {seed} ({subject_of(seed).__name__})"
+    print("\n    ".join([f"FAIL {title}: {min(known)}", *told]) if known else f"PASS {title}", flush=True)
     return ours.stage.step, not known
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("kubeconfigs", nargs=2)
-    parser.add_argument("seeds", nargs="*", type=int)
-    parser.add_argument("--count", type=int, default=300)
     parser.add_argument("--lanes", type=int, default=20)
     parser.add_argument("--subject", choices=sorted({subject.__name__ for subject in SUBJECTS}))
-    options = parser.parse_intermixed_args()
-    seeds = [seed for seed in options.seeds or range(1, options.count + 1) if options.subject in (None, subject_of(seed).__name__)]
+    options = parser.parse_args()
+    seeds = [seed for seed in chosen_seeds("1-300") if options.subject in (None, subject_of(seed).__name__)]
     if not seeds:
         parser.error("no story matches")
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from images import LAB
 from kubelet_states import compare_stories
 from pods import DATA, HOST_FOLDER, SERVER, SOURCE, Generator, containers_of, from_corpus
+from seeds import chosen_seeds
 from server import Json, Server
 from spellings import spellings
 from totals import print_totals
@@ -180,8 +181,6 @@ def verdict_of(found: list[str] | None) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="test/upstream/kubelet-twin")
     parser.add_argument("--corpus")
-    parser.add_argument("--count", type=int, default=500)
-    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--only", default="")
     options = parser.parse_args()
     server = Server(os.environ["KUBECONFIG"])
@@ -191,9 +190,8 @@ def main() -> int:
         print(f"{field}: {here}" if here == upstream else f"{field} differs:\n    here: {here}\n    upstream: {upstream}")
         if here != upstream:
             return 1
-    pods = [(f"seed {seed}", Generator(seed).spec()) for seed in range(options.seed, options.seed + options.count)]
-    pods += spellings()
-    pods += from_corpus(options.corpus) if options.corpus else []
+    generated = ((f"SEED={seed}", Generator(seed).spec()) for seed in chosen_seeds("1-500"))
+    pods = [*(from_corpus(options.corpus) if options.corpus else generated), *spellings()]
     pods = [(origin, spec) for origin, spec in pods if re.search(options.only, origin)]
     tally: collections.Counter[str] = collections.Counter()
     for origin, found in compare_stories(NODES, options.only):

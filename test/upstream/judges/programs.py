@@ -76,7 +76,7 @@ def main(directory: str | None = None, *names: str) -> int:
     start_registry()
     until("pods reach three servers", lambda: len(field("default", "endpointslice/kubernetes", ".endpoints[*].addresses[0]").split()) == 3)
     outcomes = {}
-    for name in names or known:
+    for name in names or (ADD_ONS if directory else OWN):
         print(name, flush=True)
         outcomes[name] = outcome_of(name, directory)
     return print_outcomes(outcomes)

@@ -4,7 +4,6 @@ import contextlib
 import http.client
 import http.server
 import json
-import os
 import random
 import re
 import ssl
@@ -16,6 +15,7 @@ from pathlib import Path
 
 from cluster import SERVER, NotSeen, kubectl, output, until
 from images import LAB
+from seeds import chosen_seeds
 from server import Json
 
 # The switch between the hosts has Traefik and the backends.
@@ -172,16 +172,18 @@ def compare(seed: int, statuses: Counter[int]) -> list[str]:
 
 
 def run() -> None:
-    first = int(os.environ.get("SEED", random.randrange(10**6)))
+    first = random.randrange(10**6)
+    seeds = chosen_seeds(f"{first}-{first + ROUNDS - 1}")
+    print(f"  SEED={seeds[0]}-{seeds[-1]}")
     kubectl("create", "namespace", "twin")
     apply(*start_backends())
     statuses: Counter[int] = Counter()
     with traefik():
-        differences = [line for seed in range(first, first + ROUNDS) for line in compare(seed, statuses)]
+        differences = [line for seed in seeds for line in compare(seed, statuses)]
     config = {"apiVersion": "helm.cattle.io/v1", "kind": "HelmChartConfig", "metadata": {"name": "traefik"}, "spec": {"values": {"additionalArguments": [REDIRECT]}}}
     kubectl("-n", "kube-system", "create", "-f", "-", stdin=json.dumps(config))
     with traefik(REDIRECT):
-        differences += compare(first + ROUNDS, statuses)
+        differences += compare(seeds.stop, statuses)
     kubectl("-n", "kube-system", "delete", "helmchartconfig", "traefik")
     kubectl("delete", "namespace", "twin")
     print(f"  {statuses.total()} requests, {len(differences)} differences; Traefik's statuses: {dict(statuses)}", *differences[:40], sep="\n  ")

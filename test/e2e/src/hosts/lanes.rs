@@ -15,8 +15,10 @@ use crate::host;
 const ONLY: &str = "CORACLE_E2E_SCENARIO";
 /// Number of concurrent scenarios by default.
 const LANES: NonZero<usize> = NonZero::new(3).unwrap();
-/// This scenario plays all its seeds in one cluster. The others run once for each seed.
-const WITH_ALL_SEEDS: &str = "an_editor_harms_no_other_team";
+/// Scenarios whose names begin so play all seeds in one cluster. The others run once for each seed.
+const WITH_ALL_SEEDS: &str = "an_editor";
+/// With a static program, these run without their wrong clock or slow disk.
+const PARTLY_PRELOADED: [&str; 2] = ["partial_faults_of_machines_are_named", "an_administrators_year"];
 
 /// A scenario, and its value of `SEED` if the caller chose seeds.
 type Run = (&'static str, Option<String>);
@@ -32,7 +34,7 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
             "--lanes" => lanes = words.next().unwrap_or("").parse().context("--lanes takes a number from 1 on")?,
             "--core" => suite = CORE.to_vec(),
             "--long" => suite = LONG.to_vec(),
-            "--preloaded" => suite.retain(|(name, _)| PRELOADED.contains(name)),
+            "--preloaded" => suite.retain(|(name, _)| PRELOADED.contains(name) || PARTLY_PRELOADED.contains(name)),
             _ => rest.push(word),
         }
     }
@@ -60,7 +62,9 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
 fn runs_of(name: &'static str) -> Vec<Run> {
     match testkit::chosen_seeds() {
         None => vec![(name, None)],
-        Some(seeds) if name == WITH_ALL_SEEDS => vec![(name, Some(format!("{}-{}", seeds.start(), seeds.end())))],
+        Some(seeds) if name.starts_with(WITH_ALL_SEEDS) => {
+            vec![(name, Some(format!("{}-{}", seeds.start(), seeds.end())))]
+        }
         Some(seeds) => seeds.map(|seed| (name, Some(seed.to_string()))).collect(),
     }
 }
