@@ -125,13 +125,20 @@ fn locked_out(hosts: &[Host]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A closed port is no obstacle as long as the agent has its tunnel.
 fn unreachable(hosts: &[Host]) -> anyhow::Result<()> {
-    const RULE: &str = "INPUT -p tcp --dport 10250 -j REJECT --reject-with tcp-reset";
-    for host in hosts {
-        host.run(&format!("iptables -I {RULE}"))?;
-        refused("apply --timeout 25s", &[&format!("the node {} does not answer", host.name)])?;
-        host.run(&format!("iptables -D {RULE}"))?;
-    }
+    let agent = &hosts[1];
+    let reject = |verb: &str, packets: &str| {
+        agent.run(&format!("iptables {verb} INPUT -p tcp {packets} -j REJECT --reject-with tcp-reset"))
+    };
+    reject("-I", "--dport 10250")?;
+    cluster("apply")?;
+
+    reject("-I", "--sport 6443")?;
+    refused("apply --timeout 25s", &[&format!("the node {} does not answer", agent.name)])?;
+
+    reject("-D", "--sport 6443")?;
+    reject("-D", "--dport 10250")?;
     cluster("apply").map(drop)
 }
 
