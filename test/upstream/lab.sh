@@ -25,9 +25,9 @@ need_judges() {
     "$python" -c 'import yaml' 2>/dev/null || build/python/bin/pip install --quiet --disable-pip-version-check pyyaml
 }
 
-# Builds Coracle unless CORACLE_BINARY names the program under test, which it does afterwards.
+# Builds Coracle unless BUILT is set or CORACLE_BINARY names the program under test, which it does afterwards.
 need_build() {
-    [ -n "${CORACLE_BINARY:-}" ] || build_bins coracle
+    [ -n "${CORACLE_BINARY:-}${BUILT:-}" ] || build_bins coracle
     CORACLE_BINARY=$(realpath --canonicalize-existing "${CORACLE_BINARY:-$built/coracle}")
     export CORACLE_BINARY
 }
