@@ -22,7 +22,7 @@ declare -A inputs=(
 
 # A release needs these suites. The others run on main.
 # shellcheck disable=SC2034 # for hack/prove
-gate=(install-archive install-package upgrade-node upgrade-fleet ci-scenarios long-hosts chaos-histories chaos-kills upstream-e2e-conformance bench-api)
+gate=(install-archive install-package upgrade-node upgrade-fleet last-release ci-scenarios long-hosts chaos-histories chaos-kills upstream-e2e-conformance bench-api)
 
 suites=()
 declare -A number_of subject_of minutes_of needs_of command_of
@@ -47,6 +47,7 @@ suite install-cargo source 35 '' 'test/released/from-source install'
 suite upgrade-node files 1 'OLD_RELEASE DIST_ARCHIVE' 'test/released/pod --from "$OLD_RELEASE" "$DIST_ARCHIVE"'
 suite upgrade-fleet binary 10 'OLD_BINARY micromamba cgroup-v1 programs' \
     'CORACLE_PREVIOUS_BINARY=$OLD_BINARY test/cluster/fleet fleet_comes_from_one_file'
+suite last-release binary 20 '' 'test/released/last-release'
 
 suite ci-scenarios binary 20 '' 'hack/test --e2e'
 
