@@ -17,7 +17,7 @@ mod wait;
 /// For the checks of a [`Wait`], in crates that do not use anyhow.
 pub use anyhow::{bail, ensure};
 pub use lanes::{end_with_parent, run_child, run_in_lanes};
-pub use notes::{TestNotes, expect_within, skip, slow, summarize};
+pub use notes::{TestNotes, expect_within, skip, slow, summarize, timed};
 pub use pool::{PoolJob, end_with_pool};
 pub use records::{WORK_DIR, repository, work_dir};
 pub use report::{TestReport, exit_code, panic_error};

@@ -1,7 +1,7 @@
 //! What a test says besides failing. A child process passes its notes to the parent as lines of its output.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Unit tests print the same prefix, and `hack/test` looks for it.
 const SKIPPED: &str = "SKIPPED: ";
@@ -71,6 +71,12 @@ pub fn expect_within(what: &str, took: Duration, limit: Duration) {
     if took > limit {
         slow(&format!("{what} took {took:.2?}, more than {limit:?}"));
     }
+}
+
+/// Runs `work`, which is wrong if it fails, and slow if it takes longer than `limit`.
+pub fn timed<T>(what: &str, limit: Duration, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let begun = Instant::now();
+    work().inspect(|_| expect_within(what, begun.elapsed(), limit))
 }
 
 /// Gives the parent process a line to print with the result.

@@ -34,7 +34,10 @@ fn until_named(k: &Kubectl, node: &Host, kind: &str, peer: &Host) -> anyhow::Res
 }
 
 fn until_in_status(server: &Host, node: &Host) -> anyhow::Result<()> {
-    Wait::polling().within(NAMING_LIMIT).until_blocking(|| is_named(server, node, "8472")).map(drop)
+    testkit::timed("naming the port", NAMING_LIMIT, || {
+        Wait::polling().until_blocking(|| is_named(server, node, "8472"))
+    })
+    .map(drop)
 }
 
 fn always_answers(client: &Host, address: &str) -> anyhow::Result<()> {

@@ -56,7 +56,7 @@ fn refused_by(
     for part in parts {
         ensure!(errors[0].contains(part), "{line}: {} does not say {part:?}", errors[0]);
     }
-    ensure!(begun.elapsed() < Duration::from_secs(15), "{line} took {:?}", begun.elapsed());
+    testkit::expect_within("the refusal of a join", begun.elapsed(), Duration::from_secs(15));
     Ok(())
 }
 

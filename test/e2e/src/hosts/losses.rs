@@ -96,14 +96,14 @@ pub fn every_server() -> anyhow::Result<()> {
 }
 
 fn writes_go_on(k: &Kubectl) -> anyhow::Result<()> {
-    k.create_config_map(WRITES_LIMIT, "after")
+    testkit::timed("the first write", WRITES_LIMIT, || k.create_config_map(testkit::HANG_LIMIT, "after"))
 }
 
 /// A new Deployment gets its pods, so the controllers and the scheduler work on another server.
 fn loops_go_on(k: &Kubectl) -> anyhow::Result<()> {
     k.run("create deployment new --image=coracle.invalid/web:v1 --replicas=3")?;
     let line = "get pods -l app=new -o 'jsonpath={.items[*].spec.nodeName}'";
-    k.within(LOOPS_LIMIT, line, |nodes| nodes.split_whitespace().count() == 3).map(drop)
+    testkit::timed("scheduling", LOOPS_LIMIT, || k.until(line, |nodes| nodes.split_whitespace().count() == 3)).map(drop)
 }
 
 /// The agent's pods respond, and its heartbeats arrive through the remaining servers.

@@ -243,11 +243,13 @@ impl FaultyCluster<'_> {
 
     fn expect(&self, victim: &Host, witness: &Host, expected: &Expected) -> anyhow::Result<()> {
         let (Expected::Named(cause) | Expected::NamedAndAvoided(cause)) = expected;
-        let found = Wait::every(PACE).within(NAMING_LIMIT).until_blocking(|| {
+        let look = || {
             // A resolver is judged by the queries of pods.
             drop(pod_is_served(victim));
             is_named(witness, victim, cause)
-        })?;
+        };
+        let found =
+            testkit::timed(&format!("naming {cause:?}"), NAMING_LIMIT, || Wait::every(PACE).until_blocking(look))?;
         println!("    {}", found.join("\n    "));
 
         if matches!(expected, Expected::NamedAndAvoided(_)) {

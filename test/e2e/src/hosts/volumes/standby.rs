@@ -71,7 +71,7 @@ fn power_cut(k: &Kubectl, hosts: &mut [Host], databases: &Databases) -> anyhow::
     let promoted = Timestamp::now();
     databases.postgres.until_alive()?;
     println!("    PostgreSQL commits again after {:.1?}, with a delay of {DELAY:?}: {message}", cut.elapsed());
-    ensure!(cut.elapsed() < DELAY + Duration::from_secs(60), "that is too late");
+    testkit::expect_within("the takeover", cut.elapsed(), DELAY + Duration::from_secs(60));
     let named =
         message.split(' ').find_map(|word| word.trim_end_matches('.').parse::<Timestamp>().ok()).context("no time")?;
     // The application goes on after the last number that it has.
