@@ -37,6 +37,10 @@ pub async fn play(machines: &mut Machines, seed: u64, options: &Options) -> anyh
          --default-unreachable-toleration-seconds={TOLERATION}"
     );
     let (flags, stretch) = if options.default_periods { ("", 3) } else { (shortened.as_str(), 1) };
+    for host in &machines.hosts {
+        host.add_images(&["web-v2"])?;
+    }
+
     application::start(&mut machines.hosts, flags)?;
     wait_until_whole(&mut machines.hosts).await.context("before the first fault")?;
     machines.hosts[0].coracle("snapshot save")?;

@@ -14,7 +14,7 @@ use crate::host;
 /// Variable with the scenario that a process runs.
 const ONLY: &str = "CORACLE_E2E_SCENARIO";
 /// Number of concurrent scenarios by default.
-const LANES: NonZero<usize> = NonZero::new(3).unwrap();
+const LANES: NonZero<usize> = NonZero::new(6).unwrap();
 /// Scenarios whose names begin so play all seeds in one cluster. The others run once for each seed.
 const WITH_ALL_SEEDS: &str = "an_editor";
 /// With a static program, these run without their wrong clock or slow disk.

@@ -165,11 +165,6 @@ impl Host {
         for part in ["data/agent/images", "etc"] {
             fs::create_dir_all(dir.join(part))?;
         }
-        for image in fs::read_dir(host::repository().join("build/images")).context("run hack/images first")?.flatten() {
-            if image.path().extension().is_some_and(|e| e == "tar") {
-                fs::copy(image.path(), dir.join("data/agent/images").join(image.file_name()))?;
-            }
-        }
         let groups = Groups::make(name)?;
         let holder = power::open_namespaces(name, &dir, &groups)?;
         let part = 10 + number;
@@ -190,7 +185,18 @@ impl Host {
             launched: String::new(),
         };
         host.connect()?;
+        host.add_images(&["busybox", "web-v1"])?;
         Ok(host)
+    }
+
+    /// Lets the node import these archives of `hack/images`. Each one makes its start slower.
+    pub fn add_images(&self, names: &[&str]) -> anyhow::Result<()> {
+        for name in names {
+            let archive = host::repository().join(format!("build/images/{name}.tar"));
+            fs::copy(archive, self.dir.join(format!("data/agent/images/{name}.tar")))
+                .context("run hack/images first")?;
+        }
+        Ok(())
     }
 
     /// Limits the memory of all processes together.

@@ -21,12 +21,18 @@ fn start(flags: &str) -> anyhow::Result<Vec<Host>> {
     super::prepare()?;
     let families = Families::of_run();
     let mut hosts = vec![Host::start_with("server", 1, families)?, Host::start_with("agent", 2, families)?];
-    hosts.iter().try_for_each(own_logs)?;
+    hosts.iter().try_for_each(equip)?;
     hosts[0].launch(format!("server {flags}{}", families.flags().join(" ")).trim_end())?;
     let join = format!("agent --server=https://{} --token={}", at(&hosts[0].address, 6443), hosts[0].token()?);
     hosts[1].launch(&join)?;
     wait_nodes(&hosts[0].kubectl()?, &mut hosts, 2)?;
     Ok(hosts)
+}
+
+/// Prepares a host for any test, with the images that most scenarios do without.
+fn equip(host: &Host) -> anyhow::Result<()> {
+    host.add_images(&["web-v2", "extension"])?;
+    own_logs(host)
 }
 
 /// Gives a host its own `/var/log`, because kubelets remove the logs of pods that they do not know.
@@ -85,7 +91,7 @@ pub fn lab(words: &[String]) -> anyhow::Result<()> {
     let environment = [("KUBECONFIG", kubeconfig), ("LAB", host::work_dir())];
     if let Some(program) = third {
         let host = Host::start("third", 3)?;
-        own_logs(&host)?;
+        equip(&host)?;
         // It ends with its host.
         drop(host.command(Path::new(program)).envs(environment.clone()).spawn()?);
         hosts.push(host);

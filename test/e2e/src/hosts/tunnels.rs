@@ -51,6 +51,9 @@ pub fn behind_nat() -> anyhow::Result<()> {
         router.host.run("nft add rule ip router in iifname lan0 th dport != 7443 drop")?;
         all.push(router.start_host(&format!("agent-{number}"), 10 + number, 2)?);
     }
+    for host in &all {
+        host.add_images(&["extension"])?;
+    }
 
     explained(all, |hosts| {
         step("nodes are Ready", || join(hosts, &balancer))?;
