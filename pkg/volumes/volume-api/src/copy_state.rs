@@ -63,6 +63,6 @@ impl CopyState {
     /// The message is shortened, because it may quote a user's values, and the record must fit into an annotation.
     pub fn fail(&mut self, now: Timestamp, message: &str) {
         let count = self.failure.as_ref().map_or(1, |failure| failure.count.saturating_add(1));
-        self.failure = Some(CopyFailure { time: now, count, message: format!("{message:.2000}") });
+        self.failure = Some(CopyFailure { time: now, count, message: crate::excerpt(message, 2000) });
     }
 }

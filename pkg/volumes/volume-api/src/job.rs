@@ -258,10 +258,10 @@ pub enum FileRoute {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JobError {
     /// The job may work when it is repeated.
-    #[error("{0:.2000}")]
+    #[error("{}", crate::excerpt(.0, 2000))]
     Interrupted(String),
-    /// The texts may quote a hook's output, and go into statuses. So only their starts are shown.
-    #[error("{0:.2000}")]
+    /// The texts may quote a hook's output, and go into statuses. So they are shortened.
+    #[error("{}", crate::excerpt(.0, 2000))]
     Failed(String),
 }
 

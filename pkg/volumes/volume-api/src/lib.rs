@@ -18,6 +18,7 @@ pub mod catalogue;
 pub mod copy_rules;
 mod copy_state;
 pub mod data_report;
+mod excerpt;
 pub mod files;
 pub mod gate;
 pub mod inventory;
@@ -36,3 +37,5 @@ pub mod standby;
 pub mod volume;
 pub mod volume_operation;
 pub mod wire;
+
+pub use excerpt::excerpt;

@@ -7,6 +7,7 @@ use client::{Cached as _, EventType, ObjectKey};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::VolumeNodeAffinity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use volume_api::excerpt;
 use volume_api::files::RepositoryName;
 use volume_api::job::Task;
 use volume_api::operation::{OperationOutcome, OperationResult};
@@ -131,7 +132,7 @@ fn record_other_data(volume: &mut LocalVolume, plan: &ClaimPlan) {
     record.keep_old_directories();
     record.writes_lost = plan.state.writes_lost.clone().or(record.writes_lost.take());
     if plan.state.restored.is_some() || !plan.state.warnings.is_empty() {
-        record.restored = Some(format!("{:.2000}", plan.message));
+        record.restored = Some(excerpt(&plan.message, 2000));
     }
 
     let is_of_another_volume = match &plan.source {
@@ -172,7 +173,7 @@ pub fn record_outcome(
 ) {
     volume.record.operation.take_if(|request| request.id == id);
     volume.record.outcome =
-        Some(OperationOutcome { id: id.to_owned(), time: facts.now, result, message: format!("{message:.2000}") });
+        Some(OperationOutcome { id: id.to_owned(), time: facts.now, result, message: excerpt(message, 2000) });
 }
 
 pub fn roll_back(facts: &ClusterFacts, operation: &VolumeOperation) -> Vec<Effect> {
@@ -241,7 +242,8 @@ pub fn fail(facts: &ClusterFacts, operation: &VolumeOperation, why: &str) -> Vec
 
 pub fn complete(facts: &ClusterFacts, operation: &VolumeOperation, status: &OperationStatus) -> Vec<Effect> {
     let mut status = advance(status, OperationStep::Complete);
-    let lines: Vec<_> = status.claims.iter().map(|plan| format!("{}: {:.1000}", plan.claim, plan.message)).collect();
+    let lines: Vec<_> =
+        status.claims.iter().map(|plan| format!("{}: {}", plan.claim, excerpt(&plan.message, 1000))).collect();
     status.message = lines.join(". ");
 
     let has_loss = |plan: &ClaimPlan| plan.state.writes_lost.is_some() || !plan.state.warnings.is_empty();
@@ -271,7 +273,7 @@ fn end(
         type_: type_.to_owned(),
         status: "True".to_owned(),
         reason: reason.to_owned(),
-        message: format!("{:.1000}", status.message),
+        message: excerpt(&status.message, 1000),
         last_transition_time: Time(facts.now),
         observed_generation: None,
     }];

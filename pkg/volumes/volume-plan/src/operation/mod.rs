@@ -246,7 +246,7 @@ pub fn after_job(status: &OperationStatus, job: &PlannedJob, outcome: &JobOutcom
             Task::SetAside { .. } if job.deletes_pods => state.has_set_aside = outcome.found,
             Task::Unpack(task) if task.salvages => {
                 state.warnings =
-                    outcome.warnings.iter().take(WARNINGS_MAX).map(|text| format!("{text:.1000}")).collect();
+                    outcome.warnings.iter().take(WARNINGS_MAX).map(|text| volume_api::excerpt(text, 1000)).collect();
                 if outcome.warnings.len() > WARNINGS_MAX {
                     state.warnings.push(format!("{} more", outcome.warnings.len() - WARNINGS_MAX));
                 }

@@ -119,7 +119,7 @@ impl VolumeCopyController {
         if object.status.step.has_ended() {
             let OperationStatus { step, message, .. } = &object.status;
             // The message of a backup may quote the output of a pod's hook.
-            let result = (then.spec.action != OperationAction::Backup).then(|| format!("{message:.500}"));
+            let result = (then.spec.action != OperationAction::Backup).then(|| volume_api::excerpt(message, 500));
             tracing::info!(operation = %then.object_key(), result, "{} of volumes: {}", then.spec.action.noun(), step.describe());
         }
         Ok(())
