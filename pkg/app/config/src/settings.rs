@@ -104,6 +104,7 @@ pub fn to_defaults(keys: &[String]) -> anyhow::Result<SettingsChange> {
         }
         let key = match k3s::table::foreign(key).map(|row| row.rule) {
             Some(k3s::table::K3sFlagRule::Flag(own)) => own,
+            Some(_) if RULES.rules.contains_key(key) => key,
             Some(_) => bail!("{key} is a key of k3s; `coracle settings list` shows the keys that it stands for"),
             None => key,
         };
@@ -150,6 +151,17 @@ fn flags_of(settings: &Settings) -> anyhow::Result<GivenFlags> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_that_k3s_has_too_can_be_unset() {
+        for key in ["disable", "flannel-backend"] {
+            let change = to_defaults(&[key.to_owned()]).unwrap();
+            assert!(change.values.len() == 1 && change.values[key].is_none(), "{key}");
+        }
+
+        let refusal = to_defaults(&["kube-apiserver-arg".to_owned()]).err().unwrap().to_string();
+        assert!(refusal.contains("is a key of k3s"), "{refusal}");
+    }
 
     #[test]
     fn a_change_has_only_valid_settings_of_the_cluster() {
