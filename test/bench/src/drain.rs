@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
-use e2e::hosts::{self, Host, LoadedDatabase};
+use e2e::hosts::{self, DatabaseLoad, Host, LoadedDatabase};
 
 use crate::node::proc_field;
 use crate::report::Report;
@@ -21,7 +21,7 @@ pub fn all(divisor: usize, report: &mut Report) -> anyhow::Result<()> {
     hosts::explained(hosts::hosts(1, 1)?, |hosts| {
         hosts::start(hosts, 1, " --disable-snapshots")?;
         let (outage, megabytes) = with_peak_of_workers(hosts, || {
-            let database = LoadedDatabase::start(&hosts[0], SCALE / divisor, "1m")?;
+            let database = LoadedDatabase::start(&hosts[0], SCALE / divisor, DatabaseLoad::Heavy, "1m")?;
             std::thread::sleep(COPY_AGE);
 
             let begun = SystemTime::now().try_into()?;

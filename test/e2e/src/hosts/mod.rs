@@ -86,6 +86,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 pub use self::joining::wait_members;
 pub use self::scenarios::{Scenario, explain, explained, wait_nodes, wait_ready_nodes};
 pub use self::together::{hosts, start};
+pub use self::volumes::databases::DatabaseLoad;
 pub use self::volumes::drains::LoadedDatabase;
 use crate::families::{Families, at};
 use crate::host;

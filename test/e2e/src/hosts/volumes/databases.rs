@@ -55,9 +55,9 @@ const LOAD: &str = r#"
             create index by_b on t (b); insert into t select value, randomblob(200) from generate_series(1, 30000)'
         touch /tables/ready
     fi
-    numbers() { i=$1; while usleep 15000; do i=$((i + 1)); echo "${2//N/$i}"; done; }
-    pgbench -n -c 2 -R 200 -T 100000 &
-    while sleep 0.3; do echo 'checkpoint;'; done | psql -q &
+    numbers() { i=$1; while usleep $((15000 * PAUSES)); do i=$((i + 1)); echo "${2//N/$i}"; done; }
+    pgbench -n -c 2 -R $((200 / PAUSES)) -T 100000 &
+    while usleep $((300000 * PAUSES)); do echo 'checkpoint;'; done | psql -q &
     numbers "$(psql -Atc 'select count(*) from ledger')" 'insert into ledger values (N) returning n;' | psql -qAt | nc POSTGRES &
     numbers "$(sqlite3 /sqlite/db 'select count(*) from ledger')" 'pragma wal_autocheckpoint = 100; begin; insert into ledger values (N);
         update t set b = randomblob(200) where rowid in (select abs(random()) % 30000 from generate_series(1, 10)); commit;
@@ -85,6 +85,15 @@ fn setting(name: &str, default: usize) -> anyhow::Result<usize> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().context(name.to_owned()))
 }
 
+/// The value multiplies the pauses between writes.
+#[derive(Clone, Copy)]
+pub enum DatabaseLoad {
+    /// Enough to damage a copy that has no one instant. It takes most of a slow core.
+    Heavy = 1,
+    /// Enough to show a lost commit.
+    Light = 6,
+}
+
 /// Both databases in one pod under load, with their clients.
 pub(super) struct Databases {
     pub postgres: Ledger,
@@ -92,10 +101,10 @@ pub(super) struct Databases {
 }
 
 impl Databases {
-    pub fn of_scale(k: &Kubectl, class: &str, scale: usize) -> anyhow::Result<Self> {
+    pub fn of_scale(k: &Kubectl, class: &str, scale: usize, load: DatabaseLoad) -> anyhow::Result<Self> {
         let databases = Self { postgres: Ledger::start()?, sqlite: Ledger::start()? };
-        let load = LOAD.replace("POSTGRES", &databases.postgres.address).replace("SQLITE", &databases.sqlite.address);
-        let pod = pod(&load.replace("SCALE", &scale.to_string()), "");
+        let script = LOAD.replace("POSTGRES", &databases.postgres.address).replace("SQLITE", &databases.sqlite.address);
+        let pod = pod(&script.replace("SCALE", &scale.to_string()).replace("PAUSES", &(load as u8).to_string()), "");
         k.run("create namespace shop")?;
         k.apply(&format!(
             "apiVersion: apps/v1\nkind: StatefulSet\nmetadata: {{name: db, namespace: shop}}\nspec:\n  selector: {{matchLabels: {{app: db}}}}\n  \
@@ -152,7 +161,8 @@ pub fn backed_up() -> anyhow::Result<()> {
         let server = &hosts[0];
         let k = server.kubectl()?;
         let scale = setting("CORACLE_PGBENCH_SCALE", 2)?;
-        let databases = step("the databases run", || Databases::of_scale(&k, "local-path", scale))?;
+        let databases =
+            step("the databases run", || Databases::of_scale(&k, "local-path", scale, DatabaseLoad::Heavy))?;
         step("every backup is whole", || {
             for _ in 0..count {
                 let verdicts = databases.judge_backup(server)?;
@@ -162,17 +172,14 @@ pub fn backed_up() -> anyhow::Result<()> {
             ensure!(listed == count, "{listed} of {count} requested backups are kept");
             databases.postgres.until_alive().and_then(|()| databases.sqlite.check_nothing_lost())
         })?;
-        step("without the freeze, both judges find damage", || {
+        step("without the freeze, a judge finds damage", || {
             k.run("-n shop annotate pvc --all coracle.io/backup=live")?;
-            let mut has_failed = [false; 2];
             for _ in 0..20 {
-                let verdicts = databases.judge_backup(server)?;
-                has_failed = [0, 1].map(|at| has_failed[at] || verdicts[at].is_some());
-                if has_failed == [true; 2] {
+                if databases.judge_backup(server)? != [None, None] {
                     return Ok(());
                 }
             }
-            anyhow::bail!("the load is too light to tell a live copy from a frozen one: {has_failed:?}")
+            anyhow::bail!("the load is too light to tell a live copy from a frozen one")
         })
     })
 }

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use k8s_openapi::jiff::Timestamp;
 
 use super::application::{Application, class};
-use super::databases::{CLAIMS, Databases};
+use super::databases::{CLAIMS, DatabaseLoad, Databases};
 use super::{lean_hosts, row, standby_class, time, until_event};
 use crate::hosts::Host;
 use crate::hosts::scenarios::explained;
@@ -21,11 +21,11 @@ pub struct LoadedDatabase(Databases);
 
 impl LoadedDatabase {
     /// `scale` is the size in units of 15 MB, and `interval` the time between copies. Returns after a copy of the whole.
-    pub fn start(server: &Host, scale: usize, interval: &str) -> anyhow::Result<Self> {
+    pub fn start(server: &Host, scale: usize, load: DatabaseLoad, interval: &str) -> anyhow::Result<Self> {
         let k = server.kubectl()?;
         k.apply(&class("copied", &format!("parameters: {{standbyInterval: {interval}}}")))?;
         k.run("cordon -l kubernetes.io/hostname!=agent-1")?;
-        let databases = Databases::of_scale(&k, "copied", scale)?;
+        let databases = Databases::of_scale(&k, "copied", scale, load)?;
         k.run("uncordon -l kubernetes.io/hostname!=agent-1")?;
 
         let filled = Timestamp::now();
@@ -84,7 +84,8 @@ pub fn lose_nothing() -> anyhow::Result<()> {
         idle.write("precious")?;
         idle.stop()?;
 
-        let database = step("the databases have copies", || LoadedDatabase::start(&hosts[0], 1, "10s"))?;
+        let database =
+            step("the databases have copies", || LoadedDatabase::start(&hosts[0], 1, DatabaseLoad::Light, "10s"))?;
         k.run("-n shop annotate statefulset db coracle.io/failover=permit")?;
         until_event(&k, "PermitGranted")?;
 

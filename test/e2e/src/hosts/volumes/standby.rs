@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use k8s_openapi::jiff::Timestamp;
 
-use super::databases::Databases;
+use super::databases::{DatabaseLoad, Databases};
 use super::{STORAGE, lean_hosts, row, standby_class, text, until_event};
 use crate::hosts::Host;
 use crate::hosts::joining::refused;
@@ -23,7 +23,7 @@ pub fn takes_over() -> anyhow::Result<()> {
         let k = hosts[0].kubectl()?;
         k.apply(&standby_class(&format!(", promoteAfter: {DELAY:?}, maxLoss: 2m")))?;
         k.run("cordon server-1 server-2 server-3")?;
-        let databases = step("the databases run", || Databases::of_scale(&k, "often", 1))?;
+        let databases = step("the databases run", || Databases::of_scale(&k, "often", 1, DatabaseLoad::Light))?;
         k.run("uncordon server-1 server-2 server-3")?;
         step("the return is predicted", || predicted(&k, &hosts[0]))?;
         step("the power is cut", || power_cut(&k, hosts, &databases))?;
