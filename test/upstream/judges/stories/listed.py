@@ -1,4 +1,4 @@
-"""The listed differences: Kubernetes' changes since the peer's version, 1.34, and one choice of Coracle.
+"""The listed differences: Kubernetes' changes since the peer's version, 1.34, a fault of the peer, and one choice of Coracle.
 
 The twin applies each to the peer, so the comparison stays exact and the story goes on. The numbers are those of
 Kubernetes' pull requests.
@@ -72,8 +72,26 @@ def apply_retention(peer: Stage, owner: Json) -> bool:
     return has_patched
 
 
+def record_run(peer: Stage, owner: Json) -> bool:
+    """The peer's CronJob never records a run whose first write of the status had a conflict."""
+    status = owner["status"]
+    for job in peer.all("Job"):
+        due = job["metadata"].get("annotations", {}).get("batch.kubernetes.io/cronjob-scheduled-timestamp", "")
+        if is_owned_by(job, owner) and due > status.get("lastScheduleTime", ""):
+            reference = reference_to(job) | {"namespace": peer.namespace, "resourceVersion": job["metadata"]["resourceVersion"]}
+            unchanged = {"resourceVersion": owner["metadata"]["resourceVersion"]}
+            recorded = {"lastScheduleTime": due, "active": [*status.get("active", []), reference]}
+            peer.patch(owner, {"metadata": unchanged, "status": recorded}, "/status", allow=(404, 409))
+            return True
+    return False
+
+
 def catch_up(peer: Stage) -> bool:
     """Applies one difference to the resting peer. Returns false if none is left."""
+    if any(record_run(peer, owner) for owner in peer.all("CronJob")):
+        needed[str(record_run.__doc__)].add(peer.namespace)
+        return True
+
     for owner in peer.all("StatefulSet"):
         if not is_deleting(owner) and owner["status"].get("observedGeneration") == owner["metadata"]["generation"]:
             for difference in (end_rollout, replace_unavailable_pods, apply_retention):
