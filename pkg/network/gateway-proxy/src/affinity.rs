@@ -91,7 +91,7 @@ impl CookieAffinity {
         }
         text.extend(self.is_http_only.then_some("; HttpOnly"));
         text.extend(self.is_secure.unwrap_or(is_tls).then_some("; Secure"));
-        text.try_into().ok()
+        text.into_bytes().try_into().ok()
     }
 }
 

@@ -32,7 +32,7 @@ impl CorsPolicy {
         for origin in origins.iter().flatten().filter(|origin| !is_origin(origin)) {
             reader.report(false, format!("{origin:?} in {NGINX}cors-allow-origin is not SCHEME://HOST[:PORT]"));
         }
-        let mut header = |name| reader.nginx(name, |text| HeaderValue::from_str(text).ok());
+        let mut header = |name| reader.nginx(name, |text| HeaderValue::from_bytes(text.as_bytes()).ok());
         let mut headers = vec![
             (ACCESS_CONTROL_ALLOW_METHODS, header("cors-allow-methods").unwrap_or(HeaderValue::from_static(METHODS))),
             (ACCESS_CONTROL_ALLOW_HEADERS, header("cors-allow-headers").unwrap_or(HeaderValue::from_static(HEADERS))),

@@ -81,7 +81,7 @@ impl AuthSettings {
             ("x-original-method", variables.request.method.as_str()),
             ("x-auth-request-redirect", redirect.as_deref().unwrap_or(target)),
         ] {
-            headers.insert(name, HeaderValue::try_from(value).ok()?);
+            headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
         }
         if let Some(snippet) = &self.snippet {
             snippet.set_request_headers(variables, headers).ok()?;
@@ -107,7 +107,7 @@ impl AuthSettings {
         .response(is_grpc);
         copy(decision.headers(), response.headers_mut(), &WWW_AUTHENTICATE);
         let sign_in = self.sign_in.as_ref().filter(|_| response.status() == StatusCode::UNAUTHORIZED);
-        if let Some(Ok(location)) = sign_in.map(|url| url.url(variables)).map(HeaderValue::try_from) {
+        if let Some(Ok(location)) = sign_in.map(|url| url.url(variables).into_bytes()).map(HeaderValue::try_from) {
             *response.status_mut() = StatusCode::FOUND;
             response.headers_mut().insert(LOCATION, location);
         }

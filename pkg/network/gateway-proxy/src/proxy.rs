@@ -348,7 +348,7 @@ fn redirected_to_https(status: StatusCode, host: &str, uri: &Uri, origin: &Clien
 
 fn redirected(status: StatusCode, location: String) -> Outcome {
     let mut headers = HeaderMap::new();
-    let location = HeaderValue::try_from(location);
+    let location = HeaderValue::try_from(location.into_bytes());
     headers.insert(LOCATION, location.map_err(|_| RequestRefusal(StatusCode::BAD_REQUEST, "the host is not valid"))?);
     let mut response = Response::new(ResponseBody::default());
     *response.status_mut() = status;

@@ -51,7 +51,7 @@ impl Rewrites {
         let mut headers = Vec::new();
         for (name, template) in [(HOST, &self.host), (FORWARDED_PREFIX, &self.forwarded_prefix)] {
             if let Some(text) = template.as_ref().map(|value| value.text(variables)).filter(|text| !text.is_empty()) {
-                headers.push((name, text.try_into().map_err(|_| RequestRefusal::UNFIT_REWRITE)?));
+                headers.push((name, text.into_bytes().try_into().map_err(|_| RequestRefusal::UNFIT_REWRITE)?));
             }
         }
         let target = self.target.as_ref().map(|target| {

@@ -98,7 +98,7 @@ mod tests {
     async fn any_answer_ends_a_hook_and_credentials_need_tls() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let hook = json!({"httpGet": {"scheme": "HTTPS", "port": listener.local_addr().unwrap().port(), "httpHeaders": [
-            {"name": "Authorization", "value": "secret"}, {"name": "Accept", "value": ""}, {"name": "x-own", "value": "1"}]}});
+            {"name": "Authorization", "value": "secret"}, {"name": "Accept", "value": ""}, {"name": "x-own", "value": "é"}]}});
         let server = tokio::spawn(async move {
             let mut request = Vec::with_capacity(8192);
             for _ in 0..2 {
@@ -113,7 +113,7 @@ mod tests {
         run(&cri::fake::Fake::new(), "", None, "127.0.0.1", &serde_json::from_value(hook).unwrap()).await.unwrap();
         let request = server.await.unwrap();
         assert!(
-            request.contains("X-Own: 1") && !request.contains("secret") && !request.contains("Accept"),
+            request.contains("X-Own: é") && !request.contains("secret") && !request.contains("Accept"),
             "{request}"
         );
     }

@@ -30,7 +30,7 @@ pub fn add(headers: &mut HeaderMap, texts: &[String]) {
         }
         let text: String = text.chars().take(if is_long { CUT_AT } else { usize::MAX }).collect();
         written += text.chars().count();
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{}\"", escaped(&text))) {
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{}\"", escaped(&text)).as_bytes()) {
             headers.append(WARNING, value);
         }
     }

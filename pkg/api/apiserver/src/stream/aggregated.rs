@@ -135,7 +135,7 @@ fn headers(context: &RequestContext<'_>) -> ApiResult<HeaderMap> {
             headers.insert(HeaderName::from_static(name), value);
         }
     }
-    let uri = HeaderValue::from_str(context.parts.uri.path()).map_err(ApiError::internal)?;
+    let uri = HeaderValue::from_bytes(context.parts.uri.path().as_bytes()).map_err(ApiError::internal)?;
     headers.insert(HeaderName::from_static("x-forwarded-uri"), uri);
     identify(&mut headers, &context.user)?;
     Ok(headers)

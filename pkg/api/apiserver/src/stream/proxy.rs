@@ -57,7 +57,7 @@ fn slash_redirect(context: &RequestContext<'_>) -> Option<Response> {
     let query = context.parts.uri.query().map(|q| format!("?{q}")).unwrap_or_default();
     let mut response = Response::new(ResponseBody::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    response.headers_mut().insert(LOCATION, HeaderValue::from_str(&format!("{path}/{query}")).ok()?);
+    response.headers_mut().insert(LOCATION, HeaderValue::from_bytes(format!("{path}/{query}").as_bytes()).ok()?);
     Some(response)
 }
 

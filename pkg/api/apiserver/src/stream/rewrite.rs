@@ -67,7 +67,7 @@ pub async fn answer(mut response: Response, place: &ProxyTarget<'_>) -> ApiResul
     if let Some(location) = headers.get(LOCATION) {
         let url = location.to_str().map_err(|_| ApiError::internal("error trying to parse Location header"))?;
         if let Some(url) = place.through(url) {
-            headers.insert(LOCATION, HeaderValue::from_str(&url).map_err(ApiError::internal)?);
+            headers.insert(LOCATION, HeaderValue::from_bytes(url.as_bytes()).map_err(ApiError::internal)?);
         }
         return Ok(response);
     }

@@ -68,9 +68,10 @@ impl Proxy {
                 let mut response = RequestRefusal::UNAUTHORIZED.response(crate::headers::is_grpc(&request.headers));
                 let realm = basic.realm.as_ref().map(|realm| realm.text(&asked.variables(request, rule)));
                 let challenge = format!("Basic realm=\"{}\"", realm.unwrap_or_default().replace(['"', '\\'], ""));
-                response
-                    .headers_mut()
-                    .insert(WWW_AUTHENTICATE, challenge.try_into().map_err(|_| RequestRefusal::UNAUTHORIZED)?);
+                response.headers_mut().insert(
+                    WWW_AUTHENTICATE,
+                    challenge.into_bytes().try_into().map_err(|_| RequestRefusal::UNAUTHORIZED)?,
+                );
                 return Ok(ControlFlow::Break(response));
             }
         }

@@ -108,7 +108,7 @@ impl DirectiveBlock {
                     self.replaced.push(header(name, if directive == "more_set_headers" { value.trim() } else { "" })?);
                 }
             }
-            ("default_type", [kind]) => self.content_type = Some(kind.parse().map_err(|_| invalid())?),
+            ("default_type", [kind]) => self.content_type = Some(kind.as_bytes().try_into().map_err(|_| invalid())?),
             _ => return Err(invalid()),
         }
         Ok(())

@@ -216,7 +216,7 @@ impl SnippetRequest<'_> {
         if location.starts_with('/') {
             location = format!("{}://{}{location}", self.origin.scheme(), self.host);
         }
-        let location = location.try_into().map_err(|_| RequestRefusal::UNFIT_REWRITE)?;
+        let location = location.into_bytes().try_into().map_err(|_| RequestRefusal::UNFIT_REWRITE)?;
         respond(status, (LOCATION, location), String::new())
     }
 }
@@ -288,7 +288,7 @@ fn expand<'a>(
     for (name, template) in templates {
         let text = template.text(variables);
         room = room.checked_sub(text.len()).ok_or(RequestRefusal::UNFIT_REWRITE)?;
-        headers.push((name.clone(), text.try_into().map_err(|_| RequestRefusal::UNFIT_REWRITE)?));
+        headers.push((name.clone(), text.into_bytes().try_into().map_err(|_| RequestRefusal::UNFIT_REWRITE)?));
     }
     Ok(headers)
 }

@@ -169,7 +169,7 @@ impl<'a> RuleCompiler<'a> {
 }
 
 fn header_value(text: &str) -> Result<HeaderValue, Unsupported> {
-    HeaderValue::from_str(text).map_err(|_| format!("{text:?} is not valid in a header"))
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| format!("{text:?} is not valid in a header"))
 }
 
 fn header_name(text: &str) -> Result<HeaderName, Unsupported> {

@@ -209,7 +209,7 @@ async fn exchange(stream: BoxStream, request: &ProbeRequest) -> Result<ProbeResp
     let has_default =
         |name: &str| ["host", "user-agent", "accept"].iter().any(|known| name.eq_ignore_ascii_case(known));
     for (name, value) in request.headers.iter().filter(|(name, value)| !value.is_empty() || !has_default(name)) {
-        message = message.header(name, value);
+        message = message.header(name, value.as_bytes());
     }
     let message = message.header(header::CONNECTION, "close").body(Body::default())?;
     let answer = sender.send_request(message).await?;

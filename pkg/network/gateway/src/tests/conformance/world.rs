@@ -297,7 +297,7 @@ impl World {
                 Some(name) => response.headers().get_all(name),
                 None => response.headers().get_all(format!("seen-{}", if name == "path" { "target" } else { name })),
             };
-            let found: Vec<_> = found.iter().map(|value| value.to_str().unwrap()).collect();
+            let found: Vec<_> = found.iter().map(|value| str::from_utf8(value.as_bytes()).unwrap()).collect();
             if found.join(",") != value && value != "*" && (value != "+" || found.is_empty()) {
                 return Err(format!("{name} is {found:?}"));
             }
