@@ -7,7 +7,7 @@
 //! split into steps.
 //!
 //! Each record is stored with its digest, and a seal beside the applied index holds the number of records and the sum
-//! of their digests. redb checks its pages only after a crash; the digests reveal any other change on disk at the next
+//! of their digests. redb does not check its pages at a start; the digests reveal any change on disk at the next
 //! start.
 
 use std::collections::HashMap;
@@ -110,7 +110,7 @@ pub(crate) struct WriteStatistics {
 /// The database, with one writer at a time.
 pub(crate) struct LoadedCheckpoint {
     disk: Arc<dyn Disk>,
-    database: Mutex<Option<Database>>,
+    database: Mutex<Option<OpenDatabase>>,
 }
 
 impl LoadedCheckpoint {
@@ -128,7 +128,7 @@ impl LoadedCheckpoint {
     /// Reads the whole checkpoint.
     pub(crate) fn load(&self) -> Result<Loaded, CheckpointError> {
         let database = self.database.lock();
-        let Some(database) = &*database else { return Ok(Loaded::default()) };
+        let Some(OpenDatabase { database, .. }) = &*database else { return Ok(Loaded::default()) };
         let mut records = Vec::new();
         let (meta, sealed) = guarded(|| {
             read(database, |_, record| {
@@ -242,8 +242,28 @@ impl Drop for LoadedCheckpoint {
     }
 }
 
-/// redb commits once more when it is dropped. If that meets a damaged page, the file stays as after a crash.
-fn close(database: Option<Database>) {
+struct OpenDatabase {
+    database: Database,
+    is_checked: bool,
+}
+
+impl OpenDatabase {
+    /// Verifies all pages, once. Returns false if redb had to repair something.
+    ///
+    /// It must come before the first commit, which panics twice on some damage to redb's own tables, and so ends the
+    /// process. After a failed check, redb refuses to commit.
+    fn check(&mut self) -> Result<bool, CheckpointError> {
+        if std::mem::replace(&mut self.is_checked, true) {
+            return Ok(true);
+        }
+        guarded(|| Ok(self.database.check_integrity()?))
+    }
+}
+
+/// redb commits once more when it is dropped. A damaged file stays as after a crash.
+fn close(database: Option<OpenDatabase>) {
+    let Some(mut database) = database else { return };
+    let _ = database.check();
     let _ = catch_unwind(AssertUnwindSafe(|| drop(database)));
 }
 
@@ -366,15 +386,15 @@ pub(crate) fn inspect(
     disk: &dyn Disk,
     mut visit: impl FnMut(Result<Record, String>),
 ) -> Result<CheckpointMeta, CheckpointError> {
-    let mut database = open(disk)?;
-    let whole = guarded(|| Ok(database.check_integrity()?));
+    let mut file = open(disk)?;
+    let whole = file.check();
     let read = guarded(|| {
-        read(&database, |_, record| {
+        read(&file.database, |_, record| {
             visit(record);
             Ok(())
         })
     });
-    close(Some(database));
+    close(Some(file));
     match (read, whole) {
         (Ok(_), Ok(false)) => Err(CheckpointError::Damaged("a page does not match its checksum".to_owned())),
         (Ok(_), Err(error)) => Err(error),
@@ -400,7 +420,7 @@ pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, CheckpointError>) -> R
         .unwrap_or_else(|_| Err(CheckpointError::Damaged("a page is unreadable".to_owned())))
 }
 
-fn open(disk: &dyn Disk) -> Result<Database, CheckpointError> {
+fn open(disk: &dyn Disk) -> Result<OpenDatabase, CheckpointError> {
     if !LoadedCheckpoint::exists(disk)? {
         make(disk)?;
     }
@@ -408,7 +428,9 @@ fn open(disk: &dyn Disk) -> Result<Database, CheckpointError> {
     if was_left_open(&*file)? {
         write_again(&*file, 0..file.len()?)?;
     }
-    guarded(|| Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(RedbFile(file))?))
+    let database =
+        guarded(|| Ok(Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(RedbFile(file))?))?;
+    Ok(OpenDatabase { database, is_checked: false })
 }
 
 /// Whether the last writer did not close the file, because its process died or a write failed. Some of what is read may
@@ -446,11 +468,14 @@ fn make(disk: &dyn Disk) -> Result<(), CheckpointError> {
     Ok(())
 }
 
-fn usable<'a>(database: &'a mut Option<Database>, disk: &dyn Disk) -> Result<&'a Database, CheckpointError> {
+fn usable<'a>(database: &'a mut Option<OpenDatabase>, disk: &dyn Disk) -> Result<&'a Database, CheckpointError> {
     if database.is_none() {
         *database = Some(open(disk)?);
     }
-    database.as_ref().ok_or_else(|| CheckpointError::Damaged("not open".to_owned()))
+
+    let file = database.as_mut().ok_or_else(|| CheckpointError::Damaged("not open".to_owned()))?;
+    file.check()?;
+    Ok(&file.database)
 }
 
 fn damaged(error: &dyn std::error::Error) -> CheckpointError {
