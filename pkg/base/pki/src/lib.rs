@@ -20,6 +20,7 @@ mod key_set;
 mod kubeconfig;
 mod machine_roots;
 pub mod pod;
+mod provider;
 pub mod renewal;
 mod roots;
 mod secrets;

@@ -58,7 +58,7 @@ impl MachineRoots {
 
         let mut roots = self.further.clone();
         roots.add_parsable_certificates(read());
-        let provider = crate::tls::provider();
+        let provider = crate::provider::provider();
         // This fails only if there is no CA at all.
         let built = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
         let verifier = built.map_err(|_| CertificateError::UnknownIssuer)?;

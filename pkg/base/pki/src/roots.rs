@@ -16,7 +16,7 @@ use crate::file::certificates_pem;
 use crate::machine_roots::MachineRoots;
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| crate::tls::provider().signature_verification_algorithms);
+    LazyLock::new(|| crate::provider::provider().signature_verification_algorithms);
 
 /// A set of CAs. Clones share it.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl TrustedCas {
         let mut store = RootCertStore::empty();
         certs.iter().try_for_each(|cert| store.add(cert.clone()))?;
         let store = Arc::new(store);
-        let provider = crate::tls::provider();
+        let provider = crate::provider::provider();
         let failed = |error: rustls::client::VerifierBuilderError| Error::Certificate(error.to_string());
         let clients =
             WebPkiClientVerifier::builder_with_provider(store.clone(), provider.clone()).build().map_err(failed)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use rustls::client::{ResolvesClientCert, Resumption, WantsClientCert};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -15,19 +15,8 @@ use rustls::{ClientConfig, ConfigBuilder, ServerConfig, SignatureScheme};
 use crate::authority::Leaf;
 use crate::error::Error;
 use crate::machine_roots::MachineRoots;
+pub use crate::provider::{install_provider, provider};
 use crate::roots::{ClientCertPolicy, Roots, ServerCertPolicy};
-
-/// ring, chosen explicitly, so that nothing depends on a process-wide default.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc would be a second library in C")]
-pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
-}
-
-/// Makes [`provider`] the default of other libraries in this process.
-pub fn install_provider() {
-    // Fails only if there is a default already.
-    let _ = Arc::unwrap_or_clone(provider()).install_default();
-}
 
 /// A certificate with its key, for a TLS server or client. [`TlsIdentity::replace`] changes it for all clones.
 #[derive(Clone, Debug)]
