@@ -56,12 +56,13 @@ async fn usage_is_that_of_the_control_group(cluster: &Cluster) -> anyhow::Result
     cluster.of(POD).until("one", "the pod MUST run", is_ready).await?;
     let path = format!("/apis/metrics.k8s.io/v1beta1/namespaces/{}/pods/one", cluster.unique);
     let first = eventually(async || cluster.raw(&path).await).await?;
-    let begun = Instant::now();
-    let before = group(cluster).await?;
+    let mut last = (first, group(cluster).await?, Instant::now());
     eventually(async || {
         let metrics = cluster.raw(&path).await?;
-        must(metrics["timestamp"] != first["timestamp"], "there MUST be a newer measurement", &metrics)?;
+        must(metrics["timestamp"] != last.0["timestamp"], "there MUST be a newer measurement", &metrics)?;
         let after = group(cluster).await?;
+        // A measurement covers the time since the one before, and a busy machine gives the pod a varying share.
+        let (_, before, begun) = std::mem::replace(&mut last, (metrics.clone(), after, Instant::now()));
         let nanocores = (after.0 - before.0) * 1000 / i64::try_from(begun.elapsed().as_millis())?;
         let usage = &metrics["containers"][0]["usage"];
         must(agree(amount(&usage["cpu"])?, nanocores), &format!("{nanocores} nanocores MUST be reported"), usage)?;
