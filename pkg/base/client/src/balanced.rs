@@ -66,7 +66,7 @@ impl ServerBalancer {
 
     /// A client that authenticates with a token. The header is marked as sensitive, so the token is never logged.
     pub fn client_with_token(&self, agent: &'static str, token: &str) -> Option<Client> {
-        let mut header = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
+        let mut header = HeaderValue::from_bytes(format!("Bearer {token}").as_bytes()).ok()?;
         header.set_sensitive(true);
         Some(self.make(agent, Some(header)))
     }

@@ -62,7 +62,7 @@ impl CorsFilter {
 }
 
 fn joined(names: &[String]) -> Option<HeaderValue> {
-    if names.is_empty() { None } else { names.join(", ").try_into().ok() }
+    if names.is_empty() { None } else { names.join(", ").into_bytes().try_into().ok() }
 }
 
 /// An asterisk stands for any number of labels. Browsers leave out the usual port of a scheme.
