@@ -92,6 +92,14 @@ pub fn parse_settings<T: serde::de::DeserializeOwned + Default>(file: impl std::
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_blank_list_is_empty_and_a_number_may_have_a_capital_prefix() {
+        let read: std::collections::BTreeMap<String, Vec<u32>> =
+            parse_settings(&b"blank:\nmodes: [0X1F]\n"[..]).unwrap();
+        assert!(read["blank"].is_empty());
+        assert_eq!(read["modes"], [31]);
+    }
+
     fn encoded(text: &str, mark: [u8; 2], bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         mark.into_iter().chain(text.encode_utf16().flat_map(bytes)).collect()
     }

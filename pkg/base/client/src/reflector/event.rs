@@ -32,3 +32,16 @@ pub(super) struct BookmarkMeta {
     #[serde(default, rename = "resourceVersion")]
     pub(super) resource_version: String,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The items of a list are read in the same way.
+    #[test]
+    fn an_object_may_have_the_private_key_of_serde_json() {
+        let object = r#"{"data":{"$serde_json::private::RawValue":"x"}}"#;
+        let line = format!(r#"{{"type":"ADDED","object":{object}}}"#);
+        assert_eq!(serde_json::from_str::<WatchLine<'_>>(&line).unwrap().object.get(), object);
+    }
+}
