@@ -172,14 +172,17 @@ pub fn backed_up() -> anyhow::Result<()> {
             ensure!(listed == count, "{listed} of {count} requested backups are kept");
             databases.postgres.until_alive().and_then(|()| databases.sqlite.check_nothing_lost())
         })?;
-        step("without the freeze, a judge finds damage", || {
+        step("without the freeze, both judges find damage", || {
             k.run("-n shop annotate pvc --all coracle.io/backup=live")?;
+            let mut has_failed = [false; 2];
             for _ in 0..20 {
-                if databases.judge_backup(server)? != [None, None] {
+                let verdicts = databases.judge_backup(server)?;
+                has_failed = [0, 1].map(|at| has_failed[at] || verdicts[at].is_some());
+                if has_failed == [true; 2] {
                     return Ok(());
                 }
             }
-            anyhow::bail!("the load is too light to tell a live copy from a frozen one")
+            anyhow::bail!("the load is too light to tell a live copy from a frozen one: {has_failed:?}")
         })
     })
 }
