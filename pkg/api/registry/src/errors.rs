@@ -18,6 +18,7 @@ pub fn from_storage(error: StorageError) -> ApiError {
         StorageError::ObjectTooLarge { bytes, limit } => {
             ApiError::request_too_large(format!("the object is too large: {bytes} bytes, limit is {limit}"))
         }
+        StorageError::ReservedKey(_) => ApiError::bad_request(error.to_string()),
         StorageError::Unconfirmed => ApiError::timeout("the write was not confirmed in time; it may still happen"),
         // Upstream's store returns this error without a reason.
         StorageError::NoSpace(why) => ApiError::new(500, "", why),

@@ -26,6 +26,9 @@ pub enum StorageError {
     /// The object exceeds the size limit.
     #[error("the object is too large: {bytes} bytes, at most {limit} are stored")]
     ObjectTooLarge { bytes: usize, limit: usize },
+    /// The object could not be read again.
+    #[error("the map key {0:?} is reserved; use another one")]
+    ReservedKey(&'static str),
     /// The store has reached its size limit, and the write would make it larger; the text says what to do.
     #[error("{0}")]
     NoSpace(String),

@@ -2,6 +2,7 @@ use std::sync::{Arc, LazyLock};
 
 use apimachinery::managed::OrderedTree;
 use bytes::Bytes;
+use memchr::memmem::Finder;
 use mvcc::{Record, Revision};
 use prometheus_client::metrics::counter::Counter;
 use serde_json::{Map, Value};
@@ -34,7 +35,17 @@ impl NewObject {
         writer.object(object.as_object().unwrap_or(&empty));
         Self { body: Bytes::from(writer.out), stamp_at: writer.stamp_at as u32, attributes }
     }
+
+    /// Whether a map begins with [`RESERVED_KEY`]. Inside a string, the quotes would be escaped.
+    pub(crate) fn has_reserved_key(&self) -> bool {
+        static FINDER: LazyLock<Finder<'static>> =
+            LazyLock::new(|| Finder::new(&format!(r#"{{"{RESERVED_KEY}":"#)).into_owned());
+        FINDER.find(&self.body).is_some()
+    }
 }
+
+/// serde_json does not read a map that begins with this key as a map, so such an object could never change again.
+pub(crate) const RESERVED_KEY: &str = "$serde_json::private::RawValue";
 
 struct ObjectWriter<'a> {
     out: Vec<u8>,

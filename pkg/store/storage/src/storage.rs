@@ -206,6 +206,10 @@ impl Storage {
         if object.body.len() > limit {
             return Err(StorageError::ObjectTooLarge { bytes: object.body.len(), limit });
         }
+        if object.has_reserved_key() {
+            return Err(StorageError::ReservedKey(crate::object::RESERVED_KEY));
+        }
+
         let NewObject { body, stamp_at, attributes } = object;
         Ok(Operation::Put {
             key: Bytes::copy_from_slice(key.as_bytes()),

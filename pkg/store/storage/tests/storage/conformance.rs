@@ -391,6 +391,19 @@ async fn large_objects_are_refused_and_the_largest_is_kept() {
 }
 
 #[tokio::test]
+async fn an_object_that_could_not_be_read_again_is_refused() {
+    let store = store().await;
+    let with = |data| NewObject::encode(&json!({"data": data}), SelectorAttributes::default());
+    let map = json!({"a": "b", "$serde_json::private::RawValue": "x"});
+    let error = store.create(&key("odd"), with(map)).await.unwrap_err();
+    assert!(matches!(error, StorageError::ReservedKey(_)), "{error}");
+
+    let text = r#"{"$serde_json::private::RawValue":"x"}"#;
+    let created = store.create(&key("odd"), with(json!(text))).await.unwrap();
+    assert_eq!(created.decode()["data"], text);
+}
+
+#[tokio::test]
 async fn a_second_encoding_is_made_once() {
     let store = store().await;
     let created = create(&store, "a", "x").await;
