@@ -1,7 +1,7 @@
 //! A copy of an informer's objects on disk, from which a node serves traffic while no API server answers.
 //!
-//! The copy has the server's JSON, so that any version can read it into its own types. Memory holds only the changes
-//! that are not written yet.
+//! The copy has the server's JSON, or the fields of it that [`SavedForm`] keeps, so that any version can read it into
+//! its own types. Memory holds only the changes that are not written yet.
 
 mod journal;
 
