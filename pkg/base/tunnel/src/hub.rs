@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::machine::{ConnectedMachine, MachineClaim, MachineState};
 use crate::server_port::{ServerConnector, connect};
+use crate::stream::KubeletStream;
 use crate::wire::{self, CONNECTION_WINDOW, Error, PING_TIMEOUT, STREAM_WINDOW};
 
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -84,7 +85,7 @@ impl HeldTunnel {
     async fn open_stream(&self) -> Result<BoxStream, Error> {
         let request = Request::connect("kubelet:10250").body(Body::default())?;
         let response = self.sender.clone().send_request(request).await?;
-        wire::upgraded(wire::require(StatusCode::OK, response)?).await
+        Ok(Box::new(KubeletStream(wire::upgraded(wire::require(StatusCode::OK, response)?).await?)))
     }
 
     /// Asks for the agent's claim. A POST shows it the other claims first.

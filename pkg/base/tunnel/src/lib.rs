@@ -13,6 +13,7 @@ mod agent_end;
 mod hub;
 pub mod machine;
 mod server_port;
+mod stream;
 #[cfg(test)]
 mod tests;
 mod wire;

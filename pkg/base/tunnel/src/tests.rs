@@ -78,6 +78,24 @@ async fn a_paused_stream_blocks_no_other_and_a_half_closed_one_delivers_everythi
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_server_gets_the_last_answer_of_a_kubelet() {
+    let hub = hub();
+    let mut agent = TestAgent::new(Starting);
+    agent.connect(&hub, 1);
+    let (mut server, mut kubelet) = agent.stream(&hub).await;
+
+    server.write_u8(1).await.unwrap();
+    assert_eq!(kubelet.read_u8().await.unwrap(), 1);
+    kubelet.write_u8(2).await.unwrap();
+    drop(kubelet);
+    agent.state().await;
+
+    server.flush().await.unwrap();
+    assert_eq!(server.read_u8().await.unwrap(), 2);
+    assert!(server.write_u8(3).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_outlives_the_replacement_of_its_tunnel_but_not_its_revocation() {
     let hub = hub();
     let mut agent = TestAgent::new(Starting);
