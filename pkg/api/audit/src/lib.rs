@@ -57,6 +57,12 @@ impl Auditor {
         (choice.level > Level::None).then(|| RequestAudit::new(self.clone(), choice, attributes, received))
     }
 
+    /// Whether a request has failed for its event, and the file still takes none.
+    pub async fn refuses_requests(&self) -> bool {
+        let Some(file) = &self.file else { return false };
+        file.fails_requests().await
+    }
+
     /// Waits until the file has all events that were recorded. Call it at a stop, after the last request.
     pub async fn flush(&self) {
         if let Some(file) = &self.file {

@@ -135,7 +135,11 @@ impl RequestAudit {
     /// not work.
     pub async fn record(&self, stage: Stage) -> bool {
         let Some((file, event)) = self.publish(stage) else { return true };
-        file.append(event).await || !self.auditor.is_strict
+        let may_go_on = file.append(event).await || !self.auditor.is_strict;
+        if !may_go_on && stage == Stage::RequestReceived {
+            file.note_failed_request();
+        }
+        may_go_on
     }
 
     /// Like [`Self::record`], for callers that cannot wait.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,8 @@ use crate::{ERRORS, QUEUE_BYTES_MAX};
 
 /// The longest wait for the writer. While one write takes longer than this, nobody waits at all.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Probes of health wait for a retry.
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// An event on its way to the file. It counts as an error wherever it is dropped before it gets there.
 struct PendingEvent {
@@ -41,6 +44,8 @@ impl Drop for PendingEvent {
 
 enum WriterCommand {
     Append(PendingEvent, OwnedSemaphorePermit, Option<oneshot::Sender<bool>>),
+    /// Writes the last event that the file has refused, and tells whether none is left.
+    Retry(oneshot::Sender<bool>),
     /// Runs when all earlier events have left the queue.
     Notify(Box<dyn FnOnce() + Send>),
 }
@@ -52,6 +57,7 @@ pub struct LogFile {
     free_bytes: Arc<Semaphore>,
     /// The start of the write that is running.
     busy_since: Arc<Mutex<Option<Instant>>>,
+    has_failed_request: AtomicBool,
 }
 
 impl LogFile {
@@ -63,14 +69,31 @@ impl LogFile {
 
     fn start(mut write: impl FnMut(&str) -> bool + Send + 'static) -> io::Result<Self> {
         let (commands, queue) = mpsc::channel();
-        let log = Self { commands, free_bytes: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)), busy_since: Arc::default() };
+        let log = Self {
+            commands,
+            free_bytes: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
+            busy_since: Arc::default(),
+            has_failed_request: AtomicBool::new(false),
+        };
         let busy_since = log.busy_since.clone();
+        let mut timed_write = move |text: &str| {
+            *busy_since.lock() = Some(Instant::now());
+            let is_written = write(text);
+            *busy_since.lock() = None;
+            is_written
+        };
+        let mut refused: Option<String> = None;
         let execute = move |command| match command {
             WriterCommand::Append(mut event, _permit, result) => {
-                *busy_since.lock() = Some(Instant::now());
-                event.is_written = write(&event.text);
-                *busy_since.lock() = None;
+                event.is_written = timed_write(&event.text);
+                if !event.is_written {
+                    refused = Some(std::mem::take(&mut event.text));
+                }
                 let _ = result.map(|result| result.send(event.is_written));
+            }
+            WriterCommand::Retry(result) => {
+                refused.take_if(|text| timed_write(text));
+                let _ = result.send(refused.is_none());
             }
             WriterCommand::Notify(notify) => notify(),
         };
@@ -94,6 +117,23 @@ impl LogFile {
             written.await.ok()
         };
         tokio::time::timeout(self.wait_limit(), written).await == Ok(Some(true))
+    }
+
+    pub(crate) fn note_failed_request(&self) {
+        self.has_failed_request.store(true, Ordering::Relaxed);
+    }
+
+    /// Only the refused event proves a repair: a smaller one may fit on a full disk, and an unready server may get no other.
+    pub(crate) async fn fails_requests(&self) -> bool {
+        let limit = self.wait_limit().min(RETRY_WAIT_MAX);
+        if self.has_failed_request.load(Ordering::Relaxed) && !limit.is_zero() {
+            let (result, written) = oneshot::channel();
+            let _ = self.commands.send(WriterCommand::Retry(result));
+            if matches!(tokio::time::timeout(limit, written).await, Ok(Ok(true))) {
+                self.has_failed_request.store(false, Ordering::Relaxed);
+            }
+        }
+        self.has_failed_request.load(Ordering::Relaxed)
     }
 
     /// Queues the event if there is room.
@@ -158,5 +198,9 @@ mod tests {
         assert!(!log.append("refused".to_owned()).await);
         assert!(log.append("taken".to_owned()).await);
         assert_eq!(ERRORS.get(), 3);
+
+        assert!(!log.fails_requests().await);
+        log.note_failed_request();
+        assert!(log.fails_requests().await, "another event proves no repair");
     }
 }

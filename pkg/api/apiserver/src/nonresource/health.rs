@@ -24,6 +24,8 @@ enum HealthError {
     StoreTimeout,
     #[error("{0}")]
     Integrity(String),
+    #[error("the audit log cannot be written")]
+    Audit,
     #[error("not finished")]
     Starting,
     #[error("process is shutting down")]
@@ -62,6 +64,9 @@ async fn run_checks(server: &ServerState, endpoint: &str) -> Vec<(&'static str, 
     if endpoint == "readyz" {
         checks.push(("shutdown", running(server)));
         checks.push(("store-integrity", integrity(server)));
+        if let Some(auditor) = server.config.auditor.as_ref().filter(|auditor| auditor.is_strict) {
+            checks.push(("audit-log", if auditor.refuses_requests().await { Err(HealthError::Audit) } else { Ok(()) }));
+        }
     }
     checks
 }

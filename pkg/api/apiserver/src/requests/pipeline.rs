@@ -36,6 +36,10 @@ const PRIORITY_LEVEL: HeaderName = HeaderName::from_static("x-kubernetes-pf-prio
 #[derive(Clone, Copy)]
 pub struct LongRunningResponse;
 
+/// Marks a request that a strict audit log must not refuse. Only callers in this process can set an extension.
+#[derive(Clone, Copy)]
+pub struct RepairRequest;
+
 /// Values that are set during a request and outlive its handler.
 struct RequestGuards {
     started: Instant,
@@ -161,6 +165,7 @@ async fn run<'a>(
     let user = user?;
     if let Some(trail) = &trail
         && !Box::pin(trail.record(Stage::RequestReceived)).await
+        && parts.extensions.get::<RepairRequest>().is_none()
     {
         return Err(ApiError::internal("failed to store audit event"));
     }
