@@ -4,6 +4,7 @@
 
 mod firewalld;
 mod hook;
+mod inbound;
 mod iptables;
 mod nftables;
 
@@ -13,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use families::{HasFamily as _, PerFamily};
 use ipnet::IpNet;
 
+pub use inbound::{PortAccess, port_access};
 pub use iptables::is_legacy_in_use;
 
 /// The file in the data directory that records the ranges added to firewalld, one per line, for `coracle-killall`.

@@ -17,10 +17,10 @@ pub fn is_legacy_in_use(family: Family) -> bool {
 }
 
 pub struct IptablesFilter {
-    program: String,
+    pub program: String,
     pub is_legacy: bool,
     /// The words of each line of `iptables -S`.
-    lines: Vec<Vec<String>>,
+    pub lines: Vec<Vec<String>>,
 }
 
 impl IptablesFilter {
@@ -39,7 +39,7 @@ impl IptablesFilter {
         all
     }
 
-    fn parse(program: String, is_legacy: bool, listing: &str) -> Self {
+    pub fn parse(program: String, is_legacy: bool, listing: &str) -> Self {
         Self { program, is_legacy, lines: listing.lines().filter_map(shlex::split).collect() }
     }
 

@@ -18,6 +18,11 @@ pub fn foreign_tables() -> Vec<String> {
         .collect()
 }
 
+/// Without the elements of sets, of which block lists have very many.
+pub fn listing_of(table: &str) -> String {
+    answer("nft", &["--terse", "--stateless", "list", "table", table]).unwrap_or_default()
+}
+
 /// A chain that drops pod traffic.
 pub struct DroppingChain {
     /// With its family and table.
@@ -41,8 +46,7 @@ pub fn closed_chains(tables: &[String], pods: IpNet, bridge: &str, has_iptables:
         *table != FIREWALLD && table.split_once(' ').is_some_and(|(family, _)| [ip, "inet"].contains(&family))
     };
     let closed = tables.iter().filter(applies).flat_map(|name| {
-        // Without the elements of sets, of which block lists have very many.
-        let listing = answer("nft", &["--terse", "--stateless", "list", "table", name]).unwrap_or_default();
+        let listing = listing_of(name);
         FirewallTable { listing: &listing, pods, bridge }.closed_chains(name)
     });
     closed.filter(|chain| !(has_iptables && of_iptables.contains(&chain.name))).collect()
@@ -103,7 +107,7 @@ impl FirewallTable<'_> {
     }
 }
 
-fn chain_name(line: &str) -> Option<&str> {
+pub fn chain_name(line: &str) -> Option<&str> {
     line.strip_prefix("\tchain ")?.strip_suffix(" {")
 }
 
@@ -128,7 +132,7 @@ fn without_general_parts<'a>(rule: &'a [&'a str]) -> &'a [&'a str] {
 }
 
 /// The words after the value, list or set that they begin with, if that has `wanted`.
-fn after_value<'a>(wanted: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
+pub fn after_value<'a>(wanted: &str, words: &'a [&'a str]) -> Option<&'a [&'a str]> {
     let last = if *words.first()? == "{" { words.iter().position(|word| *word == "}")? } else { 0 };
     let (values, rest) = words.split_at(last + 1);
     values.iter().flat_map(|word| word.split(',')).any(|value| value == wanted).then_some(rest)
